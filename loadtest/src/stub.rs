@@ -51,8 +51,6 @@ pub enum Fault {
     Refuse,
     /// Answered late: every request, by so many milliseconds.
     Delay(u64),
-    /// The same, from the 20th request on.
-    Stall(u64),
     /// Every batch is stored as if it were compressed.
     Compress,
     /// The connection closes.
@@ -165,7 +163,6 @@ impl Stub {
     fn delay(&self) -> Duration {
         Duration::from_millis(match self.fault {
             Fault::Delay(ms) => ms,
-            Fault::Stall(ms) if self.logs.lock().unwrap().produced + 1 >= EVERY => ms,
             _ => 0,
         })
     }

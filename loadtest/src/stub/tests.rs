@@ -183,15 +183,16 @@ async fn an_open_loop_counts_from_when_requests_were_due() {
 }
 
 #[tokio::test]
-async fn a_stall_at_the_end_shows_in_what_was_never_sent() {
-    // A request is due every 10 ms for a second. From the 20th on the broker takes longer than is left.
+async fn a_stall_until_the_end_shows_in_what_was_never_sent() {
+    // A request is due every 10 ms for a second. The first one takes longer than that, however late a client
+    // gets to send it: librdkafka may need a second to begin.
     for client in ["own", "librdkafka"] {
         let line = format!(
             "end-to-end --client {client} --in-flight 1 --batch-bytes 1 --partitions 1 --rate 100/s \
              --linger-ms 0 --seconds 1"
         );
-        let result = load(Fault::Stall(1_500), &line).await.unwrap();
-        assert!(result.produced().counts.records < 25);
+        let result = load(Fault::Delay(1_500), &line).await.unwrap();
+        assert_eq!(result.produced().counts.records, 0);
         for flow in &result.measured.flows {
             let latency = &flow.latency;
             assert!((99..=101).contains(&latency.count), "{client}: {flow:?}");
