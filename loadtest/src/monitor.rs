@@ -31,6 +31,7 @@ pub struct Monitor {
     /// Where the current interval began.
     last: Option<(CpuSample, Vec<Counts>)>,
     series: Series,
+    point_interval: Duration,
     shown: Vec<u64>,
 }
 
@@ -101,9 +102,16 @@ impl Monitor {
             first: None,
             last: None,
             series: Series::default(),
+            point_interval: ((window.until() - window.from) / POINTS).max(POINT_INTERVAL_MIN),
             shown: vec![0; flows.len()],
             flows,
         }
+    }
+
+    /// For a run that ends when its work is done, long before its window does.
+    pub fn open_ended(mut self) -> Monitor {
+        self.point_interval = POINT_INTERVAL_MIN;
+        self
     }
 
     /// Returns at the end of the window, at a signal, or when `early` does.
@@ -114,7 +122,7 @@ impl Monitor {
     ) -> Result<()> {
         tokio::pin!(early);
         let (from, until) = (self.window.from, self.window.until());
-        let every = ((until - from) / POINTS).max(POINT_INTERVAL_MIN);
+        let every = self.point_interval;
         let mut points = tokio::time::interval_at((from + every).into(), every);
         points.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let mut progress = tokio::time::interval(PROGRESS_INTERVAL);

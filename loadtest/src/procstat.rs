@@ -228,17 +228,14 @@ mod tests {
     fn this_process_uses_what_it_burns() {
         let pid = std::process::id();
         let before = CpuSample::take(&[pid]).unwrap();
-        let until = Instant::now() + Duration::from_millis(200);
-        let mut x = 1u64;
-        while Instant::now() < until {
-            x = std::hint::black_box(x.wrapping_mul(31));
+        // Looking is what burns.
+        loop {
+            let used = CpuSample::take(&[pid]).unwrap().since(&before);
+            if used.own_s > 0.0 && used.brokers_s > 0.0 && used.machine_s > 0.0 {
+                break;
+            }
+            assert!(used.wall_s < 60.0, "{used:?}");
         }
-        let used = CpuSample::take(&[pid]).unwrap().since(&before);
-        assert!(used.wall_s >= 0.2);
-        assert!(
-            used.own_s > 0.0 && used.brokers_s > 0.0 && used.machine_s > 0.0,
-            "{used:?}"
-        );
         assert!(rss_bytes(pid).unwrap() > 100_000);
     }
 

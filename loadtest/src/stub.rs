@@ -53,6 +53,8 @@ pub enum Fault {
     Delay(u64),
     /// Every batch is stored as if it were compressed.
     Compress,
+    /// Every batch is refused with NOT_ENOUGH_REPLICAS.
+    TooFewReplicas,
     /// The connection closes.
     Close,
     /// The broker ends, and after a while another one leads.

@@ -41,9 +41,11 @@ async fn finish(mut command: Command) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-const QUICK: [&str; 4] = [
-    "--seconds=1",
-    "--warmup-seconds=0.2",
+/// Runs end by their records, not by the clock: a client may be slow to begin, and a disk to sync.
+const QUICK: [&str; 5] = [
+    "--records=2000",
+    "--seconds=120",
+    "--warmup-seconds=0",
     "--partitions=4",
     "--topic=t",
 ];
@@ -53,16 +55,15 @@ async fn every_scenario_measures_and_verifies() {
     let broker = Broker::start().await;
     for (scenario, options) in [
         ("produce", "--idempotent --batches-per-request=2"),
-        ("latency", ""),
+        ("latency", "--records=200"),
         ("many-producers", "--connections=8"),
         ("end-to-end", "--rate=2000/s"),
         ("end-to-end", "--rate=2000/s --client=librdkafka"),
         ("fan-out", "--rate=max --consumers=3"),
-        ("catch-up", "--backlog-mb=20"),
-        ("mix", "--shape=1x0.2,4x0.1"),
+        ("mix", "--shape=1x0.2,4x0.1 --records=10000"),
         ("mix", "--client=librdkafka"),
     ] {
-        let options = options.split_whitespace().chain(QUICK);
+        let options = QUICK.into_iter().chain(options.split_whitespace());
         let report = run(&broker, scenario, &options.collect::<Vec<_>>()).await;
         assert_eq!(report["verified"], true, "{scenario}: {report}");
         assert!(
@@ -74,6 +75,11 @@ async fn every_scenario_measures_and_verifies() {
             "{scenario}: {report}"
         );
     }
+    let options = [&QUICK[1..], &["--backlog-mb=20"]].concat();
+    let report = run(&broker, "catch-up", &options).await;
+    assert_eq!(report["verified"], true, "{report}");
+    assert_eq!(report["caught_up"], true, "{report}");
+    assert!(report["past_mb_per_s"].as_f64() > Some(0.0), "{report}");
     let report = run(&broker, "consume", &["--topic=t"]).await;
     assert_eq!(
         (&report["verified"], &report["missing_batches"]),
@@ -161,6 +167,7 @@ async fn a_command_that_ends_no_broker_is_noticed() {
     let short = [
         "--before-seconds=0.2",
         "--after-seconds=1",
+        "--patience-ms=60000",
         "--replication-factor=1",
     ];
     // Its output does not get into the result.
@@ -171,7 +178,9 @@ async fn a_command_that_ends_no_broker_is_noticed() {
 
     let mut command = harness("failover");
     command.args(["--bootstrap", &broker.address.to_string()]);
-    command.args(short).arg("--command=exit 3");
+    command
+        .args(short)
+        .args(["--command=exit 3", "--after-seconds=60"]);
     let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await;
     let output = output.unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -265,8 +274,8 @@ async fn brokers_are_compared_across_restarts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn real_kafka_is_started_and_measured() {
-    // Other tests leave it little time.
-    let report = compare("--scenario=produce -- --seconds=10 --warmup-seconds=0").await;
+    let report =
+        compare("--scenario=produce -- --records=20000 --seconds=120 --warmup-seconds=0").await;
     let both = serde_json::json!(["kafka", "ottla"]);
     assert_eq!(report["parts"][1]["columns"], both);
 }
@@ -287,7 +296,7 @@ async fn a_broker_that_runs_is_compared_and_left_as_it_was() {
     let folder = tempfile::tempdir().unwrap();
     let page = folder.path().join("report.html");
     let options = format!(
-        "--only=other,ottla --scenario=produce --bootstrap={} --pid={} --html={} -- --seconds=1 --warmup-seconds=0",
+        "--only=other,ottla --scenario=produce --bootstrap={} --pid={} --html={} -- --records=20000 --seconds=120 --warmup-seconds=0",
         broker.address,
         broker.pid(),
         page.display()

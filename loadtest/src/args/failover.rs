@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use super::{TargetArgs, parse_seconds};
+use crate::client::cluster::LEADERS_TIMEOUT;
 use crate::error::{LoadError, Result};
 use crate::scenario::Target;
 use crate::scenario::failover::FailoverPlan;
@@ -99,5 +100,6 @@ pub fn failover_plan(
         patience: Duration::from_millis(writing.patience_ms),
         before: Duration::from_secs_f64(writing.before_seconds),
         after: Duration::from_secs_f64(writing.after_seconds),
+        overtime: LEADERS_TIMEOUT,
     }
 }

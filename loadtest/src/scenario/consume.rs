@@ -60,7 +60,7 @@ pub async fn run(plan: &ConsumePlan, interrupt: &Interrupt) -> Result<ConsumeRes
         flow: Some(flow.clone()),
         ..ReadPlan::new(plan.check, &[], ends.clone())
     };
-    let mut monitor = Monitor::new(target, &window, vec![flow.clone()]);
+    let mut monitor = Monitor::new(target, &window, vec![flow.clone()]).open_ended();
     let (mut tasks, mut read) = (JoinSet::new(), Read::new());
     reader::spawn(&mut tasks, &topic, &from, &read_plan);
     let all = join_all(&mut tasks, |part| read.extend(part));

@@ -20,14 +20,15 @@ use super::{BYTES_PER_MB, Interrupt, Target};
 use crate::batch::{Pool, ProducerFields, SharedPool, now_ms};
 use crate::client::access::Stream;
 use crate::client::cluster::{
-    EARLIEST, LEADERS_TIMEOUT, RETRY_INTERVAL, Topic, find_leaders, init_producer_id, list_offsets,
+    EARLIEST, LEADERS_TIMEOUT, RETRY_INTERVAL, Topic, find_leaders, follow_offsets,
+    init_producer_id,
 };
 use crate::client::connection::{open_stream, read_frame};
 use crate::client::frame::{ProduceFrame, read_produce_answer};
 use crate::error::{LoadError, Result};
 use crate::flow::{Flow, Tally, Window};
 use crate::ledger::Ledger;
-use crate::monitor::{Monitor, joined};
+use crate::monitor::{Measurement, Monitor, joined};
 use crate::report::{Report, median};
 use crate::stamp::Identity;
 use crate::verify::Findings;
@@ -48,11 +49,12 @@ pub struct FailoverPlan {
     /// Before the fault, and from the fault to the end.
     pub before: Duration,
     pub after: Duration,
+    /// How long after the end a partition that is still silent is waited for; then the run fails.
+    pub overtime: Duration,
 }
 
 #[derive(Debug, Default)]
 pub struct FailoverResult {
-    pub interrupted: bool,
     /// One for each partition: the longest time without an acknowledgement, from before the fault on. Empty if it did
     /// not come so far.
     pub silences_ms: Vec<f64>,
@@ -61,7 +63,7 @@ pub struct FailoverResult {
     pub acknowledged: u64,
     /// Sends that had to be repeated, by Kafka's error code; -1 is a lost connection or no answer.
     pub repeated: BTreeMap<i16, u64>,
-    pub seconds: f64,
+    pub measured: Measurement,
     /// `None`: not all was read back.
     pub findings: Option<Findings>,
     /// What ended a partition's producer, or kept the records from being read back.
@@ -88,7 +90,11 @@ struct Run {
 
 impl Run {
     fn is_over(&self) -> bool {
-        Instant::now() >= self.end_at || self.ended.load(Ordering::Relaxed)
+        Instant::now() >= self.end_at || self.is_interrupted()
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.ended.load(Ordering::Relaxed)
     }
 }
 
@@ -120,12 +126,16 @@ pub async fn run(
     let (target, factor) = (&plan.target, plan.replication_factor);
     let ready = async {
         let ready = target.with_topic(&plan.topic, plan.partitions, factor);
-        let (control, topic) = ready.await?;
+        let (mut control, mut topic) = ready.await?;
         // Every leader answers before anything is measured.
-        let first_offsets = list_offsets(&topic, EARLIEST).await?;
-        Ok((control, topic, first_offsets))
+        let first_offsets = follow_offsets(&mut topic, EARLIEST).await?;
+        let mut producers = Vec::new();
+        for _ in &topic.leaders {
+            producers.push(init_producer_id(&mut control).await?);
+        }
+        Ok((producers, topic, first_offsets))
     };
-    let (mut control, topic, first_offsets) = interrupt.prepare(ready).await?;
+    let (producers, topic, first_offsets) = interrupt.prepare(ready).await?;
     let run_id = uuid::Uuid::new_v4().as_u64_pair().0;
     let window = Window::new(Duration::ZERO, READ_MAX);
     let (begin, flow) = (window.start, Flow::new("", "acknowledged", &window));
@@ -139,33 +149,30 @@ pub async fn run(
         ended: AtomicBool::new(false),
     });
     let mut writers = JoinSet::new();
-    for (partition, leader) in topic.leaders.iter().enumerate() {
-        let producer = init_producer_id(&mut control).await?;
+    for (partition, (leader, producer)) in topic.leaders.iter().zip(producers).enumerate() {
         let writer = Writer::new(run.clone(), partition as u32, leader, producer);
         writers.spawn(writer.write());
     }
+    let (mut result, mut ledgers) = (FailoverResult::default(), Vec::new());
     let mut is_disturbed = false;
     let whole = async {
         tokio::time::sleep_until(run.fault_at.into()).await;
         is_disturbed = true;
         fault(&topic.leaders[0]).await?;
-        tokio::time::sleep_until(run.end_at.into()).await;
-        Ok(())
+        gather(&mut writers, &mut result, &mut ledgers).await
     };
     let target = Target {
         // Of a process that is to end there is nothing to measure.
         pids: Vec::new(),
         ..plan.target.clone()
     };
-    let mut monitor = Monitor::new(&target, &window, vec![flow]);
+    let mut monitor = Monitor::new(&target, &window, vec![flow]).open_ended();
     monitor.watch(whole, interrupt).await?;
     run.ended.store(true, Ordering::Relaxed);
-    let mut result = FailoverResult {
-        interrupted: interrupt.is_set(),
-        seconds: begin.elapsed().as_secs_f64(),
-        ..FailoverResult::default()
-    };
-    let ledgers = gather(writers, &mut result).await?;
+    let cpu = monitor.stop();
+    // Those that a signal has ended.
+    gather(&mut writers, &mut result, &mut ledgers).await?;
+    result.measured = monitor.finish(cpu, interrupt);
     if !is_disturbed {
         result.silences_ms.clear();
     }
@@ -195,10 +202,10 @@ async fn read_back(
 }
 
 async fn gather(
-    mut writers: JoinSet<Result<Writer>>,
+    writers: &mut JoinSet<Result<Writer>>,
     result: &mut FailoverResult,
-) -> Result<Vec<Ledger>> {
-    let mut ledgers = Vec::new();
+    ledgers: &mut Vec<Ledger>,
+) -> Result<()> {
     while let Some(ended) = writers.join_next().await {
         let writer = joined(ended)?;
         let ms = |time: Duration| time.as_secs_f64() * 1000.0;
@@ -211,7 +218,7 @@ async fn gather(
         result.failure = result.failure.take().or(writer.failure);
         ledgers.push(writer.ledger);
     }
-    Ok(ledgers)
+    Ok(())
 }
 
 impl Writer {
@@ -236,11 +243,13 @@ impl Writer {
     /// Sends until the time is up, or it fails for good. What is not acknowledged then may be in the log or not.
     async fn write(mut self) -> Result<Writer> {
         while !self.run.is_over() && self.failure.is_none() {
-            let send = self.ledger.sent;
+            let (send, began) = (self.ledger.sent, Instant::now());
             self.ledger.sent += 1;
             if self.deliver(send).await {
                 let bytes = self.run.plan.record_bytes as u64;
-                self.tally.add(Instant::now(), 1, bytes);
+                let now = Instant::now();
+                self.tally.add(now, 1, bytes);
+                self.tally.late(now, began, 1);
             } else {
                 self.ledger.unacknowledged.add(send);
             }
@@ -250,13 +259,22 @@ impl Writer {
         Ok(self)
     }
 
-    /// Sends the same until it is acknowledged; `false` if that does not come.
+    /// Sends the same until it is acknowledged; `false` if that does not come. A silence that was cut off at the
+    /// end of the run would pass for a recovery.
     async fn deliver(&mut self, send: u64) -> bool {
         loop {
             match self.attempt(send).await {
                 Ok(true) => return true,
-                Ok(false) if self.run.is_over() => return false,
-                Ok(false) => {}
+                Ok(false) if self.run.is_interrupted() => return false,
+                Ok(false) if Instant::now() < self.run.end_at + self.run.plan.overtime => {}
+                Ok(false) => {
+                    self.failure = Some(LoadError::Timeout(format!(
+                        "partition {} has not recovered, so its silence is longer than shown: see \
+                         whether enough of its replicas run",
+                        self.partition
+                    )));
+                    return false;
+                }
                 Err(error) => {
                     self.failure = Some(error);
                     return false;
@@ -359,7 +377,8 @@ impl Writer {
 
 pub fn report(plan: &FailoverPlan, result: &FailoverResult) -> Report {
     let mut report = Report::new("failover");
-    report.interrupted = result.interrupted;
+    report.interrupted = result.measured.interrupted;
+    report.series = Some(result.measured.series.json());
     let topic = format!("{}, {} partitions", plan.topic, plan.partitions);
     report.text("topic", "topic", topic);
     if !result.silences_ms.is_empty() {
@@ -378,7 +397,7 @@ pub fn report(plan: &FailoverPlan, result: &FailoverResult) -> Report {
     report.count("acknowledged", "records acknowledged", result.acknowledged);
     report.errors("repeated", "sent again after", &result.repeated);
     let bytes = result.acknowledged * plan.record_bytes as u64;
-    let mb_per_s = bytes as f64 / BYTES_PER_MB / result.seconds.max(1e-9);
+    let mb_per_s = bytes as f64 / BYTES_PER_MB / result.measured.seconds.max(1e-9);
     report.number("mb_per_s", "throughput", mb_per_s, 2, "MB/s");
     match &result.findings {
         Some(findings) => report.findings(findings),

@@ -15,7 +15,7 @@ use super::producer::Outcome;
 use super::reader::led;
 use super::shape::Shape;
 use super::{BYTES_PER_MB, Interrupt, Target};
-use crate::client::cluster::{LATEST, LEADERS_TIMEOUT, Topic, list_offsets};
+use crate::client::cluster::{LATEST, LEADERS_TIMEOUT, Topic, follow_offsets};
 use crate::client::connection::Connection;
 use crate::error::{LoadError, Result};
 use crate::flow::{Flow, Window};
@@ -140,13 +140,13 @@ pub async fn write(
 ) -> Result<LoadResult> {
     let target = &plan.target;
     let ready = target.with_topic(&plan.topic, plan.partitions, plan.replication_factor);
-    let (mut control, topic) = interrupt.prepare(ready).await?;
+    let (mut control, mut topic) = interrupt.prepare(ready).await?;
     if plan.backlog_bytes > 0 {
         let plan = &backlog(plan);
-        let filled = measure(plan, &topic, &mut control, interrupt, written).await?;
+        let filled = measure(plan, &mut topic, &mut control, interrupt, written).await?;
         filled.failure.map_or(Ok(()), Err)?;
     }
-    measure(plan, &topic, &mut control, interrupt, written).await
+    measure(plan, &mut topic, &mut control, interrupt, written).await
 }
 
 /// The same records as fast as possible, before the run.
@@ -167,13 +167,13 @@ fn backlog(plan: &LoadPlan) -> LoadPlan {
 
 async fn measure(
     plan: &LoadPlan,
-    topic: &Topic,
+    topic: &mut Topic,
     control: &mut Connection,
     interrupt: &Interrupt,
     before: &mut Written,
 ) -> Result<LoadResult> {
     // Also shows that every leader is ready, so that creation is not measured.
-    let first_offsets = interrupt.prepare(list_offsets(topic, LATEST)).await?;
+    let first_offsets = interrupt.prepare(follow_offsets(topic, LATEST)).await?;
     let run_id = uuid::Uuid::new_v4().as_u64_pair().0;
     let fleet = match plan.librdkafka {
         true => None,

@@ -86,12 +86,13 @@ impl Sink {
                 partition.grow(now, *end);
             }
             let name = &self.topic.name;
-            let (code, offsets) = committed(&mut coordinator, &self.group, name, count).await?;
+            let (code, mut offsets) = committed(&mut coordinator, &self.group, name, count).await?;
             if NOT_YET.contains(&code) {
                 coordinator = find_coordinator(access, &self.bootstrap, &self.group).await?;
-                continue;
+                offsets.clear();
+            } else {
+                LoadError::check(code, || format!("asking for the offsets of {}", self.group))?;
             }
-            LoadError::check(code, || format!("asking for the offsets of {}", self.group))?;
             let now = Instant::now();
             for (partition, offset) in partitions.iter_mut().zip(offsets) {
                 partition.deliver(offset, |due, records| {

@@ -1,6 +1,9 @@
 //! `start`: from the start of a broker's process to its first ApiVersions answer.
 
 use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -12,6 +15,8 @@ use crate::compare::process::Process;
 use crate::error::{LoadError, Result};
 use crate::report::{Report, grouped, median};
 
+/// Below those that Linux gives to outgoing connections: a broker finds its port free when it starts, and starts again.
+const PORTS: Range<u16> = 20_000..32_000;
 const RETRY_INTERVAL_MS: u64 = 1;
 /// One attempt to connect and ask.
 const ATTEMPT_TIMEOUT_MS: u64 = 2_000;
@@ -82,11 +87,15 @@ async fn answers(address: &str) -> bool {
     matches!(tokio::time::timeout(bound, ask).await, Ok(Ok(served)) if !served.is_empty())
 }
 
-/// An address on loopback that nothing listens on now.
+/// An address on loopback that nothing listens on now, another one each time.
 pub fn free_address() -> Result<SocketAddr> {
-    std::net::TcpListener::bind("127.0.0.1:0")
-        .and_then(|listener| listener.local_addr())
-        .map_err(|cause| LoadError::system("cannot find a free port", cause))
+    static NEXT: LazyLock<AtomicUsize> =
+        LazyLock::new(|| AtomicUsize::new(uuid::Uuid::new_v4().as_fields().0 as usize));
+    let steps = PORTS.map(|_| NEXT.fetch_add(1, Ordering::Relaxed) % PORTS.len());
+    steps
+        .map(|step| SocketAddr::from(([127, 0, 0, 1], PORTS.start + step as u16)))
+        .find(|address| std::net::TcpListener::bind(address).is_ok())
+        .ok_or_else(|| LoadError::Usage(format!("no port of {PORTS:?} is free on 127.0.0.1")))
 }
 
 pub fn report(plan: &StartPlan, result: &StartResult) -> Report {

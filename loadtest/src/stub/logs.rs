@@ -60,12 +60,15 @@ impl Logs {
 
     /// Takes a batch in, well or badly; the error code, or `None` to close the connection.
     pub fn produce(&mut self, fault: Fault, node: i32, index: i32, batch: Bytes) -> Option<i16> {
+        if fault == Fault::TooFewReplicas {
+            return Some(19);
+        }
         self.produced += 1;
         let batch = match fault {
             Fault::Compress => as_if_compressed(&batch),
             _ => batch,
         };
-        let fault = match self.produced.is_multiple_of(EVERY) {
+        let fault = match self.produced.is_multiple_of(EVERY) && self.held.is_none() {
             true => fault,
             false => Fault::None,
         };

@@ -75,7 +75,7 @@ async fn a_lying_broker_does_not() {
         "end-to-end --rate 20000/s --linger-ms 0",
         "fan-out --rate max --consumers 3",
         "many-producers --connections 5",
-        "catch-up --rate 20000/s --linger-ms 0 --backlog-mb 1",
+        "catch-up --rate 20000/s --linger-ms 0 --backlog-mb 1 --connections 1 --batch-bytes 10000",
         "mix --rate 40 --batch-bytes 1 --keys 50",
     ] {
         for (fault, name) in [
@@ -93,6 +93,16 @@ async fn a_lying_broker_does_not() {
             assert!(said, "{line}, {fault:?}: {findings:?}");
         }
     }
+}
+
+/// Its records are followed one by one, not by the batch.
+#[tokio::test]
+async fn a_real_client_notices_lies_too() {
+    let line = "end-to-end --client librdkafka --rate 20000/s --batch-bytes 5000 --acks 1";
+    let found = async |fault| load(fault, line).await.unwrap().findings.unwrap();
+    assert_eq!(found(Fault::None).await.problem(), None);
+    assert!(found(Fault::Drop).await.lost_batches > 0);
+    assert!(found(Fault::Duplicate).await.duplicate_batches > 0);
 }
 
 /// Its offsets and its CRC are as they should be.
@@ -420,7 +430,7 @@ async fn a_file_reports_who_fails_beside_the_others() {
     let bootstrap = Stub::start(Fault::None).await;
     let path = std::env::temp_dir().join(uuid::Uuid::new_v4().to_string());
     let text = format!(
-        "[all]\nseconds = 1\nrate = 1\npid = {}\n[[load]]\nscenario = 'produce'\nwarmup-seconds = 0\n\
+        "[all]\nseconds = 5\nrate = 1\npid = {}\n[[load]]\nscenario = 'produce'\nwarmup-seconds = 0\n\
          bootstrap = '{bootstrap}'\n[[load]]\nscenario = 'mix'\nbootstrap = '127.0.0.1:1'\n",
         std::process::id()
     );

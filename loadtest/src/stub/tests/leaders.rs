@@ -1,6 +1,8 @@
 //! What becomes of a run when batches are refused, leaders change or brokers end.
 
 use super::*;
+use crate::args::failover_plan;
+use crate::scenario::failover;
 
 #[tokio::test]
 async fn refused_batches_are_counted_and_not_missed() {
@@ -28,7 +30,12 @@ async fn streams_follow_their_leaders() {
         let result = result.unwrap();
         assert!(result.failure.is_none(), "{line}: {:?}", result.failure);
         let refused: u64 = result.errors.values().sum();
-        assert!((1..50).contains(&refused), "{line}: {:?}", result.errors);
+        let on_their_way = (2 * plan.connections * plan.in_flight) as u64;
+        assert!(
+            (1..=on_their_way).contains(&refused),
+            "{line}: {:?}",
+            result.errors
+        );
         assert_eq!(result.unacknowledged_batches, refused, "{line}");
         let report = load::report(&plan, &result);
         assert!(report.is_verified(), "{line}: {}", report.table(None));
@@ -75,6 +82,7 @@ async fn what_the_command_of_failover_does_is_noticed() {
             "x",
             "failover",
             "--before-seconds=0",
+            "--patience-ms=60000",
             "--replication-factor=1",
             "--bootstrap",
         ];
@@ -92,12 +100,35 @@ async fn what_the_command_of_failover_does_is_noticed() {
 async fn a_producer_that_fails_for_good_does_not_hide_what_is_lost() {
     let bootstrap = Stub::start(Fault::Forget).await;
     let line = format!("x failover --command=true --before-seconds=0 --bootstrap={bootstrap}");
-    let line = line.split(' ').chain(["--after-seconds=1"]);
+    let line = line.split(' ').chain(["--after-seconds=60"]);
     let cli = Cli::parse_with_defaults(line).unwrap();
     let report = run(cli.scenario, Interrupt::listen().unwrap()).await;
     let report = report.unwrap();
     assert!(report.first_problem().unwrap().contains("are lost"));
     assert!(report.first_missing().unwrap().contains("(45)"));
+}
+
+#[tokio::test]
+async fn a_partition_that_never_recovers_fails_the_run() {
+    let bootstrap = Stub::start(Fault::TooFewReplicas).await;
+    let line = format!(
+        "x failover --command=true --before-seconds=0 --after-seconds=3 --bootstrap={bootstrap}"
+    );
+    let Scenario::Failover(args) = Cli::parse_with_defaults(line.split(' ')).unwrap().scenario
+    else {
+        unreachable!("failover was asked for");
+    };
+    let mut plan = failover_plan(args.target.target().unwrap(), &args.topic, 1, &args.writing);
+    plan.overtime = Duration::ZERO;
+    let result = failover::run(&plan, &Interrupt::listen().unwrap(), async |_| Ok(())).await;
+    let report = failover::report(&plan, &result.unwrap());
+    assert!(
+        report
+            .first_missing()
+            .unwrap()
+            .contains("has not recovered")
+    );
+    assert!(report.series.unwrap()["mb_per_s"].is_array());
 }
 
 #[tokio::test]

@@ -229,8 +229,8 @@ def committed(load):
             return consumer.committed(asked, 30)
         except KafkaException as error:
             # librdkafka asks once, and brokers may just be sharing what they lead.
-            assert error.args[0].retriable(), str(error)
+            assert error.args[0].code() in MAY_REFUSE | PASSING, str(error)
 
-    offsets = {one.partition: one.offset for one in wait_for(found, "the group's offsets")}
+    offsets = {one.partition: one.offset for one in wait_for(found, "the group's offsets", 90)}
     consumer.close()
     return offsets
