@@ -363,6 +363,8 @@ pub const RAFT_PURGE_ENTRIES: u64 = 256;
 pub const SNAPSHOT_STATES_BYTES: usize = 512 << 20;
 /// Snapshot data handed to the writer and not written yet.
 pub const SNAPSHOT_WRITE_BYTES: usize = 16 << 20;
+/// How fast a broker sends new replicas their first copies, all together, unless `leader.replication.throttled.rate` is set.
+pub const FIRST_COPY_BYTES_PER_S: u64 = 100 << 20;
 /// Snapshots on their way to one peer; those of other groups wait.
 pub const SNAPSHOT_TRANSFERS: usize = 2;
 /// How long the other side of a snapshot transfer may be silent.

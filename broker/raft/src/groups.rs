@@ -202,7 +202,8 @@ impl Groups {
             .store(expiration_ms, Ordering::Relaxed);
     }
 
-    /// Bytes of old records that may leave this node in a second for other replicas, all together; `None`: no bound.
+    /// Bytes of old records that may leave this node in a second for other replicas, all together. `None`: only first
+    /// copies for learners are bounded, by [`ottla_proto::limits::FIRST_COPY_BYTES_PER_S`].
     pub fn set_old_records_rate(&self, bytes_per_second: Option<u64>) {
         self.peers.throttle.set(bytes_per_second);
     }

@@ -24,7 +24,7 @@ use crate::off_reactor;
 use crate::rows;
 use crate::state::PartitionState;
 use crate::storage::SnapshotData;
-use crate::throttle::Throttle;
+use crate::throttle::{Purpose, Throttle};
 use crate::tombstones;
 use crate::transport::{Channel, ConnectError, Connection};
 use crate::types::{TypeConfig, Vote};
@@ -89,11 +89,12 @@ pub(crate) async fn get(receiver: &mut mpsc::Receiver<Frame>) -> Result<Kind, Tr
 /// Sends data when its time has come.
 pub(crate) async fn put_data(
     throttle: &Throttle,
+    purpose: Purpose,
     sender: &mpsc::Sender<Frame>,
     data: Data,
 ) -> Result<(), TransferError> {
     let bytes = data.batches.iter().map(Bytes::len).sum();
-    let mut turn = pin!(throttle.pass(bytes));
+    let mut turn = pin!(throttle.pass(bytes, purpose));
     let mut silence = interval(Duration::from_millis(SNAPSHOT_SILENCE_MS / 4));
     loop {
         tokio::select! {
@@ -133,8 +134,20 @@ pub(crate) async fn send(
     let gone = off_reactor(move || tombstones::ends(&**log.store(), log.id)).await?;
     send_states(&image, &gone, &sender).await?;
     let haves = receive_haves(&mut receiver, image.partitions.len()).await?;
+    let is_voter = image
+        .checkpoint
+        .membership
+        .voter_ids()
+        .any(|id| id == client.to);
+    let is_awaited = is_voter || client.log.id == METADATA_GROUP;
     for (index, (id, state)) in image.partitions.iter().enumerate() {
-        send_data(client, *id, state, haves.get(&id.0), &sender).await?;
+        let have = haves.get(&id.0);
+        let purpose =
+            match is_awaited || have.is_some_and(|have| have.end_offset > state.log_start_offset) {
+                true => Purpose::CatchUp,
+                false => Purpose::FirstCopy,
+            };
+        send_data(client, *id, state, have, purpose, &sender).await?;
         // A receiver that has failed says so while data is still on its way.
         if index % 64 == 0
             && let Ok(frame) = receiver.try_recv()
@@ -217,6 +230,7 @@ async fn send_data(
     id: PartitionId,
     state: &PartitionState,
     have: Option<&SnapshotHave>,
+    purpose: Purpose,
     sender: &mpsc::Sender<Frame>,
 ) -> Result<(), TransferError> {
     let (log, throttle) = (&client.log, &*client.throttle);
@@ -241,7 +255,7 @@ async fn send_data(
         let Some((_, last)) = span else {
             // Trimmed or compacted away since. A replacement is told all the same.
             if replace {
-                put_data(throttle, sender, read.data(id, true)).await?;
+                put_data(throttle, purpose, sender, read.data(id, true)).await?;
             }
             return Ok(());
         };
@@ -249,7 +263,7 @@ async fn send_data(
             return Err(TransferError::Changed(id));
         }
         next = last + 1;
-        put_data(throttle, sender, read.data(id, replace)).await?;
+        put_data(throttle, purpose, sender, read.data(id, replace)).await?;
         replace = false;
     }
     Ok(())

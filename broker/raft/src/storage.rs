@@ -17,7 +17,7 @@ use crate::install::Image;
 use crate::off_reactor;
 use crate::read_back::record_bytes;
 use crate::rows::Checkpoint;
-use crate::throttle::Throttle;
+use crate::throttle::{Purpose, Throttle};
 use crate::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 
 /// The log, and its reader.
@@ -70,7 +70,9 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         let log = self.log.clone();
         let read = move || log.entries_with_data(start, end, GROUP_ENTRY_BYTES);
         let found = off_reactor(read).await?;
-        self.throttle.pass(record_bytes(&found)).await;
+        self.throttle
+            .pass(record_bytes(&found), Purpose::CatchUp)
+            .await;
         Ok(found)
     }
 }

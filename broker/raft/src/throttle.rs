@@ -4,8 +4,22 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use ottla_proto::limits::FIRST_COPY_BYTES_PER_S;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+
+/// Timers know no less. A shorter wait is not made, and adds to the next one.
+const WAIT_MIN: Duration = Duration::from_millis(1);
+
+/// What bytes are for, which decides where no rate is set.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Purpose {
+    /// A partition for a learner that has nothing of it. No majority waits for that, and nobody may have asked for it, so
+    /// it always has a rate.
+    FirstCopy,
+    /// All else has none, so that a replica catches up however fast producers are.
+    CatchUp,
+}
 
 /// Bytes go in the order in which they asked, each as soon as those before it have had their time.
 #[derive(Default)]
@@ -17,7 +31,7 @@ pub(crate) struct Throttle {
 
 #[derive(Default)]
 struct State {
-    /// `None`: no bound.
+    /// `None`: as the [`Purpose`] has it.
     bytes_per_second: Option<u64>,
     /// When what was asked for has had its time.
     free_at: Option<Instant>,
@@ -39,9 +53,9 @@ impl Throttle {
     }
 
     /// Waits until `bytes` may go.
-    pub async fn pass(&self, bytes: usize) {
+    pub async fn pass(&self, bytes: usize, purpose: Purpose) {
         let changed = self.changed.notified();
-        if let Some(at) = self.take(bytes) {
+        if let Some(at) = self.take(bytes, purpose) {
             tokio::select! {
                 () = sleep_until(at) => {}
                 () = changed => {}
@@ -54,19 +68,20 @@ impl Throttle {
         let free_at = self.state().free_at;
         match free_at.is_some_and(|at| at > Instant::now() + wait) {
             true => Err(()),
-            false => Ok(self.take(bytes)),
+            false => Ok(self.take(bytes, Purpose::CatchUp)),
         }
     }
 
     /// When `bytes` may go; `None` is now.
-    fn take(&self, bytes: usize) -> Option<Instant> {
+    fn take(&self, bytes: usize, purpose: Purpose) -> Option<Instant> {
         let mut state = self.state();
-        let rate = state.bytes_per_second?.max(1);
+        let unset = (purpose == Purpose::FirstCopy).then_some(FIRST_COPY_BYTES_PER_S);
+        let rate = state.bytes_per_second.or(unset)?.max(1);
         let now = Instant::now();
         let at = state.free_at.filter(|at| *at > now).unwrap_or(now);
         let micros = (bytes as u128 * 1_000_000 / u128::from(rate)) as u64;
         state.free_at = at.checked_add(Duration::from_micros(micros));
-        (at > now).then_some(at)
+        (at >= now + WAIT_MIN).then_some(at)
     }
 }
 
@@ -74,16 +89,29 @@ impl Throttle {
 mod tests {
     use std::sync::Arc;
 
+    use super::Purpose::{CatchUp, FirstCopy};
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn first_copies_alone_have_a_rate_until_one_is_set() {
+        let (throttle, bytes) = (Throttle::default(), FIRST_COPY_BYTES_PER_S as usize);
+        let after = |ms| Some(Instant::now() + Duration::from_millis(ms));
+        assert_eq!(throttle.take(bytes, FirstCopy), None);
+        assert_eq!(throttle.take(bytes, CatchUp), None);
+        assert_eq!(throttle.take(bytes, FirstCopy), after(1000));
+        throttle.set(Some(10 * FIRST_COPY_BYTES_PER_S));
+        assert_eq!(throttle.take(bytes, FirstCopy), None);
+        assert_eq!(throttle.take(bytes, FirstCopy), after(100));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn another_rate_counts_for_who_waits_already() {
         let throttle = Arc::new(Throttle::default());
         throttle.set(Some(1));
-        throttle.pass(1 << 30).await;
+        throttle.pass(1 << 30, CatchUp).await;
         let waiting = tokio::spawn({
             let throttle = throttle.clone();
-            async move { throttle.pass(1).await }
+            async move { throttle.pass(1, CatchUp).await }
         });
         tokio::time::sleep(Duration::from_secs(3600)).await;
         assert!(!waiting.is_finished());
@@ -96,19 +124,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn bytes_go_at_the_rate() {
         let throttle = Throttle::default();
-        assert_eq!(throttle.take(1 << 30), None);
+        assert_eq!(throttle.take(1 << 30, CatchUp), None);
         throttle.set(Some(1000));
         let began = Instant::now();
         let mut waited = Vec::new();
         for _ in 0..4 {
-            let at = throttle.take(500).unwrap_or(began);
+            let at = throttle.take(500, CatchUp).unwrap_or(began);
             waited.push((at - began).as_millis());
         }
         assert_eq!(waited, [0, 500, 1000, 1500]);
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert_eq!(throttle.take(1), None, "time that was not used is gone");
-        assert!(throttle.take(1).is_some());
+        assert_eq!(
+            throttle.take(1, CatchUp),
+            None,
+            "time that was not used is gone"
+        );
+        assert!(throttle.take(1, CatchUp).is_some());
         throttle.set(None);
-        assert_eq!(throttle.take(1 << 30), None);
+        assert_eq!(throttle.take(1 << 30, CatchUp), None);
     }
 }

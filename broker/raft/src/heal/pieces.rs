@@ -23,6 +23,7 @@ use crate::off_reactor;
 use crate::partition::Partition;
 use crate::snapshot_send::{Read, TransferError, get, index_row, put, put_data};
 use crate::staged::is_as_long_as_it_says;
+use crate::throttle::Purpose;
 use crate::tombstones::{put_tombstones_end, tombstones_end};
 use crate::transport::{Channel, Connection, node_of};
 use crate::wire;
@@ -260,7 +261,7 @@ async fn answer_one(
     let last = read.batches.last().and_then(|batch| batch_span(batch));
     let mut data = read.data(id, false);
     data.end_offset = last.map_or(end, |(_, last)| last + 1);
-    put_data(&group.throttle, sender, data).await
+    put_data(&group.throttle, Purpose::CatchUp, sender, data).await
 }
 
 impl Group {

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use ottla_log::{StateKey, Store, Tag};
 use ottla_proto::ids::{LogPosition, NodeId};
+use ottla_proto::limits::FIRST_COPY_BYTES_PER_S;
 use ottla_raft::{Group, MembershipError, Outcome, node_of, replica_id};
 
-use crate::harness::{Cluster, GROUP, WAIT, batch, read, replica, values};
+use crate::harness::{Cluster, GROUP, WAIT, batch, read, replica, sized_batch, values};
 
 /// Appends to one group until told to stop; what was acknowledged.
 fn load(group: Arc<Group>, stop: Arc<AtomicBool>) -> tokio::task::JoinHandle<Vec<(i64, u64)>> {
@@ -29,6 +30,31 @@ fn load(group: Arc<Group>, stop: Arc<AtomicBool>) -> tokio::task::JoinHandle<Vec
         }
         acknowledged
     })
+}
+
+/// By the paused clock, on which only waiting takes time.
+#[tokio::test(start_paused = true)]
+async fn a_new_replica_is_throttled_though_no_rate_is_set() {
+    const BATCHES: u64 = 100;
+    const BATCH_BYTES: usize = 1 << 20;
+    let mut cluster = Cluster::start(1, 1).await;
+    let group = cluster.group(cluster.leader().await);
+    for value in 0..BATCHES {
+        let batch = sized_batch(1, 1, value, None, BATCH_BYTES);
+        cluster.append(vec![batch]).await;
+    }
+    let mut took = Vec::new();
+    for (new, rate) in [(2, None), (3, Some(u64::MAX))] {
+        cluster.groups(1).set_old_records_rate(rate);
+        cluster.run(new, replica(new), &[]).await;
+        let began = tokio::time::Instant::now();
+        group.add_learner(replica(new), WAIT).await.expect("added");
+        let caught_up = group.wait_caught_up(replica(new), WAIT).await;
+        caught_up.expect("caught up");
+        took.push(began.elapsed().as_secs_f64());
+    }
+    let least = ((BATCHES - 2) * BATCH_BYTES as u64) as f64 / FIRST_COPY_BYTES_PER_S as f64;
+    assert!(took[0] >= least && took[1] < least, "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -156,7 +156,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "leader.replication.throttled.rate",
         "9223372036854775807",
         "Bytes a second of old records that leave this broker for other replicas, all together: those that are new, \
-         or were away.",
+         or were away. While it has its default, only the first copies for new replicas are bounded, to 100 MiB a second.",
     )
     .at_least(0)
     .per_broker(),
