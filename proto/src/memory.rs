@@ -42,6 +42,8 @@ pub struct MemoryShares {
 
 impl MemoryShares {
     pub const MEMTABLES: i32 = 4;
+    /// Larger ones take in no more a second, and make a start after a crash longer.
+    pub const MEMTABLE_BYTES_MAX: usize = 64 << 20;
     /// Buffers of decompressed records at a time: two batches that are looked into, and one that
     /// compaction reads, writes anew and compresses, however many threads it has.
     pub const DECOMPRESSIONS: u64 = 5;
@@ -56,11 +58,11 @@ impl MemoryShares {
             let bytes = budget_bytes / of * parts;
             usize::try_from(bytes.min(2048 * MB)).unwrap_or(usize::MAX)
         };
-        let memtable = share(1, 16).min(128 * MB as usize);
+        let memtable = share(1, 16).min(Self::MEMTABLE_BYTES_MAX);
         MemoryShares {
             budget_bytes,
             memtable_bytes: memtable,
-            small_memtable_bytes: memtable / 8,
+            small_memtable_bytes: share(1, 128).min(Self::MEMTABLE_BYTES_MAX / 4),
             block_cache_bytes: share(1, 16),
             tail_cache_bytes: share(1, 16),
             append_queue_bytes: share(1, 16),

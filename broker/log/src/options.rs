@@ -1,5 +1,4 @@
-//! RocksDB's settings. Measured with 64 KB batches, 2,000 partitions and one fsync per megabyte:
-//! these reach 0.84 to 0.96 of a raw fsynced file, RocksDB's defaults 0.3.
+//! RocksDB's settings. Those of logs and flushes were measured together: docs/decisions/0032-short-logs-buffered-flushes.md.
 
 use ottla_proto::memory::MemoryShares;
 use rocksdb::{
@@ -14,7 +13,10 @@ const MB: usize = 1 << 20;
 /// From here on RocksDB begins another manifest, unless it would be as large: it is read at each start, and by the monitor
 /// whenever it has changed.
 const MANIFEST_BYTES: usize = 4 * MB;
-const FLUSH_PIECE_BYTES: u64 = 128 << 10;
+const FLUSH_PIECE_BYTES: u64 = 256 << 10;
+/// Three of the largest memtables: so few write-ahead logs that each is used again, and soon. Syncing what overwrites a file
+/// takes a third of the time of syncing what makes one grow.
+const LOGS_BYTES_MAX: u64 = 3 * MemoryShares::MEMTABLE_BYTES_MAX as u64;
 /// How fast the last memtable fills while flushes lag behind. Not slowed down, writers stood still for one or two seconds until
 /// a flush was done; the default of 16 MB/s delays each megabyte by 62 ms.
 const DELAYED_WRITE_BYTES_PER_S: u64 = 64 << 20;
@@ -32,10 +34,15 @@ pub struct StoreOptions {
 }
 
 impl StoreOptions {
-    /// The write-ahead logs together; then the oldest memtables are flushed. It is what a start after a
-    /// crash replays into memory, at most.
-    pub(crate) fn logs_bytes(&self) -> u64 {
-        2 * self.memory.memtable_bytes as u64 * MemoryShares::MEMTABLES as u64
+    /// The write-ahead logs together; then the oldest memtables are flushed. It is about what a start after a
+    /// crash replays.
+    fn logs_bytes(&self) -> u64 {
+        (2 * self.unflushed_bytes_max()).min(LOGS_BYTES_MAX)
+    }
+
+    /// All memtables of records together.
+    fn unflushed_bytes_max(&self) -> u64 {
+        self.memory.memtable_bytes as u64 * MemoryShares::MEMTABLES as u64
     }
 
     /// Sizes of memtables, by column family.
@@ -74,15 +81,14 @@ pub(crate) fn database(options: &StoreOptions) -> Options {
     // Each log names the one before it: a missing or cut one is noticed.
     db.set_track_and_verify_wals(true);
     db.set_wal_bytes_per_sync(MB as u64);
-    db.set_bytes_per_sync(MB as u64);
-    // What a flush writes at a time: each sync of the log waits for the piece under way. With 4 MB a third less
-    // was written in all, and p99 was twice as long.
+    // Flushes go through the page cache, so that the next piece is made while the disk takes the last one. They wait for
+    // that one before they hand over another: each sync of the log queues behind what is under way.
+    db.set_bytes_per_sync(FLUSH_PIECE_BYTES);
+    db.set_strict_bytes_per_sync(true);
     db.set_writable_file_max_buffer_size(FLUSH_PIECE_BYTES);
     db.set_delayed_write_rate(DELAYED_WRITE_BYTES_PER_S);
     // There is one writer thread, so the concurrent memtable only costs.
     db.set_allow_concurrent_memtable_write(false);
-    // A third of the CPU of buffered flushes; what is read again comes from the tail cache.
-    db.set_use_direct_io_for_flush_and_compaction(true);
     db.set_advise_random_on_open(false);
     // Two flushes at a time. One takes all memtables that wait, and frees none before it has written all: writers stood
     // still for up to two seconds meanwhile.
@@ -101,7 +107,7 @@ pub(crate) fn database(options: &StoreOptions) -> Options {
 pub(crate) fn column_families(options: &StoreOptions, roomy: bool) -> Vec<ColumnFamilyDescriptor> {
     let memtable = |bytes: usize| {
         if roomy {
-            2 * options.logs_bytes() as usize
+            4 * options.unflushed_bytes_max() as usize
         } else {
             bytes
         }

@@ -62,6 +62,28 @@ fn reclaimer(store: &RocksStore) -> Reclaimer {
     Reclaimer::new(compactor, store.health.clone(), store.freed.clone())
 }
 
+/// One small row keeps all logs from its own on, until it is flushed.
+#[test]
+fn logs_are_let_go_soon_however_much_memory_there_is() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = StoreOptions::new(MemoryShares::of(64 << 30));
+    let store = RocksStore::open(folder.path(), &options).unwrap();
+    put(&store, 1).unwrap();
+    let body = Bytes::from(vec![7; 1 << 20]);
+    for base_offset in 0..250 {
+        let batch = Op::PutBatch {
+            partition: PartitionId(1),
+            base_offset,
+            head: Bytes::new(),
+            body: body.clone(),
+        };
+        store.write(vec![batch]).unwrap();
+    }
+    let rows = "rocksdb.num-entries-active-mem-table";
+    let unflushed = store.db.inner.property_int_value_cf(&store.db.raft(), rows);
+    assert_eq!(unflushed.unwrap(), Some(0));
+}
+
 /// Whatever is flushed in between: see `delete_range` in `writer.rs`.
 #[test]
 fn an_empty_deletion_keeps_no_later_start_from_replaying() {
