@@ -85,6 +85,11 @@ impl Network {
 
     fn connect(&self) -> Result<(), String> {
         let (hub, host) = (self.hub(), host_port(self.number));
+        // Clients of a round that fails outlive its network, and would dial it by the default route. This one stays.
+        let subnet = self.address_of(0);
+        ip(&format!(
+            "route replace unreachable {subnet}/24 metric 4096"
+        ))?;
         ip(&format!("netns add {hub}"))?;
         ip(&format!("-n {hub} link add bridge type bridge"))?;
         ip(&format!("-n {hub} link set bridge up"))?;
@@ -121,7 +126,7 @@ impl Network {
         self.address_of(CLIENTS)
     }
 
-    /// RFC 2544's block for benchmarks, which no route leads to.
+    /// RFC 2544's block for benchmarks.
     fn address_of(&self, host: u8) -> Ipv4Addr {
         Ipv4Addr::new(198, 18, self.number, host)
     }

@@ -164,6 +164,8 @@ impl Fault {
             Fault::PauseController(id) => controller(hosts, *id).pause(),
             Fault::Wipe(id) => wipe(hosts, *id).await,
             Fault::Rot(id) => {
+                // On a disk that was wiped a moment ago there is no database yet.
+                hosts.node(*id).wait_until_up().await;
                 hosts.node(*id).kill9();
                 flush_at_start(hosts.node(*id));
                 hosts.node(*id).spawn();
