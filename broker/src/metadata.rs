@@ -6,9 +6,12 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use ottla_controller::{AppendError, MetadataLog};
+use ottla_log::StoreError;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::ids::{METADATA_PARTITION, NodeId};
-use ottla_proto::limits::{FETCH_READ_BYTES, METADATA_COMMIT_WAIT_MS, VOTER_SILENT_MS};
+use ottla_proto::limits::{
+    FETCH_READ_BYTES, HEAL_LOOK_MS, METADATA_COMMIT_WAIT_MS, VOTER_SILENT_MS,
+};
 use ottla_proto::metadata::{self, Content, Follower, Image, MetadataRecord};
 use ottla_proto::peer::Voter;
 use ottla_raft::{Command, Group, GroupStatus, Outcome, Partition, Waiter, node_of, off_reactor};
@@ -213,8 +216,14 @@ impl Metadata {
         let unreadable = |offset, reason: String| Unreadable { offset, reason };
         let (group, partition) = (self.0.group.clone(), self.0.partition.clone());
         let read = move || group.read(&partition, next, end, FETCH_READ_BYTES);
-        let segments = off_reactor(read).await;
-        let segments = segments.map_err(|e| unreadable(next, e.to_string()))?;
+        let segments = match off_reactor(read).await {
+            // The group takes it from another replica, or says in the log why it can't.
+            Err(StoreError::Healing(_)) => {
+                tokio::time::sleep(Duration::from_millis(HEAL_LOOK_MS)).await;
+                return Ok(next);
+            }
+            read => read.map_err(|e| unreadable(next, e.to_string()))?,
+        };
         let bytes = bytes::Bytes::from(segments.concat());
         let mut reached = next;
         for batch in batch::split(bytes).map_err(|e| unreadable(next, e.to_string()))? {

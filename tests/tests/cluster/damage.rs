@@ -273,3 +273,36 @@ async fn a_damaged_table_is_left_to_others_until_the_folder_is_new() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_metadata_heals_at_the_start() {
+    alone(300, "damaged metadata", async |_| {
+        let mut cluster = Cluster::start(&[]).await;
+        // So long that its batch lies in a blob file.
+        let name = "long".repeat(60);
+        let topic = Topic {
+            name: &name,
+            partitions: 50,
+            configs: &[("retention.ms", "-1")],
+        };
+        let mut connection = cluster.connect(1).await;
+        connection.create_topic(topic).await.expect("a topic");
+        // After the first start it has the topic for certain.
+        for _ in 0..2 {
+            flush(cluster.node(1)).await;
+            cluster.wait_until_whole().await;
+        }
+        let node = cluster.node(1);
+        node.terminate().await;
+        let found = find(&files(&node.data(), ".blob"), name.as_bytes());
+        let (file, at) = found.expect("the topic's record is in a file");
+        flip(&file, at, 0);
+        node.restart().await;
+        cluster.wait_until_whole().await;
+        let told = cluster.connect(1).await.metadata(&name).await;
+        assert_eq!(told.expect("answered").topics[0].partitions.len(), 50);
+        let log = cluster.log(1);
+        assert!(log.contains("partition p0, from offset"), "{log}");
+    })
+    .await;
+}
