@@ -147,7 +147,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// SIGTERM for all, together: who is left alone may have nobody to say goodbye to.
-    pub async fn terminate(&mut self) -> Result<()> {
+    async fn terminate(&mut self) -> Result<()> {
         let mut ends = JoinSet::new();
         for process in self.processes.iter_mut().filter_map(Option::take) {
             ends.spawn(process.terminate());

@@ -76,7 +76,8 @@ impl<'a> Round<'a> {
         }
         let measured = measured?;
         if measured.is_some() {
-            round.cluster.terminate().await?;
+            // Killed, as their files go anyway: the last of Kafka's controllers may wait minutes for a quorum to stop.
+            drop(round);
             std::fs::remove_dir_all(folder).map_err(|cause| {
                 LoadError::system(format!("cannot remove {}", folder.display()), cause)
             })?;
