@@ -12,7 +12,7 @@ use ottla_wire::batch::{self, BatchError, BatchHeader, ControlType};
 use tokio::sync::Semaphore;
 
 use super::clocks::Clocks;
-use crate::topics::Replica;
+use crate::partitions::topics::Replica;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {

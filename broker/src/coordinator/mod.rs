@@ -12,6 +12,7 @@
 
 mod bounds;
 mod clocks;
+pub mod lag;
 mod load;
 mod offsets_topic;
 mod replies;
@@ -30,10 +31,10 @@ use ottla_proto::limits::{COORDINATOR_LOADS, COORDINATOR_QUEUE, GROUP_RECORD_OVE
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::controllers::Controllers;
-use crate::leaderships;
+use crate::controller_client::Controllers;
 use crate::metadata::Metadata;
-use crate::topics::{Replica, ServedTopic, Topics};
+use crate::metadata::replicas::newest_leader;
+use crate::partitions::topics::{Replica, ServedTopic, Topics};
 use bounds::Bounds;
 use clocks::Clocks;
 pub use offsets_topic::OFFSETS_TOPIC;
@@ -102,7 +103,7 @@ impl Coordinators {
         let group = partition.and_then(|p| image.group(p.group));
         let group = group.ok_or(CoordinatorError::NotAvailable)?;
         let heard = replica.and_then(|r| r.group.heard_leader());
-        let (leader, _) = leaderships::newest_leader(group, heard);
+        let (leader, _) = newest_leader(group, heard);
         let leader = leader.filter(|id| *id != own_id);
         leader.ok_or(CoordinatorError::NotAvailable)
     }

@@ -8,8 +8,8 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::CoordinatorError;
-use crate::controllers::Controllers;
-use crate::topics::{ServedTopic, Topics};
+use crate::controller_client::Controllers;
+use crate::partitions::topics::{ServedTopic, Topics};
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 

@@ -27,7 +27,8 @@ use super::bounds::{Bounds, Part};
 use super::clocks::Clocks;
 use super::load::load;
 use super::replies::Replies;
-use crate::topics::{Replica, append_command};
+use crate::base::append::append_command;
+use crate::partitions::topics::Replica;
 
 pub type Answer = Result<Response, CoordinatorError>;
 

@@ -22,7 +22,7 @@ use super::bounds::Bounds;
 use super::clocks::Clocks;
 use super::task::{Request, Task};
 use super::{CoordinatorError, ask};
-use crate::topics::Replica;
+use crate::partitions::topics::Replica;
 
 const WAIT: Duration = Duration::from_secs(10);
 

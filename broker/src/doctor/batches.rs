@@ -11,7 +11,7 @@ use ottla_wire::batch::{self, BatchHeader};
 use super::catalog::{Catalog, Standing};
 use super::report::{Check, Finding, PartitionFound, PartitionRow};
 use super::rows::Stored;
-use crate::progress::Progress;
+use crate::base::progress::Progress;
 
 /// Reads all of a partition.
 pub fn check(

@@ -28,8 +28,8 @@ use std::time::Instant;
 use ottla_log::verify::{self, LockError, Offline};
 use ottla_proto::limits::DOCTOR_THREADS;
 
-use crate::identity::{Identity, IdentityError};
-use crate::progress::Progress;
+use crate::base::identity::{Identity, IdentityError};
+use crate::base::progress::Progress;
 use catalog::Catalog;
 use report::{Check, Finding, Report};
 use rows::Stored;

@@ -12,7 +12,7 @@ use ottla_proto::ids::PartitionId;
 use ottla_proto::limits::DOCTOR_FINDINGS;
 
 use super::json::Object;
-use crate::identity::Identity;
+use crate::base::identity::Identity;
 
 /// What was checked; each is a line of the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

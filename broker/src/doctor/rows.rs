@@ -9,8 +9,8 @@ use ottla_raft::verify::{self, GroupCheck, GroupEnd, PartitionEnd};
 
 use super::catalog::{Catalog, Standing};
 use super::report::{Check, Finding, Report};
-use crate::cleaner::CleanerState;
-use crate::identity::Identity;
+use crate::base::identity::Identity;
+use crate::cleanup::cleaner::CleanerState;
 
 pub struct Stored {
     /// Without their partitions, which stand in `ends`.

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use ottla_log::verify::{self, Copied, Offline};
 
 use super::DoctorError;
-use crate::identity::Identity;
-use crate::progress::Progress;
+use crate::base::identity::Identity;
+use crate::base::progress::Progress;
 
 pub fn run(folder: &Path, to: &Path) -> ExitCode {
     let progress = Progress::new(io::stderr().is_terminal());

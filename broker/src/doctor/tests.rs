@@ -14,10 +14,10 @@ use ottla_wire::batch::{BatchBuilder, BatchHeader, patch_head, retain};
 use uuid::Uuid;
 
 use super::report::Report;
-use crate::cleaner::CleanerState;
-use crate::identity::{Folder, Identity};
-use crate::progress::Progress;
-use crate::topics::append_command;
+use crate::base::append::append_command;
+use crate::base::identity::{Folder, Identity};
+use crate::base::progress::Progress;
+use crate::cleanup::cleaner::CleanerState;
 
 const GROUP: GroupId = GroupId(1);
 const PLAIN: PartitionId = PartitionId(1);

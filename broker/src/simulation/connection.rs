@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::process::Process;
 use super::world::World;
-use crate::api::{self, Peer};
-use crate::services::Services;
+use crate::kafka::api::{self, Peer};
+use crate::kafka::services::Services;
 
 /// A request without its length, and where its answer goes.
 type Asked = (Bytes, oneshot::Sender<Bytes>);

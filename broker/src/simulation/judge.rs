@@ -17,7 +17,7 @@ use super::clients::{PARTITIONS, TOPIC};
 use super::journal::Journal;
 use super::process::Process;
 use super::world::World;
-use crate::topics::Replica;
+use crate::partitions::topics::Replica;
 
 const LOOK_MS: u64 = 10;
 const READ_BYTES: usize = 1 << 20;

@@ -14,11 +14,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::world::World;
-use crate::calls::{CallError, Calls};
-use crate::control::ControlService;
-use crate::identity::Identity;
-use crate::node::{Node, Quorum};
-use crate::services::Services;
+use crate::base::identity::Identity;
+use crate::cluster::control_service::ControlService;
+use crate::controller_client::rpc::{CallError, Calls};
+use crate::kafka::services::Services;
+use crate::server::node::{Node, Quorum};
 
 /// Tasks that end with their process.
 #[derive(Clone)]

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::Broken;
 use super::journal::Journal;
 use super::process::Process;
-use crate::identity::Identity;
+use crate::base::identity::Identity;
 
 const CLUSTER: &str = "simulated";
 /// Where wall clocks begin, ms since 1970.

@@ -5,8 +5,8 @@ use std::fmt::Write;
 use ottla_proto::limits::DOCTOR_TABLE_ROWS;
 
 use super::{Check, Finding, PartitionRow, Report};
+use crate::base::progress::size;
 use crate::doctor::json::Object;
-use crate::progress::size;
 
 impl Report {
     fn total(&self) -> PartitionRow {

@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::target::{File, Target};
 use super::{Meter, S3Options};
-use crate::net::trace;
+use crate::clients::egress_policy::trace;
 
 /// Documents of one request.
 const BATCH: i64 = 1000;

@@ -25,7 +25,7 @@ use clap::{Args, Subcommand};
 use ottla_connect::audit::{HmacKey, MANIFESTS, Verifier, parse_manifest_name};
 use ottla_connect::config::Secret;
 
-use crate::system::read_text;
+use crate::base::system::read_text;
 use chain::Walk;
 use heads::Heads;
 use names::Names;

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::Outcome;
 use super::remote::{ask, get};
-use crate::net::path_part;
+use crate::clients::egress_policy::path_part;
 
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 

@@ -8,8 +8,8 @@ use reqwest::{Client, Method};
 use serde_json::Value;
 
 use super::{Outcome, runtime};
-use crate::http::exchange;
-use crate::net::path_part;
+use crate::clients::egress_policy::path_part;
+use crate::clients::http::exchange;
 
 const ASK_WAIT: Duration = Duration::from_secs(60);
 /// Longest answer of a worker: all its connectors with their configurations.

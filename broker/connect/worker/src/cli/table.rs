@@ -9,9 +9,9 @@ use ottla_connect::config::{Props, files};
 use ottla_connect::time::{Zone, parse_iso};
 
 use super::{Outcome, Rest, named_text, remote};
-use crate::net::path_part;
-use crate::s3::table::{Question, statements};
-use crate::system::{System, now_ms};
+use crate::base::system::{System, now_ms};
+use crate::clients::egress_policy::path_part;
+use crate::sinks::s3::table::{Question, statements};
 
 #[derive(Args)]
 pub struct TableCommand {

@@ -12,8 +12,8 @@ use axum::response::{IntoResponse, Response};
 use percent_encoding::percent_decode_str;
 
 use super::{Api, BODY_BYTES_MAX, RestError};
-use crate::herder::Place;
-use crate::http;
+use crate::clients::http;
+use crate::runtime::herder::Place;
 
 /// Stopping tasks takes a while.
 const FORWARD_WAIT: Duration = Duration::from_secs(90);
@@ -73,7 +73,7 @@ async fn forward(url: &str, request: Request) -> Result<Response, String> {
         url.trim_end_matches('/'),
         parts.uri.path()
     );
-    let wrong = |e: reqwest::Error| crate::net::trace(&e);
+    let wrong = |e: reqwest::Error| crate::clients::egress_policy::trace(&e);
     let client = reqwest::Client::builder()
         .timeout(FORWARD_WAIT)
         .no_proxy()

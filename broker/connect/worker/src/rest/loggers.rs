@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 
 use super::{Answer, Arguments, RestError};
-use crate::loggers::{LevelError, Loggers, loggers};
+use crate::base::loggers::{LevelError, Loggers, loggers};
 
 fn here() -> Result<&'static Loggers, RestError> {
     let none = || RestError::new(StatusCode::NOT_FOUND, "This process has no log");

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Answer, Api, RestError, blocking};
-use crate::groups::{self, Lag};
-use crate::herder::Herder;
-use crate::worker::WorkerError;
+use crate::base::error::WorkerError;
+use crate::clients::group_offsets::{self, Lag};
+use crate::runtime::herder::Herder;
 
 #[derive(Deserialize, Serialize)]
 struct Offsets {
@@ -57,7 +57,7 @@ fn client(error: String) -> RestError {
 
 fn lags(herder: &dyn Herder, name: &str) -> Result<Vec<Lag>, RestError> {
     let info = herder.info(name)?;
-    groups::lags(herder.worker().props(), &info.config).map_err(client)
+    group_offsets::lags(herder.worker().props(), &info.config).map_err(client)
 }
 
 pub async fn read(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
@@ -111,7 +111,7 @@ pub async fn alter(Held(api): Held<Api>, Path(name): Path<String>, body: Bytes) 
             }
         });
         let offsets = offsets.collect::<Result<Vec<_>, _>>()?;
-        groups::alter(api.herder.worker().props(), &config, &offsets)?;
+        group_offsets::alter(api.herder.worker().props(), &config, &offsets)?;
         let message = "The offsets for this connector have been altered successfully";
         Ok(Json(json!({ "message": message })).into_response())
     })
@@ -122,7 +122,7 @@ pub async fn reset(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
     blocking(move || {
         let config = stopped(&api.herder, &name)?;
         let worker = api.herder.worker();
-        groups::reset(worker.props(), &config, worker.runtime()).map_err(client)?;
+        group_offsets::reset(worker.props(), &config, worker.runtime()).map_err(client)?;
         let message = "The offsets for this connector have been reset successfully";
         Ok(Json(json!({ "message": message })).into_response())
     })

@@ -10,8 +10,8 @@ use axum::response::IntoResponse;
 use serde_json::json;
 
 use super::{Answer, Api, RestError, blocking};
-use crate::groups;
-use crate::worker::WorkerError;
+use crate::base::error::WorkerError;
+use crate::clients::group_offsets;
 
 /// As the worker's file says.
 fn allowed(api: &Api, key: &str, otherwise: &str) -> Result<(), RestError> {
@@ -29,7 +29,7 @@ pub async fn read(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
     tracked(&api)?;
     blocking(move || {
         let info = api.herder.info(&name)?;
-        let topics = groups::topics(api.herder.worker().props(), &info.config);
+        let topics = group_offsets::topics(api.herder.worker().props(), &info.config);
         let topics = topics.map_err(|e| RestError::from(WorkerError::Client(e)))?;
         Ok(Json(json!({ name: {"topics": topics} })).into_response())
     })

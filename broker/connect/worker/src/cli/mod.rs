@@ -1,0 +1,292 @@
+//! `ottla connect-standalone`, `ottla connect-distributed` and `ottla connector`.
+
+pub mod embedded;
+mod follow;
+mod remote;
+mod table;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::{Args, Subcommand};
+use ottla_connect::config::{Props, files};
+use serde_json::json;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::base::error::WorkerError;
+use crate::base::system::read_text;
+use crate::modes::distributed::Distributed;
+use crate::modes::standalone::Standalone;
+use crate::rest::listener::Listening;
+use crate::runtime::herder::Herder;
+use crate::runtime::worker::{Mode, Worker};
+use crate::sinks::registry;
+
+/// What `ottla connector` does.
+#[derive(Subcommand)]
+pub enum ConnectorCommand {
+    /// Check a connector's file, and print each key that is wrong. Exit code 0: nothing is.
+    Validate {
+        /// .properties, or JSON as Kafka Connect or MSK Connect take it.
+        file: PathBuf,
+    },
+    /// Print CREATE EXTERNAL TABLE for what a S3 sink writes, for Athena and Glue.
+    Table(table::TableCommand),
+    /// Names of the connectors of a worker, with their states.
+    List {
+        #[command(flatten)]
+        worker: Rest,
+    },
+    /// A connector's state and its tasks', with what failed. Exit code 1: something has.
+    Status {
+        name: String,
+        #[command(flatten)]
+        worker: Rest,
+    },
+    /// Restart the tasks of a connector.
+    Restart {
+        name: String,
+        /// Only tasks that have failed.
+        #[arg(long)]
+        only_failed: bool,
+        #[command(flatten)]
+        worker: Rest,
+    },
+    /// How far a connector is behind, by topic-partition.
+    Lag {
+        name: String,
+        /// Show how fast it catches up, until all is delivered that is there now.
+        #[arg(long)]
+        watch: bool,
+        #[command(flatten)]
+        worker: Rest,
+    },
+    /// Send a connector's dead letters through it again, each once, however often this is called.
+    ReplayDlq {
+        name: String,
+        /// Only from this offset of the dead letter topic on, or from this time of records on (2026-03-01T12:00Z).
+        #[arg(long)]
+        from: Option<String>,
+        /// Only before this offset or time.
+        #[arg(long)]
+        to: Option<String>,
+        /// Only letters with this header, as stage=VALUE_CONVERTER or exception.message~PART. All that are given must hold.
+        #[arg(long = "where")]
+        conditions: Vec<String>,
+        #[command(flatten)]
+        worker: Rest,
+    },
+}
+
+/// Which worker to ask.
+#[derive(Args)]
+pub struct Rest {
+    /// Its REST API.
+    #[arg(long = "url", default_value = "http://localhost:8083")]
+    url: String,
+}
+
+type Outcome = Result<ExitCode, String>;
+
+/// Runs a worker until SIGTERM or SIGINT.
+pub fn standalone(worker: &Path, connectors: &[PathBuf]) -> ExitCode {
+    finish(run_standalone(worker, connectors))
+}
+
+/// Runs one worker of many until SIGTERM or SIGINT.
+pub fn distributed(worker: &Path) -> ExitCode {
+    finish(run_distributed(worker))
+}
+
+pub fn connector(command: ConnectorCommand) -> ExitCode {
+    finish(match command {
+        ConnectorCommand::Validate { file } => validate(&file),
+        ConnectorCommand::Table(command) => command.run(),
+        ConnectorCommand::List { worker } => remote::list(&worker.url),
+        ConnectorCommand::Status { name, worker } => remote::status(&worker.url, &name),
+        ConnectorCommand::Restart {
+            name,
+            only_failed,
+            worker,
+        } => remote::restart(&worker.url, &name, only_failed),
+        ConnectorCommand::Lag {
+            name,
+            watch: false,
+            worker,
+        } => remote::lag(&worker.url, &name),
+        ConnectorCommand::Lag { name, worker, .. } => follow::lag(&worker.url, &name),
+        ConnectorCommand::ReplayDlq {
+            name,
+            from,
+            to,
+            conditions,
+            worker,
+        } => {
+            let chosen = json!({"from": from, "to": to, "where": conditions});
+            follow::replay(&worker.url, &name, &chosen)
+        }
+    })
+}
+
+fn finish(outcome: Outcome) -> ExitCode {
+    outcome.unwrap_or_else(|message| {
+        for line in message.lines() {
+            eprintln!("ottla: {line}");
+        }
+        ExitCode::FAILURE
+    })
+}
+
+fn named_text(path: &Path) -> Result<(String, String), String> {
+    let name = path.display().to_string();
+    let text = read_text(path).map_err(|e| format!("{name}: {e}"))?;
+    Ok((name, text))
+}
+
+fn runtime() -> Result<Runtime, String> {
+    let built = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    built.map_err(|e| format!("no threads: {e}"))
+}
+
+/// What every worker begins with. From here on a signal stops it in order.
+struct Begun {
+    name: String,
+    runtime: Runtime,
+    signals: Signals,
+    listening: Listening,
+}
+
+fn begin(mode: Mode, file: &Path) -> Result<Begun, String> {
+    let (name, text) = named_text(file)?;
+    let props = files::parse_properties(&name, &text).map_err(|e| e.to_string())?;
+    let runtime = runtime()?;
+    let signals = runtime.block_on(async { Signals::listen() })?;
+    let listening = Listening::begin(mode, props, runtime.handle());
+    Ok(Begun {
+        listening: listening.map_err(|e| format!("{name}:\n{e}"))?,
+        name,
+        runtime,
+        signals,
+    })
+}
+
+impl Begun {
+    /// Serves the REST API until a signal, then stops.
+    fn serve(self, herder: Arc<dyn Herder>) -> Outcome {
+        self.listening.serve(herder.clone(), self.runtime.handle());
+        self.runtime.block_on(self.signals.told_to_stop());
+        tracing::info!("stopping");
+        herder.stop();
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn run_standalone(worker: &Path, connectors: &[PathBuf]) -> Outcome {
+    let texts: Vec<_> = connectors
+        .iter()
+        .map(|p| named_text(p))
+        .collect::<Result<_, _>>()?;
+    let pairs: Vec<_> = texts
+        .iter()
+        .map(|(n, t)| (n.as_str(), t.as_str()))
+        .collect();
+    let connectors = files::parse_all(&pairs).map_err(|e| e.to_string())?;
+    let begun = begin(Mode::Standalone, worker)?;
+    let herder = Arc::new(Standalone::new(
+        begun.listening.worker.clone(),
+        begun.listening.id.clone(),
+    ));
+    for connector in connectors {
+        for key in &connector.without_effect {
+            tracing::info!("connector {}: {key} has no effect here", connector.name);
+        }
+        let state = Some(connector.initial_state);
+        begun.listening.worker.trust(&connector.config);
+        let put = herder.put(&connector.name, connector.config, state, false);
+        put.map_err(|e| format!("connector {}:\n{e}", connector.name))?;
+    }
+    begun.serve(herder)
+}
+
+fn run_distributed(worker: &Path) -> Outcome {
+    let begun = begin(Mode::Distributed, worker)?;
+    let (worker, id) = (begun.listening.worker.clone(), begun.listening.id.clone());
+    let herder = Distributed::start(worker, id, begun.runtime.handle().clone());
+    let herder = herder.map_err(|e| format!("{}:\n{e}", begun.name))?;
+    begun.serve(Arc::new(herder))
+}
+
+struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    fn listen() -> Result<Signals, String> {
+        let wrong = |e: std::io::Error| format!("no signals: {e}");
+        Ok(Signals {
+            terminate: signal(SignalKind::terminate()).map_err(wrong)?,
+            interrupt: signal(SignalKind::interrupt()).map_err(wrong)?,
+        })
+    }
+
+    async fn told_to_stop(mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}
+
+/// The least that a worker needs, for checks without one.
+fn any_worker() -> Props {
+    let converter = "org.apache.kafka.connect.converters.ByteArrayConverter";
+    let pairs = [
+        ("bootstrap.servers", "localhost:9092"),
+        ("key.converter", converter),
+        ("value.converter", converter),
+    ];
+    pairs
+        .iter()
+        .map(|(k, v)| (k.to_string(), v.to_string()))
+        .collect()
+}
+
+fn validate(file: &Path) -> Outcome {
+    let (name, text) = named_text(file)?;
+    let connector = files::parse(&name, &text).map_err(|e| e.to_string())?;
+    let runtime = runtime()?;
+    let worker = Worker::new(Mode::Standalone, any_worker(), runtime.handle().clone());
+    let infos = worker.and_then(|worker| {
+        worker.trust(&connector.config);
+        worker.validate(&connector.config)
+    });
+    let infos = match infos {
+        Ok(infos) => infos,
+        Err(WorkerError::Config(problems)) => {
+            for problem in problems {
+                println!("{name}: {}", problem.message);
+            }
+            return Ok(ExitCode::FAILURE);
+        }
+        Err(error) => return Err(error.to_string()),
+    };
+    for key in &connector.without_effect {
+        println!("{name}: {key} has no effect here");
+    }
+    for (key, why) in registry::without_effect(&connector.config) {
+        println!("{name}: {key} has no effect here: {why}");
+    }
+    for (_, message) in infos.errors() {
+        println!("{name}: {message}");
+    }
+    if infos.error_count > 0 {
+        return Ok(ExitCode::FAILURE);
+    }
+    println!("{name}: connector {} is valid", connector.name);
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,130 @@
+//! Dead letters, sent and waited for: a record that is skipped is in the dead letter topic first.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use ottla_connect::error::ConnectError;
+use ottla_connect::errors::DeadLetter;
+use rdkafka::ClientConfig;
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{FutureProducer, FutureRecord};
+use tokio::runtime::Handle;
+
+use crate::clients::kafka::idempotent;
+
+/// A dead letter that is not acknowledged by then has failed.
+const SEND_WAIT: Duration = Duration::from_secs(120);
+/// The client library's own bound is 1,000,000 bytes, which is less than a record of Kafka's default size with the
+/// headers of a dead letter. Of topics that are made it is `max.message.bytes`.
+const LETTER_BYTES_MAX: &str = "67108864";
+
+/// So many letters, or bytes of their records, are sent before it is waited for them.
+const TOGETHER: usize = 500;
+const TOGETHER_BYTES: usize = 4 << 20;
+
+pub struct DeadLetters {
+    producer: FutureProducer,
+    runtime: Handle,
+    waiting: Vec<DeadLetter>,
+    waiting_bytes: usize,
+}
+
+impl DeadLetters {
+    /// Makes the topic if it is missing, with one partition as Kafka Connect does, and with these configurations.
+    pub fn start(
+        mut producer: ClientConfig,
+        admin: &ClientConfig,
+        topic: &str,
+        replication: i16,
+        configs: &[(&str, &str)],
+        runtime: Handle,
+    ) -> Result<DeadLetters, ConnectError> {
+        let wrong = |e: KafkaError| ConnectError::config(format!("dead letters: {e}"));
+        let admin: AdminClient<DefaultClientContext> = admin.create().map_err(wrong)?;
+        let new = NewTopic::new(topic, 1, TopicReplication::Fixed(replication.into()));
+        let new = new.set("max.message.bytes", LETTER_BYTES_MAX);
+        let new = configs.iter().fold(new, |new, (k, v)| new.set(k, v));
+        let made = runtime.block_on(admin.create_topics([&new], &AdminOptions::new()));
+        for result in made.map_err(wrong)? {
+            match result {
+                Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
+                Err((topic, code)) => {
+                    return Err(ConnectError::config(format!(
+                        "dead letter topic {topic}: {code}"
+                    )));
+                }
+            }
+        }
+        if producer.get("message.max.bytes").is_none() {
+            producer.set("message.max.bytes", LETTER_BYTES_MAX);
+        }
+        // Letters come together already.
+        if producer.get("linger.ms").is_none() {
+            producer.set("linger.ms", "0");
+        }
+        idempotent(&mut producer);
+        let producer = producer.create().map_err(wrong)?;
+        Ok(DeadLetters {
+            producer,
+            runtime,
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+        })
+    }
+
+    /// Takes a letter. Once there are many, it sends them, and says of how many the brokers have told that they have
+    /// them; of the others [`DeadLetters::finish`] does.
+    pub fn add(&mut self, letter: DeadLetter) -> Result<u64, ConnectError> {
+        let size = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+        self.waiting_bytes += size(&letter.key) + size(&letter.value);
+        self.waiting.push(letter);
+        match self.waiting.len() >= TOGETHER || self.waiting_bytes >= TOGETHER_BYTES {
+            true => self.finish(),
+            false => Ok(0),
+        }
+    }
+
+    /// Returns when the brokers have all letters, in their order.
+    pub fn finish(&mut self) -> Result<u64, ConnectError> {
+        let letters = std::mem::take(&mut self.waiting);
+        self.waiting_bytes = 0;
+        let sent = letters.iter().map(|letter| self.sent(letter));
+        self.runtime.block_on(try_join_all(sent))?;
+        Ok(letters.len() as u64)
+    }
+
+    /// As it is; where the topic takes no such record, with fewer headers.
+    async fn sent(&self, letter: &DeadLetter) -> Result<(), ConnectError> {
+        let mut outcome = self.try_once(letter).await;
+        for shorten in [DeadLetter::without_trace, DeadLetter::bare] {
+            let too_large = Some(RDKafkaErrorCode::MessageSizeTooLarge);
+            if !matches!(&outcome, Err(e) if e.rdkafka_error_code() == too_large) {
+                break;
+            }
+            outcome = self.try_once(&shorten(letter)).await;
+        }
+        outcome.map_err(|error| {
+            ConnectError::retriable(format!("dead letter topic {}: {error}", letter.topic))
+        })
+    }
+
+    async fn try_once(&self, letter: &DeadLetter) -> Result<(), KafkaError> {
+        let mut headers = OwnedHeaders::new_with_capacity(letter.headers.len());
+        for header in &letter.headers {
+            headers = headers.insert(Header {
+                key: &header.key,
+                value: header.value.as_deref(),
+            });
+        }
+        let mut record = FutureRecord::<[u8], [u8]>::to(&letter.topic).headers(headers);
+        record.key = letter.key.as_deref();
+        record.payload = letter.value.as_deref();
+        record.timestamp = letter.timestamp;
+        let sent = self.producer.send(record, SEND_WAIT).await;
+        sent.map(|_| ()).map_err(|(error, _)| error)
+    }
+}

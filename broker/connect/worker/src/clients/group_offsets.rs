@@ -1,0 +1,171 @@
+//! What the brokers know of a connector's group.
+
+use std::time::{Duration, Instant};
+
+use ottla_connect::config::{Props, whole_match};
+use ottla_connect::sink::TopicPartition;
+use rdkafka::admin::{AdminClient, AdminOptions};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::{Offset, TopicPartitionList};
+use tokio::runtime::Handle;
+
+use crate::base::error::WorkerError;
+use crate::clients::kafka::{Role, client_config, client_keys};
+
+const ASK_WAIT: Duration = Duration::from_secs(10);
+
+/// How far a group is in a topic-partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lag {
+    pub topic: String,
+    pub partition: i32,
+    /// `None` until a task has begun with it.
+    pub committed: Option<i64>,
+    pub end: i64,
+}
+
+fn client(worker: &Props, connector: &Props) -> Result<BaseConsumer, String> {
+    let keys = client_keys(Role::Consumer, worker, connector).map_err(|e| e.to_string())?;
+    let mut config = client_config(Role::Consumer, &keys).map_err(|e| e.to_string())?;
+    config.set("group.id", group(&keys, connector));
+    config.create().map_err(|e: KafkaError| e.to_string())
+}
+
+/// The group of a connector; `keys` are its consumer's.
+fn group(keys: &Props, connector: &Props) -> String {
+    let name = connector.get("name").map_or("", String::as_str);
+    let own = || format!("connect-{name}");
+    keys.get("group.id").cloned().unwrap_or_else(own)
+}
+
+/// Members that have just stopped may still be there for the brokers.
+const LEAVE_WAIT: Duration = Duration::from_secs(20);
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
+
+/// Does it once the group has no members.
+fn once_empty(mut work: impl FnMut() -> Result<(), KafkaError>) -> Result<(), String> {
+    use RDKafkaErrorCode::{NonEmptyGroup, RebalanceInProgress, UnknownMemberId};
+    let began = Instant::now();
+    loop {
+        let Err(error) = work() else { return Ok(()) };
+        let members = [NonEmptyGroup, RebalanceInProgress, UnknownMemberId];
+        let busy = error
+            .rdkafka_error_code()
+            .is_some_and(|c| members.contains(&c));
+        if !busy || began.elapsed() > LEAVE_WAIT {
+            return Err(error.to_string());
+        }
+        std::thread::sleep(LOOK_AGAIN);
+    }
+}
+
+/// Commits these offsets for a connector that is stopped.
+pub fn alter(
+    worker: &Props,
+    connector: &Props,
+    offsets: &[(TopicPartition, i64)],
+) -> Result<(), WorkerError> {
+    let client = client(worker, connector).map_err(WorkerError::Client)?;
+    let mut list = TopicPartitionList::new();
+    for (partition, offset) in offsets {
+        let (topic, index) = (&partition.topic, partition.partition);
+        let marks = client.fetch_watermarks(topic, index, ASK_WAIT);
+        let wrong = |e: KafkaError| WorkerError::Client(format!("{topic}-{index}: {e}"));
+        let (low, high) = marks.map_err(wrong)?;
+        if !(low..=high).contains(offset) {
+            return Err(WorkerError::NoOffset(format!(
+                "{topic}-{index} has offsets {low} to {high}, and not {offset}"
+            )));
+        }
+        let added = list.add_partition_offset(topic, index, Offset::Offset(*offset));
+        added.map_err(wrong)?;
+    }
+    once_empty(|| client.commit(&list, CommitMode::Sync)).map_err(WorkerError::Client)
+}
+
+/// Forgets all offsets of a connector that is stopped.
+pub fn reset(worker: &Props, connector: &Props, runtime: &Handle) -> Result<(), String> {
+    let keys = client_keys(Role::Admin, worker, connector).map_err(|e| e.to_string())?;
+    let config = client_config(Role::Admin, &keys).map_err(|e| e.to_string())?;
+    let admin: AdminClient<DefaultClientContext> = config.create().map_err(|e| e.to_string())?;
+    let consumer = client_keys(Role::Consumer, worker, connector).map_err(|e| e.to_string())?;
+    let group = group(&consumer, connector);
+    once_empty(|| {
+        let deleted = admin.delete_groups(&[&group], &AdminOptions::new());
+        for result in runtime.block_on(deleted)? {
+            match result {
+                Ok(_) | Err((_, RDKafkaErrorCode::GroupIdNotFound)) => {}
+                Err((_, code)) => return Err(KafkaError::Global(code)),
+            }
+        }
+        Ok(())
+    })
+}
+
+/// The id of the cluster, if a broker answers.
+pub fn cluster_id(worker: &Props) -> Option<String> {
+    let client = client(worker, &Props::new()).ok()?;
+    client.client().fetch_cluster_id(ASK_WAIT)
+}
+
+fn partitions(client: &BaseConsumer, connector: &Props) -> Result<Vec<(String, i32)>, String> {
+    let metadata = client
+        .fetch_metadata(None, ASK_WAIT)
+        .map_err(|e| e.to_string())?;
+    let topics = connector.get("topics").map_or("", String::as_str);
+    let pattern = connector.get("topics.regex").map_or("", String::as_str);
+    let wanted = |topic: &str| match topics.trim() {
+        "" => whole_match(pattern, topic),
+        topics => topics.split(',').any(|t| t.trim() == topic),
+    };
+    let mut found = Vec::new();
+    for topic in metadata.topics().iter().filter(|t| wanted(t.name())) {
+        found.extend(
+            topic
+                .partitions()
+                .iter()
+                .map(|p| (topic.name().to_owned(), p.id())),
+        );
+    }
+    Ok(found)
+}
+
+/// The topics of a connector that there are.
+pub fn topics(worker: &Props, connector: &Props) -> Result<Vec<String>, String> {
+    let client = client(worker, connector)?;
+    let mut names: Vec<_> = partitions(&client, connector)?
+        .into_iter()
+        .map(|(t, _)| t)
+        .collect();
+    names.dedup();
+    Ok(names)
+}
+
+/// Committed offsets, and the ends of their topic-partitions.
+pub fn lags(worker: &Props, connector: &Props) -> Result<Vec<Lag>, String> {
+    let client = client(worker, connector)?;
+    let mut list = TopicPartitionList::new();
+    for (topic, partition) in partitions(&client, connector)? {
+        list.add_partition(&topic, partition);
+    }
+    let committed = client
+        .committed_offsets(list, ASK_WAIT)
+        .map_err(|e| e.to_string())?;
+    let mut lags = Vec::new();
+    for element in committed.elements() {
+        let committed = match element.offset() {
+            Offset::Offset(offset) => Some(offset),
+            _ => None,
+        };
+        let marks = client.fetch_watermarks(element.topic(), element.partition(), ASK_WAIT);
+        lags.push(Lag {
+            topic: element.topic().to_owned(),
+            partition: element.partition(),
+            committed,
+            end: marks.map_err(|e| e.to_string())?.1,
+        });
+    }
+    Ok(lags)
+}

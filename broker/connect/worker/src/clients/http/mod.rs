@@ -1,0 +1,29 @@
+//! Asking servers by HTTP: one client for all that does.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `exchange.rs` | one request and its whole answer, of bounded length |
+//! | `nodes.rs` | a service with one or more nodes: the next one takes over for one that does not answer |
+//! | `retry.rs` | pauses between tries |
+//! | `tls.rs` | certificates and keys, and the keys of a file that name them |
+//! | `sigv4.rs` | AWS signatures |
+//!
+//! Which hosts may be asked is in [`crate::clients::egress_policy`].
+
+mod exchange;
+mod nodes;
+mod retry;
+mod sigv4;
+pub mod tls;
+
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+
+pub use exchange::{Answer, exchange};
+pub use nodes::{Cluster, Connection, basic};
+pub use retry::{Pauses, Retries};
+pub use sigv4::Signer;
+
+/// The headers of a request with a body of this type.
+pub fn typed(content_type: &'static str) -> HeaderMap {
+    HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(content_type))])
+}

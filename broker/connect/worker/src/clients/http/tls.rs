@@ -1,0 +1,180 @@
+//! Certificates and keys of connections.
+
+use ottla_connect::config::Settings;
+use ottla_connect::error::ConnectError;
+use reqwest::{Certificate, ClientBuilder, Identity};
+
+pub const CHOSEN: &str = "protocol and ciphers are OpenSSL's choice";
+/// Certificates and keys are some kilobytes.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// What the keys of [`tls_keys`] with this prefix say.
+pub fn configure(
+    mut builder: ClientBuilder,
+    prefix: &str,
+    settings: &Settings,
+) -> Result<ClientBuilder, ConnectError> {
+    let key = |name: &str| format!("{prefix}ssl.{name}");
+    let pem = |text: &str, file: &str| -> Result<Option<String>, ConnectError> {
+        match (settings.secret(&key(text)), settings.text(&key(file))) {
+            (Some(_), Some(_)) => {
+                let (text, file) = (key(text), key(file));
+                Err(ConnectError::config(format!(
+                    "{text} and {file} are both set"
+                )))
+            }
+            (Some(text), None) => Ok(Some(text.reveal().to_owned())),
+            (None, Some(path)) => read(&key(file), path).map(Some),
+            (None, None) => Ok(None),
+        }
+    };
+    if let Some(trusted) = pem("truststore.certificates", "truststore.location")? {
+        let wrong = |e| ConnectError::config(format!("{}: {e}", key("truststore")));
+        let certificates = Certificate::from_pem_bundle(trusted.as_bytes()).map_err(wrong)?;
+        if certificates.is_empty() {
+            let message = format!("{} has no certificate in PEM", key("truststore"));
+            return Err(ConnectError::config(message));
+        }
+        builder = builder.tls_certs_only(certificates);
+    }
+    if let Some(chain) = pem("keystore.certificate.chain", "keystore.location")? {
+        // A file has both, the key in its own place.
+        let own = settings.secret(&key("keystore.key"));
+        let private = own.map_or(private_key(&chain), |s| s.reveal());
+        let identity = Identity::from_pkcs8_pem(chain.as_bytes(), private.as_bytes());
+        let wrong = |e| {
+            let e = crate::clients::egress_policy::trace(&e);
+            ConnectError::config(format!(
+                "{}, certificate and PKCS #8 key in PEM: {e}",
+                key("keystore")
+            ))
+        };
+        builder = builder.identity(identity.map_err(wrong)?);
+    }
+    let algorithm = key("endpoint.identification.algorithm");
+    if settings.required_text(&algorithm).is_empty() {
+        builder = builder.tls_danger_accept_invalid_hostnames(true);
+    }
+    Ok(builder)
+}
+
+/// The part of a file that is the key.
+fn private_key(file: &str) -> &str {
+    let start = file.find("-----BEGIN PRIVATE KEY").unwrap_or(0);
+    const END: &str = "-----END PRIVATE KEY-----";
+    let end = file[start..].find(END).map(|at| start + at + END.len());
+    &file[start..end.unwrap_or(file.len())]
+}
+
+fn read(key: &str, path: &str) -> Result<String, ConnectError> {
+    use std::io::Read;
+    let wrong = |e: std::io::Error| ConnectError::config(format!("{key}: {path}: {e}"));
+    let mut text = String::new();
+    let file = std::fs::File::open(path).map_err(wrong)?;
+    file.take(FILE_BYTES_MAX)
+        .read_to_string(&mut text)
+        .map_err(wrong)?;
+    Ok(text)
+}
+
+/// The keys of certificates, behind a prefix.
+macro_rules! tls_keys {
+    ($prefix:literal) => {
+        &[
+            key(
+                concat!($prefix, "ssl.truststore.location"),
+                Kind::String,
+                NULL,
+                "File of trusted certificates, PEM.",
+            ),
+            key(
+                concat!($prefix, "ssl.truststore.certificates"),
+                Kind::Password,
+                NULL,
+                "Trusted certificates themselves, PEM.",
+            ),
+            key(
+                concat!($prefix, "ssl.truststore.password"),
+                Kind::Password,
+                NULL,
+                "Of a Java key store.",
+            )
+            .without_effect("PEM has none"),
+            key(
+                concat!($prefix, "ssl.truststore.type"),
+                Kind::String,
+                text("PEM"),
+                "Format of that file.",
+            )
+            .only(&["PEM"], "Java key stores are not read"),
+            key(
+                concat!($prefix, "ssl.keystore.location"),
+                Kind::String,
+                NULL,
+                "File of the client's certificate and key, PEM.",
+            ),
+            key(
+                concat!($prefix, "ssl.keystore.certificate.chain"),
+                Kind::Password,
+                NULL,
+                "The client's certificate itself, PEM.",
+            ),
+            key(
+                concat!($prefix, "ssl.keystore.key"),
+                Kind::Password,
+                NULL,
+                "Its key, PKCS #8 in PEM.",
+            ),
+            key(
+                concat!($prefix, "ssl.keystore.password"),
+                Kind::Password,
+                NULL,
+                "Of a Java key store.",
+            )
+            .without_effect("PEM has none"),
+            key(
+                concat!($prefix, "ssl.keystore.type"),
+                Kind::String,
+                text("PEM"),
+                "Format of that file.",
+            )
+            .only(&["PEM"], "Java key stores are not read"),
+            key(
+                concat!($prefix, "ssl.key.password"),
+                Kind::Password,
+                NULL,
+                "Of the client's key.",
+            )
+            .refused("keys with a password are not read"),
+            key(
+                concat!($prefix, "ssl.endpoint.identification.algorithm"),
+                Kind::String,
+                text("https"),
+                "https, or nothing: certificates of any host.",
+            )
+            .only(&["https", "HTTPS", ""], "there are no others"),
+            key(
+                concat!($prefix, "ssl.protocol"),
+                Kind::String,
+                text("TLSv1.3"),
+                "Version.",
+            )
+            .without_effect($crate::clients::http::tls::CHOSEN),
+            key(
+                concat!($prefix, "ssl.enabled.protocols"),
+                Kind::List,
+                text("TLSv1.2,TLSv1.3"),
+                "Versions.",
+            )
+            .without_effect($crate::clients::http::tls::CHOSEN),
+            key(
+                concat!($prefix, "ssl.cipher.suites"),
+                Kind::List,
+                NULL,
+                "Ciphers.",
+            )
+            .refused($crate::clients::http::tls::CHOSEN),
+        ]
+    };
+}
+pub(crate) use tls_keys;

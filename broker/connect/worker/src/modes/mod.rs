@@ -1,0 +1,4 @@
+//! Standalone and distributed workers.
+
+pub mod distributed;
+pub mod standalone;

@@ -1,0 +1,234 @@
+//! The connectors of a worker that is alone: they are in its memory, and end with it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use ottla_connect::cluster::configs::Target;
+use ottla_connect::config::Props;
+use ottla_connect::config::files::InitialState;
+
+use crate::base::error::WorkerError;
+use crate::runtime::herder::{Herder, Info, Place, Restart, TaskInfo};
+use crate::runtime::task::{Control, Spec, State, Task};
+use crate::runtime::worker::Worker;
+
+#[derive(Default)]
+struct Connector {
+    /// As it was given, with references to secrets.
+    shown: Props,
+    target: Target,
+    /// None while those of another configuration stop.
+    tasks: Vec<Task>,
+}
+
+pub struct Standalone {
+    worker: Arc<Worker>,
+    /// `host:port` of its REST API, as statuses name it.
+    id: String,
+    connectors: Mutex<BTreeMap<String, Connector>>,
+    /// Changes come one after the other. They wait for threads, and who only asks does not wait with them.
+    turn: Mutex<()>,
+}
+
+fn found<'a>(
+    connectors: &'a BTreeMap<String, Connector>,
+    name: &str,
+) -> Result<&'a Connector, WorkerError> {
+    let found = connectors.get(name);
+    found.ok_or_else(|| WorkerError::NotFound(name.to_owned()))
+}
+
+impl Standalone {
+    pub fn new(worker: Arc<Worker>, id: String) -> Standalone {
+        Standalone {
+            worker,
+            id,
+            connectors: Mutex::default(),
+            turn: Mutex::default(),
+        }
+    }
+
+    fn turn(&self) -> MutexGuard<'_, ()> {
+        self.turn.lock().expect("no panic while it is held")
+    }
+
+    fn connectors(&self) -> MutexGuard<'_, BTreeMap<String, Connector>> {
+        self.connectors.lock().expect("no panic while it is held")
+    }
+
+    /// Its configuration as it was given, and what it is meant to do.
+    fn configured(&self, name: &str) -> Result<(Props, Target), WorkerError> {
+        let connectors = self.connectors();
+        let connector = found(&connectors, name)?;
+        Ok((connector.shown.clone(), connector.target))
+    }
+
+    /// What makes the tasks that a connector should have.
+    fn specs(&self, name: &str, shown: &Props, target: Target) -> Result<Vec<Spec>, WorkerError> {
+        if target == Target::Stopped {
+            return Ok(Vec::new());
+        }
+        let max: u32 = shown
+            .get("tasks.max")
+            .and_then(|t| t.trim().parse().ok())
+            .unwrap_or(1);
+        let specs = (0..max).map(|i| self.worker.spec(name, i, shown, target == Target::Paused));
+        specs.collect()
+    }
+}
+
+impl Herder for Standalone {
+    fn worker(&self) -> &Worker {
+        &self.worker
+    }
+
+    fn place(&self, _: Option<(&str, u32)>) -> Place {
+        Place::Here
+    }
+
+    /// Starts a connector, or starts it anew with another configuration. Whether it is new.
+    fn put(
+        &self,
+        name: &str,
+        shown: Props,
+        state: Option<InitialState>,
+        replace: bool,
+    ) -> Result<bool, WorkerError> {
+        let _turn = self.turn();
+        if !replace && self.connectors().contains_key(name) {
+            return Err(WorkerError::Exists(name.to_owned()));
+        }
+        self.worker.accept(&shown)?;
+        let before = self.connectors().get(name).map(|old| old.target);
+        let target = match (state, before) {
+            (Some(InitialState::Paused), _) => Target::Paused,
+            (Some(InitialState::Stopped), _) => Target::Stopped,
+            (None, Some(before)) => before,
+            _ => Target::Running,
+        };
+        // What can go wrong does so before anything is stopped.
+        let specs = self.specs(name, &shown, target)?;
+        let old = {
+            let mut connectors = self.connectors();
+            let connector = connectors.entry(name.to_owned()).or_default();
+            connector.shown = shown;
+            connector.target = target;
+            std::mem::take(&mut connector.tasks)
+        };
+        Task::stop_all(old);
+        let tasks = specs.into_iter().map(Task::start).collect();
+        if let Some(connector) = self.connectors().get_mut(name) {
+            connector.tasks = tasks;
+        }
+        tracing::info!("connector {name} is {}", target.name());
+        Ok(before.is_none())
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.connectors().keys().cloned().collect()
+    }
+
+    fn info(&self, name: &str) -> Result<Info, WorkerError> {
+        let connectors = self.connectors();
+        let connector = found(&connectors, name)?;
+        let tasks = connector.tasks.iter().zip(0..);
+        let tasks = tasks.map(|(task, id)| {
+            let status = task.status();
+            TaskInfo {
+                id,
+                state: status.state.name().to_owned(),
+                trace: status.trace,
+                worker_id: self.id.clone(),
+                counts: Some(status.counts),
+            }
+        });
+        Ok(Info {
+            name: name.to_owned(),
+            config: connector.shown.clone(),
+            state: connector.target.name().to_owned(),
+            worker_id: self.id.clone(),
+            tasks: tasks.collect(),
+        })
+    }
+
+    fn remove(&self, name: &str) -> Result<(), WorkerError> {
+        let _turn = self.turn();
+        let removed = self.connectors().remove(name);
+        let removed = removed.ok_or_else(|| WorkerError::NotFound(name.to_owned()))?;
+        Task::stop_all(removed.tasks);
+        Ok(())
+    }
+
+    fn set_target(&self, name: &str, target: Target) -> Result<(), WorkerError> {
+        let _turn = self.turn();
+        let (config, before) = self.configured(name)?;
+        if before == target {
+            return Ok(());
+        }
+        // Threads are started and waited for outside of the lock.
+        let new = if before == Target::Stopped {
+            let specs = self.specs(name, &config, target)?.into_iter();
+            Some(specs.map(Task::start).collect())
+        } else {
+            None
+        };
+        let mut old = Vec::new();
+        let mut connectors = self.connectors();
+        let Some(connector) = connectors.get_mut(name) else {
+            return Err(WorkerError::NotFound(name.to_owned()));
+        };
+        connector.target = target;
+        match (target, new) {
+            (_, Some(tasks)) => connector.tasks = tasks,
+            (Target::Stopped, None) => old = std::mem::take(&mut connector.tasks),
+            (Target::Paused, None) => connector.tasks.iter().for_each(|t| t.tell(Control::Pause)),
+            (Target::Running, None) => connector.tasks.iter().for_each(|t| t.tell(Control::Resume)),
+        }
+        drop(connectors);
+        Task::stop_all(old);
+        Ok(())
+    }
+
+    /// Starts tasks anew: one, or all, or those that have failed. A connector alone has nothing to restart.
+    fn restart(&self, name: &str, what: Restart) -> Result<(), WorkerError> {
+        let _turn = self.turn();
+        let (config, target) = self.configured(name)?;
+        let states: Vec<State> = {
+            let connectors = self.connectors();
+            let tasks = found(&connectors, name)?.tasks.iter();
+            tasks.map(|t| t.status().state).collect()
+        };
+        let chosen: Vec<usize> = match what {
+            Restart::Task(task) if (task as usize) < states.len() => vec![task as usize],
+            Restart::Task(task) => return Err(WorkerError::NoTask(name.to_owned(), task)),
+            Restart::Connector {
+                include_tasks,
+                only_failed,
+            } => {
+                let all = 0..states.len();
+                all.filter(|i| include_tasks && (!only_failed || states[*i] == State::Failed))
+                    .collect()
+            }
+        };
+        let mut old = Vec::new();
+        for i in chosen {
+            let spec = self
+                .worker
+                .spec(name, i as u32, &config, target == Target::Paused)?;
+            let new = Task::start(spec);
+            let mut connectors = self.connectors();
+            let place = connectors.get_mut(name).and_then(|c| c.tasks.get_mut(i));
+            old.extend(place.map(|place| std::mem::replace(place, new)));
+        }
+        Task::stop_all(old);
+        Ok(())
+    }
+
+    /// Stops all tasks, each after it has finished what it can.
+    fn stop(&self) {
+        let _turn = self.turn();
+        let connectors = std::mem::take(&mut *self.connectors());
+        let tasks = connectors.into_values().flat_map(|c| c.tasks);
+        Task::stop_all(tasks.collect());
+    }
+}

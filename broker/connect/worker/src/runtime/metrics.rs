@@ -1,0 +1,187 @@
+//! `/metrics` of a worker, in Prometheus' text format: docs/connect.md says what each one means.
+
+use std::fmt::Write as _;
+
+use crate::runtime::herder::Info;
+use crate::runtime::task::{Counts, State};
+
+const STATES: [State; 4] = [
+    State::Unassigned,
+    State::Running,
+    State::Paused,
+    State::Failed,
+];
+
+type Count = fn(&Counts) -> u64;
+/// Where Kafka Connect has a metric, its name, as the Prometheus JMX exporter writes it.
+const COUNTERS: [(&str, Count); 14] = [
+    (
+        "kafka_connect_sink_task_metrics_offset_commit_completion_total",
+        |counts| counts.commits,
+    ),
+    (
+        "kafka_connect_sink_task_metrics_sink_record_read_total",
+        |counts| counts.records,
+    ),
+    (
+        "kafka_connect_sink_task_metrics_sink_record_send_total",
+        |counts| counts.sent,
+    ),
+    (
+        "kafka_connect_task_error_metrics_deadletterqueue_produce_requests",
+        |counts| counts.dead_letters,
+    ),
+    (
+        "kafka_connect_task_error_metrics_total_errors_logged",
+        |counts| counts.errors_logged,
+    ),
+    (
+        "kafka_connect_task_error_metrics_total_record_errors",
+        |counts| counts.errors,
+    ),
+    (
+        "kafka_connect_task_error_metrics_total_record_failures",
+        |counts| counts.failures,
+    ),
+    (
+        "kafka_connect_task_error_metrics_total_records_skipped",
+        |counts| counts.skipped,
+    ),
+    ("kafka_connect_task_error_metrics_total_retries", |counts| {
+        counts.retries
+    }),
+    ("ottla_connect_task_bytes_total", |counts| counts.bytes),
+    ("ottla_connect_task_duplicates_total", |counts| {
+        counts.duplicates_skipped
+    }),
+    ("ottla_connect_task_filtered_total", |counts| {
+        counts.filtered
+    }),
+    ("ottla_connect_task_manifests_total", |counts| {
+        counts.manifests
+    }),
+    ("ottla_connect_task_restarts_total", |counts| {
+        counts.restarts
+    }),
+];
+const GAUGES: [(&str, Count); 4] = [
+    (
+        "kafka_connect_sink_task_metrics_partition_count",
+        |counts| counts.partitions,
+    ),
+    (
+        "kafka_connect_task_error_metrics_last_error_timestamp",
+        |counts| counts.last_error_ms,
+    ),
+    ("ottla_connect_task_delivered_timestamp_seconds", |counts| {
+        counts.delivered_seconds
+    }),
+    ("ottla_connect_task_lag_records", |counts| counts.lag),
+];
+
+pub(crate) fn text(connectors: &[Info]) -> String {
+    let mut text = String::new();
+    let count = connectors.len();
+    let name = "kafka_connect_connect_worker_metrics_connector_count";
+    begin(&mut text, name, "gauge");
+    let _ = writeln!(text, "{name} {count}");
+    let name = "ottla_connect_tasks";
+    begin(&mut text, name, "gauge");
+    for connector in connectors {
+        let label = label(&connector.name);
+        for state in STATES.map(State::name) {
+            let here = connector.tasks.iter().filter(|t| t.counts.is_some());
+            let tasks = here.filter(|task| task.state == state).count();
+            let state = state.to_lowercase();
+            let _ = writeln!(
+                text,
+                "{name}{{connector=\"{label}\",state=\"{state}\"}} {tasks}"
+            );
+        }
+    }
+    let counters = COUNTERS.map(|(name, count)| (name, "counter", count));
+    let gauges = GAUGES.map(|(name, count)| (name, "gauge", count));
+    for (name, kind, count) in counters.into_iter().chain(gauges) {
+        begin(&mut text, name, kind);
+        for connector in connectors {
+            let label = label(&connector.name);
+            for task in &connector.tasks {
+                let Some(counts) = &task.counts else { continue };
+                let (id, value) = (task.id, count(counts));
+                let _ = writeln!(
+                    text,
+                    "{name}{{connector=\"{label}\",task=\"{id}\"}} {value}"
+                );
+            }
+        }
+    }
+    text
+}
+
+/// Says of what kind the values that follow are.
+pub fn begin(text: &mut String, name: &str, kind: &str) {
+    let _ = writeln!(text, "# TYPE {name} {kind}");
+}
+
+/// A label's value: groups and connectors may have any name.
+pub fn label(name: &str) -> String {
+    let mut value = String::new();
+    for letter in name.chars() {
+        match letter {
+            '\\' => value.push_str("\\\\"),
+            '"' => value.push_str("\\\""),
+            '\n' => value.push_str("\\n"),
+            letter => value.push(letter),
+        }
+    }
+    value
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_connect::config::Props;
+
+    use super::*;
+    use crate::runtime::herder::TaskInfo;
+
+    #[test]
+    fn states_and_counts_of_each_connector() {
+        let task = |id, state: State, records: Option<u64>| TaskInfo {
+            id,
+            state: state.name().into(),
+            trace: None,
+            worker_id: "w:1".into(),
+            counts: records.map(|records| Counts {
+                records,
+                lag: 3,
+                ..Counts::default()
+            }),
+        };
+        let connector = Info {
+            name: "a \"b\"\n\\".into(),
+            config: Props::new(),
+            state: State::Running.name().into(),
+            worker_id: "w:1".into(),
+            tasks: vec![
+                task(0, State::Failed, Some(7)),
+                task(1, State::Running, Some(9)),
+                // Another worker's.
+                task(2, State::Running, None),
+            ],
+        };
+        let text = text(&[connector]);
+        let label = r#"connector="a \"b\"\n\\""#;
+        for line in [
+            "kafka_connect_connect_worker_metrics_connector_count 1".to_owned(),
+            format!("ottla_connect_tasks{{{label},state=\"failed\"}} 1"),
+            format!("ottla_connect_tasks{{{label},state=\"paused\"}} 0"),
+            format!("ottla_connect_tasks{{{label},state=\"running\"}} 1"),
+            format!(
+                "kafka_connect_sink_task_metrics_sink_record_read_total{{{label},task=\"1\"}} 9"
+            ),
+            format!("ottla_connect_task_lag_records{{{label},task=\"1\"}} 3"),
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line}\n{text}");
+        }
+    }
+}

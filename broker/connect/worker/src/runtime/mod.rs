@@ -1,0 +1,7 @@
+//! Workers and their tasks.
+
+pub mod herder;
+pub mod metrics;
+pub mod replay;
+pub mod task;
+pub mod worker;

@@ -1,0 +1,387 @@
+//! What a worker has, whether it is alone or one of many.
+
+use std::path::PathBuf;
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ottla_connect::config::providers::{Providers, Resolved};
+use ottla_connect::config::tables::{DISTRIBUTED, STANDALONE, WORKER};
+use ottla_connect::config::validate::ConfigInfos;
+use ottla_connect::config::{self, Definition, Problem, Props, Settings, with_prefix};
+use ottla_connect::converter::{self, Converters};
+use ottla_connect::error::ConnectError;
+use ottla_connect::errors::replay::Replayed;
+use ottla_connect::errors::{ErrorHandler, ErrorPolicy, Pipeline};
+use ottla_connect::transform::Chain;
+use rdkafka::ClientConfig;
+use tokio::runtime::Handle;
+
+use crate::base::secrets;
+use crate::base::spool::Spool;
+use crate::base::system::System;
+use crate::clients::dead_letters::DeadLetters;
+use crate::clients::egress_policy::Guard;
+use crate::clients::kafka::{self, Role, client_config, client_keys};
+use crate::runtime::task::Spec;
+use crate::sinks::context;
+use crate::sinks::context::Surroundings;
+use crate::sinks::registry::{self};
+
+pub use crate::base::error::WorkerError;
+
+/// A replay is waited for: it commits at least this often.
+const REPLAY_COMMIT_MS: i64 = 1000;
+
+/// What kind of worker it is: which keys it has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    Standalone,
+    Distributed,
+}
+
+impl Mode {
+    fn table(self) -> &'static [Definition] {
+        match self {
+            Mode::Standalone => STANDALONE,
+            Mode::Distributed => DISTRIBUTED,
+        }
+    }
+}
+
+/// What every kind of worker does: it knows its keys, checks connectors', and makes tasks of them.
+pub struct Worker {
+    props: Props,
+    settings: Settings,
+    /// For connectors whose files are on the command line.
+    providers: Providers,
+    /// For all others.
+    of_callers: Providers,
+    /// Configurations of those files.
+    trusted: Mutex<Vec<Props>>,
+    around: Surroundings,
+    /// The group's `session.timeout.ms`, if there is a group: for the tasks' consumers too, so that a dead
+    /// worker's topic-partitions are given away as soon as its tasks.
+    session_timeout_ms: Option<i64>,
+}
+
+/// What a worker's file means, if nothing in it is wrong. Nothing is begun by that.
+pub fn check(mode: Mode, props: &Props) -> Result<(Providers, Props), WorkerError> {
+    let providers = Providers::of_worker(props)?;
+    let resolved = resolve(&providers, props)?;
+    let props = resolved.reveal().clone();
+    check_worker(mode, &props)?;
+    Ok((providers, props))
+}
+
+fn resolve(providers: &Providers, shown: &Props) -> Result<Resolved, WorkerError> {
+    let resolved = providers.resolve(shown, &System);
+    let resolved = resolved.map_err(WorkerError::Config)?;
+    secrets::remember(&resolved);
+    Ok(resolved)
+}
+
+impl Worker {
+    /// From the text of `worker.properties`.
+    pub fn new(mode: Mode, props: Props, runtime: Handle) -> Result<Worker, WorkerError> {
+        let of_callers = Providers::of_callers(&props)?;
+        let (providers, props) = check(mode, &props)?;
+        let keys = WORKER.iter().chain(mode.table());
+        for (key, why) in config::without_effect(keys, &props) {
+            tracing::info!("{key} has no effect here: {why}");
+        }
+        for role in [Role::Consumer, Role::Producer, Role::Admin] {
+            for (key, why) in kafka::without_effect(role.prefix(), &props) {
+                tracing::info!("{key} has no effect here: {why}");
+            }
+        }
+        let settings = Settings::parse(WORKER, &props).map_err(WorkerError::Config)?;
+        let session_timeout_ms = match mode {
+            Mode::Standalone => None,
+            Mode::Distributed => {
+                let own = Settings::parse(DISTRIBUTED, &props).map_err(WorkerError::Config)?;
+                Some(own.long("session.timeout.ms"))
+            }
+        };
+        let spool = settings.text("ottla.connect.spool.dir").map(PathBuf::from);
+        let spool = spool.unwrap_or_else(|| std::env::temp_dir().join("ottla-connect"));
+        let spool = Spool::begin(&spool, settings.long("ottla.connect.spool.bytes") as u64)
+            .map_err(|e| WorkerError::Other(format!("{}: {e}", spool.display())))?;
+        let around = Surroundings {
+            runtime,
+            guard: Guard {
+                allow_link_local: settings.boolean("ottla.connect.allow.link.local"),
+                allowed_hosts: settings.list("ottla.connect.allowed.hosts").to_vec(),
+            },
+            held_bytes: Arc::new(AtomicUsize::new(0)),
+            memory_bytes: for_records(settings.long("ottla.connect.memory.bytes") as usize),
+            spool: Arc::new(spool),
+            commit_interval_ms: settings.long("offset.flush.interval.ms"),
+            retries: Arc::default(),
+            is_replay: false,
+        };
+        Ok(Worker {
+            props,
+            settings,
+            providers,
+            of_callers,
+            trusted: Mutex::default(),
+            around,
+            session_timeout_ms,
+        })
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.around.runtime
+    }
+
+    /// The worker's keys, with secrets: for its clients.
+    pub(crate) fn props(&self) -> &Props {
+        &self.props
+    }
+
+    fn resolve(&self, shown: &Props) -> Result<Resolved, WorkerError> {
+        let trusted = self.trusted.lock().expect("no panic while it is held");
+        let providers = match trusted.contains(shown) {
+            true => &self.providers,
+            false => &self.of_callers,
+        };
+        resolve(providers, shown)
+    }
+
+    /// The configuration comes from whoever started the worker: it has secrets from wherever the worker has its own.
+    pub fn trust(&self, shown: &Props) {
+        let mut trusted = self.trusted.lock().expect("no panic while it is held");
+        trusted.push(shown.clone());
+    }
+
+    pub fn validate(&self, shown: &Props) -> Result<ConfigInfos, WorkerError> {
+        let resolved = self.resolve(shown)?;
+        let mut infos = registry::validate(shown, &resolved, &self.around.guard);
+        // The clients' keys are known to the clients alone.
+        for role in [Role::Consumer, Role::Producer, Role::Admin] {
+            if let Err(error) = self.client(role, resolved.reveal()) {
+                let class = infos
+                    .configs
+                    .iter_mut()
+                    .find(|c| c.value.name == "connector.class");
+                if let Some(class) = class {
+                    class.value.errors.push(error.to_string());
+                    infos.error_count += 1;
+                }
+            }
+        }
+        for error in infos.configs.iter_mut().flat_map(|c| &mut c.value.errors) {
+            *error = secrets::hide(error).into_owned();
+        }
+        Ok(infos)
+    }
+
+    /// The configuration of a connector's client. Its brokers may be others than the worker's, if they may be talked to.
+    fn client(&self, role: Role, connector: &Props) -> Result<ClientConfig, ConnectError> {
+        let key = format!("{}bootstrap.servers", role.overrides());
+        let servers = connector.get(&key).map_or("", String::as_str);
+        for server in servers.split(',').map(str::trim).filter(|s| !s.is_empty()) {
+            // With or without the listener's name, as clients take it.
+            let address = server.rsplit("://").next().unwrap_or(server);
+            let checked = self.around.guard.check(&format!("http://{address}"));
+            checked.map_err(|e| ConnectError::config(format!("{key}: {e}")))?;
+        }
+        client_keys(role, &self.props, connector).and_then(|keys| client_config(role, &keys))
+    }
+
+    /// Whether a connector may be started so.
+    pub(crate) fn accept(&self, shown: &Props) -> Result<(), WorkerError> {
+        let infos = self.validate(shown)?;
+        if infos.error_count == 0 {
+            let name = shown.get("name").map_or("", String::as_str);
+            for (key, why) in registry::without_effect(shown) {
+                tracing::info!("connector {name}: {key} has no effect here: {why}");
+            }
+            return Ok(());
+        }
+        let problems = infos.errors().map(|(key, message)| Problem {
+            key: key.to_owned(),
+            message: message.to_owned(),
+        });
+        Err(WorkerError::Config(problems.collect()))
+    }
+
+    /// What makes one task of a connector.
+    pub(crate) fn spec(
+        &self,
+        name: &str,
+        index: u32,
+        shown: &Props,
+        paused: bool,
+    ) -> Result<Spec, WorkerError> {
+        self.spec_in(self.around.clone(), name, index, shown, paused)
+    }
+
+    /// What makes the task that sends a connector's dead letters again, out of this topic.
+    pub(crate) fn replay_spec(
+        &self,
+        name: &str,
+        shown: &Props,
+        topic: &str,
+        replayed: Replayed,
+    ) -> Result<Spec, WorkerError> {
+        let around = Surroundings {
+            commit_interval_ms: self.around.commit_interval_ms.min(REPLAY_COMMIT_MS),
+            is_replay: true,
+            ..self.around.clone()
+        };
+        let mut spec = self.spec_in(around, name, 0, shown, false)?;
+        let mut props = (*spec.props).clone();
+        for key in ["topics.regex", "ottla.start.from"] {
+            props.shift_remove(key);
+        }
+        props.insert("topics".into(), topic.to_owned());
+        spec.props = Arc::new(props);
+        let consumer = &mut spec.consumer;
+        consumer
+            .set("group.id", topic)
+            .set("auto.offset.reset", "earliest")
+            .set("client.id", format!("connector-replay-{name}"));
+        spec.replayed = Some(replayed);
+        // Whoever asked for the replay hears of it, and asks again.
+        spec.restart = None;
+        Ok(spec)
+    }
+
+    fn spec_in(
+        &self,
+        around: Surroundings,
+        name: &str,
+        index: u32,
+        shown: &Props,
+        paused: bool,
+    ) -> Result<Spec, WorkerError> {
+        let resolved = self.resolve(shown)?;
+        let props = Arc::new(resolved.reveal().clone());
+        let config = |role| self.client(role, &props);
+        let mut consumer = config(Role::Consumer)?;
+        let mut producer = config(Role::Producer)?;
+        let admin = config(Role::Admin)?;
+        for (client, kind) in [(&mut consumer, "consumer"), (&mut producer, "dlq-producer")] {
+            if client.get("client.id").is_none() {
+                client.set("client.id", format!("connector-{kind}-{name}-{index}"));
+            }
+        }
+        if let Some(ms) = self.session_timeout_ms
+            && consumer.get("session.timeout.ms").is_none()
+        {
+            consumer.set("session.timeout.ms", ms.to_string());
+        }
+        let common = Settings::parse(ottla_connect::config::tables::CONNECTOR, &props);
+        let policy = ErrorPolicy::of(&common.map_err(WorkerError::Config)?);
+        let letters = (
+            policy.dead_letter_topic.clone(),
+            policy.dead_letter_replication_factor,
+        );
+        let class = context::class(&props)?;
+        let around = Surroundings {
+            retries: Arc::default(),
+            ..around
+        };
+        let (runtime, commit_interval_ms) = (around.runtime.clone(), around.commit_interval_ms);
+        let (for_sink, for_pipeline, worker) = (props.clone(), props.clone(), self.props.clone());
+        Ok(Spec {
+            connector: name.to_owned(),
+            index,
+            consumer,
+            admin: admin.clone(),
+            runtime: runtime.clone(),
+            props,
+            handler: ErrorHandler {
+                policy,
+                connector: name.to_owned(),
+                task: index,
+            },
+            commit_interval_ms,
+            stop_ms: self.settings.long("task.shutdown.graceful.timeout.ms"),
+            restart: Some(self.settings.long("ottla.connect.restart.delay.ms"))
+                .filter(|ms| *ms > 0)
+                .map(|ms| Duration::from_millis(ms as u64)),
+            paused,
+            retries: around.retries.clone(),
+            replayed: None,
+            pipeline: Box::new(move || pipeline(&worker, &for_pipeline)),
+            sink: Box::new(move || registry::build(class, &for_sink, around.clone())),
+            dead_letters: Box::new(move || {
+                let (Some(topic), factor) = &letters else {
+                    return Ok(None);
+                };
+                let (producer, runtime) = (producer.clone(), runtime.clone());
+                DeadLetters::start(producer, &admin, topic, *factor, &[], runtime).map(Some)
+            }),
+        })
+    }
+}
+
+/// What of the budget is for records. The rest is for what nobody counts: the program itself, what its clients have
+/// fetched, what the allocator keeps: with a quarter left for it, a worker with 384 MiB in open objects had 629 MiB.
+fn for_records(budget: usize) -> usize {
+    budget / 2
+}
+
+fn check_worker(mode: Mode, props: &Props) -> Result<(), WorkerError> {
+    use ottla_connect::config::tables::worker::{CLIENT_PREFIXES, OTHER_PREFIXES};
+    let mut problems = Vec::new();
+    for table in [WORKER, mode.table()] {
+        if let Err(wrong) = Settings::parse(table, props) {
+            problems.extend(wrong);
+        }
+    }
+    let known = || WORKER.iter().chain(mode.table()).map(|d| d.name);
+    for key in props.keys() {
+        let prefixes = CLIENT_PREFIXES.iter().chain(OTHER_PREFIXES);
+        if known().any(|k| k == key) || prefixes.into_iter().any(|p| key.starts_with(p)) {
+            continue;
+        }
+        let near = ottla_proto::config::nearest(key, known());
+        let near = near.map_or(String::new(), |n| format!(". Did you mean {n}?"));
+        problems.push(Problem {
+            key: key.clone(),
+            message: format!("Configuration is not defined: {key}{near}"),
+        });
+    }
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(WorkerError::Config(problems))
+    }
+}
+
+/// Converters and transforms: the connector's, else the worker's.
+fn pipeline(worker: &Props, connector: &Props) -> Result<Pipeline, ConnectError> {
+    let converter = |key: &str, default: &str, header: bool| {
+        let owner = if connector.contains_key(key) {
+            connector
+        } else {
+            worker
+        };
+        let class = owner.get(key).map_or(default, String::as_str);
+        converter::build(class, &with_prefix(owner, &format!("{key}.")), header)
+    };
+    let problems = |problems: Vec<Problem>| {
+        let messages: Vec<_> = problems.into_iter().map(|p| p.message).collect();
+        ConnectError::config(messages.join("; "))
+    };
+    Ok(Pipeline {
+        converters: Converters {
+            key: converter("key.converter", "", false)?,
+            value: converter("value.converter", "", false)?,
+            header: converter(
+                "header.converter",
+                "org.apache.kafka.connect.storage.SimpleHeaderConverter",
+                true,
+            )?,
+        },
+        transforms: Chain::build(connector).map_err(problems)?,
+    })
+}

@@ -1,0 +1,88 @@
+//! What every sink gets from its worker, and helpers for its configuration keys.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+use ottla_connect::config::classes::{self, ConnectorClass};
+use ottla_connect::config::{DefaultValue, Definition, Importance, Kind, Props, Settings};
+use ottla_connect::error::ConnectError;
+use tokio::runtime::Handle;
+
+use crate::base::spool::Spool;
+use crate::clients::egress_policy::Guard;
+
+/// What a worker lends to its sinks.
+#[derive(Clone)]
+pub struct Surroundings {
+    pub runtime: Handle,
+    pub guard: Guard,
+    /// Bytes of open outputs that all tasks together hold in memory now.
+    pub held_bytes: Arc<AtomicUsize>,
+    pub memory_bytes: usize,
+    pub spool: Arc<Spool>,
+    pub commit_interval_ms: i64,
+    /// Of one task: how often its sink has tried a request again.
+    pub retries: Arc<AtomicU64>,
+    /// Whether records are dead letters that are sent again.
+    pub is_replay: bool,
+}
+
+#[cfg(test)]
+impl Surroundings {
+    /// Of a test's runtime, with a mebibyte of memory and no spool.
+    pub fn of_test() -> Surroundings {
+        let folder = tempfile::tempdir().expect("a folder");
+        Surroundings {
+            runtime: Handle::current(),
+            guard: Guard::default(),
+            held_bytes: Arc::default(),
+            memory_bytes: 1 << 20,
+            spool: Arc::new(Spool::begin(folder.path(), 0).expect("a folder")),
+            commit_interval_ms: 1000,
+            retries: Arc::default(),
+            is_replay: false,
+        }
+    }
+}
+
+pub fn class(props: &Props) -> Result<&'static ConnectorClass, ConnectError> {
+    let name = props.get("connector.class").map_or("", String::as_str);
+    let found = classes::connector(name);
+    let found = found.ok_or_else(|| {
+        let near = classes::nearest_connector(name);
+        let near = near.map_or(String::new(), |n| format!(" Did you mean {n}?"));
+        ConnectError::config(format!(
+            "Failed to find any class that implements Connector and which name matches {name}.{near}"
+        ))
+    })?;
+    Ok(found)
+}
+
+/// Values of a class's own keys, or all that is wrong with them.
+pub(crate) fn settings(
+    tables: &[&'static [Definition]],
+    props: &Props,
+) -> Result<Settings, ConnectError> {
+    let all: Vec<_> = tables.iter().copied().flatten().copied().collect();
+    Settings::parse(&all, props).map_err(|problems| {
+        let messages: Vec<_> = problems.into_iter().map(|p| p.message).collect();
+        ConnectError::config(messages.join("; "))
+    })
+}
+
+pub(crate) const NULL: DefaultValue = DefaultValue::Null;
+
+pub(crate) const REQUIRED: DefaultValue = DefaultValue::Required;
+
+pub(crate) const fn text(value: &'static str) -> DefaultValue {
+    DefaultValue::Text(value)
+}
+
+pub(crate) const fn key(
+    name: &'static str,
+    kind: Kind,
+    default: DefaultValue,
+    doc: &'static str,
+) -> Definition {
+    Definition::new(name, kind, default, Importance::Medium, doc)
+}

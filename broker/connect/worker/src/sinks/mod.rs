@@ -1,0 +1,8 @@
+//! The sinks, what they share, and the registry of connector classes.
+
+pub mod context;
+pub mod in_flight;
+pub mod opensearch;
+pub mod registry;
+pub mod s3;
+pub mod webhook;

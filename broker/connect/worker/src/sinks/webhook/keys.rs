@@ -1,0 +1,194 @@
+//! Keys of the webhook sink: those of Aiven's HTTP sink, and ours.
+
+use ottla_connect::config::{Check, Definition, Kind};
+
+use super::signature;
+use crate::clients::http::tls::tls_keys;
+use crate::sinks::context::{NULL, REQUIRED, key, text};
+
+const NO_OAUTH2: &str = "OAuth 2 is not built: http.authorization.type is none or static";
+
+const OWN: &[Definition] = &[
+    key(
+        "http.url",
+        Kind::String,
+        REQUIRED,
+        "Address that records are posted to.",
+    )
+    .check(Check::NonEmpty),
+    key(
+        "http.authorization.type",
+        Kind::String,
+        text("none"),
+        "none, or static: http.headers.authorization is sent.",
+    )
+    .only(&["none", "static"], NO_OAUTH2),
+    key(
+        "http.headers.authorization",
+        Kind::Password,
+        NULL,
+        "Value of the header Authorization.",
+    ),
+    key(
+        "http.headers.content.type",
+        Kind::String,
+        NULL,
+        "Value of the header Content-Type; what the body is if not set.",
+    )
+    .check(Check::NonEmpty),
+    key(
+        "http.headers.additional",
+        Kind::List,
+        text(""),
+        "More headers, as name:value.",
+    )
+    .check(Check::By(headers)),
+    key(
+        "http.timeout",
+        Kind::Int,
+        text("30"),
+        "Longest wait for an answer, in seconds; doubled by each time-out, up to 60.",
+    )
+    .check(Check::Between(1, 3600)),
+    key(
+        "batching.enabled",
+        Kind::Boolean,
+        text("false"),
+        "Whether a request has several records.",
+    ),
+    key(
+        "batch.max.size",
+        Kind::Int,
+        text("500"),
+        "Most records of a request.",
+    )
+    .check(Check::Between(1, 1_000_000)),
+    key(
+        "batch.prefix",
+        Kind::String,
+        text(""),
+        "Stands before the first record of a request.",
+    ),
+    key(
+        "batch.suffix",
+        Kind::String,
+        NULL,
+        "Stands after the last one; a line feed if not set.",
+    ),
+    key(
+        "batch.separator",
+        Kind::String,
+        NULL,
+        "Stands between two; a line feed if not set.",
+    ),
+    key(
+        "max.retries",
+        Kind::Int,
+        text("2147483647"),
+        "How often a request is tried again before its records have failed.",
+    )
+    .check(Check::AtLeast(0)),
+    key(
+        "retry.backoff.ms",
+        Kind::Int,
+        text("500"),
+        "First pause between tries; it doubles, up to 10 s.",
+    )
+    .check(Check::Between(0, 86_400_000)),
+    key(
+        "kafka.retry.backoff.ms",
+        Kind::Long,
+        NULL,
+        "Pause before the runtime gives a batch again.",
+    )
+    .without_effect("the sink tries again by itself"),
+    key(
+        "max.outstanding.records",
+        Kind::Int,
+        text("10000"),
+        "Records that are not delivered yet, above which no more are taken.",
+    )
+    .check(Check::AtLeast(1)),
+    key(
+        "max.in.flight.requests",
+        Kind::Int,
+        text("1"),
+        "Most requests of a task on their way. 1 keeps the order of records.",
+    )
+    .check(Check::Between(1, 1000)),
+    key(
+        "oauth2.access.token.url",
+        Kind::String,
+        NULL,
+        "Where tokens come from.",
+    )
+    .refused(NO_OAUTH2),
+    key("oauth2.client.id", Kind::String, NULL, "Client.").refused(NO_OAUTH2),
+    key("oauth2.client.secret", Kind::Password, NULL, "Its secret.").refused(NO_OAUTH2),
+    key(
+        "oauth2.client.authorization.mode",
+        Kind::String,
+        text("HEADER"),
+        "Where those stand.",
+    )
+    .without_effect(NO_OAUTH2),
+    key("oauth2.client.scope", Kind::String, NULL, "Scope.").refused(NO_OAUTH2),
+    key(
+        "oauth2.response.token.property",
+        Kind::String,
+        text("access_token"),
+        "Where the token stands.",
+    )
+    .without_effect(NO_OAUTH2),
+    key(
+        "ottla.body.format",
+        Kind::String,
+        text("value"),
+        "value; record: with topic, partition, offset, time, key and headers; sns: a notification as Amazon SNS \
+         posts it; firehose: a request as Amazon Data Firehose posts it.",
+    )
+    .one_of(&["value", "record", "sns", "firehose"]),
+    key(
+        "ottla.signature.secret",
+        Kind::Password,
+        NULL,
+        "whsec_ and the key in base64: with it requests are signed as Standard Webhooks has it.",
+    )
+    .check(Check::By(secret)),
+    key(
+        "ottla.sns.topic.arn",
+        Kind::String,
+        text("arn:aws:sns:us-east-1:000000000000:${topic}"),
+        "TopicArn of notifications.",
+    )
+    .check(Check::NonEmpty),
+    key(
+        "ottla.sns.subject",
+        Kind::String,
+        NULL,
+        "Subject of notifications.",
+    ),
+];
+
+const TLS: &[Definition] = tls_keys!("http.");
+
+pub fn tables() -> Vec<&'static [Definition]> {
+    vec![OWN, TLS]
+}
+
+fn headers(value: &str) -> Result<(), String> {
+    let given = value.split(',').filter(|h| !h.trim().is_empty());
+    let mut names: Vec<String> = Vec::new();
+    for header in given {
+        let (name, _) = super::header(header)?;
+        if names.contains(&name.to_string()) {
+            return Err(format!("{name} is there twice"));
+        }
+        names.push(name.to_string());
+    }
+    Ok(())
+}
+
+fn secret(value: &str) -> Result<(), String> {
+    signature::Key::parse(value).map(|_| ())
+}

@@ -1,0 +1,170 @@
+//! The webhook sink: records are posted to an HTTP endpoint, in their order, until it has taken them.
+//!
+//! | file | what |
+//! | --- | --- |
+//! | `keys.rs` | the keys of a file |
+//! | `body.rs` | forms of bodies, and ids by which a receiver knows a record again |
+//! | `signature.rs` | who sent it, and when |
+//! | `deliver.rs` | one request until it has an end |
+//! | `sink.rs` | the task |
+
+mod body;
+mod deliver;
+mod keys;
+mod signature;
+mod sink;
+
+use std::time::Duration;
+
+use ottla_connect::config::{Props, Settings};
+use ottla_connect::error::ConnectError;
+use ottla_connect::sink::SinkTask;
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+
+use crate::clients::egress_policy::Guard;
+use crate::clients::http::{Cluster, Connection, Retries, tls};
+use crate::sinks::context::{self, Surroundings};
+use crate::sinks::in_flight::Limits;
+use body::{Batching, Form};
+use deliver::Delivery;
+pub use keys::tables;
+use signature::Key;
+use sink::WebhookSink;
+
+/// Records whose requests, one after the other, are on their way together.
+const TOGETHER: usize = 100;
+const BUFFERED_BYTES_MAX: usize = 64 << 20;
+const CONNECT_WAIT: Duration = Duration::from_secs(10);
+
+/// `name:value`
+fn header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
+    let (name, value) = text
+        .split_once(':')
+        .ok_or("a header is not as name:value")?;
+    let name = name.trim().to_ascii_lowercase();
+    let known = HeaderName::from_bytes(name.as_bytes());
+    let known = known.map_err(|_| format!("{name} is no name of a header"))?;
+    // The value may be a secret.
+    let mut value = HeaderValue::from_str(value.trim())
+        .map_err(|_| format!("the value of {name} cannot be sent"))?;
+    value.set_sensitive(true);
+    Ok((known, value))
+}
+
+/// A text in which white space counts, with `\n`, `\r`, `\t` and `\\` for what they mean.
+fn unescaped(props: &Props, key: &str, default: &str) -> Vec<u8> {
+    let text = props.get(key).map_or(default, String::as_str);
+    let mut out = String::new();
+    let mut letters = text.chars();
+    while let Some(letter) = letters.next() {
+        if letter != '\\' {
+            out.push(letter);
+            continue;
+        }
+        match letters.next() {
+            Some('n') => out.push('\n'),
+            Some('r') => out.push('\r'),
+            Some('t') => out.push('\t'),
+            Some(other) => out.push(other),
+            None => out.push('\\'),
+        }
+    }
+    out.into_bytes()
+}
+
+fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Delivery, ConnectError> {
+    let wrong = |e: &dyn std::fmt::Display| ConnectError::config(e.to_string());
+    let url = guard.check(settings.required_text("http.url"));
+    let url = url.map_err(|e| ConnectError::config(format!("http.url: {e}")))?;
+    let given = settings.secret("http.headers.authorization");
+    let is_static = settings.required_text("http.authorization.type") == "static";
+    let authorization = match (is_static, given) {
+        (true, Some(value)) => {
+            let value = HeaderValue::from_str(value.reveal());
+            let mut value =
+                value.map_err(|_| wrong(&"http.headers.authorization cannot be sent"))?;
+            value.set_sensitive(true);
+            Some(value)
+        }
+        (false, None) => None,
+        _ => {
+            let why = "http.headers.authorization is set with http.authorization.type=static, and only then";
+            return Err(wrong(&why));
+        }
+    };
+    let text = |key: &str| settings.text(key).map(str::to_owned);
+    let form = match settings.required_text("ottla.body.format") {
+        "record" => Form::Record,
+        "firehose" => Form::Firehose,
+        "sns" => Form::Sns {
+            topic_arn: settings.required_text("ottla.sns.topic.arn").to_owned(),
+            subject: text("ottla.sns.subject"),
+        },
+        _ => Form::Value,
+    };
+    let batched = settings.boolean("batching.enabled");
+    if batched && matches!(form, Form::Sns { .. }) {
+        return Err(wrong(
+            &"a notification has one message: batching.enabled must be false with ottla.body.format=sns",
+        ));
+    }
+    let mut headers = HeaderMap::new();
+    let content_type = match settings.text("http.headers.content.type") {
+        Some(given) => HeaderValue::from_str(given)
+            .map_err(|_| wrong(&"http.headers.content.type cannot be sent"))?,
+        None => form.content_type(),
+    };
+    headers.insert(CONTENT_TYPE, content_type);
+    for given in settings.list("http.headers.additional") {
+        let (name, value) = header(given).map_err(|e| wrong(&e))?;
+        headers.insert(name, value);
+    }
+    let key = settings.secret("ottla.signature.secret");
+    let key = key.map(|k| Key::parse(k.reveal())).transpose();
+    let client = guard.builder().connect_timeout(CONNECT_WAIT);
+    let client = tls::configure(client, "http.", settings)?.build();
+    Ok(Delivery {
+        endpoint: Cluster::new(Connection {
+            client: client.map_err(|e| wrong(&crate::clients::egress_policy::trace(&e)))?,
+            urls: vec![url],
+            authorization,
+            signer: None,
+            gzip: false,
+            read_timeout: Duration::from_secs(settings.long("http.timeout") as u64),
+        }),
+        headers,
+        form,
+        batching: batched.then(|| Batching {
+            prefix: unescaped(props, "batch.prefix", ""),
+            separator: unescaped(props, "batch.separator", "\n"),
+            suffix: unescaped(props, "batch.suffix", "\n"),
+        }),
+        key: key.map_err(|e| ConnectError::config(format!("ottla.signature.secret: {e}")))?,
+        retries: Retries::of(settings),
+        connector: props.get("name").cloned().unwrap_or_default(),
+    })
+}
+
+/// What only several keys together get wrong.
+pub fn check(props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+    let settings = context::settings(&tables(), props)?;
+    delivery(props, &settings, guard).map(|_| ())
+}
+
+pub fn build(props: &Props, around: Surroundings) -> Result<Box<dyn SinkTask>, ConnectError> {
+    let settings = context::settings(&tables(), props)?;
+    let mut delivery = delivery(props, &settings, &around.guard)?;
+    delivery.retries.count = around.retries.clone();
+    let limits = Limits {
+        in_flight: settings.long("max.in.flight.requests") as usize,
+        buffered_records: settings.long("max.outstanding.records") as usize,
+        buffered_bytes: BUFFERED_BYTES_MAX,
+    };
+    let records_max = match delivery.batching {
+        Some(_) => settings.long("batch.max.size") as usize,
+        None if limits.in_flight > 1 => 1,
+        None => TOGETHER,
+    };
+    let sink = WebhookSink::new(delivery, limits, records_max, around);
+    Ok(Box::new(sink))
+}

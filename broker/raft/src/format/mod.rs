@@ -1,0 +1,9 @@
+//! Encodings of rows on disk and of messages between peers.
+
+pub mod codec;
+pub mod restored;
+pub mod rows;
+pub mod staged;
+pub mod tombstones;
+pub mod verify;
+pub mod wire;

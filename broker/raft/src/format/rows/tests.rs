@@ -1,0 +1,163 @@
+use super::*;
+use proptest::prelude::*;
+
+fn producer() -> impl Strategy<Value = Option<ProducerMeta>> {
+    prop::option::of(
+        (any::<i64>(), any::<i16>(), any::<i32>(), any::<i32>()).prop_map(
+            |(id, epoch, base_sequence, last_sequence)| ProducerMeta {
+                id,
+                epoch,
+                base_sequence,
+                last_sequence,
+            },
+        ),
+    )
+}
+
+fn command() -> impl Strategy<Value = Command> {
+    let append = (
+        any::<u64>(),
+        any::<i32>(),
+        any::<i64>(),
+        any::<u32>(),
+        producer(),
+        prop::option::of(any::<(i64, i64, i32)>()),
+    )
+        .prop_map(
+            |(p, offsets, max_timestamp_ms, size_bytes, producer, copied)| Command::Append {
+                meta: BatchMeta {
+                    partition: PartitionId(p),
+                    offsets,
+                    max_timestamp_ms,
+                    size_bytes,
+                    producer,
+                    copied: copied.map(|(after, base_offset, leader_epoch)| Copied {
+                        after,
+                        base_offset,
+                        leader_epoch,
+                    }),
+                },
+                body: Bytes::new(),
+            },
+        );
+    let trim = (any::<u64>(), any::<i64>()).prop_map(|(p, o)| Command::Trim {
+        partition: PartitionId(p),
+        log_start_offset: o,
+    });
+    let remove = any::<u64>().prop_map(|p| Command::Remove {
+        partition: PartitionId(p),
+    });
+    let forget = any::<(u64, i64)>().prop_map(|(p, t)| Command::ForgetProducers {
+        partition: PartitionId(p),
+        silent_since_ms: t,
+    });
+    let release = any::<(u64, u64)>().prop_map(|(p, c)| Command::Release {
+        partition: PartitionId(p),
+        copy: PartitionId(c),
+    });
+    let resume = any::<(u64, u64)>().prop_map(|(p, c)| Command::Resume {
+        partition: PartitionId(p),
+        copy: PartitionId(c),
+    });
+    let adopt = any::<(u64, i64, i32)>().prop_map(|(p, end, epoch_base)| {
+        let mut state = PartitionState::new();
+        state.log_end_offset = end;
+        state.release(PartitionId(p));
+        Command::Adopt {
+            partition: PartitionId(p),
+            end,
+            epoch_base,
+            state: state.into(),
+        }
+    });
+    prop_oneof![append, trim, remove, forget, release, resume, adopt]
+}
+
+fn outcome() -> impl Strategy<Value = Outcome> {
+    prop_oneof![
+        any::<i64>().prop_map(|base_offset| Outcome::Appended { base_offset }),
+        any::<i64>().prop_map(|base_offset| Outcome::Duplicate { base_offset }),
+        any::<i32>().prop_map(|expected| Outcome::OutOfOrderSequence { expected }),
+        any::<i16>().prop_map(|current| Outcome::InvalidProducerEpoch { current }),
+        any::<i64>().prop_map(|log_start_offset| Outcome::Trimmed { log_start_offset }),
+        Just(Outcome::OffsetOutOfRange),
+        Just(Outcome::Removed),
+        Just(Outcome::UnknownPartition),
+        Just(Outcome::TooManyProducers),
+        Just(Outcome::ProducersForgotten),
+        Just(Outcome::Released),
+        Just(Outcome::Resumed),
+        Just(Outcome::Adopted),
+        Just(Outcome::Away),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn entries_round_trip(time: i64, index: u64, term: u64, steps in prop::collection::vec((command(), outcome()), 0..20)) {
+        let (commands, outcomes): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
+        let payload = Payload(GroupEntry::new(time, 5, commands.clone()).decided(outcomes.clone()).into());
+        let entry = Entry { log_id: types::log_id(term, index), payload: EntryPayload::Normal(payload) };
+        let row = encode_entry(&entry);
+        let read = decode_entry(index, &row).unwrap();
+        prop_assert_eq!(read.log_id, entry.log_id);
+        let EntryPayload::Normal(read) = read.payload else { panic!("a normal entry") };
+        prop_assert_eq!(&read.0.commands, &commands);
+        prop_assert_eq!(read.0.outcomes(), &outcomes[..]);
+        prop_assert_eq!(read.0.time_ms, time);
+    }
+
+    #[test]
+    fn damaged_rows_are_refused(row in prop::collection::vec(any::<u8>(), 0..200)) {
+        prop_assert!(decode_entry(0, &row).is_err());
+        prop_assert!(decode_partition(&row).is_err());
+        prop_assert!(decode_checkpoint(&row).is_err());
+        prop_assert!(decode_removed(&row).is_err());
+    }
+
+    #[test]
+    fn partitions_round_trip(steps in prop::collection::vec((producer(), 1..5i32, 0..100i64), 0..50)) {
+        let mut state = PartitionState::new();
+        let partition = PartitionId(3);
+        for (i, (producer, offsets, max_timestamp_ms)) in steps.into_iter().enumerate() {
+            let context = crate::model::state::EntryContext { leader_epoch: i as i32 / 4, time_ms: i as i64, producer_expiration_ms: 10 };
+            let meta = BatchMeta { partition, offsets, max_timestamp_ms, size_bytes: 40_000, producer, copied: None };
+            if let Outcome::Appended { base_offset } = state.decide_append(&meta, &context) {
+                state.append(&meta, base_offset, &context);
+            }
+        }
+        state.trim(2);
+        prop_assert_eq!(decode_partition(&encode_partition(&state)).unwrap(), state);
+    }
+}
+
+#[test]
+fn removed_partitions_round_trip() {
+    let mut removed = IdSet::default();
+    [4, 5, 9, 6].into_iter().for_each(|id| {
+        removed.insert(id);
+    });
+    assert_eq!(decode_removed(&encode_removed(&removed)).unwrap(), removed);
+}
+
+#[test]
+fn votes_and_checkpoints_round_trip() {
+    for vote in [Vote::new(3, 9), Vote::new_committed(3, 9)] {
+        assert_eq!(decode_vote(&encode_vote(&vote)).unwrap(), vote);
+    }
+    let nodes: BTreeSet<u64> = [1, 2, 3].into();
+    let configs = vec![[1, 2].into(), [2, 3].into()];
+    let membership = StoredMembership::new(
+        Some(types::log_id(2, 5)),
+        types::membership(configs, nodes).unwrap(),
+    );
+    let checkpoint = Checkpoint {
+        applied: Some(types::log_id(2, 8)),
+        membership,
+    };
+    let read = decode_checkpoint(&encode_checkpoint(&checkpoint)).unwrap();
+    assert_eq!(
+        (read.applied, read.membership),
+        (checkpoint.applied, checkpoint.membership)
+    );
+}

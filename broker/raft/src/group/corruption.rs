@@ -1,0 +1,67 @@
+//! Finding corrupt batches, and tracking the replicas that report them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_log::{StoreError, batch_span};
+use ottla_proto::limits::HEAL_SUSPECT_MS;
+use tokio::time::Instant;
+
+use crate::group::Group;
+use crate::partition::Partition;
+
+/// An error that is about the data, and not about the store.
+pub(crate) fn unreadable(error: StoreError) -> Result<(), StoreError> {
+    match error {
+        StoreError::Damaged { .. } | StoreError::Io(_) => Ok(()),
+        other => Err(other),
+    }
+}
+
+impl Group {
+    /// Reads what is stored from `offset` on, only to find damage, which heals by itself where there are other
+    /// replicas; the offset behind it and how many bytes it was, `None` at the end. Blocks on the disk.
+    pub fn examine(
+        &self,
+        partition: &Partition,
+        offset: i64,
+        max_bytes: usize,
+    ) -> Result<Option<(i64, usize)>, StoreError> {
+        let (store, id) = (self.log.store(), partition.id);
+        let bounds = partition.bounds();
+        let next = offset.max(bounds.log_start_offset);
+        if next >= bounds.high_watermark {
+            return Ok(None);
+        }
+        match store.batches(id, next, bounds.high_watermark, max_bytes) {
+            Ok(found) => {
+                let last = found.last().and_then(|batch| batch_span(batch));
+                let bytes = found.iter().map(Bytes::len).sum();
+                Ok(last.map(|(_, last)| (last + 1, bytes)))
+            }
+            // The index leads behind it.
+            Err(error) => {
+                unreadable(error)?;
+                let behind = store.index_rows(id, next + 1, 1)?;
+                Ok(behind.first().map(|row| (row.base_offset, 0)))
+            }
+        }
+    }
+
+    /// Notes that another replica's data is damaged.
+    pub(crate) fn suspect(&self, replica: u64) {
+        let mut suspects = self.suspects.lock().expect("never poisoned");
+        suspects.insert(replica, Instant::now());
+    }
+
+    /// Whether a replica has lately said that its data is damaged.
+    pub(crate) fn is_suspect(&self, replica: u64) -> bool {
+        let since = self
+            .suspects
+            .lock()
+            .expect("never poisoned")
+            .get(&replica)
+            .copied();
+        since.is_some_and(|at| at.elapsed() < Duration::from_millis(HEAL_SUSPECT_MS))
+    }
+}

@@ -1,0 +1,240 @@
+//! How a partition gets into another group's log: what its leader gives of it, and what the other group's leader makes
+//! of that. Who asks, and when, is the broker's to say (`model/migration_state.rs` has what the partition's state keeps).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_log::{BATCH_HEAD_BYTES, BatchFacts, Op, StateKey, StoreError, has_lost_records};
+use ottla_proto::ids::PartitionId;
+use ottla_proto::limits::{
+    GROUP_ENTRY_BATCHES, PARTITION_PULL_PAUSE_MS, PARTITION_PULL_WAIT_MS, PEER_FRAME_BYTES,
+};
+use ottla_proto::peer;
+
+use crate::format::rows;
+use crate::format::staged::is_as_long_as_it_says;
+use crate::format::wire;
+use crate::group::Group;
+use crate::log::GroupLog;
+use crate::model::command::{BatchMeta, Command, Copied, Outcome};
+use crate::model::state::PartitionState;
+use crate::off_reactor;
+use crate::partition::Partition;
+use crate::replication::sequencer::AppendError;
+use crate::replication::snapshot_send::Read;
+
+/// Bytes of a batch's header: up to there it says how many records it has.
+const HEADER_BYTES: usize = 61;
+
+/// What the leader of a partition gives to its copy in another group.
+#[derive(Clone, Debug)]
+pub struct Piece {
+    batches: Vec<Bytes>,
+    /// Up to here there is nothing else.
+    pub end_offset: i64,
+    /// Behind the last tombstone that compaction has taken out of the leader's data.
+    pub tombstones_end: i64,
+    /// Whether it reaches the end that the partition had when this was read. Not sent.
+    pub is_last: bool,
+    /// Set once the partition is released to the copy: nothing is appended any more.
+    state: Option<Arc<PartitionState>>,
+}
+
+impl Group {
+    /// What this leader has of a partition from `offset` on, about a megabyte of it.
+    pub async fn piece(
+        &self,
+        partition: &Partition,
+        copy: PartitionId,
+        offset: i64,
+    ) -> Result<Piece, StoreError> {
+        partition.pulled();
+        let (state, start, end) = partition.with_state(|state| {
+            let released = state.released_to() == Some(copy);
+            // The last batch of a log stays, whatever is deleted: the copy has it, too.
+            let start = state.log_start_offset.min(state.log_end_offset - 1);
+            let end = state.log_end_offset;
+            let state = released.then(|| Arc::new(state.clone()));
+            (state, start.max(0), end)
+        });
+        self.wait_until_stored().await?;
+        let (log, id, from) = (self.log.clone(), partition.id, offset.max(start));
+        let read = off_reactor(move || Read::of(&log, id, from, end)).await?;
+        let (batches, tombstones_end) = read.into_parts();
+        let last = batches.last().and_then(|batch| BatchFacts::of(batch));
+        let bytes = batches.iter().map(Bytes::len).sum();
+        let wait = Duration::from_millis(PARTITION_PULL_WAIT_MS / 2);
+        let turn = match state {
+            None => self.peers.throttle.take_within(bytes, wait),
+            // While clients wait for the rest nothing else counts.
+            Some(_) => Ok(None),
+        };
+        let Ok(turn) = turn else {
+            // Others have asked for more than goes in that time: nothing for now.
+            tokio::time::sleep(wait).await;
+            return Ok(Piece {
+                batches: Vec::new(),
+                end_offset: offset,
+                tombstones_end,
+                is_last: false,
+                state: None,
+            });
+        };
+        if let Some(at) = turn {
+            tokio::time::sleep_until(at).await;
+        }
+        let end_offset = last.map_or(end.max(offset), |last| last.end());
+        Ok(Piece {
+            batches,
+            end_offset,
+            tombstones_end,
+            is_last: end_offset >= end,
+            state,
+        })
+    }
+
+    /// What is committed may be on its way to this replica's own disk, where it cannot be read yet.
+    async fn wait_until_stored(&self) -> Result<(), StoreError> {
+        let applied = self.log.applied().applied.map_or(0, |id| id.index + 1);
+        while self.log.written.load(Ordering::Acquire) < applied {
+            if self.log.is_closed.load(Ordering::Acquire) {
+                return Err(StoreError::Closed);
+            }
+            tokio::time::sleep(Duration::from_millis(PARTITION_PULL_PAUSE_MS)).await;
+        }
+        Ok(())
+    }
+
+    /// Appends a piece to the copy that ends at `end`, and with the last one all else. False if the copy ends
+    /// elsewhere by now.
+    pub async fn put_piece(
+        &self,
+        leader_epoch: i32,
+        copy: PartitionId,
+        end: i64,
+        epoch_base: i32,
+        piece: &Piece,
+    ) -> Result<bool, AppendError> {
+        let commands = piece.commands(copy, end, epoch_base);
+        let mut tickets = Vec::new();
+        for part in commands.chunks(GROUP_ENTRY_BATCHES) {
+            let bytes = part.iter().map(Command::size_bytes).sum();
+            tickets.push(self.append_in_epoch(leader_epoch, part.to_vec(), bytes, None));
+        }
+        let mut is_in = true;
+        for ticket in tickets {
+            let outcomes = ticket.outcome().await?;
+            let fits = |o: &Outcome| matches!(o, Outcome::Appended { .. } | Outcome::Adopted);
+            is_in &= outcomes.iter().all(fits);
+        }
+        Ok(is_in)
+    }
+}
+
+impl Piece {
+    pub fn size_bytes(&self) -> usize {
+        self.batches.iter().map(Bytes::len).sum()
+    }
+
+    /// Whether more than this will hardly come soon.
+    pub fn is_short(&self) -> bool {
+        self.size_bytes() < PEER_FRAME_BYTES / 2
+    }
+
+    /// Whether it begins within what a copy that ends at `end` has: compaction has made other batches since.
+    pub fn overlaps(&self, end: i64) -> bool {
+        let first = self.batches.first().and_then(|batch| BatchFacts::of(batch));
+        end > 0 && first.is_some_and(|first| first.base_offset < end)
+    }
+
+    fn commands(&self, copy: PartitionId, end: i64, epoch_base: i32) -> Vec<Command> {
+        let mut after = end;
+        let mut commands = Vec::with_capacity(self.batches.len() + 1);
+        for batch in &self.batches {
+            let facts = BatchFacts::of(batch).expect("it was looked at when it came");
+            let meta = BatchMeta {
+                partition: copy,
+                offsets: facts.offsets,
+                max_timestamp_ms: facts.max_timestamp_ms,
+                size_bytes: facts.size_bytes,
+                producer: None,
+                copied: Some(Copied {
+                    after,
+                    base_offset: facts.base_offset,
+                    leader_epoch: facts.leader_epoch,
+                }),
+            };
+            after = facts.end();
+            let body = batch.slice(BATCH_HEAD_BYTES..);
+            commands.push(Command::Append { meta, body });
+        }
+        if let Some(state) = &self.state
+            && state.log_end_offset == self.end_offset
+        {
+            commands.push(Command::Adopt {
+                partition: copy,
+                end: after,
+                epoch_base,
+                state: state.clone(),
+            });
+        }
+        commands
+    }
+
+    pub fn put(self) -> peer::PartitionPiece {
+        peer::PartitionPiece {
+            batches_crc: wire::checksum(&self.batches),
+            batches: self.batches,
+            end_offset: self.end_offset,
+            tombstones_end: self.tombstones_end,
+            state: self
+                .state
+                .map_or(Bytes::new(), |s| rows::encode_partition(&s)),
+        }
+    }
+
+    /// As it came from another node, if it is whole.
+    pub fn get(piece: peer::PartitionPiece) -> Option<Piece> {
+        let mut next = 0;
+        for batch in &piece.batches {
+            let facts = BatchFacts::of(batch)?;
+            if facts.base_offset < next || facts.offsets < 1 || !is_as_long_as_it_says(batch) {
+                return None;
+            }
+            next = facts.end();
+        }
+        let is_whole = wire::checksum(&piece.batches) == piece.batches_crc;
+        let state = match piece.state.is_empty() {
+            true => None,
+            false => Some(rows::decode_partition(&piece.state).ok()?.into()),
+        };
+        (is_whole && next <= piece.end_offset).then_some(Piece {
+            batches: piece.batches,
+            end_offset: piece.end_offset,
+            tombstones_end: piece.tombstones_end,
+            is_last: false,
+            state,
+        })
+    }
+}
+
+impl GroupLog {
+    /// Notes that a copied batch is one of a compacted log, which has gaps.
+    pub(crate) fn note_compacted(
+        &self,
+        id: PartitionId,
+        copied: &Copied,
+        head: &[u8],
+        body: &[u8],
+    ) -> Option<Op> {
+        let header = [head, &body[..body.len().min(HEADER_BYTES - head.len())]].concat();
+        let has_lost = has_lost_records(&header) == Some(true);
+        let is_behind_gap = copied.after > 0 && copied.base_offset > copied.after;
+        (has_lost || is_behind_gap).then(|| Op::PutState {
+            key: StateKey::cleaner(self.id, id),
+            value: Bytes::new(),
+        })
+    }
+}

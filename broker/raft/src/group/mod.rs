@@ -1,0 +1,244 @@
+//! A replication group as the broker uses it.
+
+pub mod corruption;
+pub mod directory;
+pub mod disk_pressure;
+pub mod election;
+pub mod members;
+pub mod migration;
+pub mod trim;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::async_runtime::watch::WatchReceiver;
+use ottla_log::{IndexRow, StoreError};
+use ottla_proto::ids::{GroupId, NodeId, PartitionId};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+use crate::group::members::Followers;
+use crate::log::GroupLog;
+use crate::log::storage::StateMachine;
+use crate::model::command::{Command, Outcome};
+use crate::model::tuning::Tuning;
+use crate::model::types::{LogId, TypeConfig};
+use crate::partition::Partition;
+use crate::partition::producer_memory::ProducerMemory;
+use crate::replication::Raft;
+use crate::replication::disk_state::Room;
+use crate::replication::lease::Lease;
+use crate::replication::sequencer::AppendError;
+use crate::replication::sequencer::Request;
+use crate::transport::node_of;
+use crate::transport::peers::Peers;
+use crate::transport::throttle::Throttle;
+
+/// An append whose place in the log order is taken; await its outcome, one per command.
+pub struct Ticket(oneshot::Receiver<Result<Vec<Outcome>, AppendError>>);
+
+impl Ticket {
+    pub async fn outcome(self) -> Result<Vec<Outcome>, AppendError> {
+        self.0.await.unwrap_or(Err(AppendError::Stopped))
+    }
+}
+
+pub struct Group {
+    pub id: GroupId,
+    /// This replica's id in the group.
+    pub replica: u64,
+    pub(crate) log: Arc<GroupLog>,
+    pub(crate) raft: Raft,
+    pub(crate) requests: mpsc::UnboundedSender<Request>,
+    pub(crate) peers: Arc<Peers>,
+    /// Of the old records that it sends to others.
+    pub(crate) throttle: Arc<Throttle>,
+    pub(crate) tuning: Tuning,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) room: Arc<Room>,
+    /// Until then this replica votes for nobody, itself included: it may have promised so before it started again.
+    pub(crate) votes_from: Instant,
+    /// The last term whose leader has handed over: nothing is promised to it any more.
+    pub(crate) freed_term: AtomicU64,
+    /// Who follows, and how closely; kept while this replica leads.
+    pub(crate) followers: Mutex<Followers>,
+    /// Counts how often this replica led without a majority for too long.
+    pub(crate) lost: watch::Sender<u64>,
+    /// The membership that no longer has this replica, once its leader said so.
+    pub(crate) removed: watch::Sender<Option<LogId>>,
+    /// Held while a snapshot is received.
+    pub(crate) receiving: tokio::sync::Mutex<()>,
+    pub(crate) producers: Arc<ProducerMemory>,
+    /// Replicas that said that their data is damaged, and when.
+    pub(crate) suspects: Mutex<BTreeMap<u64, Instant>>,
+}
+
+impl Group {
+    pub fn partition(&self, id: PartitionId) -> Arc<Partition> {
+        self.log.partition(id)
+    }
+
+    /// Every partition that the group's log or a caller has named.
+    pub fn partition_ids(&self) -> Vec<PartitionId> {
+        self.log.partition_ids()
+    }
+
+    /// The leader epoch in which this replica serves: it leads, has applied an entry of that term, and
+    /// a majority has answered it within the lease. A reader that must not see an old leader's answer
+    /// asks once more after it has read: a process that was paused in between finds its lease over.
+    ///
+    /// openraft ends a group's instance when its storage fails, and leaves what it published of the
+    /// server's state: a replica alone in its group goes on to serve reads of what is committed, as
+    /// nobody else can have been elected. With others its lease is not renewed any more.
+    pub fn leader_epoch(&self) -> Option<i32> {
+        let term = self.log.applied_term();
+        let alone = {
+            let metrics = self.raft.server_metrics();
+            let seen = metrics.borrow_watched();
+            if !seen.state.is_leader() || seen.vote.leader_id().term != term {
+                return None;
+            }
+            let voters = seen.membership_config.membership().get_joint_config();
+            voters.len() == 1 && voters[0].len() == 1
+        };
+        (alone || self.lease.holds(&self.raft)).then_some(term as i32)
+    }
+
+    /// Waits until this replica serves as leader; the leader epoch.
+    pub async fn wait_for_leadership(&self, timeout: Duration) -> Option<i32> {
+        let deadline = tokio::time::Instant::now() + timeout;
+        let mut applied = self.raft.metrics();
+        loop {
+            if let Some(epoch) = self.leader_epoch() {
+                return Some(epoch);
+            }
+            // Applying is published after it happened, so a change may come a moment late.
+            let soon = (tokio::time::Instant::now() + Duration::from_millis(20)).min(deadline);
+            let _ = tokio::time::timeout_at(soon, applied.changed()).await;
+            if tokio::time::Instant::now() >= deadline {
+                return self.leader_epoch();
+            }
+        }
+    }
+
+    /// Takes the next place in the group's order for these commands, in the leader epoch of now. `bytes`
+    /// is their record data.
+    pub fn append(
+        &self,
+        commands: Vec<Command>,
+        bytes: usize,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Ticket {
+        match self.leader_epoch() {
+            Some(epoch) => self.append_in_epoch(epoch, commands, bytes, permit),
+            None => {
+                let (reply, receiver) = oneshot::channel();
+                let _ = reply.send(Err(AppendError::NotLeader));
+                Ticket(receiver)
+            }
+        }
+    }
+
+    /// As [`Group::append`], in the leader epoch that the caller has seen: under any other one nothing
+    /// is appended, even if this replica leads again.
+    pub fn append_in_epoch(
+        &self,
+        epoch: i32,
+        commands: Vec<Command>,
+        bytes: usize,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Ticket {
+        let (reply, receiver) = oneshot::channel();
+        // A refused send drops `reply`, and the ticket says that the group has stopped.
+        let _ = self.requests.send(Request {
+            epoch,
+            commands,
+            bytes,
+            reply,
+            permit,
+        });
+        Ticket(receiver)
+    }
+
+    /// Asks for room for a batch's producer, before anything is appended: one that is not known finds
+    /// none when all producers of the process together take their share of the memory.
+    pub fn admit_producer(
+        &self,
+        partition: &Partition,
+        producer_id: i64,
+    ) -> Result<(), AppendError> {
+        if self.producers.has_room() || partition.knows_producer(producer_id) {
+            return Ok(());
+        }
+        self.producers.refused("the share of the memory is");
+        Err(AppendError::TooManyProducers)
+    }
+
+    /// Reads committed batches: the cache first, then the disk. Blocks on the disk; see
+    /// [`Partition::read_cached`] for what is returned.
+    pub fn read(
+        &self,
+        partition: &Partition,
+        offset: i64,
+        end_offset: i64,
+        max_bytes: usize,
+    ) -> Result<Vec<Bytes>, StoreError> {
+        if let Some(found) = partition.read_cached(offset, end_offset, max_bytes) {
+            return Ok(found);
+        }
+        let store = self.log.store();
+        let found = store.batches(partition.id, offset, end_offset, max_bytes);
+        found.map_err(|error| match error {
+            // Clients try again, and soon find another leader, or this replica healed.
+            StoreError::Damaged { .. } if !self.is_alone() => {
+                StoreError::Healing(error.to_string().into())
+            }
+            error => error,
+        })
+    }
+
+    /// The last row of the sparse index at or below `offset`. Blocks on the disk.
+    pub fn index_at(
+        &self,
+        partition: PartitionId,
+        offset: i64,
+    ) -> Result<Option<IndexRow>, StoreError> {
+        self.log.store().index_at(partition, offset)
+    }
+
+    /// Writes a checkpoint now.
+    pub async fn checkpoint(&self) {
+        let (checkpoint, ops) = self.log.checkpoint_ops();
+        match self.log.write(ops).await {
+            Ok(()) => self.log.checkpoint_stored(checkpoint),
+            Err(error) => {
+                tracing::error!(%error, group = %self.id, "a checkpoint was not written");
+            }
+        }
+    }
+
+    pub(crate) async fn shutdown(&self) {
+        self.log.close();
+        self.checkpoint().await;
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::error!(%error, group = %self.id, "a group did not stop cleanly");
+        }
+    }
+
+    /// True if this replica is the only voter there is.
+    pub(crate) fn is_alone(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let seen = metrics.borrow_watched();
+        let mut voters = seen.membership_config.membership().voter_ids();
+        voters.next() == Some(self.replica) && voters.next().is_none()
+    }
+
+    /// The node this replica lives on.
+    pub fn node(&self) -> NodeId {
+        node_of(self.replica)
+    }
+}

@@ -1,0 +1,11 @@
+//! Commands and the state that they produce. No I/O.
+
+pub mod command;
+pub mod id_set;
+pub mod max_timestamps;
+pub mod migration_state;
+pub mod producers;
+pub mod state;
+pub mod step;
+pub mod tuning;
+pub mod types;

@@ -1,0 +1,7 @@
+//! All Raft groups of one node, and its side of the peer protocol.
+
+pub mod group_manager;
+pub mod memory_network;
+pub mod rpc_handler;
+pub mod snapshot_receive;
+pub mod telemetry;

@@ -1,0 +1,13 @@
+//! The leader's side of replication: sequencing entries and sending them to followers.
+
+pub mod commit_delay;
+pub mod disk_state;
+pub mod lease;
+pub mod network;
+pub mod sequencer;
+pub mod snapshot_send;
+
+use crate::log::storage::StateMachine;
+use crate::model::types::TypeConfig;
+
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;

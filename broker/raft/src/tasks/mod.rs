@@ -1,0 +1,5 @@
+//! Background tasks of a node's Raft groups.
+
+pub mod failure_detector;
+pub mod producer_expiry;
+pub mod repair;

@@ -1,0 +1,296 @@
+//! A replica whose data is damaged takes it anew from another one.
+//!
+//! The store notes where a read met damage, whoever read: a client, a follower's link, compaction, the slow
+//! reading of everything (`Group::examine`). A leader first hands the group to a member that is in sync, so that
+//! clients read there; then this replica asks the leader, or else another member, for the batches in question,
+//! and puts them in the place of what it has. Batches below the high watermark are the same on every replica,
+//! but for what compaction has taken out, and each piece replaces all between two offsets in one write. Whoever
+//! is asked knows from then on that the asker's data is damaged, and hands it no leadership for a while.
+//!
+//! Where compaction has removed tombstones behind the damage, here or there, a piece alone could bring older
+//! records of their keys back: everything before those tombstones is replaced, the damaged piece last, so that a
+//! replica which stops in between finds the damage again.
+
+mod pieces;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::async_runtime::watch::WatchReceiver;
+use ottla_log::{StoreError, batch_span};
+use ottla_proto::ids::PartitionId;
+use ottla_proto::limits::{
+    HEAL_HANDOVER_PAUSE_MS, HEAL_LOOK_MS, HEAL_RETRY_MS, LEADER_HANDOVER_WAIT_MS, PREFERRED_LAG_MS,
+};
+use tokio::time::Instant;
+
+use crate::format::tombstones::tombstones_end;
+use crate::group::Group;
+use crate::group::corruption::unreadable;
+use crate::log::GroupLog;
+use crate::off_reactor;
+use crate::partition::Partition;
+use crate::replication::snapshot_send::TransferError;
+use pieces::Taking;
+pub(crate) use pieces::answer;
+
+#[derive(Debug, thiserror::Error)]
+enum HealError {
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the partition was replaced meanwhile")]
+    Replaced,
+    #[error("the group has stopped")]
+    Stopped,
+    #[error("nobody else has the partition")]
+    Nobody,
+    /// A damaged table stays in the way of whatever is written.
+    #[error(
+        "it was written anew and still can't be read: a table is damaged. This node needs a new data folder"
+    )]
+    BeyondHelp,
+}
+
+/// A partition with damage that is not made good yet.
+struct Damage {
+    offset: i64,
+    again_at: Instant,
+    is_beyond_help: bool,
+}
+
+/// Heals a group's partitions until the group stops.
+pub(crate) async fn run(group: Weak<Group>) {
+    let mut healer = Healer::default();
+    loop {
+        tokio::time::sleep(Duration::from_millis(HEAL_LOOK_MS)).await;
+        let Some(group) = group.upgrade() else { return };
+        if group.raft.metrics().borrow_watched().running_state.is_err() {
+            return;
+        }
+        healer.look(&group).await;
+    }
+}
+
+#[derive(Default)]
+struct Healer {
+    damaged: BTreeMap<PartitionId, Damage>,
+    /// When leadership may be handed over again: a try that fails holds up the group.
+    hand_over_at: Option<Instant>,
+}
+
+fn gauge() -> metrics::Gauge {
+    metrics::gauge!("ottla_damaged_partitions")
+}
+
+impl Drop for Healer {
+    fn drop(&mut self) {
+        gauge().decrement(self.damaged.len() as f64);
+    }
+}
+
+impl Healer {
+    async fn look(&mut self, group: &Arc<Group>) {
+        // Alone it could ask nobody.
+        if group.is_alone() {
+            return;
+        }
+        let log = &group.log;
+        let now = Instant::now();
+        for (id, offset) in log.store().take_unreadable(&|id| log.has_partition(id)) {
+            let known = self.damaged.entry(id).or_insert_with(|| {
+                gauge().increment(1.0);
+                Damage {
+                    offset,
+                    again_at: now,
+                    is_beyond_help: false,
+                }
+            });
+            if offset < known.offset {
+                *known = Damage {
+                    offset,
+                    again_at: now,
+                    is_beyond_help: false,
+                };
+            }
+        }
+        let due = self.damaged.iter().filter(|(_, d)| d.again_at <= now);
+        let due: Vec<_> = due.map(|(id, _)| *id).collect();
+        for id in due {
+            self.heal(group, id).await;
+        }
+    }
+
+    async fn heal(&mut self, group: &Arc<Group>, id: PartitionId) {
+        let Some(damage) = self.damaged.get(&id) else {
+            return;
+        };
+        let (offset, only_tell) = (damage.offset, damage.is_beyond_help);
+        let log = group.log.clone();
+        let healed = match off_reactor(move || first_unreadable(&log, id, offset)).await {
+            // It can be read after all, or is gone.
+            Ok(None) => Ok(0),
+            Ok(Some(from)) => {
+                if group.role().0 && self.hand_over(group).await {
+                    return;
+                }
+                make_good(group, id, from, only_tell).await
+            }
+            Err(error) => Err(error.into()),
+        };
+        let Some(damage) = self.damaged.get_mut(&id) else {
+            return;
+        };
+        match healed {
+            Ok(batches) => {
+                self.damaged.remove(&id);
+                gauge().decrement(1.0);
+                metrics::counter!("ottla_healed_batches_total").increment(batches);
+                if batches > 0 {
+                    tracing::info!(group = %group.id, partition = %id, offset, batches, "damaged data was taken anew from another replica");
+                }
+            }
+            Err(error) => {
+                damage.again_at = Instant::now() + Duration::from_millis(HEAL_RETRY_MS);
+                let is_final = matches!(error, HealError::BeyondHelp);
+                if is_final && !std::mem::replace(&mut damage.is_beyond_help, true) {
+                    tracing::error!(group = %group.id, partition = %id, offset, %error, "damaged data was not healed");
+                } else {
+                    tracing::debug!(group = %group.id, partition = %id, offset, %error, "damaged data is not healed yet");
+                }
+            }
+        }
+    }
+
+    /// Whether another member leads now.
+    async fn hand_over(&mut self, group: &Group) -> bool {
+        let now = Instant::now();
+        if self.hand_over_at.is_some_and(|at| now < at) {
+            return false;
+        }
+        self.hand_over_at = Some(now + Duration::from_millis(HEAL_HANDOVER_PAUSE_MS));
+        let in_sync = group.in_sync(Duration::from_millis(PREFERRED_LAG_MS));
+        let mut others = group.progress();
+        others.retain(|m| m.replica != group.replica && in_sync.contains(&m.replica));
+        others.sort_by_key(|m| m.lag_entries);
+        let wait = Duration::from_millis(LEADER_HANDOVER_WAIT_MS);
+        for other in others {
+            match group.transfer_leader(other.replica, wait).await {
+                Ok(()) => {
+                    tracing::warn!(group = %group.id, to = other.node, "data is damaged here: another broker leads");
+                    return true;
+                }
+                Err(error) => {
+                    tracing::warn!(group = %group.id, to = other.node, %error, "data is damaged here, and leadership stays");
+                }
+            }
+        }
+        false
+    }
+}
+
+/// Where what can be read ends before the damage at `offset`; `None` if there is none. Blocks on the disk.
+fn first_unreadable(
+    log: &GroupLog,
+    id: PartitionId,
+    offset: i64,
+) -> Result<Option<i64>, StoreError> {
+    let partition = log.partition(id);
+    let bounds = partition.bounds();
+    let (start, end) = (bounds.log_start_offset, bounds.high_watermark);
+    let offset = offset.max(start);
+    if offset >= end || is_readable(log, id, offset, end)? {
+        return Ok(None);
+    }
+    // A reader may have begun in the middle of the batch: its beginning is found from the batch that the index
+    // knows before it. Where the index cannot be read, the other replica's batch tells.
+    let row = log.store().index_at(id, offset).ok().flatten();
+    let mut next = row.map_or(offset, |row| row.base_offset);
+    while next < offset {
+        let found = match log.store().batches(id, next, offset + 1, HEAD_READ_BYTES) {
+            Ok(found) => found,
+            Err(error) => return unreadable(error).map(|()| Some(next)),
+        };
+        match found.last().and_then(|batch| batch_span(batch)) {
+            Some((_, last)) if last >= next => next = last + 1,
+            _ => break,
+        }
+    }
+    Ok(Some(next))
+}
+
+/// Read at a time on the way to the damage.
+const HEAD_READ_BYTES: usize = 1 << 20;
+
+fn is_readable(log: &GroupLog, id: PartitionId, offset: i64, end: i64) -> Result<bool, StoreError> {
+    match log.store().batches(id, offset, end, 1) {
+        Ok(_) => Ok(true),
+        Err(error) => unreadable(error).map(|()| false),
+    }
+}
+
+/// Takes what cannot be read from `from` on from whoever has it; how many batches. `only_tell`: that did not help
+/// before.
+async fn make_good(
+    group: &Arc<Group>,
+    id: PartitionId,
+    from: i64,
+    only_tell: bool,
+) -> Result<u64, HealError> {
+    let (voters, _) = group.members();
+    let others = voters.into_iter().filter(|voter| *voter != group.replica);
+    let mut others: Vec<_> = others.collect();
+    let leader = group.leader();
+    others.sort_by_key(|voter| Some(*voter) != leader);
+    let mut failure = HealError::Nobody;
+    for source in others {
+        match take_from(group, source, id, from, only_tell).await {
+            Ok(batches) => return Ok(batches),
+            Err(HealError::Transfer(error)) => {
+                tracing::debug!(group = %group.id, partition = %id, source, %error, "no data from there");
+                failure = error.into();
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Err(failure)
+}
+
+async fn take_from(
+    group: &Arc<Group>,
+    source: u64,
+    id: PartitionId,
+    from: i64,
+    only_tell: bool,
+) -> Result<u64, HealError> {
+    let mut taking = Taking::begin(group, source, id).await?;
+    let end = taking.partition.bounds().high_watermark;
+    let damaged = taking.ask(from, end).await?;
+    if only_tell {
+        return Err(HealError::BeyondHelp);
+    }
+    let (log, mut next) = (group.log.clone(), damaged.end);
+    let gone = off_reactor(move || tombstones_end(&**log.store(), log.id, id)).await?;
+    let gone = gone.max(damaged.tombstones_end);
+    if gone > from {
+        let start = taking.partition.bounds().log_start_offset;
+        taking.copy(start, from).await?;
+        next = taking.copy(next, gone).await?;
+    }
+    taking.put(damaged).await?;
+    loop {
+        let log = group.log.clone();
+        if next >= end || off_reactor(move || is_readable(&log, id, next, end)).await? {
+            break;
+        }
+        next = taking.copy(next, next + 1).await?;
+    }
+    let log = group.log.clone();
+    match off_reactor(move || first_unreadable(&log, id, from)).await? {
+        None => Ok(taking.end().await),
+        Some(_) => Err(HealError::BeyondHelp),
+    }
+}

@@ -1,0 +1,9 @@
+//! Identity of the data directory, memory limits and quotas, and counters that every layer uses.
+
+pub mod append;
+pub mod counters;
+pub mod identity;
+pub mod memory_limit;
+pub mod memory_quota;
+pub mod progress;
+pub mod quantiles;

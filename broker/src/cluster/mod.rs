@@ -1,0 +1,12 @@
+//! Tasks that bring this node in line with the cluster metadata, and the controller's RPC service.
+
+pub mod control_service;
+pub mod controlled_shutdown;
+pub mod controller_tasks;
+pub mod fenced_takeover;
+pub mod leader_monitor;
+pub mod membership;
+pub mod partition_migration;
+pub mod preferred_leader;
+pub mod quorum_readiness;
+pub mod reconcile;

@@ -1,0 +1,334 @@
+//! Partitions that go to another replication group by themselves (`ottla_controller::reassignments` sends them there).
+//!
+//! The leader of the wanted group makes a copy: it pulls from the partition's leader what the copy lacks. When little is
+//! missing the partition is released, which ends appends to it, and with the rest comes its state. Then the controller is
+//! told, and puts the copy in the partition's place, unless the move is over by then. Whoever leads either group goes on
+//! from what the logs and the metadata say; nothing else is remembered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use ottla_log::StoreError;
+use ottla_proto::ids::{GroupId, NodeId, PartitionId};
+use ottla_proto::limits::{
+    METADATA_COMMIT_WAIT_MS, PARTITION_COPIES, PARTITION_MOVE_LOOK_MS, PARTITION_MOVE_LOOKS,
+    PARTITION_PULL_PAUSE_MS, PARTITION_RELEASE_WAIT_MS,
+};
+use ottla_proto::metadata::{Image, Partition};
+use ottla_proto::peer::{PartitionPiece, PartitionPull};
+use ottla_raft::{AppendError, Command, Group, Groups, Piece};
+use tokio::time::Instant;
+
+use crate::cluster::leader_monitor;
+use crate::controller_client::{ControlError, Controllers};
+use crate::coordinator::Coordinators;
+use crate::metadata::Metadata;
+
+/// Questions without an answer in a row, after which another copy gets its turn.
+const TRIES: usize = 20;
+
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("this broker does not lead the group of the copy")]
+    NotLeader,
+    #[error("the partition has no leader")]
+    NoSource,
+    #[error("the partition's leader sent what does not fit")]
+    Malformed,
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+pub struct Moves {
+    pub metadata: Arc<Metadata>,
+    pub groups: Arc<Groups>,
+    pub controllers: Arc<Controllers>,
+    pub coordinators: Arc<Coordinators>,
+    /// Copies that are being made here.
+    pub copying: Mutex<BTreeSet<PartitionId>>,
+    /// Copies that had nearly all, but not on every replica.
+    pub waiting: Mutex<BTreeSet<PartitionId>>,
+}
+
+/// What decides whether there is something left to do for partitions that have moved.
+#[derive(PartialEq)]
+struct Situation {
+    moves: Vec<(PartitionId, Partition)>,
+    led: Vec<(GroupId, i32)>,
+}
+
+impl Moves {
+    /// Looks for ever.
+    pub async fn run(self: Arc<Moves>) {
+        let mut settled = None;
+        let mut released = BTreeMap::new();
+        let mut ticks = tokio::time::interval(Duration::from_millis(PARTITION_MOVE_LOOK_MS));
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        for look in 0u64.. {
+            ticks.tick().await;
+            let image = self.metadata.current();
+            let now = self.situation(&image);
+            self.waiting().retain(|copy| image.copy(*copy).is_some());
+            self.copy(&now.moves, look as usize);
+            if look % PARTITION_MOVE_LOOKS == 0 || settled.as_ref() != Some(&now) {
+                let was_settled = settled.is_some();
+                // What was proposed may come to nothing: it is looked at again.
+                settled = self.settle(&image, &now).then_some(now);
+                if settled.is_some() && !was_settled {
+                    // A partition of groups may be served again, and has timers to run.
+                    self.coordinators.load_all().await;
+                }
+            }
+            self.rescue(&image, &mut released);
+        }
+    }
+
+    fn situation(&self, image: &Image) -> Situation {
+        let led = |id| Some((id, self.groups.get(id)?.leader_epoch()?));
+        Situation {
+            moves: image.moves().map(|(from, to)| (from, *to)).collect(),
+            led: image.groups().filter_map(|group| led(group.id)).collect(),
+        }
+    }
+
+    /// Goes on with copies in groups that are led here, some at a time; all get their turn.
+    fn copy(self: &Arc<Moves>, moves: &[(PartitionId, Partition)], turn: usize) {
+        let is_led = |to: &Partition| {
+            let group = self.groups.get(to.group);
+            group.is_some_and(|group| group.leader_epoch().is_some())
+        };
+        let first = turn % moves.len().max(1);
+        for (from, to) in moves[first..].iter().chain(&moves[..first]) {
+            let mut copying = self.copying.lock().expect("never poisoned");
+            if copying.len() >= PARTITION_COPIES {
+                return;
+            }
+            if !is_led(to) || !copying.insert(to.id) {
+                continue;
+            }
+            let (moves, from, to) = (self.clone(), *from, *to);
+            tokio::spawn(async move {
+                if let Err(error) = moves.bring(from, to).await {
+                    tracing::debug!(partition = %from, copy = %to.id, %error, "a partition's copy waits");
+                }
+                let mut copying = moves.copying.lock().expect("never poisoned");
+                copying.remove(&to.id);
+            });
+        }
+    }
+
+    /// Brings the copy to its end, or as far as it gets.
+    async fn bring(&self, from: PartitionId, to: Partition) -> Result<(), Obstacle> {
+        let (mut failures, mut refusals, mut tombstones_end) = (0, 0, 0);
+        while self.metadata.current().partition_move(from) == Some(&to) {
+            let group = self.groups.get(to.group).ok_or(Obstacle::NotLeader)?;
+            let epoch = group.leader_epoch().ok_or(Obstacle::NotLeader)?;
+            let (end, is_complete) = group.partition(to.id).with_state(|state| {
+                let is_complete = state.is_served() && state.epoch_base() == to.epoch_base;
+                (state.log_end_offset, is_complete)
+            });
+            if is_complete {
+                return self.take_place(from, to).await;
+            }
+            // As in Kafka, every new replica has it before it counts. Asked for more, the source would not be compacted.
+            let is_ready = self.is_in_sync(&group);
+            if !is_ready && self.waiting().contains(&to.id) {
+                return Ok(());
+            }
+            let piece = match self.pull(from, &to, end, is_ready).await {
+                Ok(piece) => piece,
+                Err(error) if failures >= TRIES => return Err(error),
+                Err(_) => {
+                    failures += 1;
+                    pause(PARTITION_MOVE_LOOK_MS).await;
+                    continue;
+                }
+            };
+            failures = 0;
+            // Records may be in the copy whose tombstones have gone since: their keys would come back.
+            let lacks_tombstones = end > 0 && piece.tombstones_end > end.max(tombstones_end);
+            if lacks_tombstones || piece.overlaps(end) || refusals >= TRIES {
+                tracing::info!(partition = %from, copy = %to.id, "a copy no longer fits, and is begun anew");
+                // A pass of compaction that was under way goes on; no other one begins.
+                pause(PARTITION_RELEASE_WAIT_MS).await;
+                return Ok(self.controllers.partition_copied(to.id, true).await?);
+            }
+            // The least that any part of the copy lacks.
+            tombstones_end = match end {
+                0 => piece.tombstones_end,
+                _ => piece.tombstones_end.min(tombstones_end),
+            };
+            group.admit(piece.size_bytes())?;
+            let put = group.put_piece(epoch, to.id, end, to.epoch_base, &piece);
+            match put.await? {
+                true => refusals = 0,
+                false => refusals += 1,
+            }
+            if !is_ready && piece.is_short() {
+                self.waiting().insert(to.id);
+                return Ok(());
+            }
+            if refusals > 0 || piece.size_bytes() == 0 {
+                pause(PARTITION_PULL_PAUSE_MS).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, BTreeSet<PartitionId>> {
+        self.waiting.lock().expect("never poisoned")
+    }
+
+    fn is_in_sync(&self, group: &Group) -> bool {
+        let image = self.metadata.current();
+        let in_sync = leader_monitor::in_sync(&image, group, self.metadata.max_lag());
+        let known = image.group(group.id);
+        known.is_some_and(|known| known.members.iter().all(|id| in_sync.contains(id)))
+    }
+
+    async fn pull(
+        &self,
+        from: PartitionId,
+        to: &Partition,
+        offset: i64,
+        release: bool,
+    ) -> Result<Piece, Obstacle> {
+        let image = self.metadata.current();
+        let (group, leader) = source(&image, from).ok_or(Obstacle::NoSource)?;
+        let asked = PartitionPull {
+            partition: from.0,
+            group: group.0,
+            copy: to.id.0,
+            offset,
+            release,
+        };
+        let piece = self.controllers.pull(leader, asked).await?;
+        Piece::get(piece).ok_or(Obstacle::Malformed)
+    }
+
+    /// The controller puts the copy in the partition's place, or has ended the move.
+    async fn take_place(&self, from: PartitionId, to: Partition) -> Result<(), Obstacle> {
+        self.controllers.partition_copied(to.id, false).await?;
+        let mut image = self.metadata.watch();
+        let is_over = image.wait_for(|image| image.partition_move(from) != Some(&to));
+        let wait = Duration::from_millis(METADATA_COMMIT_WAIT_MS);
+        let _ = tokio::time::timeout(wait, is_over).await;
+        tracing::info!(partition = %from, copy = %to.id, group = %to.group, "a partition has moved");
+        // Once it is served here: a partition of groups has timers to run.
+        pause(PARTITION_MOVE_LOOK_MS).await;
+        self.coordinators.load_all().await;
+        Ok(())
+    }
+
+    /// Has led groups forget what is gone, and takes up partitions that were released in vain. Whether there was none.
+    fn settle(&self, image: &Image, now: &Situation) -> bool {
+        let mut is_settled = true;
+        for (id, _) in &now.led {
+            let Some(group) = self.groups.get(*id) else {
+                continue;
+            };
+            let left = group.partition_ids().into_iter();
+            let commands: Vec<_> = left.filter_map(|id| leftover(image, &group, id)).collect();
+            if !commands.is_empty() {
+                is_settled = false;
+                tracing::info!(group = %group.id, ?commands, "after moves of partitions");
+                drop(group.append(commands, 0, None));
+            }
+        }
+        is_settled
+    }
+
+    /// Clients wait for a partition that is released. If its copy is not complete soon, another one is begun, and the
+    /// partition is served meanwhile. `released`: since when copies were waited for.
+    fn rescue(&self, image: &Image, released: &mut BTreeMap<PartitionId, Instant>) {
+        let waits = |from: PartitionId, to: &Partition| {
+            let (group, _) = source(image, from)?;
+            let group = self.groups.get(group)?;
+            group.leader_epoch()?;
+            let released_to = group.partition(from).with_state(|s| s.released_to());
+            released_to.filter(|copy| *copy == to.id)
+        };
+        let waiting = image.moves().filter_map(|(from, to)| waits(from, to));
+        let waiting: BTreeSet<_> = waiting.collect();
+        released.retain(|copy, _| waiting.contains(copy));
+        for copy in waiting {
+            let since = released.entry(copy).or_insert_with(Instant::now);
+            if since.elapsed() < Duration::from_millis(PARTITION_RELEASE_WAIT_MS) {
+                continue;
+            }
+            *since = Instant::now();
+            tracing::warn!(%copy, "a partition's copy is not complete in time: another one is begun");
+            let controllers = self.controllers.clone();
+            tokio::spawn(async move { controllers.partition_copied(copy, true).await });
+        }
+    }
+}
+
+async fn pause(ms: u64) {
+    tokio::time::sleep(Duration::from_millis(ms)).await;
+}
+
+/// The group that has the partition, and who leads it.
+fn source(image: &Image, id: PartitionId) -> Option<(GroupId, NodeId)> {
+    let (topic, index) = image.partition_by_id(id)?;
+    let group = image.group(topic.partitions[index as usize].group)?;
+    Some((group.id, group.leader?))
+}
+
+/// What is left to do for a partition of the group that is gone, or that a move has released which is over. An image that
+/// does not know of the copy yet says nothing of its move.
+fn leftover(image: &Image, group: &Group, partition: PartitionId) -> Option<Command> {
+    if image.is_removed_partition(partition) {
+        return Some(Command::Remove { partition });
+    }
+    let here = group.partition(partition);
+    if here.epoch_base().is_some() {
+        return None;
+    }
+    let copy = here.with_state(|state| state.released_to())?;
+    let is_over = copy < image.next_partition_id()
+        && image.partition_by_id(partition).is_some()
+        && image.partition_move(partition).map(|to| to.id) != Some(copy);
+    is_over.then_some(Command::Resume { partition, copy })
+}
+
+/// Answers the leader of a copy.
+pub async fn give(
+    metadata: &Metadata,
+    groups: &Groups,
+    asked: PartitionPull,
+) -> Result<PartitionPiece, String> {
+    let image = metadata.current();
+    let (from, copy) = (PartitionId(asked.partition), PartitionId(asked.copy));
+    let to = image.partition_move(from).filter(|to| to.id == copy);
+    let home = source(&image, from).filter(|(id, _)| id.0 == asked.group);
+    let (Some(_), Some((id, _))) = (to, home) else {
+        return Err("this broker knows of no such move".to_owned());
+    };
+    let group = groups
+        .get(id)
+        .filter(|group| group.leader_epoch().is_some());
+    let group = group.ok_or_else(|| format!("{} does not lead group {id}", metadata.node_id()))?;
+    let partition = group.partition(from);
+    let piece = group.piece(&partition, copy, asked.offset).await;
+    let piece = piece.map_err(|error| error.to_string())?;
+    let is_released = partition.with_state(|state| state.released_to()) == Some(copy);
+    // Clients wait from then on: only what came meanwhile may be missing.
+    if !asked.release || !piece.is_last || is_released {
+        return Ok(piece.put());
+    }
+    let release = Command::Release {
+        partition: from,
+        copy,
+    };
+    let released = group.append(vec![release], 0, None).outcome().await;
+    released.map_err(|error| error.to_string())?;
+    tracing::info!(partition = %from, %copy, "released a partition");
+    let rest = group.piece(&partition, copy, asked.offset).await;
+    rest.map(Piece::put).map_err(|error| error.to_string())
+}

@@ -1,0 +1,228 @@
+//! Makes this broker be what the metadata says: starts the replication groups it is a member of,
+//! serves their partitions, and removes what was deleted. Runs once per new image, in order.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_proto::config::ServerConfig;
+use ottla_proto::limits::{GROUP_START_WAIT_MS, MEMBERSHIP_LOOK_MS};
+use ottla_proto::metadata::{self, Image};
+use ottla_raft::{Command, Group, GroupError, Groups, Remains};
+use tokio::sync::oneshot;
+
+use crate::coordinator::Coordinators;
+use crate::metadata::Metadata;
+use crate::partitions::topics::{ServedTopic, Topics};
+
+pub struct Reconciler {
+    pub metadata: Arc<Metadata>,
+    pub groups: Arc<Groups>,
+    pub topics: Arc<Topics>,
+    pub coordinators: Arc<Coordinators>,
+    pub replica: u64,
+}
+
+impl Reconciler {
+    /// Follows the image for ever; `first` is told when the image of the start is served.
+    pub async fn run(self, first: oneshot::Sender<()>) {
+        let mut images = self.metadata.watch();
+        let mut config = self.metadata.config();
+        let mut first = Some(first);
+        loop {
+            let image = images.borrow_and_update().clone();
+            let newest = self.metadata.config();
+            self.adopt(&image, &config, &newest, first.is_some()).await;
+            config = newest;
+            if let Some(first) = first.take() {
+                let _ = first.send(());
+            }
+            // A group may be left some time after the metadata said so.
+            let pause = Duration::from_millis(MEMBERSHIP_LOOK_MS);
+            let changed = match self.is_leaving(&image) {
+                true => tokio::time::timeout(pause, images.changed())
+                    .await
+                    .unwrap_or(Ok(())),
+                false => images.changed().await,
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn is_leaving(&self, image: &Image) -> bool {
+        let me = self.metadata.node_id();
+        let mut others = image.groups().filter(|group| !group.members.contains(&me));
+        others.any(|group| self.groups.get(group.id).is_some() || group.leaving.contains(&me))
+    }
+
+    async fn adopt(
+        &self,
+        image: &Image,
+        before: &Arc<ServerConfig>,
+        config: &Arc<ServerConfig>,
+        is_first: bool,
+    ) {
+        let regrouped = self.regroup(image, is_first).await;
+        self.groups
+            .set_producer_expiration_ms(config.transactions.producer_id_expiration_ms as i64);
+        let gone = self
+            .topics
+            .update(image, config, !Arc::ptr_eq(before, config), regrouped);
+        if !gone.is_empty() {
+            self.remove(gone).await;
+        }
+        metrics::gauge!("kafka_server_replicamanager_partitioncount")
+            .set(image.partition_count() as f64);
+        metrics::gauge!("kafka_controller_kafkacontroller_globaltopiccount")
+            .set(image.topic_count() as f64);
+    }
+
+    /// Starts the groups that this node is a member of, and lets go of those whose leader has said that it
+    /// is none any more, or which have moved away. Whether anything has changed.
+    async fn regroup(&self, image: &Image, is_first: bool) -> bool {
+        let me = self.metadata.node_id();
+        let mut changed = false;
+        for group in image.groups() {
+            let running = self.groups.get(group.id);
+            match (group.members.contains(&me), running) {
+                (true, None) => changed |= self.start_group(group).await,
+                // What moved away while this node was not there is found once, and goes next time.
+                (false, None) if is_first || group.leaving.contains(&me) => {
+                    changed |= self.go_on_leaving(group).await;
+                }
+                (false, Some(running)) => changed |= self.leave(&running).await,
+                _ => {}
+            }
+        }
+        changed
+    }
+
+    /// Its vote may be needed, as long as it has one. So has a founder that was away until now.
+    async fn go_on_leaving(&self, group: &metadata::Group) -> bool {
+        let has_rows = self.groups.has_rows(group.id).await.unwrap_or(true);
+        let is_leaving = group.leaving.contains(&self.metadata.node_id());
+        let is_founder = is_leaving && group.founders.contains(&self.replica);
+        let takes_part =
+            has_rows || is_founder && !self.groups.has_voted(group.id).await.unwrap_or(true);
+        takes_part && self.start_group(group).await
+    }
+
+    /// Lets go of a replica that is none of the group's any more. Images are followed one after another, and this one
+    /// may be old: the newest counts, and what the replica itself knows.
+    async fn leave(&self, running: &Group) -> bool {
+        let image = self.metadata.current();
+        let known = image.group(running.id);
+        let Some(group) = known.filter(|g| !g.members.contains(&self.metadata.node_id())) else {
+            return false;
+        };
+        let moved = (!group.is_moving()).then_some(group.settled);
+        let mut told = moved.into_iter().chain(running.removed_at());
+        let Some(at) = told.find(|at| running.knows_none_after(*at)) else {
+            return false;
+        };
+        match self.groups.leave(group.id, at).await {
+            Ok(true) => tracing::info!(group = %group.id, "left a replication group"),
+            Ok(false) => tracing::info!(group = %group.id, "a member again"),
+            Err(error) => tracing::error!(group = %group.id, %error, "its data stays"),
+        }
+        true
+    }
+
+    async fn start_group(&self, group: &metadata::Group) -> bool {
+        // Who is not among those that the group began with waits until its leader adds it.
+        let founders = match group.founders.contains(&self.replica) {
+            true => &*group.founders,
+            false => &[],
+        };
+        let only_here = *group.members == [self.metadata.node_id()] && !group.is_moving();
+        if !only_here && self.needs_a_leader(group).await {
+            return false;
+        }
+        let (id, replica) = (group.id, self.replica);
+        let may_lead = only_here && (!founders.is_empty() || self.has_remains(group).await);
+        let started = match only_here {
+            true => self.groups.start_only(id, replica, founders).await,
+            false => self.groups.start(id, replica, founders).await,
+        };
+        let running = match started {
+            Ok(running) => running,
+            Err(GroupError::Stopping) => return false,
+            Err(error) => {
+                tracing::error!(%error, "its partitions are not served");
+                return false;
+            }
+        };
+        tracing::info!(group = %group.id, "replication group started");
+        if may_lead {
+            let wait = Duration::from_millis(GROUP_START_WAIT_MS);
+            running.wait_for_leadership(wait).await;
+        }
+        true
+    }
+
+    /// A group that an earlier disk of this node had alone: whether there is something to lead it with.
+    async fn has_remains(&self, group: &metadata::Group) -> bool {
+        let image = self.metadata.current();
+        let partitions = image.topics().flat_map(|topic| &topic.partitions);
+        let moved = partitions.filter(|p| p.group == group.id && p.epoch_base != 0);
+        let moved = moved.map(|p| (p.id, p.epoch_base)).collect();
+        // The controller may not have heard of the last election.
+        let term = group.leader_epoch.max(0) as u64 + 1;
+        let begun = self.groups.begin_again(group.id, self.replica, term, moved);
+        let (id, partitions) = (group.id, group.partitions);
+        match begun.await {
+            Ok(Remains::Something) => true,
+            Ok(Remains::Begun) => {
+                tracing::warn!(group = %id, partitions, "its partitions begin anew, empty: their only replicas are lost");
+                true
+            }
+            Ok(Remains::Nothing) => {
+                tracing::error!(
+                    group = %id, partitions,
+                    "its partitions have no leader: their only replicas were on another disk of this broker. Bring that \
+                     back, or begin them anew, empty: ottla server --override ottla.storage.accept.loss=true"
+                );
+                false
+            }
+            Err(error) => {
+                tracing::error!(group = %id, %error, "its partitions have no leader");
+                false
+            }
+        }
+    }
+
+    /// Whether this replica would delete what it has after a loss while no other one is known to lead the group: what is
+    /// left here may be all there is.
+    async fn needs_a_leader(&self, group: &metadata::Group) -> bool {
+        let me = self.metadata.node_id();
+        let image = self.metadata.current();
+        let is_led = group
+            .leader
+            .is_some_and(|id| id != me && image.live_broker(id).is_some());
+        let has_lost = self.groups.has_lost(group.id, self.replica).await;
+        let waits = !is_led && has_lost.unwrap_or(false);
+        if waits {
+            tracing::warn!(group = %group.id, "data was lost here: the replica waits until another one leads");
+        }
+        waits
+    }
+
+    async fn remove(&self, gone: Vec<Arc<ServedTopic>>) {
+        for topic in &gone {
+            for (_, replica) in topic.replicas() {
+                // Its place in the log is what counts; the outcome comes by itself.
+                drop(replica.group.append(
+                    vec![Command::Remove {
+                        partition: replica.partition.id,
+                    }],
+                    0,
+                    None,
+                ));
+                replica.partition.wake();
+            }
+        }
+        let names: Vec<String> = gone.iter().map(|t| t.topic.name.to_string()).collect();
+        self.coordinators.topics_deleted(&names).await;
+    }
+}

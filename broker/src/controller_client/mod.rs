@@ -1,0 +1,419 @@
+//! The way to the active controller, wherever it runs: in this process, or over the network. And from it to
+//! the leaders that it asks to hand over.
+
+pub mod clock_skew;
+pub mod producer_ids;
+pub mod registration;
+pub mod rpc;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use ottla_controller::brokers::{Heartbeat, HeartbeatReply, RegisterBroker};
+use ottla_controller::elect_leaders::HandOver;
+use ottla_controller::leaders::LeaderReport;
+use ottla_proto::ids::{GroupId, NodeId, PartitionId};
+use ottla_proto::limits::{
+    CONTROL_CALL_WAIT_MS, CONTROL_PAUSE_MS, LEADER_HANDOVER_WAIT_MS, LEADER_REPORT_WAIT_MS,
+    METADATA_COMMIT_WAIT_MS, PARTITION_PULL_WAIT_MS, VOTERS_CALL_WAIT_MS,
+};
+use ottla_proto::metadata::records;
+use ottla_proto::peer::{
+    self, BrokerHeartbeat, ControlReply, ControlRequest, CopiedPartition, ForwardedRequest,
+    HandOvers, LeaderReports, PartitionPiece, PartitionPull, ProducerIdBlock, ProducerIdsRequest,
+    Registration, TopicsToCreate, Voter, VotersRequest, control_reply, control_request,
+};
+use tokio::time::{Instant, timeout_at};
+
+use crate::controller_client::clock_skew;
+use crate::controller_client::rpc::{CallError, Calls};
+use crate::metadata::Metadata;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ControlError {
+    /// Nothing happened.
+    #[error("no active controller was found in time")]
+    NoController,
+    #[error("the controller refuses: {0}")]
+    Refused(String),
+    /// It may have happened.
+    #[error("the controller did not answer: {0}")]
+    Unknown(String),
+}
+
+/// A topic that was asked for: its name, and the error if it is not there.
+pub type Made = (String, Option<(i16, String)>);
+
+/// This node's own side of controller requests, which needs no connection.
+pub trait LocalController: Send + Sync {
+    fn handle(&self, caller: NodeId, request: ControlRequest) -> BoxFuture<'_, ControlReply>;
+}
+
+pub struct Controllers {
+    cluster_id: String,
+    node_id: NodeId,
+    here: Arc<dyn LocalController>,
+    metadata: Arc<Metadata>,
+    /// `None` where there are no other nodes.
+    calls: Option<Arc<dyn Calls>>,
+    voters: Vec<NodeId>,
+}
+
+impl Controllers {
+    pub fn new(
+        cluster_id: String,
+        here: Arc<dyn LocalController>,
+        metadata: Arc<Metadata>,
+        calls: Option<Arc<dyn Calls>>,
+        voters: Vec<NodeId>,
+    ) -> Controllers {
+        Controllers {
+            cluster_id,
+            node_id: metadata.node_id(),
+            here,
+            metadata,
+            calls,
+            voters,
+        }
+    }
+
+    /// Answers the broker epoch.
+    pub async fn register(&self, request: &RegisterBroker) -> Result<i64, ControlError> {
+        let kind = control_request::Kind::Register(to_wire(request));
+        match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
+            control_reply::Kind::Registered(registered) => Ok(registered.broker_epoch),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub async fn heartbeat(
+        &self,
+        beat: &Heartbeat,
+        wait: Duration,
+    ) -> Result<HeartbeatReply, ControlError> {
+        let kind = control_request::Kind::Heartbeat(BrokerHeartbeat {
+            broker_epoch: beat.broker_epoch,
+            want_fence: beat.want_fence,
+            want_shut_down: beat.want_shut_down,
+            disk_full: beat.disk_full,
+        });
+        let asked = Instant::now();
+        match self.ask(kind, wait.as_millis() as u64).await? {
+            control_reply::Kind::Heartbeat(reply) => {
+                clock_skew::note(self.metadata.now_ms(), reply.now_ms, asked.elapsed());
+                Ok(HeartbeatReply {
+                    is_fenced: reply.is_fenced,
+                    should_shut_down: reply.should_shut_down,
+                })
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub async fn report_leaders(
+        &self,
+        broker_epoch: i64,
+        reports: &[LeaderReport],
+    ) -> Result<(), ControlError> {
+        let reports = reports.iter().map(|report| peer::LeaderReport {
+            group: report.group.0,
+            leader: report.leader.unwrap_or(-1),
+            leader_epoch: report.leader_epoch,
+            in_sync: report.in_sync.clone(),
+            voters: report.voters.clone(),
+            settled: Some(peer::LogId {
+                term: report.settled.term,
+                index: report.settled.index,
+            }),
+        });
+        let kind = control_request::Kind::Leaders(LeaderReports {
+            broker_epoch,
+            reports: reports.collect(),
+        });
+        match self.ask(kind, LEADER_REPORT_WAIT_MS).await? {
+            control_reply::Kind::Done(_) => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub async fn allocate_producer_ids(
+        &self,
+        broker_epoch: i64,
+    ) -> Result<ProducerIdBlock, ControlError> {
+        let kind = control_request::Kind::ProducerIds(ProducerIdsRequest { broker_epoch });
+        match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
+            control_reply::Kind::ProducerIds(block) if block.len > 0 => Ok(block),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Makes topics with the cluster's defaults. Returns once this node's image has them.
+    pub async fn create_topics(&self, names: Vec<String>) -> Result<Vec<Made>, ControlError> {
+        let kind = control_request::Kind::CreateTopics(TopicsToCreate { names });
+        match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
+            control_reply::Kind::CreatedTopics(created) => {
+                self.catch_up(created.metadata_offset).await;
+                let made = created.topics.into_iter().map(|topic| {
+                    let error = i16::try_from(topic.error_code).unwrap_or(-1);
+                    let error = (error != 0).then_some((error, topic.error_message));
+                    (topic.name, error)
+                });
+                Ok(made.collect())
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Hands on a client's request; the answer as it goes out. What it changed is in this node's image then.
+    pub async fn forward(
+        &self,
+        frame: Bytes,
+        listener: &str,
+        address: String,
+    ) -> Result<Bytes, ControlError> {
+        let kind = control_request::Kind::Forwarded(ForwardedRequest {
+            frame,
+            listener: listener.to_owned(),
+            address,
+        });
+        match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
+            control_reply::Kind::Forwarded(reply) => {
+                self.catch_up(reply.metadata_offset).await;
+                Ok(reply.frame)
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Asks the leaders of these groups to hand them over, all at once. Why not, for each that stayed.
+    pub async fn hand_over(&self, groups: &[HandOver]) -> BTreeMap<GroupId, String> {
+        let mut of_leader: BTreeMap<NodeId, Vec<&HandOver>> = BTreeMap::new();
+        for group in groups {
+            of_leader.entry(group.leader).or_default().push(group);
+        }
+        let asked = of_leader.into_iter().map(|(leader, groups)| async move {
+            let answer = self.ask_leader(leader, &groups).await;
+            answer.unwrap_or_else(|error| {
+                let why = format!("The leader {leader} was not asked: {error}");
+                groups.iter().map(|g| (g.group, why.clone())).collect()
+            })
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    async fn ask_leader(
+        &self,
+        leader: NodeId,
+        groups: &[&HandOver],
+    ) -> Result<Vec<(GroupId, String)>, ControlError> {
+        let groups = groups.iter().map(|hand_over| peer::HandOver {
+            group: hand_over.group.0,
+            leader_epoch: hand_over.leader_epoch,
+            to: hand_over.to,
+        });
+        let groups = groups.collect();
+        let kind = control_request::Kind::HandOvers(HandOvers { groups });
+        let wait_ms = LEADER_HANDOVER_WAIT_MS + CONTROL_PAUSE_MS;
+        match self.ask_node(leader, kind, wait_ms).await? {
+            control_reply::Kind::HandedOver(handed) => {
+                let stayed = handed.results.into_iter().filter(|r| !r.failed.is_empty());
+                Ok(stayed.map(|r| (GroupId(r.group), r.failed)).collect())
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Asks a partition's leader for what its copy in another group lacks.
+    pub async fn pull(
+        &self,
+        leader: NodeId,
+        asked: PartitionPull,
+    ) -> Result<PartitionPiece, ControlError> {
+        let kind = control_request::Kind::Pull(asked);
+        match self.ask_node(leader, kind, PARTITION_PULL_WAIT_MS).await? {
+            control_reply::Kind::Piece(piece) => Ok(piece),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Says that a partition's copy is complete, or that another one is needed.
+    pub async fn partition_copied(
+        &self,
+        copy: PartitionId,
+        failed: bool,
+    ) -> Result<(), ControlError> {
+        let copy = copy.0;
+        let kind = control_request::Kind::Copied(CopiedPartition { copy, failed });
+        match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
+            control_reply::Kind::Done(_) => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The voters of the metadata quorum, as its leader sees them. All are asked, and told whether this node is about to
+    /// stop. `None`: nobody could say.
+    pub async fn voters(&self, leaves: bool) -> Option<Vec<Voter>> {
+        let asked = self.voters.iter().map(|node| {
+            let kind = control_request::Kind::Voters(VotersRequest { leaves });
+            self.ask_node(*node, kind, VOTERS_CALL_WAIT_MS)
+        });
+        let mut answers = join_all(asked).await.into_iter();
+        answers.find_map(|answer| match answer {
+            Ok(control_reply::Kind::Voters(told)) => Some(told.voters),
+            // Of an earlier release, which knows no such question: nothing is held up for it.
+            Err(ControlError::Refused(_)) => Some(Vec::new()),
+            _ => None,
+        })
+    }
+
+    /// Asks a node for what it answers whether or not it is the active controller.
+    async fn ask_node(
+        &self,
+        node: NodeId,
+        kind: control_request::Kind,
+        wait_ms: u64,
+    ) -> Result<control_reply::Kind, ControlError> {
+        let request = ControlRequest {
+            cluster_id: self.cluster_id.clone(),
+            kind: Some(kind),
+        };
+        let deadline = Instant::now() + Duration::from_millis(wait_ms);
+        let answer = async {
+            if node == self.node_id {
+                return Ok(self.here.handle(node, request).await.kind);
+            }
+            let calls = self.calls.as_ref();
+            let calls =
+                calls.ok_or_else(|| ControlError::Unknown("this node runs alone".into()))?;
+            let failed = |error: CallError| ControlError::Unknown(error.to_string());
+            let answer = calls.call(node, request, deadline).await;
+            Ok(answer.map_err(failed)?.kind)
+        };
+        let answer = timeout_at(deadline, answer).await;
+        let late = |_| ControlError::Unknown("no answer in time".into());
+        match answer.map_err(late)?? {
+            Some(control_reply::Kind::Refused(why)) => Err(ControlError::Refused(why)),
+            Some(kind) => Ok(kind),
+            None => Err(ControlError::Unknown("an empty answer".into())),
+        }
+    }
+
+    async fn catch_up(&self, offset: i64) {
+        let mut image = self.metadata.watch();
+        let reached = image.wait_for(|image| image.applied_offset() >= offset);
+        let wait = Duration::from_millis(METADATA_COMMIT_WAIT_MS);
+        if tokio::time::timeout(wait, reached).await.is_err() {
+            tracing::warn!(offset, "the metadata has not come this far in time");
+        }
+    }
+
+    /// Asks whoever is the active controller, for as long as there is none that takes it.
+    async fn ask(
+        &self,
+        kind: control_request::Kind,
+        wait_ms: u64,
+    ) -> Result<control_reply::Kind, ControlError> {
+        let deadline = Instant::now() + Duration::from_millis(wait_ms);
+        let request = ControlRequest {
+            cluster_id: self.cluster_id.clone(),
+            kind: Some(kind),
+        };
+        for round in 0.. {
+            match self.try_ask(round, &request, deadline).await {
+                Some(control_reply::Kind::Refused(why)) => return Err(ControlError::Refused(why)),
+                Some(control_reply::Kind::Failed(why)) => return Err(ControlError::Unknown(why)),
+                Some(control_reply::Kind::NotController(_)) | None => {}
+                Some(kind) => return Ok(kind),
+            }
+            let pause = Instant::now() + Duration::from_millis(CONTROL_PAUSE_MS);
+            if pause >= deadline {
+                break;
+            }
+            tokio::time::sleep_until(pause).await;
+        }
+        Err(ControlError::NoController)
+    }
+
+    /// `None`: nobody was reached.
+    async fn try_ask(
+        &self,
+        round: usize,
+        request: &ControlRequest,
+        deadline: Instant,
+    ) -> Option<control_reply::Kind> {
+        let node = self.candidate(round)?;
+        if node == self.node_id {
+            // Cut off from the others, it would wait for them as long as that lasts.
+            let answer = timeout_at(deadline, self.here.handle(node, request.clone()));
+            let late = |_| Some(control_reply::Kind::Failed("no answer in time".into()));
+            return answer.await.map_or_else(late, |reply| reply.kind);
+        }
+        match self
+            .calls
+            .as_ref()?
+            .call(node, request.clone(), deadline)
+            .await
+        {
+            Ok(reply) => reply.kind,
+            Err(CallError::NotTaken(why)) => {
+                tracing::debug!(node, why, "a controller is not reached");
+                None
+            }
+            Err(CallError::Unknown(why)) => Some(control_reply::Kind::Failed(why)),
+        }
+    }
+
+    /// The leader of the quorum as this node knows it, and every other round somebody who may know better.
+    fn candidate(&self, round: usize) -> Option<NodeId> {
+        let leader = self.metadata.leader_node();
+        if let Some(leader) = leader.filter(|_| round.is_multiple_of(2)) {
+            return Some(leader);
+        }
+        let others = self.voters.len();
+        self.voters
+            .get(round / 2 % others.max(1))
+            .copied()
+            .or(leader)
+    }
+}
+
+fn unexpected(kind: &control_reply::Kind) -> ControlError {
+    ControlError::Unknown(format!("an answer of another kind: {kind:?}"))
+}
+
+/// Set once the node belongs to a cluster: addresses are looked up before there is metadata.
+pub type LateMetadata = Arc<OnceLock<Arc<Metadata>>>;
+
+/// A registration as the peer protocol carries it.
+pub fn to_wire(request: &RegisterBroker) -> Registration {
+    let listeners = request.listeners.iter().map(|listener| records::Listener {
+        name: listener.name.clone(),
+        host: listener.host.clone(),
+        port: listener.port.into(),
+        security_protocol: listener.security_protocol.into(),
+    });
+    let features = request
+        .features
+        .iter()
+        .map(|(name, min, max)| peer::SupportedFeature {
+            name: name.clone(),
+            min_level: i32::from(*min),
+            max_level: i32::from(*max),
+        });
+    Registration {
+        broker: Some(records::RegisterBroker {
+            broker_id: request.broker_id,
+            incarnation_id: Some(request.incarnation_id.into()),
+            rack: request.rack.clone().unwrap_or_default(),
+            listeners: listeners.collect(),
+            log_dirs: request.log_dirs.iter().map(|id| (*id).into()).collect(),
+            drained: request.drained,
+            cordoned: request.cordoned,
+            ..records::RegisterBroker::default()
+        }),
+        features: features.collect(),
+    }
+}

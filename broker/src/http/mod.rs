@@ -1,0 +1,4 @@
+//! The HTTP endpoint for metrics and health checks.
+
+pub mod metrics;
+pub mod telemetry;

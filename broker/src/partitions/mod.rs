@@ -1,0 +1,4 @@
+//! Topics and partitions that this broker serves.
+
+pub mod max_timestamp_cache;
+pub mod topics;

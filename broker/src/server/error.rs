@@ -1,0 +1,40 @@
+//! Why a broker does not start.
+
+use std::io;
+use std::path::PathBuf;
+
+use ottla_proto::limits::GROUP_START_WAIT_MS;
+
+use crate::base::identity::IdentityError;
+use crate::bootstrap::formation::FormationError;
+use crate::controller_client::ControlError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("{listener} can't listen on {address}: {source}")]
+    Bind {
+        listener: String,
+        address: String,
+        source: io::Error,
+    },
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Store(ottla_log::StoreError),
+    #[error("{} is in use: another process has this data folder open ({detail})", path.display())]
+    InUse { path: PathBuf, detail: String },
+    #[error(transparent)]
+    Group(#[from] ottla_raft::GroupError),
+    #[error("the metadata quorum has no leader after {GROUP_START_WAIT_MS} ms")]
+    NoLeader,
+    #[error(transparent)]
+    Formation(#[from] FormationError),
+    #[error(transparent)]
+    Registration(#[from] ControlError),
+    #[error("no thread for compaction: {0}")]
+    Threads(io::Error),
+    #[error("metrics: {0}")]
+    Telemetry(String),
+    #[error("the metadata could not be read; the log above says where")]
+    Metadata,
+}
