@@ -115,12 +115,25 @@ fn unreachable(why: impl ToString) -> ConnectError {
     ConnectError::Unreachable(why.to_string())
 }
 
+/// Connecting to a closed local port in the ephemeral range can connect a socket to itself. That socket would keep
+/// the peer from binding its port, also in TIME_WAIT, so it is reset.
+fn reject_self_connection(socket: TcpStream) -> io::Result<TcpStream> {
+    if socket.local_addr()? != socket.peer_addr()? {
+        return Ok(socket);
+    }
+    socket.set_zero_linger()?;
+    Err(io::ErrorKind::ConnectionRefused.into())
+}
+
 async fn dial(address: &HostPort) -> Result<PeerClient<TonicChannel>, ConnectError> {
+    metrics::counter!("ottla_peer_connection_attempts_total").increment(1);
     let socket = TcpStream::connect((address.host.as_str(), address.port)).await;
-    let socket = socket.map_err(|error| match error.kind() {
-        io::ErrorKind::ConnectionRefused => ConnectError::Refused,
-        _ => unreachable(error),
-    })?;
+    let socket = socket
+        .and_then(reject_self_connection)
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::ConnectionRefused => ConnectError::Refused,
+            _ => unreachable(error),
+        })?;
     socket.set_nodelay(true).map_err(unreachable)?;
     // The name only fills a header: the connection is there already.
     let endpoint = Endpoint::from_static("http://peer")
@@ -165,5 +178,25 @@ impl Service<Uri> for Dialled {
         // A second call would be a reconnection: links end with their connection.
         let socket = self.0.take().ok_or(io::ErrorKind::NotConnected.into());
         Box::pin(std::future::ready(socket.map(TokioIo::new)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_socket_connected_to_itself_releases_its_port() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = socket.local_addr().unwrap();
+        let looped = socket.connect(address).await.unwrap();
+
+        let error = reject_self_connection(looped).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+        // Without SO_REUSEADDR this fails if the socket lingers in TIME_WAIT.
+        TcpSocket::new_v4().unwrap().bind(address).unwrap();
     }
 }

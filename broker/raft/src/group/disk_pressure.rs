@@ -117,7 +117,7 @@ pub(crate) async fn forget_deleted(group: Arc<Group>) {
     };
     let peer = group.peers.get(node_of(leader));
     let asked = async {
-        let link = peer.link(Channel::Control).await.ok()?;
+        let link = peer.link(Channel::Control).await;
         link.call(call).await.ok()?.result
     };
     let answer = tokio::time::timeout(group.tuning.election_max, asked).await;

@@ -478,7 +478,7 @@ impl Group {
         let wait = self.tuning.election_max;
         tokio::spawn(async move {
             let told = async {
-                let link = peer.link(Channel::Control).await.ok()?;
+                let link = peer.link(Channel::Control).await;
                 link.call(call).await.ok()
             };
             let _ = tokio::time::timeout(wait, told).await;

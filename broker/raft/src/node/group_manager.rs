@@ -92,7 +92,7 @@ impl Groups {
             producer_expiration_ms: Arc::new(AtomicI64::new(86_400_000)),
             directory: Arc::default(),
             stopping: AtomicBool::new(false),
-            peers: Peers::new(transport, memory.peer_bytes),
+            peers: Peers::new(transport, memory.peer_bytes, tuning.seed),
             clustered: true,
             tuning,
         }

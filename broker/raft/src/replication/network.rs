@@ -114,11 +114,7 @@ impl Client {
             kind: Some(kind),
         };
         let asked = async {
-            let link = self
-                .peer
-                .link(Channel::Control)
-                .await
-                .map_err(unreachable)?;
+            let link = self.peer.link(Channel::Control).await;
             link.call(call).await.map_err(unreachable)
         };
         let reply = match tokio::time::timeout(option.soft_ttl(), asked).await {
@@ -155,7 +151,7 @@ impl Client {
     }
 
     async fn session<S>(&self, input: S) -> Result<Session<S>, RPCError<TypeConfig>> {
-        let link = self.peer.link(self.channel).await.map_err(unreachable)?;
+        let link = self.peer.link(self.channel).await;
         let (id, replies) = link.open_session().map_err(unreachable)?;
         Ok(Session {
             log: self.log.clone(),
@@ -371,10 +367,10 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn append_entries(
         &mut self,
         rpc: Append,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut session = self.session(futures_util::stream::iter([rpc])).await?;
-        match session.next().await {
+        let input = futures_util::stream::iter([rpc]);
+        match self.stream_append(input, option).await?.next().await {
             Some(result) => Ok(result?.into()),
             None => Err(unreachable("the session ended without an answer").into()),
         }
@@ -397,7 +393,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 let open = tokio::time::timeout(pause, room).await;
                 open.map_err(|_| unreachable(SPARED))?;
             }
-            // Nobody else dials for entries, and what is given up begins anew.
+            // openraft does not purge the log while it waits here.
             let wait = match self.channel {
                 Channel::Replication => Duration::from_millis(PEER_DIAL_MS),
                 _ => option.hard_ttl(),

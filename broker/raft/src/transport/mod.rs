@@ -3,6 +3,7 @@
 
 pub mod link;
 pub mod peers;
+pub mod reconnect;
 pub mod shortage;
 pub mod throttle;
 

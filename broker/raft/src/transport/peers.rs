@@ -3,19 +3,23 @@
 //! A node's process is taken for gone only when its system says that nobody listens (the dial is
 //! refused) while no connection of its own is open here any more. A slow, paused or unreachable node
 //! never looks like that.
+//!
+//! One task per link connects and reconnects it. Callers wait for the link instead of dialling, so the number of
+//! attempts does not depend on the number of Raft groups.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ottla_proto::ids::NodeId;
-use ottla_proto::limits::{
-    PEER_DIAL_MS, PEER_REDIAL_MAX_MS, PEER_REDIAL_MIN_MS, SNAPSHOT_TRANSFERS,
-};
-use tokio::sync::{Semaphore, watch};
+use ottla_proto::limits::{PEER_DIAL_MS, SNAPSHOT_TRANSFERS};
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 use crate::transport::link::Link;
+use crate::transport::reconnect::Reconnect;
 use crate::transport::shortage::Shortage;
 use crate::transport::throttle::Throttle;
 use crate::transport::{Channel, ConnectError, Connection, Transport};
@@ -34,18 +38,23 @@ pub(crate) struct Peers {
     pub throttle: Arc<Throttle>,
     /// Bytes of appends on their way to or from one node.
     pub in_flight_bytes: usize,
+    seed: u64,
     nodes: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
+    /// The tasks that maintain links. They end when this is dropped.
+    tasks: Mutex<JoinSet<()>>,
     /// Counts changes of anybody's presence and disk space.
     changes: watch::Sender<u64>,
 }
 
 impl Peers {
-    pub fn new(transport: Arc<dyn Transport>, in_flight_bytes: usize) -> Arc<Peers> {
+    pub fn new(transport: Arc<dyn Transport>, in_flight_bytes: usize, seed: u64) -> Arc<Peers> {
         Arc::new(Peers {
             transport,
             throttle: Arc::default(),
             in_flight_bytes,
+            seed,
             nodes: Mutex::default(),
+            tasks: Mutex::default(),
             changes: watch::Sender::new(0),
         })
     }
@@ -57,7 +66,7 @@ impl Peers {
     }
 
     /// The peer; from its first use on a connection to it is kept.
-    pub fn get(self: &Arc<Self>, node: NodeId) -> Arc<Peer> {
+    pub fn get(&self, node: NodeId) -> Arc<Peer> {
         let mut nodes = self.nodes();
         if let Some(found) = nodes.get(&node) {
             return found.clone();
@@ -67,6 +76,7 @@ impl Peers {
             transport: self.transport.clone(),
             replication: Slot::default(),
             control: Slot::default(),
+            reconnect: Reconnect::new(self.seed ^ node as u64),
             permits: Arc::new(Semaphore::new(self.in_flight_bytes)),
             in_flight_bytes: self.in_flight_bytes,
             transfers: Semaphore::new(SNAPSHOT_TRANSFERS),
@@ -76,7 +86,10 @@ impl Peers {
             changes: self.changes.clone(),
         });
         nodes.insert(node, peer.clone());
-        tokio::spawn(keep(Arc::downgrade(&peer), Arc::downgrade(self)));
+        let mut tasks = self.tasks.lock().expect("never poisoned");
+        for channel in [Channel::Control, Channel::Replication] {
+            tasks.spawn(peer.clone().maintain(channel));
+        }
         peer
     }
 
@@ -100,25 +113,21 @@ impl Peers {
         self.changes.subscribe()
     }
 
-    fn set(&self, peer: &Peer, presence: Presence) {
-        let before = std::mem::replace(&mut *peer.presence_lock(), presence);
-        if before != presence {
-            tracing::debug!(node = peer.node, ?before, now = ?presence, "a peer's presence changed");
-            self.changes.send_modify(|n| *n += 1);
-        }
-    }
-
     /// Counts a connection that `node` has opened, until the guard is dropped.
-    pub fn inbound(self: &Arc<Self>, node: NodeId) -> Inbound {
+    pub fn inbound(&self, node: NodeId) -> Inbound {
         let peer = self.get(node);
         peer.inbound.fetch_add(1, Ordering::AcqRel);
+        peer.reconnect.reset();
         Inbound(peer)
     }
 
     /// Ends every link and lets go of every peer.
     pub fn close(&self) {
-        for peer in std::mem::take(&mut *self.nodes()).values() {
-            peer.close();
+        let peers = std::mem::take(&mut *self.nodes());
+        self.tasks.lock().expect("never poisoned").abort_all();
+        for peer in peers.values() {
+            peer.control.close();
+            peer.replication.close();
         }
     }
 }
@@ -131,15 +140,33 @@ impl Drop for Inbound {
     }
 }
 
-/// A link that is made when it is needed, once.
+/// The current link of one channel. Its subscribers are the callers that wait for a link.
 #[derive(Default)]
-struct Slot(tokio::sync::Mutex<Option<Arc<Link>>>);
+struct Slot {
+    link: watch::Sender<Option<Arc<Link>>>,
+    wanted: Notify,
+}
+
+impl Slot {
+    async fn wait_for_caller(&self) {
+        while self.link.receiver_count() == 0 {
+            self.wanted.notified().await;
+        }
+    }
+
+    fn close(&self) {
+        if let Some(link) = self.link.send_replace(None) {
+            link.close();
+        }
+    }
+}
 
 pub(crate) struct Peer {
     pub node: NodeId,
     transport: Arc<dyn Transport>,
     replication: Slot,
     control: Slot,
+    reconnect: Reconnect,
     /// Bytes of appends on their way, and how many there may be.
     pub permits: Arc<Semaphore>,
     pub in_flight_bytes: usize,
@@ -178,76 +205,89 @@ impl Peer {
         }
     }
 
-    /// The link of a channel, dialled if there is none.
-    pub async fn link(&self, channel: Channel) -> Result<Arc<Link>, ConnectError> {
-        let slot = match channel {
+    fn set_presence(&self, presence: Presence) {
+        let before = std::mem::replace(&mut *self.presence_lock(), presence);
+        if before != presence {
+            tracing::debug!(node = self.node, ?before, now = ?presence, "a peer's presence changed");
+            self.changes.send_modify(|n| *n += 1);
+        }
+    }
+
+    fn slot(&self, channel: Channel) -> &Slot {
+        match channel {
             Channel::Replication => &self.replication,
             _ => &self.control,
-        };
-        let mut slot = slot.0.lock().await;
-        if let Some(link) = slot.as_ref().filter(|link| !link.is_closed()) {
-            return Ok(link.clone());
         }
-        let link = Link::start(self.connect(channel).await?);
-        *slot = Some(link.clone());
-        Ok(link)
     }
 
+    /// The open link of a channel. Waits for as long as the peer is unreachable, so callers set a timeout: an
+    /// immediate error would make openraft retry without a pause.
+    pub async fn link(&self, channel: Channel) -> Arc<Link> {
+        let slot = self.slot(channel);
+        let mut links = slot.link.subscribe();
+        loop {
+            let current = links.borrow_and_update().clone();
+            if let Some(link) = current.filter(|link| !link.is_closed()) {
+                return link;
+            }
+            slot.wanted.notify_one();
+            links.changed().await.expect("the peer owns the sender");
+        }
+    }
+
+    /// A connection for one transfer. Its wait for the backoff is limited, because the caller holds a snapshot.
     pub async fn connect(&self, channel: Channel) -> Result<Connection, ConnectError> {
+        let turn = timeout(Duration::from_millis(PEER_DIAL_MS), self.reconnect.turn()).await;
+        turn.map_err(|_| ConnectError::Unreachable("the peer is not reachable".to_owned()))?;
+        self.dial(channel).await
+    }
+
+    /// One connection attempt.
+    async fn dial(&self, channel: Channel) -> Result<Connection, ConnectError> {
         let dial = self.transport.connect(self.node, channel);
-        match tokio::time::timeout(Duration::from_millis(PEER_DIAL_MS), dial).await {
-            Ok(result) => result,
-            Err(_) => Err(ConnectError::Unreachable(
-                "no answer to the dial".to_owned(),
-            )),
+        let result = timeout(Duration::from_millis(PEER_DIAL_MS), dial).await;
+        let timed_out = || ConnectError::Unreachable("the connection attempt timed out".to_owned());
+        let result = result.unwrap_or_else(|_| Err(timed_out()));
+        let Err(error) = &result else {
+            self.reconnect.connected();
+            return result;
+        };
+        self.reconnect.failed();
+        // An open control link is better evidence than a failed attempt on another channel.
+        if self.presence() != Presence::Connected {
+            let is_gone =
+                *error == ConnectError::Refused && self.inbound.load(Ordering::Acquire) == 0;
+            self.set_presence(if is_gone {
+                Presence::Gone
+            } else {
+                Presence::Unknown
+            });
         }
+        result
     }
 
-    fn close(&self) {
-        for slot in [&self.replication, &self.control] {
-            if let Ok(mut slot) = slot.0.try_lock()
-                && let Some(link) = slot.take()
-            {
-                link.close();
+    /// Keeps the link of a channel open: the control link always, because it shows the peer's presence, and the
+    /// replication link while a group waits for it.
+    async fn maintain(self: Arc<Self>, channel: Channel) {
+        let (slot, is_control) = (self.slot(channel), channel == Channel::Control);
+        loop {
+            if !is_control {
+                slot.wait_for_caller().await;
             }
-        }
-    }
-}
-
-/// Keeps a control link to the peer, and notes what that shows of its presence.
-async fn keep(peer: Weak<Peer>, peers: Weak<Peers>) {
-    let mut pause_ms = PEER_REDIAL_MIN_MS;
-    loop {
-        let Some(strong) = peer.upgrade() else { return };
-        let dialled = strong.link(Channel::Control).await;
-        let Some(all) = peers.upgrade() else { return };
-        match dialled {
-            Ok(link) => {
-                all.set(&strong, Presence::Connected);
-                pause_ms = PEER_REDIAL_MIN_MS;
-                drop((strong, all));
-                link.closed().await;
-                drop(link);
-                let (Some(strong), Some(all)) = (peer.upgrade(), peers.upgrade()) else {
-                    return;
-                };
-                all.set(&strong, Presence::Unknown);
+            self.reconnect.turn().await;
+            let Ok(connection) = self.dial(channel).await else {
+                continue;
+            };
+            let (link, opened) = (Link::start(connection), Instant::now());
+            slot.link.send_replace(Some(link.clone()));
+            if is_control {
+                self.set_presence(Presence::Connected);
             }
-            Err(error) => {
-                let gone =
-                    error == ConnectError::Refused && strong.inbound.load(Ordering::Acquire) == 0;
-                all.set(
-                    &strong,
-                    if gone {
-                        Presence::Gone
-                    } else {
-                        Presence::Unknown
-                    },
-                );
-                drop((strong, all));
-                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-                pause_ms = (pause_ms * 2).min(PEER_REDIAL_MAX_MS);
+            link.closed().await;
+            if is_control {
+                self.set_presence(Presence::Unknown);
             }
+            self.reconnect.disconnected(opened.elapsed());
         }
     }
 }

@@ -5,5 +5,6 @@ mod harness;
 mod heal;
 mod leadership;
 mod membership;
+mod reconnect;
 mod replication;
 mod simulation;
