@@ -216,6 +216,17 @@ impl Partition {
         }
     }
 
+    /// The end of this replica's log, including records that it has not applied yet.
+    pub fn log_end_offset(&self) -> i64 {
+        self.inner().tail.log_end_offset
+    }
+
+    /// [`PartitionState::epoch_end`] at the end of the log. A follower may have served records that its leader has
+    /// committed but not applied yet, and their readers must not conclude that the log was truncated.
+    pub fn epoch_end(&self, epoch: i32, current_epoch: i32) -> Option<(i32, i64)> {
+        self.inner().tail.epoch_end(epoch, current_epoch)
+    }
+
     /// Looks at the state at the high watermark.
     pub fn with_state<T>(&self, look: impl FnOnce(&PartitionState) -> T) -> T {
         look(&self.inner().applied)

@@ -4,6 +4,7 @@
 //! a room that all fetches share: where that is short, an answer has fewer records, or none.
 //! With `replica.selector.class` set to Kafka's RackAwareReplicaSelector, a consumer in another rack than the
 //! leader is sent to an in-sync replica in its own, which serves what it has seen committed (KIP-392).
+//! Only the leader reports an offset beyond the log's end as out of range: see [`range_error`].
 //! Every answer has session id 0: no fetch session is kept, which KIP-227 allows. read_committed
 //! equals read_uncommitted until there are transactions. A fetch waits on the high watermarks of its
 //! partitions and is woken by them, never by a timer that looks again.
@@ -18,9 +19,7 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::protocol::StrBytes;
 use ottla_log::StoreError;
-use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{COLD_READS_PER_FETCH, FETCH_READ_BYTES};
-use ottla_proto::metadata::Image;
 use ottla_raft::Waiter;
 use ottla_wire::fetch;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -28,6 +27,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::errors::Refusal;
+use super::fetch_role::{Role, nearest, range_error};
 use super::{Malformed, Reply, RequestContext};
 use crate::kafka::services::Services;
 use crate::partitions::topics::{Replica, ServedTopic, Unavailable};
@@ -38,16 +38,6 @@ struct Asked {
     offset: i64,
     max_bytes: usize,
     target: Result<(Replica, Role), Refusal>,
-}
-
-/// As what this broker answers for a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
-    Leader,
-    /// The leader, to a consumer that had better ask this broker.
-    Pointer(NodeId),
-    /// A follower, to a consumer in its rack.
-    Nearest,
 }
 
 struct AskedTopic {
@@ -154,30 +144,6 @@ fn resolve(services: &Services, version: i16, request: FetchRequest) -> Vec<Aske
     topics.collect()
 }
 
-/// Another broker in the consumer's rack that has what the leader has. None if the leader is there, too.
-fn nearest(image: &Image, replica: &Replica, rack: &str, partition: i32) -> Option<NodeId> {
-    let group = image.group(replica.group.id)?;
-    let is_there = |id: &&NodeId| {
-        let broker = image.broker(**id).filter(|broker| broker.is_active());
-        broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
-    };
-    let there: Vec<&NodeId> = group.in_sync.iter().filter(is_there).collect();
-    match there.contains(&&replica.group.node()) || there.is_empty() {
-        true => None,
-        false => Some(*there[partition as usize % there.len()]),
-    }
-}
-
-impl Role {
-    /// Whether the replica still is what it was taken for.
-    fn check(self, replica: &Replica) -> Result<(), Unavailable> {
-        match self {
-            Role::Leader | Role::Pointer(_) => replica.lead(-1).map(|_| ()),
-            Role::Nearest => replica.epoch_base().map(|_| ()),
-        }
-    }
-}
-
 impl Asked {
     /// Bytes that can be read now, up to `enough`. Anything to be told at once counts as enough.
     fn available(&self, enough: usize) -> usize {
@@ -185,16 +151,17 @@ impl Asked {
             return enough;
         };
         let bounds = replica.partition.bounds();
-        if self.offset < bounds.log_start_offset
-            || self.offset > bounds.high_watermark
-            || role.check(replica).is_err()
-        {
-            // A consumer may be sent here before the records that it has read up to are.
-            let is_ahead = *role == Role::Nearest && self.offset > bounds.high_watermark;
-            return if is_ahead { 0 } else { enough };
+        if role.check(replica).is_err() {
+            return enough;
         }
-        if self.offset == bounds.high_watermark {
-            return 0;
+        match range_error(*role, self.offset, bounds, || {
+            replica.partition.log_end_offset()
+        }) {
+            // The follower may catch up while the fetch waits.
+            Some(ResponseError::NotLeaderOrFollower) => return 0,
+            Some(_) => return enough,
+            None if self.offset >= bounds.high_watermark => return 0,
+            None => {}
         }
         replica
             .partition
@@ -415,14 +382,12 @@ impl Asked {
         answer.high_watermark = bounds.high_watermark;
         answer.last_stable_offset = bounds.high_watermark;
         answer.log_start_offset = bounds.log_start_offset;
-        if self.offset < bounds.log_start_offset || self.offset > bounds.high_watermark {
-            let removed = replica.partition.with_state(|s| s.removed);
-            let error = if removed {
-                ResponseError::UnknownTopicOrPartition
-            } else {
-                ResponseError::OffsetOutOfRange
+        let log_end_offset = || replica.partition.log_end_offset();
+        if let Some(error) = range_error(role, self.offset, bounds, log_end_offset) {
+            answer.error_code = match replica.partition.with_state(|s| s.removed) {
+                true => ResponseError::UnknownTopicOrPartition.code(),
+                false => error.code(),
             };
-            answer.error_code = error.code();
             return (answer, None);
         }
         if let Role::Pointer(elsewhere) = role {

@@ -106,6 +106,7 @@ macro_rules! apis {
 }
 
 mod fetch;
+mod fetch_role;
 mod first_batches;
 mod produce;
 

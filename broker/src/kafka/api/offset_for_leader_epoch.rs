@@ -49,9 +49,7 @@ fn end_of(
 ) -> Result<(i32, i64), Unavailable> {
     let replica = topic.replica(asked.partition)?;
     let current = replica.lead(asked.current_leader_epoch)?;
-    let end = replica
-        .partition
-        .with_state(|state| state.epoch_end(asked.leader_epoch, current));
+    let end = replica.partition.epoch_end(asked.leader_epoch, current);
     Ok(end.unwrap_or((-1, -1)))
 }
 
