@@ -28,7 +28,7 @@ pub enum Unavailable {
     UnknownTopic,
     UnknownTopicId,
     UnknownPartition,
-    /// The partition is meant to be here, and its replication group could not be started on this disk.
+    /// The partition is meant to be here, and it or its replication group could not be loaded from this disk.
     Offline,
     NotLeader,
     /// The client knows an older leader epoch (KIP-320).
@@ -268,10 +268,15 @@ impl Topics {
                 true => Unavailable::Offline,
                 false => Unavailable::NotLeader,
             })?;
-            Ok(Replica {
-                partition: group.partition(partition.id),
-                group,
-            })
+            let partition = group.try_partition(partition.id).map_err(|error| {
+                tracing::error!(
+                    topic = %topic.name, partition_id = %partition.id, %error,
+                    "failed to rebuild partition state from stored batches; the partition stays offline. \
+                     Check the data directory with `ottla doctor`, then restart the broker or delete the topic"
+                );
+                Unavailable::Offline
+            })?;
+            Ok(Replica { partition, group })
         };
         let replicas: Vec<_> = topic.partitions.iter().map(replica).collect();
         let offline = |replica: &&Result<Replica, Unavailable>| {
@@ -281,7 +286,7 @@ impl Topics {
         };
         let offline = replicas.iter().filter(offline).count();
         if offline > 0 {
-            tracing::error!(topic = %topic.name, partitions = offline, "partitions whose groups do not run here");
+            tracing::error!(topic = %topic.name, partitions = offline, "partitions are offline on this broker; see the errors above");
         }
         ServedTopic {
             topic: topic.clone(),

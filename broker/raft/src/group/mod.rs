@@ -78,8 +78,17 @@ pub struct Group {
 }
 
 impl Group {
+    /// As [`Group::try_partition`]; after an error, a partition that serves nothing.
     pub fn partition(&self, id: PartitionId) -> Arc<Partition> {
         self.log.partition(id)
+    }
+
+    /// The partition, created if the log has not seen it.
+    ///
+    /// # Errors
+    /// Its state was lost and its stored batches cannot be read. It must stay offline.
+    pub fn try_partition(&self, id: PartitionId) -> Result<Arc<Partition>, StoreError> {
+        self.log.try_partition(id)
     }
 
     /// Every partition that the group's log or a caller has named.

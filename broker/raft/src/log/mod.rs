@@ -4,6 +4,7 @@
 
 pub mod election_metrics;
 pub mod loss_recovery;
+pub mod partitions;
 pub mod read;
 pub mod skip_corrupt;
 pub mod snapshot_install;
@@ -192,8 +193,8 @@ impl GroupLog {
                     let context = context(&entry, &payload.0);
                     for (command, outcome) in payload.0.commands.iter().zip(payload.0.outcomes()) {
                         // Its rows begin here, so nothing of it is stored that they do not tell of.
-                        let new = PartitionState::new;
-                        self.partition_or(partition_of(command), new)
+                        let new = || Ok(PartitionState::new());
+                        self.partition_or(partition_of(command), new)?
                             .stage(|s| advance(s, command, outcome, &context));
                     }
                 }
@@ -212,76 +213,6 @@ impl GroupLog {
             }
         }
         Ok(())
-    }
-
-    /// The partition, made empty if the log has not seen it.
-    pub(crate) fn partition(&self, id: PartitionId) -> Arc<Partition> {
-        self.partition_or(id, || self.new_partition(id))
-    }
-
-    fn partition_or(
-        &self,
-        id: PartitionId,
-        state: impl FnOnce() -> PartitionState,
-    ) -> Arc<Partition> {
-        let new = |state| Arc::new(Partition::new(id, self.id, state, self.producers.clone()));
-        {
-            let partitions = self.partitions.read().expect("never poisoned");
-            if let Some(found) = partitions.live.get(&id) {
-                return found.clone();
-            }
-            if partitions.removed.contains(id.0) {
-                return new(PartitionState::gone());
-            }
-        }
-        let mut partitions = self.partitions.write().expect("never poisoned");
-        // Removed a moment ago.
-        if partitions.removed.contains(id.0) {
-            return new(PartitionState::gone());
-        }
-        let live = &mut partitions.live;
-        live.entry(id).or_insert_with(|| new(state())).clone()
-    }
-
-    /// The state of a partition that no row knows: empty, unless its rows are among what was lost.
-    fn new_partition(&self, id: PartitionId) -> PartitionState {
-        // With others, what is stored and not known is of a snapshot that is being received.
-        if self.store.losses() == 0 || !self.is_alone.load(Ordering::Acquire) {
-            return PartitionState::new();
-        }
-        match loss_recovery::unknown_partition(self.id, id, &*self.store) {
-            Ok((state, ops)) => {
-                if !ops.is_empty() {
-                    self.store.submit(Write {
-                        ops,
-                        sync: true,
-                        done: Box::new(|_| ()),
-                    });
-                }
-                state
-            }
-            Err(error) => {
-                tracing::error!(partition = %id, %error, "begun empty");
-                PartitionState::new()
-            }
-        }
-    }
-
-    /// Whether the log or a caller has named the partition, and it is not removed.
-    pub(crate) fn has_partition(&self, id: PartitionId) -> bool {
-        let partitions = self.partitions.read().expect("never poisoned");
-        partitions.live.contains_key(&id)
-    }
-
-    pub(crate) fn partition_ids(&self) -> Vec<PartitionId> {
-        let partitions = self.partitions.read().expect("never poisoned");
-        partitions.live.keys().copied().collect()
-    }
-
-    /// Every partition that is not removed.
-    pub(crate) fn partitions(&self) -> Vec<Arc<Partition>> {
-        let partitions = self.partitions.read().expect("never poisoned");
-        partitions.live.values().cloned().collect()
     }
 
     pub(crate) fn applied_term(&self) -> u64 {
@@ -375,7 +306,7 @@ impl GroupLog {
         let mut outcomes = Vec::with_capacity(group_entry.commands.len());
         for command in &group_entry.commands {
             let id = partition_of(command);
-            let partition = self.partition(id);
+            let partition = self.try_partition(id)?;
             let (outcome, index_row, leader_epoch) = partition.stage(|state| {
                 let outcome = decide(state, command, &context);
                 let leader_epoch = match command {

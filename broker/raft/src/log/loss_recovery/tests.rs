@@ -173,6 +173,37 @@ fn a_partition_that_no_row_knows_is_not_written_over() {
 }
 
 #[test]
+fn an_unreadable_partition_that_no_row_knows_stays_offline() {
+    let store = Arc::new(MemoryStore::default());
+    let log = open(&store).unwrap();
+    step(&log, vec![]);
+    (0..3).for_each(|_| drop(step(&log, vec![batch(4, 5, None)])));
+    lose_rows(&store, 0, u64::MAX);
+    let (id, batches) = (PartitionId(4), stored(&store, 4));
+    let log = open(&store).unwrap();
+    store.damage(id, 0);
+
+    assert!(log.try_partition(id).is_err());
+    assert_eq!(log.partition(id).epoch_base(), None, "it is not served");
+    let commands = GroupEntry::new(1_000, 1 << 40, vec![batch(4, 1, None)]);
+    let entry = Entry {
+        log_id: types::log_id(1, log.log_state().1.map_or(0, |id| id.index + 1)),
+        payload: EntryPayload::Normal(Payload(commands.into())),
+    };
+    assert!(log.append([entry], Box::new(|_| ())).is_err());
+
+    // Once the batch is readable, the partition continues after its last offset.
+    let repair = Op::PutBatch {
+        partition: id,
+        base_offset: 0,
+        head: batches[0].slice(..16),
+        body: batches[0].slice(16..),
+    };
+    store.write(vec![repair]).unwrap();
+    assert_eq!(log.try_partition(id).unwrap().bounds().high_watermark, 15);
+}
+
+#[test]
 fn a_group_with_other_replicas_is_left_to_them() {
     let store = Arc::new(MemoryStore::default());
     let log = open(&store).unwrap();
