@@ -3,20 +3,14 @@
 //! One task owns one shard, which is one partition of `__consumer_offsets` that this broker leads.
 //! A task starts when its partition is first needed and ends with the leadership.
 //!
-//! - `task.rs`: the loop: commands, timers, appends, and the replies that wait for them.
-//! - `replies.rs`: the order in which replies may leave.
-//! - `bounds.rs`: what all shards may hold together.
-//! - `clocks.rs`: what time it is for a shard.
-//! - `load.rs`: a shard from its partition's log.
+//! - `runtime/`: loads a shard, passes it commands and timers, and replicates its records.
+//! - `group_shard.rs`: consumer groups as such a shard.
 //! - `offsets_topic.rs`: making `__consumer_offsets` when it is first needed.
 
-mod bounds;
-mod clocks;
+mod group_shard;
 pub mod lag;
-mod load;
 mod offsets_topic;
-mod replies;
-mod task;
+mod runtime;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +18,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
-use ottla_coordinator::{Command, GroupConfig, ListedGroup, Response, partition_for};
+use ottla_coordinator::{Command, GroupConfig, ListedGroup, Response, Usage, partition_for};
 use ottla_proto::config::ServerConfig;
 use ottla_proto::ids::{NodeId, PartitionId};
 use ottla_proto::limits::{COORDINATOR_LOADS, COORDINATOR_QUEUE, GROUP_RECORD_OVERHEAD_BYTES};
@@ -35,25 +29,16 @@ use crate::controller_client::Controllers;
 use crate::metadata::Metadata;
 use crate::metadata::replicas::newest_leader;
 use crate::partitions::topics::{Replica, ServedTopic, Topics};
-use bounds::Bounds;
-use clocks::Clocks;
+use group_shard::GroupShard;
 pub use offsets_topic::OFFSETS_TOPIC;
 use offsets_topic::OffsetsTopic;
-use task::{Answer, Request, Task};
+pub use runtime::CoordinatorError;
+use runtime::bounds::Bounds;
+use runtime::clocks::Clocks;
+use runtime::task::{self, Task};
 
-/// Why a group's coordinator cannot take a command here and now. Each is worth a retry, but for the
-/// last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CoordinatorError {
-    #[error("this broker does not coordinate the group")]
-    NotCoordinator,
-    #[error("the coordinator is loading the group")]
-    LoadInProgress,
-    #[error("the coordinator is not available")]
-    NotAvailable,
-    #[error("the group id is not valid")]
-    InvalidGroupId,
-}
+type Request = task::Request<GroupShard>;
+type Answer = task::Answer<GroupShard>;
 
 /// A running shard.
 struct Handle {
@@ -69,7 +54,7 @@ pub struct Coordinators {
     /// By partition index; `None` after [`Coordinators::shutdown`].
     shards: Mutex<Option<HashMap<i32, Handle>>>,
     loads: Arc<Semaphore>,
-    bounds: Arc<Bounds>,
+    bounds: Arc<Bounds<Usage>>,
 }
 
 impl Coordinators {
@@ -86,7 +71,7 @@ impl Coordinators {
             clock,
             shards: Mutex::new(Some(HashMap::new())),
             loads: Arc::new(Semaphore::new(COORDINATOR_LOADS)),
-            bounds: Bounds::new(memory_bytes),
+            bounds: group_shard::bounds(memory_bytes),
         })
     }
 

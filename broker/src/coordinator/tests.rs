@@ -18,10 +18,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::bounds::Bounds;
-use super::clocks::Clocks;
-use super::task::{Request, Task};
-use super::{CoordinatorError, ask};
+use super::group_shard::{self, GroupShard};
+use super::runtime::clocks::Clocks;
+use super::runtime::task::Task;
+use super::{CoordinatorError, Request, ask};
 use crate::partitions::topics::Replica;
 
 const WAIT: Duration = Duration::from_secs(10);
@@ -70,14 +70,18 @@ impl World {
         }
     }
 
-    fn task(&self, requests: mpsc::Receiver<Request>, clock: ottla_raft::Clock) -> Task {
+    fn task(
+        &self,
+        requests: mpsc::Receiver<Request>,
+        clock: ottla_raft::Clock,
+    ) -> Task<GroupShard> {
         Task {
             name: "__consumer_offsets-0".into(),
             replica: self.replica.clone(),
             config: self.config.clone(),
             clocks: Clocks::new(clock),
             loads: self.loads.clone(),
-            bounds: Bounds::new(16 << 20),
+            bounds: group_shard::bounds(16 << 20),
             requests,
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
-use ottla_coordinator::{Command, Decision, Event, GroupConfig, Record, Response, Shard, Token};
+use ottla_coordinator::{Record, Token};
 use ottla_proto::limits::{
     COORDINATOR_APPENDS_IN_FLIGHT, COORDINATOR_BATCH_BYTES, COORDINATOR_COMMANDS_PER_BATCH,
     COORDINATOR_QUEUE, COORDINATOR_RELOAD_WAIT_MS,
@@ -22,33 +22,25 @@ use ottla_wire::batch::{BatchBuilder, BatchHeader};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::CoordinatorError;
 use super::bounds::{Bounds, Part};
 use super::clocks::Clocks;
 use super::load::load;
 use super::replies::Replies;
+use super::{CoordinatorError, Decision, Shard};
 use crate::base::append::append_command;
 use crate::partitions::topics::Replica;
 
-pub type Answer = Result<Response, CoordinatorError>;
+pub type Answer<S> = Result<<S as Shard>::Response, CoordinatorError>;
 
-pub struct Request {
-    pub command: Command,
-    pub reply: oneshot::Sender<Answer>,
+pub struct Request<S: Shard> {
+    pub command: S::Command,
+    pub reply: oneshot::Sender<Answer<S>>,
 }
 
-impl Request {
+impl<S: Shard> Request<S> {
     fn refuse(self, error: CoordinatorError) {
         // The client may be gone.
         let _ = self.reply.send(Err(error));
-    }
-
-    /// Commands that are about all groups wait for the load; a client's command is refused.
-    fn waits_for_load(&self) -> bool {
-        matches!(
-            self.command,
-            Command::ListGroups { .. } | Command::TopicsDeleted(_)
-        )
     }
 }
 
@@ -60,17 +52,17 @@ enum End {
     Again,
 }
 
-pub struct Task {
+pub struct Task<S: Shard> {
     pub name: String,
     pub replica: Replica,
-    pub config: GroupConfig,
+    pub config: S::Config,
     pub clocks: Clocks,
     pub loads: Arc<Semaphore>,
-    pub bounds: Arc<Bounds>,
-    pub requests: mpsc::Receiver<Request>,
+    pub bounds: Arc<Bounds<S::Usage>>,
+    pub requests: mpsc::Receiver<Request<S>>,
 }
 
-impl Task {
+impl<S: Shard> Task<S> {
     /// Loads and serves for as long as this broker leads the partition. Commands that are left are
     /// dropped, which tells their senders.
     pub async fn run(mut self) {
@@ -90,13 +82,13 @@ impl Task {
     }
 
     /// The loaded shard and the commands that waited for it. Others are refused meanwhile.
-    async fn load(&mut self) -> Result<(Shard, Vec<Request>), End> {
+    async fn load(&mut self) -> Result<(S, Vec<Request<S>>), End> {
         let started = Instant::now();
         let mut deferred = Vec::new();
-        let (replica, config) = (self.replica.clone(), self.config.clone());
+        let shard = S::new(self.name.clone(), self.config.clone());
         let mut loading = Box::pin(load(
-            replica,
-            config,
+            self.replica.clone(),
+            shard,
             self.clocks.clone(),
             self.loads.clone(),
         ));
@@ -107,7 +99,7 @@ impl Task {
                 loaded = &mut loading => break loaded,
                 request = self.requests.recv() => match request {
                     None => return Err(End::Stopped),
-                    Some(r) if r.waits_for_load() && deferred.len() < COORDINATOR_QUEUE => deferred.push(r),
+                    Some(r) if S::waits_for_load(&r.command) && deferred.len() < COORDINATOR_QUEUE => deferred.push(r),
                     Some(r) => r.refuse(CoordinatorError::LoadInProgress),
                 },
             }
@@ -122,13 +114,13 @@ impl Task {
                         records,
                         unreadable,
                         took_ms,
-                        "loaded groups"
+                        "loaded coordinator state"
                     );
                 }
                 Ok((shard, deferred))
             }
             Err(error) => {
-                tracing::error!(partition = self.name, %error, "groups could not be loaded");
+                tracing::error!(partition = self.name, %error, "failed to load coordinator state; retrying");
                 for request in deferred {
                     request.refuse(CoordinatorError::NotAvailable);
                 }
@@ -153,29 +145,29 @@ impl Task {
 }
 
 /// A loaded shard at work, in one leader epoch.
-struct Serving {
+struct Serving<S: Shard> {
     name: String,
     replica: Replica,
     clocks: Clocks,
     /// The partition's leader epoch, and the group's term in it.
     epoch: i32,
     term: i32,
-    shard: Shard,
+    shard: S,
     /// What the shard holds of what all share.
-    part: Part,
+    part: Part<S::Usage>,
     next_token: Token,
     /// Who gets the reply to a token; also those whose reply is held back.
-    senders: HashMap<Token, oneshot::Sender<Answer>>,
+    senders: HashMap<Token, oneshot::Sender<Answer<S>>>,
     /// Commands that have come. They are handled only once it is seen, after they came, that this broker still leads:
     /// between the two the process may have been paused, and others may have served the group.
-    queued: VecDeque<Request>,
-    replies: Replies<(Token, Response)>,
+    queued: VecDeque<Request<S>>,
+    replies: Replies<(Token, S::Response)>,
     /// In the order of the log.
     appends: FuturesOrdered<BoxFuture<'static, Result<Vec<Outcome>, AppendError>>>,
 }
 
-impl Serving {
-    fn new(task: &Task, epoch: i32, shard: Shard) -> Serving {
+impl<S: Shard> Serving<S> {
+    fn new(task: &Task<S>, epoch: i32, shard: S) -> Self {
         Serving {
             name: task.name.clone(),
             replica: task.replica.clone(),
@@ -193,7 +185,11 @@ impl Serving {
         }
     }
 
-    async fn run(mut self, requests: &mut mpsc::Receiver<Request>, deferred: Vec<Request>) -> End {
+    async fn run(
+        mut self,
+        requests: &mut mpsc::Receiver<Request<S>>,
+        deferred: Vec<Request<S>>,
+    ) -> End {
         self.account();
         self.queued.extend(deferred);
         loop {
@@ -240,8 +236,7 @@ impl Serving {
 
     fn tick(&mut self) {
         let now = self.clocks.now();
-        let decision = self.shard.tick(now);
-        let (records, replies) = self.take(decision);
+        let Decision { records, replies } = self.shard.tick(now);
         self.account();
         self.commit(now.wall_ms, &records, replies);
     }
@@ -258,10 +253,9 @@ impl Serving {
             self.senders.insert(token, request.reply);
             self.account();
             let decision = self.shard.handle(now, token, request.command);
-            let (new, answers) = self.take(decision);
-            bytes += new.iter().map(record_bytes).sum::<usize>();
-            records.extend(new);
-            replies.extend(answers);
+            bytes += decision.records.iter().map(record_bytes).sum::<usize>();
+            records.extend(decision.records);
+            replies.extend(decision.replies);
             if bytes >= COORDINATOR_BATCH_BYTES {
                 break;
             }
@@ -276,16 +270,8 @@ impl Serving {
         self.shard.may_take(left);
     }
 
-    fn take(&self, decision: Decision) -> (Vec<Record>, Vec<(Token, Response)>) {
-        assert_eq!(decision.producer, None, "no command names a producer");
-        for event in &decision.events {
-            note(&self.name, event);
-        }
-        (decision.records, decision.replies)
-    }
-
     /// Appends the records, and answers the replies in their time.
-    fn commit(&mut self, now_ms: i64, records: &[Record], replies: Vec<(Token, Response)>) {
+    fn commit(&mut self, now_ms: i64, records: &[Record], replies: Vec<(Token, S::Response)>) {
         for records in batches(records) {
             let mut builder = BatchBuilder::new();
             for record in records {
@@ -333,7 +319,7 @@ impl Serving {
             }
             Ok(outcomes) => unreachable!("a plain append of one batch became {outcomes:?}"),
             Err(error) => {
-                tracing::warn!(partition = self.name, %error, "group records were not appended");
+                tracing::warn!(partition = self.name, %error, "failed to append coordinator records; reloading");
             }
         }
         Err(match outcome {
@@ -384,74 +370,6 @@ fn batches(mut records: &[Record]) -> impl Iterator<Item = &[Record]> {
         records = rest;
         (!batch.is_empty()).then_some(batch)
     })
-}
-
-/// A line in the log for what an operator may want to know of a group.
-fn note(partition: &str, event: &Event) {
-    match event {
-        Event::Rebalancing {
-            group_id,
-            generation_id,
-            reason,
-        } => tracing::info!(
-            partition,
-            group_id,
-            generation_id,
-            reason,
-            "group rebalances"
-        ),
-        Event::Formed {
-            group_id,
-            generation_id,
-            members,
-        } => tracing::info!(
-            partition,
-            group_id,
-            generation_id,
-            members,
-            "group has a new generation"
-        ),
-        Event::Stabilized {
-            group_id,
-            generation_id,
-        } => {
-            metrics::counter!(
-                "kafka_server_group_coordinator_metrics_group_completed_rebalance_total"
-            )
-            .increment(1);
-            tracing::info!(partition, group_id, generation_id, "group is stable");
-        }
-        Event::MemberRemoved {
-            group_id,
-            member_id,
-            reason,
-        } => tracing::info!(
-            partition,
-            group_id,
-            member_id,
-            reason,
-            "member left the group"
-        ),
-        Event::Emptied {
-            group_id,
-            generation_id,
-        } => tracing::info!(partition, group_id, generation_id, "group has no members"),
-        Event::Expired {
-            group_id,
-            offsets,
-            group_removed,
-        } => {
-            metrics::counter!("kafka_server_group_coordinator_metrics_offset_expiration_total")
-                .increment(*offsets as u64);
-            tracing::info!(
-                partition,
-                group_id,
-                offsets,
-                group_removed,
-                "offsets expired"
-            );
-        }
-    }
 }
 
 #[cfg(test)]

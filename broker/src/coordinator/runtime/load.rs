@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_coordinator::{GroupConfig, Now, Shard};
+use ottla_coordinator::Now;
 use ottla_log::StoreError;
 use ottla_proto::limits::{DECOMPRESSED_BATCH_BYTES, FETCH_READ_BYTES};
 use ottla_raft::off_reactor;
 use ottla_wire::batch::{self, BatchError, BatchHeader, ControlType};
 use tokio::sync::Semaphore;
 
+use super::Shard;
 use super::clocks::Clocks;
 use crate::partitions::topics::Replica;
 
@@ -32,13 +33,12 @@ pub struct Loaded {
 
 /// Reads and replays all that is committed. `permits` bounds how many partitions load at a time,
 /// and so the memory it takes.
-pub async fn load(
+pub async fn load<S: Shard>(
     replica: Replica,
-    config: GroupConfig,
+    mut shard: S,
     clocks: Clocks,
     permits: Arc<Semaphore>,
-) -> Result<(Shard, Loaded), LoadError> {
-    let mut shard = Shard::new(config);
+) -> Result<(S, Loaded), LoadError> {
     let mut loaded = Loaded::default();
     let bounds = replica.partition.bounds();
     let (mut next, end) = (bounds.log_start_offset, bounds.high_watermark);
@@ -71,7 +71,7 @@ pub async fn load(
 
 /// Replays batches as they were read; the offset after them.
 fn replay_all(
-    shard: &mut Shard,
+    shard: &mut impl Shard,
     loaded: &mut Loaded,
     segments: Vec<Bytes>,
     log_start_offset: i64,
@@ -86,7 +86,7 @@ fn replay_all(
 
 /// Replays one batch; the offset after it.
 fn replay(
-    shard: &mut Shard,
+    shard: &mut impl Shard,
     loaded: &mut Loaded,
     batch: &Bytes,
     log_start_offset: i64,
@@ -109,15 +109,12 @@ fn replay(
             continue;
         }
         let key = record.key.unwrap_or_default();
-        let replayed = if header.is_transactional() {
-            shard.replay_transactional(now, header.producer_id, key, record.value)
-        } else {
-            shard.replay(now, key, record.value)
-        };
+        let producer_id = header.is_transactional().then_some(header.producer_id);
+        let replayed = shard.replay(now, producer_id, key, record.value);
         loaded.records += 1;
         if let Err(error) = replayed {
             loaded.unreadable += 1;
-            tracing::warn!(offset = record.offset, %error, "a group record cannot be read");
+            tracing::warn!(offset = record.offset, %error, "skipping a coordinator record that cannot be decoded");
         }
     }
     Ok(header.last_offset() + 1)
@@ -125,11 +122,14 @@ fn replay(
 
 #[cfg(test)]
 mod tests {
-    use ottla_coordinator::{Command, CommitOffsets, CommitPartition, CommitTopic, Record};
+    use ottla_coordinator::{
+        Command, CommitOffsets, CommitPartition, CommitTopic, GroupConfig, Record,
+    };
     use ottla_wire::batch::{BatchBuilder, end_txn_marker};
     use ottla_wire::compress::Codec;
 
     use super::*;
+    use crate::coordinator::group_shard::GroupShard;
 
     fn commit(group: &str, offset: i64) -> Vec<Record> {
         let partition = CommitPartition {
@@ -150,7 +150,7 @@ mod tests {
                 partitions: vec![partition],
             }],
         });
-        Shard::new(GroupConfig::default())
+        GroupShard::new(String::new(), GroupConfig::default())
             .handle(Now::default(), 1, command)
             .records
     }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     fn replayed(batches: &[Bytes], log_start_offset: i64) -> (Vec<Record>, Loaded, i64) {
-        let mut shard = Shard::new(GroupConfig::default());
+        let mut shard = GroupShard::new(String::new(), GroupConfig::default());
         let (mut loaded, mut next) = (Loaded::default(), 0);
         for batch in batches {
             next = replay(
@@ -178,7 +178,7 @@ mod tests {
             )
             .expect("replays");
         }
-        (shard.snapshot(), loaded, next)
+        (shard.groups.snapshot(), loaded, next)
     }
 
     #[test]

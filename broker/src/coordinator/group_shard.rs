@@ -1,0 +1,231 @@
+//! The consumer group state machine as a shard of the coordinator runtime, with its log lines and metrics.
+
+use std::sync::Arc;
+
+use metrics::Gauge;
+use ottla_coordinator::{
+    Command, Event, GroupConfig, Now, ReplayError, Response, States, Token, Usage,
+};
+use ottla_proto::limits::{GROUP_MEMORY_BYTES, MEMBER_MEMORY_BYTES, OFFSET_MEMORY_BYTES};
+
+use super::runtime::bounds::{self, Bounds};
+use super::runtime::{Decision, Shard};
+
+pub struct GroupShard {
+    partition: String,
+    pub(super) groups: ottla_coordinator::Shard,
+}
+
+impl GroupShard {
+    fn report(&self, decision: ottla_coordinator::Decision) -> Decision<Response> {
+        assert_eq!(decision.producer, None, "no command names a producer");
+        for event in &decision.events {
+            note(&self.partition, event);
+        }
+        Decision {
+            records: decision.records,
+            replies: decision.replies,
+        }
+    }
+}
+
+impl Shard for GroupShard {
+    type Config = GroupConfig;
+    type Command = Command;
+    type Response = Response;
+    type Usage = Usage;
+    type ReplayError = ReplayError;
+
+    fn new(partition: String, config: GroupConfig) -> GroupShard {
+        let groups = ottla_coordinator::Shard::new(config);
+        GroupShard { partition, groups }
+    }
+
+    fn replay(
+        &mut self,
+        now: Now,
+        producer_id: Option<i64>,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), ReplayError> {
+        match producer_id {
+            Some(id) => self.groups.replay_transactional(now, id, key, value),
+            None => self.groups.replay(now, key, value),
+        }
+    }
+
+    fn end_transaction(&mut self, now: Now, producer_id: i64, committed: bool) {
+        self.groups.end_transaction(now, producer_id, committed);
+    }
+
+    fn loaded(&mut self, now: Now) {
+        self.groups.loaded(now);
+    }
+
+    /// Commands that are about all groups wait for the load; a client's command is refused.
+    fn waits_for_load(command: &Command) -> bool {
+        matches!(
+            command,
+            Command::ListGroups { .. } | Command::TopicsDeleted(_)
+        )
+    }
+
+    fn handle(&mut self, now: Now, token: Token, command: Command) -> Decision<Response> {
+        let decision = self.groups.handle(now, token, command);
+        self.report(decision)
+    }
+
+    fn tick(&mut self, now: Now) -> Decision<Response> {
+        let decision = self.groups.tick(now);
+        self.report(decision)
+    }
+
+    fn next_deadline_ms(&self) -> Option<i64> {
+        self.groups.next_deadline_ms()
+    }
+
+    fn usage(&self) -> Usage {
+        self.groups.usage()
+    }
+
+    fn may_take(&mut self, left: Usage) {
+        self.groups.may_take(left);
+    }
+}
+
+impl bounds::Usage for Usage {
+    fn plus(self, other: Usage) -> Usage {
+        Usage::plus(self, other)
+    }
+
+    fn less(self, other: Usage) -> Usage {
+        Usage::less(self, other)
+    }
+}
+
+/// Half of the memory is for committed offsets, an eighth of it all for what they say; a quarter
+/// for what members say of themselves.
+pub fn bounds(memory_bytes: usize) -> Arc<Bounds<Usage>> {
+    let most = Usage {
+        offsets: memory_bytes * 3 / 8 / OFFSET_MEMORY_BYTES,
+        offset_text_bytes: memory_bytes / 8,
+        member_bytes: memory_bytes / 4,
+        members: memory_bytes / 8 / MEMBER_MEMORY_BYTES,
+        groups: memory_bytes / 8 / GROUP_MEMORY_BYTES,
+        states: States::default(),
+    };
+    let gauges = Gauges::new();
+    Bounds::new(most, move |used| gauges.show(used))
+}
+
+/// Looked up once: a shard tells what it holds with each command.
+struct Gauges {
+    offsets: Gauge,
+    groups: Gauge,
+    empty: Gauge,
+    preparing_rebalance: Gauge,
+    completing_rebalance: Gauge,
+    stable: Gauge,
+}
+
+impl Gauges {
+    fn new() -> Gauges {
+        macro_rules! gauge {
+            ($name:literal) => {
+                metrics::gauge!(concat!(
+                    "kafka_coordinator_group_groupmetadatamanager_",
+                    $name
+                ))
+            };
+        }
+        Gauges {
+            offsets: gauge!("numoffsets"),
+            groups: gauge!("numgroups"),
+            empty: gauge!("numgroupsempty"),
+            preparing_rebalance: gauge!("numgroupspreparingrebalance"),
+            completing_rebalance: gauge!("numgroupscompletingrebalance"),
+            stable: gauge!("numgroupsstable"),
+        }
+    }
+
+    fn show(&self, used: &Usage) {
+        let states = used.states;
+        let busy = states.preparing_rebalance + states.completing_rebalance + states.stable;
+        self.offsets.set(used.offsets as f64);
+        self.groups.set(used.groups as f64);
+        self.empty.set(used.groups.saturating_sub(busy) as f64);
+        self.preparing_rebalance
+            .set(states.preparing_rebalance as f64);
+        self.completing_rebalance
+            .set(states.completing_rebalance as f64);
+        self.stable.set(states.stable as f64);
+    }
+}
+
+/// A line in the log for what an operator may want to know of a group.
+fn note(partition: &str, event: &Event) {
+    match event {
+        Event::Rebalancing {
+            group_id,
+            generation_id,
+            reason,
+        } => tracing::info!(
+            partition,
+            group_id,
+            generation_id,
+            reason,
+            "group rebalances"
+        ),
+        Event::Formed {
+            group_id,
+            generation_id,
+            members,
+        } => tracing::info!(
+            partition,
+            group_id,
+            generation_id,
+            members,
+            "group has a new generation"
+        ),
+        Event::Stabilized {
+            group_id,
+            generation_id,
+        } => {
+            metrics::counter!(
+                "kafka_server_group_coordinator_metrics_group_completed_rebalance_total"
+            )
+            .increment(1);
+            tracing::info!(partition, group_id, generation_id, "group is stable");
+        }
+        Event::MemberRemoved {
+            group_id,
+            member_id,
+            reason,
+        } => tracing::info!(
+            partition,
+            group_id,
+            member_id,
+            reason,
+            "member left the group"
+        ),
+        Event::Emptied {
+            group_id,
+            generation_id,
+        } => tracing::info!(partition, group_id, generation_id, "group has no members"),
+        Event::Expired {
+            group_id,
+            offsets,
+            group_removed,
+        } => {
+            metrics::counter!("kafka_server_group_coordinator_metrics_offset_expiration_total")
+                .increment(*offsets as u64);
+            tracing::info!(
+                partition,
+                group_id,
+                offsets,
+                group_removed,
+                "offsets expired"
+            );
+        }
+    }
+}
