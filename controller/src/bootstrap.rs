@@ -50,6 +50,9 @@ mod tests {
         cluster.replace_with(decision.records);
         assert_eq!(cluster.image().cluster_id(), Some("c"));
         assert_eq!(cluster.image().feature(METADATA_VERSION), 25);
+        for feature in SUPPORTED_FEATURES {
+            assert_eq!(cluster.image().feature(feature.name), feature.max_level);
+        }
         assert_eq!(decide(&cluster.image(), "c"), Decision::reply(Ok(())));
         let other = decide(&cluster.image(), "d");
         assert!(matches!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::ids::{NodeId, PartitionId};
 use ottla_proto::limits::{METADATA_BATCH_BYTES, METADATA_RECORD_BYTES};
-use ottla_proto::metadata::{Image, MetadataRecord, encoded_len};
+use ottla_proto::metadata::{Image, MetadataRecord, OTTLA_VERSION, encoded_len, required_level};
 use thiserror::Error;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -19,7 +19,7 @@ use crate::brokers::{self, Heartbeat, HeartbeatReply, RegisterBroker, RegisterEr
 use crate::create_partitions::{self, CreatePartitions};
 use crate::create_topics::{self, CreateTopics};
 use crate::delete_topics::{self, TopicKey};
-use crate::features::{self, FeatureError, UpdateFeatures};
+use crate::features::{self, FeatureError, NodeFeatures, UpdateFeatures};
 use crate::leaders::{self, LeaderReport};
 use crate::log::{AppendError, MetadataLog};
 use crate::partition_moves;
@@ -41,6 +41,11 @@ pub enum ControllerError {
         "the request needs {0} bytes of metadata records, more than {METADATA_BATCH_BYTES}: split it"
     )]
     TooLarge(usize),
+    /// UNSUPPORTED_VERSION
+    #[error(
+        "the request needs {OTTLA_VERSION} {0}: upgrade all nodes, then raise the level with kafka-features"
+    )]
+    FeatureLevel(i16),
 }
 
 pub struct Controller<L> {
@@ -142,6 +147,16 @@ impl<L: MetadataLog> Controller<L> {
         request: &UpdateFeatures,
     ) -> Result<Result<(), FeatureError>, ControllerError> {
         self.run(|image, _| features::decide(image, request)).await
+    }
+
+    /// As [`Controller::update_features`], and raises a level only if all of `nodes` support it.
+    pub async fn update_features_for(
+        &self,
+        request: &UpdateFeatures,
+        nodes: &NodeFeatures,
+    ) -> Result<Result<(), FeatureError>, ControllerError> {
+        self.run(|image, _| features::decide_for(image, request, nodes))
+            .await
     }
 
     /// Answers the broker epoch.
@@ -260,6 +275,7 @@ impl<L: MetadataLog> Controller<L> {
             return Ok(reply);
         }
         check_size(&records)?;
+        check_level(&image, records.iter().map(required_level))?;
         // Whatever the outcome, and if this future is dropped: without an answer the records may
         // come later, so the next decision starts with a barrier.
         *ready = None;
@@ -302,6 +318,16 @@ impl<L: MetadataLog> Controller<L> {
 
     fn sessions(&self) -> MutexGuard<'_, Sessions> {
         self.sessions.lock().expect("no holder of the lock panics")
+    }
+}
+
+/// Refuses records that need a higher feature level than the cluster has: some node may be unable to read them.
+fn check_level(image: &Image, levels: impl Iterator<Item = i16>) -> Result<(), ControllerError> {
+    match levels.max() {
+        Some(level) if level > image.feature(OTTLA_VERSION) => {
+            Err(ControllerError::FeatureLevel(level))
+        }
+        _ => Ok(()),
     }
 }
 

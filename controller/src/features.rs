@@ -1,8 +1,10 @@
 //! UpdateFeatures (KIP-584, KIP-778): which level of each feature the cluster runs at.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_proto::ids::NodeId;
 use ottla_proto::metadata::{
-    FeatureRange, Image, METADATA_VERSION, MetadataRecord, SUPPORTED_FEATURES, records,
+    FeatureRange, Image, METADATA_VERSION, MetadataRecord, OTTLA_VERSION, SUPPORTED_FEATURES,
+    records,
 };
 use thiserror::Error;
 
@@ -21,6 +23,10 @@ pub struct FeatureUpdate {
     pub level: i16,
     pub allow_downgrade: bool,
 }
+
+/// For each voter and registered broker: the name, lowest and highest level of each feature that it supports, or why
+/// it did not report them.
+pub type NodeFeatures = BTreeMap<NodeId, Result<Vec<(String, i16, i16)>, String>>;
 
 /// The updates are made together: the first that cannot be fails them all.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -47,6 +53,53 @@ pub(crate) fn record(name: &str, level: i16) -> MetadataRecord {
 
 pub fn decide(image: &Image, request: &UpdateFeatures) -> Decision<Result<(), FeatureError>> {
     decide_among(image, request, SUPPORTED_FEATURES)
+}
+
+/// As [`decide`], and raises a level only if every node is known to support it.
+pub fn decide_for(
+    image: &Image,
+    request: &UpdateFeatures,
+    nodes: &NodeFeatures,
+) -> Decision<Result<(), FeatureError>> {
+    let decision = decide(image, request);
+    if decision.reply.is_err() {
+        return decision;
+    }
+    // A broker may have registered since the nodes were asked.
+    let brokers = image.brokers().map(|broker| broker.id);
+    let ids: BTreeSet<NodeId> = brokers.chain(nodes.keys().copied()).collect();
+    let raised = request.updates.iter();
+    for update in raised.filter(|update| update.level > image.feature(&update.feature)) {
+        if let Some(reason) = ids.iter().find_map(|id| objection(*id, nodes, update)) {
+            let (feature, level) = (update.feature.clone(), update.level);
+            return Decision::reply(Err(FeatureError::Level {
+                feature,
+                level,
+                reason,
+            }));
+        }
+    }
+    decision
+}
+
+/// Why a node prevents an update, if it does.
+fn objection(node: NodeId, nodes: &NodeFeatures, update: &FeatureUpdate) -> Option<String> {
+    let supports = |(name, min, max): &(String, i16, i16)| {
+        *name == update.feature && (*min..=*max).contains(&update.level)
+    };
+    match nodes.get(&node) {
+        Some(Ok(features)) if features.iter().any(supports) => None,
+        Some(Ok(_)) => Some(format!(
+            "Node {node} does not support this level. Upgrade it first."
+        )),
+        Some(Err(why)) => Some(format!(
+            "Node {node} did not confirm that it supports this level: {why}. Start it with a release that does, or \
+             unregister it if it is a broker that was removed."
+        )),
+        None => Some(format!(
+            "Broker {node} registered during this request. Try again."
+        )),
+    }
 }
 
 fn decide_among(
@@ -98,6 +151,11 @@ fn check(
         ));
     }
     let current = image.feature(&update.feature);
+    if update.level < current && update.feature == OTTLA_VERSION {
+        return refuse(format!(
+            "The cluster stores data in the formats of level {current}, which cannot be converted back."
+        ));
+    }
     if update.level < current && !update.allow_downgrade {
         return refuse(format!(
             "It is a downgrade from {current}, and was not asked for as one."
@@ -160,6 +218,69 @@ mod tests {
             let expected = if fine { level } else { before };
             assert_eq!(cluster.image().feature(feature), expected);
         }
+    }
+
+    fn set_ottla_version(image: &Image, level: i16, nodes: &NodeFeatures) -> Result<usize, String> {
+        let request = UpdateFeatures {
+            updates: vec![update(OTTLA_VERSION, level, true)],
+            validate_only: false,
+        };
+        let Decision { records, reply } = decide_for(image, &request, nodes);
+        assert!(reply.is_ok() || records.is_empty());
+        reply
+            .map(|()| records.len())
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_level_is_raised_only_when_every_node_supports_it() {
+        let mut cluster = ClusterImage::with_brokers(2);
+        let level_0 = Decision {
+            records: vec![record(OTTLA_VERSION, 0)],
+            reply: (),
+        };
+        cluster.apply(level_0);
+        let image = cluster.image();
+        let ids: Vec<NodeId> = image
+            .brokers()
+            .map(|broker| broker.id)
+            .chain([100])
+            .collect();
+        let current = || Ok(crate::brokers::supported_features());
+        let all: NodeFeatures = ids.iter().map(|id| (*id, current())).collect();
+        assert_eq!(set_ottla_version(&image, 1, &all), Ok(1));
+
+        // The last id is a controller that is not a broker.
+        for id in &ids {
+            for report in [
+                Ok(vec![(OTTLA_VERSION.to_owned(), 0, 0)]),
+                Err("timed out".to_owned()),
+            ] {
+                let mut nodes = all.clone();
+                nodes.insert(*id, report);
+                let error = set_ottla_version(&image, 1, &nodes).unwrap_err();
+                assert!(error.contains(&format!("Node {id} ")), "{error}");
+                assert_eq!(
+                    set_ottla_version(&image, 0, &nodes),
+                    Ok(0),
+                    "nothing is raised"
+                );
+            }
+        }
+        let mut unasked = all.clone();
+        unasked.remove(&ids[0]);
+        assert!(set_ottla_version(&image, 1, &unasked).is_err());
+    }
+
+    #[test]
+    fn ottla_version_is_never_lowered() {
+        let mut cluster = ClusterImage::with_brokers(1);
+        cluster.apply(Decision {
+            records: vec![record(OTTLA_VERSION, 1)],
+            reply: (),
+        });
+        let error = set_ottla_version(&cluster.image(), 0, &NodeFeatures::new()).unwrap_err();
+        assert!(error.contains("cannot be converted back"), "{error}");
     }
 
     #[test]

@@ -332,6 +332,8 @@ pub const LEADERSHIP_LOOK_MS: u64 = 50;
 pub const IN_SYNC_LOOK_MS: u64 = 500;
 /// How long a voter of the metadata quorum has to say who the others are.
 pub const VOTERS_CALL_WAIT_MS: u64 = 1000;
+/// How long a node has to report its supported feature levels before an upgrade of a level is refused.
+pub const FEATURES_CALL_WAIT_MS: u64 = 3000;
 /// How often a coordinator looks how far its groups are behind, for `/metrics`.
 pub const GROUP_LAG_LOOK_MS: u64 = 5000;
 /// How many of them it tells by name, each with one topic, those that are furthest behind first; and how long their

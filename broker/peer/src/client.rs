@@ -51,7 +51,7 @@ impl Transport for GrpcTransport {
     ) -> BoxFuture<'static, Result<Connection, ConnectError>> {
         let (me, addresses) = (self.me.clone(), (self.addresses)(node));
         Box::pin(async move {
-            let mut client = greet(&me, node, addresses).await?;
+            let (mut client, _) = greet(&me, node, addresses).await?;
             open(&me, &mut client, channel).await
         })
     }
@@ -60,6 +60,14 @@ impl Transport for GrpcTransport {
 impl GrpcTransport {
     /// A connection for calls: the node has said that it is who was looked for.
     pub async fn call(&self, node: NodeId) -> Result<PeerClient<TonicChannel>, ConnectError> {
+        Ok(self.negotiate(node).await?.0)
+    }
+
+    /// As [`GrpcTransport::call`], with the peer version that both sides speak.
+    pub async fn negotiate(
+        &self,
+        node: NodeId,
+    ) -> Result<(PeerClient<TonicChannel>, u32), ConnectError> {
         greet(&self.me, node, (self.addresses)(node)).await
     }
 }
@@ -79,12 +87,12 @@ async fn greet(
     me: &PeerInfo,
     node: NodeId,
     addresses: Vec<HostPort>,
-) -> Result<PeerClient<TonicChannel>, ConnectError> {
+) -> Result<(PeerClient<TonicChannel>, u32), ConnectError> {
     let greet = |address: HostPort| async move {
         let mut client = dial(&address).await?;
         let reply = client.hello(me.hello()).await.map_err(unreachable)?;
         peer::check_reply(me, node, reply.get_ref()).map_err(unreachable)?;
-        Ok(client)
+        Ok((client, reply.get_ref().version))
     };
     let mut failure = None;
     let (mut waiting, mut tries) = (addresses.into_iter().peekable(), FuturesUnordered::new());

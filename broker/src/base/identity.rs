@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use ottla_proto::config::{QuorumVoter, properties};
@@ -20,12 +21,16 @@ use uuid::Uuid;
 const FILE: &str = "meta.properties";
 /// What [`FILE`] is written to at first.
 const DRAFT: &str = "meta.properties.tmp";
-const FORMAT: &str = "2";
+/// The data directory formats that this release reads. A new directory has the oldest; [`format_at`] says when it
+/// changes.
+pub const FORMATS: RangeInclusive<u32> = 2..=3;
 /// RocksDB's folder within the data folder.
 const DATABASE: &str = "db";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
+    /// One of [`FORMATS`].
+    pub format: u32,
     pub cluster_id: String,
     pub node_id: i32,
     /// Drawn anew for each data folder (KIP-858), and after a loss of what others count on.
@@ -70,7 +75,11 @@ pub enum IdentityError {
         found: String,
         expected: i32,
     },
-    #[error("{} has format {found}; this release reads format {FORMAT}", path.display())]
+    #[error(
+        "{} has data directory format {found}, and this release reads formats {} to {}. Start the release that wrote \
+         it, or a newer one: a cluster cannot be downgraded after its ottla.version feature level was raised",
+        path.display(), FORMATS.start(), FORMATS.end()
+    )]
     Format { path: PathBuf, found: String },
     #[error("{}: {detail}", path.display())]
     Malformed { path: PathBuf, detail: String },
@@ -106,6 +115,7 @@ impl Prepared {
         voters: &[QuorumVoter],
     ) -> Result<Identity, IdentityError> {
         let identity = Identity {
+            format: *FORMATS.start(),
             cluster_id,
             node_id: self.node_id,
             directory_id: self.directory_id,
@@ -121,11 +131,12 @@ impl Prepared {
 /// `more`: what a folder has only once its node belongs to a cluster.
 fn write(
     folder: &Path,
+    format: u32,
     (node_id, directory_id): (i32, Uuid),
     more: &str,
 ) -> Result<(), IdentityError> {
     let text = format!(
-        "version=1\nottla.format={FORMAT}\nnode.id={node_id}\ndirectory.id={directory_id}\n{more}"
+        "version=1\nottla.format={format}\nnode.id={node_id}\ndirectory.id={directory_id}\n{more}"
     );
     let (draft, file) = (folder.join(DRAFT), folder.join(FILE));
     let write = || -> io::Result<()> {
@@ -144,6 +155,15 @@ fn write(
         path: file.clone(),
         source,
     })
+}
+
+/// The data directory format of a cluster at this level of the `ottla.version` feature. A release that does not
+/// support the level does not read the format, so it refuses to start before it opens the database.
+pub fn format_at(level: i16) -> u32 {
+    match level {
+        0 => 2,
+        _ => 3,
+    }
 }
 
 /// As a configuration writes it: comma separated.
@@ -183,6 +203,19 @@ impl Identity {
         Ok(())
     }
 
+    /// Records a newer format. Never lowers it: a node that starts sees old metadata first.
+    pub fn raise_format(&mut self, folder: &Path, format: u32) -> Result<(), IdentityError> {
+        if format > self.format {
+            let raised = Identity {
+                format,
+                ..self.clone()
+            };
+            raised.write(folder)?;
+            *self = raised;
+        }
+        Ok(())
+    }
+
     /// Data was lost that others count on: the replicas in this folder are new ones from now on.
     pub fn begin_anew(&mut self, folder: &Path, losses: u64) -> Result<(), IdentityError> {
         self.directory_id = Uuid::new_v4();
@@ -203,7 +236,12 @@ impl Identity {
             list(&self.voters),
             self.losses
         );
-        write(folder, (self.node_id, self.directory_id), &more)
+        write(
+            folder,
+            self.format,
+            (self.node_id, self.directory_id),
+            &more,
+        )
     }
 
     pub fn database(folder: &Path) -> PathBuf {
@@ -234,12 +272,11 @@ impl Folder {
         let Some(format) = values.get("ottla.format") else {
             return Err(IdentityError::OfKafka(folder.to_owned()));
         };
-        if format != FORMAT {
-            return Err(IdentityError::Format {
-                path: path(),
-                found: format.clone(),
-            });
-        }
+        let readable = format.parse().ok().filter(|n| FORMATS.contains(n));
+        let format = readable.ok_or_else(|| IdentityError::Format {
+            path: path(),
+            found: format.clone(),
+        })?;
         let found = get("node.id")?;
         let node_id = found
             .parse()
@@ -276,6 +313,7 @@ impl Folder {
             .get("ottla.losses")
             .map_or(Ok(0), |n| n.parse::<u64>());
         Ok(Folder::Formed(Identity {
+            format,
             cluster_id,
             node_id,
             directory_id,
@@ -310,7 +348,12 @@ fn prepare(folder: &Path, node_id: i32) -> Result<Prepared, IdentityError> {
         node_id,
         directory_id: Uuid::new_v4(),
     };
-    write(folder, (node_id, prepared.directory_id), "")?;
+    write(
+        folder,
+        *FORMATS.start(),
+        (node_id, prepared.directory_id),
+        "",
+    )?;
     Ok(prepared)
 }
 
@@ -371,6 +414,25 @@ mod tests {
             Folder::open(&folder, 1),
             Err(IdentityError::OfKafka(_))
         ));
+    }
+
+    #[test]
+    fn the_format_only_rises_and_a_newer_one_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path();
+        let mut identity = prepared(path).join("c".into(), vec![], &[]).unwrap();
+        assert_eq!(Identity::read(path).unwrap().format, format_at(0));
+        for level in [1, 0] {
+            identity.raise_format(path, format_at(level)).unwrap();
+            identity.go_on_after(path, 1).unwrap();
+            assert_eq!(Identity::read(path).unwrap().format, *FORMATS.end());
+        }
+        identity.raise_format(path, FORMATS.end() + 1).unwrap();
+        let error = Identity::read(path).unwrap_err().to_string();
+        assert!(
+            error.contains("format 4") && error.contains("2 to 3"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use ottla_controller::brokers::{Heartbeat, RegisterBroker};
+use ottla_controller::brokers::{Heartbeat, RegisterBroker, supported_features};
 use ottla_controller::create_topics::{CreateTopicError, CreateTopics, auto_topic};
 use ottla_controller::leaders::LeaderReport;
 use ottla_controller::{AppendError, Controller, ControllerError};
@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use crate::cluster::partition_migration;
 use crate::cluster::preferred_leader;
-use crate::controller_client::LocalController;
+use crate::controller_client::{LocalController, features_from_wire, features_to_wire};
 use crate::metadata::Metadata;
 
 type Reply = Result<control_reply::Kind, Refused>;
@@ -153,6 +153,12 @@ impl ControlService {
             let piece = partition_migration::give(&self.metadata, &self.groups, asked).await;
             return piece.map(control_reply::Kind::Piece).map_err(refused);
         }
+        if let Some(Kind::Features(_)) = request.kind {
+            let features = features_to_wire(&supported_features());
+            return Ok(control_reply::Kind::Features(peer::SupportedFeatures {
+                features,
+            }));
+        }
         if let Some(Kind::Voters(asked)) = &request.kind {
             self.note_leaving(caller, asked.leaves);
         }
@@ -203,7 +209,7 @@ impl ControlService {
                 Some(voters) => Ok(control_reply::Kind::Voters(Voters { voters })),
                 None => Err(Refused::Unknown("the voters are changing".into())),
             },
-            Some(Kind::HandOvers(_) | Kind::Pull(_)) | None => Err(refused(
+            Some(Kind::HandOvers(_) | Kind::Pull(_) | Kind::Features(_)) | None => Err(refused(
                 "a request of a kind that this release does not know",
             )),
         }
@@ -354,9 +360,6 @@ fn registration_of(
                 .map_err(|_| "a security protocol that this release does not know")?,
         })
     });
-    let level = |level: i32| i16::try_from(level).map_err(|_| "a feature level that is none");
-    let features = registration.features.into_iter();
-    let features = features.map(|f| Ok((f.name, level(f.min_level)?, level(f.max_level)?)));
     Ok(RegisterBroker {
         cluster_id: cluster_id.to_owned(),
         broker_id: caller,
@@ -364,7 +367,7 @@ fn registration_of(
         rack: Some(broker.rack).filter(|rack| !rack.is_empty()),
         listeners: listeners.collect::<Result<_, &'static str>>()?,
         log_dirs: broker.log_dirs.into_iter().map(Into::into).collect(),
-        features: features.collect::<Result<_, &'static str>>()?,
+        features: features_from_wire(registration.features)?,
         drained: broker.drained,
         cordoned: broker.cordoned,
     })
@@ -372,7 +375,6 @@ fn registration_of(
 
 #[cfg(test)]
 mod tests {
-    use ottla_controller::brokers::supported_features;
     use ottla_proto::metadata::Listener;
     use uuid::Uuid;
 

@@ -6,7 +6,7 @@ pub mod producer_ids;
 pub mod registration;
 pub mod rpc;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,11 +14,12 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use ottla_controller::brokers::{Heartbeat, HeartbeatReply, RegisterBroker};
 use ottla_controller::elect_leaders::HandOver;
+use ottla_controller::features::NodeFeatures;
 use ottla_controller::leaders::LeaderReport;
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_proto::limits::{
-    CONTROL_CALL_WAIT_MS, CONTROL_PAUSE_MS, LEADER_HANDOVER_WAIT_MS, LEADER_REPORT_WAIT_MS,
-    METADATA_COMMIT_WAIT_MS, PARTITION_PULL_WAIT_MS, VOTERS_CALL_WAIT_MS,
+    CONTROL_CALL_WAIT_MS, CONTROL_PAUSE_MS, FEATURES_CALL_WAIT_MS, LEADER_HANDOVER_WAIT_MS,
+    LEADER_REPORT_WAIT_MS, METADATA_COMMIT_WAIT_MS, PARTITION_PULL_WAIT_MS, VOTERS_CALL_WAIT_MS,
 };
 use ottla_proto::metadata::records;
 use ottla_proto::peer::{
@@ -269,6 +270,26 @@ impl Controllers {
         })
     }
 
+    /// Asks every voter and every registered broker for the feature levels that it supports.
+    pub async fn node_features(&self) -> NodeFeatures {
+        let image = self.metadata.current();
+        let brokers = image.brokers().map(|broker| broker.id);
+        let nodes: BTreeSet<NodeId> = brokers.chain(self.voters.iter().copied()).collect();
+        let ask = async |node: NodeId| {
+            let kind = control_request::Kind::Features(peer::Done {});
+            match self.ask_node(node, kind, FEATURES_CALL_WAIT_MS).await {
+                Ok(control_reply::Kind::Features(reply)) => {
+                    features_from_wire(reply.features).map_err(str::to_owned)
+                }
+                Ok(other) => Err(format!("unexpected response {other:?}")),
+                Err(ControlError::Refused(why) | ControlError::Unknown(why)) => Err(why),
+                Err(error) => Err(error.to_string()),
+            }
+        };
+        let replies = join_all(nodes.iter().map(|node| ask(*node))).await;
+        nodes.into_iter().zip(replies).collect()
+    }
+
     /// Asks a node for what it answers whether or not it is the active controller.
     async fn ask_node(
         &self,
@@ -362,6 +383,9 @@ impl Controllers {
                 tracing::debug!(node, why, "a controller is not reached");
                 None
             }
+            Err(error @ CallError::Unsupported { .. }) => {
+                Some(control_reply::Kind::Refused(error.to_string()))
+            }
             Err(CallError::Unknown(why)) => Some(control_reply::Kind::Failed(why)),
         }
     }
@@ -395,14 +419,6 @@ pub fn to_wire(request: &RegisterBroker) -> Registration {
         port: listener.port.into(),
         security_protocol: listener.security_protocol.into(),
     });
-    let features = request
-        .features
-        .iter()
-        .map(|(name, min, max)| peer::SupportedFeature {
-            name: name.clone(),
-            min_level: i32::from(*min),
-            max_level: i32::from(*max),
-        });
     Registration {
         broker: Some(records::RegisterBroker {
             broker_id: request.broker_id,
@@ -414,6 +430,24 @@ pub fn to_wire(request: &RegisterBroker) -> Registration {
             cordoned: request.cordoned,
             ..records::RegisterBroker::default()
         }),
-        features: features.collect(),
+        features: features_to_wire(&request.features),
     }
+}
+
+pub fn features_to_wire(features: &[(String, i16, i16)]) -> Vec<peer::SupportedFeature> {
+    let feature = |(name, min, max): &(String, i16, i16)| peer::SupportedFeature {
+        name: name.clone(),
+        min_level: i32::from(*min),
+        max_level: i32::from(*max),
+    };
+    features.iter().map(feature).collect()
+}
+
+pub fn features_from_wire(
+    features: Vec<peer::SupportedFeature>,
+) -> Result<Vec<(String, i16, i16)>, &'static str> {
+    let level = |level: i32| i16::try_from(level).map_err(|_| "a feature level is out of range");
+    let feature =
+        |f: peer::SupportedFeature| Ok((f.name, level(f.min_level)?, level(f.max_level)?));
+    features.into_iter().map(feature).collect()
 }

@@ -17,6 +17,9 @@ pub enum CallError {
     /// Nothing happened there.
     #[error("not reached: {0}")]
     NotTaken(String),
+    /// The request was not sent.
+    #[error("it runs an older release (peer version {version}; the request needs {needed})")]
+    Unsupported { version: u32, needed: u32 },
     /// It may have happened.
     #[error("{0}")]
     Unknown(String),
@@ -36,7 +39,8 @@ pub trait Calls: Send + Sync + 'static {
     fn introduce(&self, voter: &QuorumVoter) -> BoxFuture<'_, Option<IntroduceReply>>;
 }
 
-type Client = PeerClient<tonic::transport::Channel>;
+/// A connection and its negotiated peer version.
+type Client = (PeerClient<tonic::transport::Channel>, u32);
 
 /// Calls by gRPC. A connection is kept until something goes wrong on it.
 pub struct GrpcCalls {
@@ -57,7 +61,7 @@ impl GrpcCalls {
     }
 
     async fn dial(&self, node: NodeId, deadline: Instant) -> Result<Client, CallError> {
-        let dialled = timeout_at(deadline, self.transport.call(node)).await;
+        let dialled = timeout_at(deadline, self.transport.negotiate(node)).await;
         let late = |_| CallError::NotTaken("no connection in time".into());
         let client = dialled
             .map_err(late)?
@@ -76,10 +80,19 @@ impl Calls for GrpcCalls {
     ) -> BoxFuture<'_, Result<ControlReply, CallError>> {
         Box::pin(async move {
             let kept = self.clients().get(&node).cloned();
-            let (mut client, was_kept) = match kept {
+            let ((mut client, version), was_kept) = match kept {
                 Some(client) => (client, true),
                 None => (self.dial(node, deadline).await?, false),
             };
+            let needed = request.kind.as_ref().map_or(0, |kind| kind.since_version());
+            if version < needed {
+                // The node may have been upgraded since this connection was opened.
+                self.clients().remove(&node);
+                return match was_kept {
+                    true => self.call(node, request, deadline).await,
+                    false => Err(CallError::Unsupported { version, needed }),
+                };
+            }
             let asked = client.control(request.clone());
             let error = match timeout_at(deadline, asked).await {
                 Ok(Ok(reply)) => return Ok(reply.into_inner()),

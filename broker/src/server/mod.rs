@@ -1,6 +1,7 @@
 //! The broker process: everything started in order, and stopped in the opposite one.
 
 pub mod error;
+mod format;
 pub mod node;
 
 use std::io;
@@ -34,6 +35,7 @@ use crate::http::metrics::Board;
 use crate::http::telemetry::{self, Sources, Telemetry};
 use crate::kafka::net::{Bound, Network};
 use crate::server::error::StartError;
+use crate::server::format::FormatMarker;
 use crate::server::node::{Node, Quorum, is_clustered};
 
 /// A running broker.
@@ -120,6 +122,12 @@ impl Server {
         let node = Node::start(quorum, &identity, calls, &memory, &registered).await?;
         let services = node.services.clone();
         let (topics, metadata) = (services.topics.clone(), services.metadata.clone());
+        let marker = FormatMarker {
+            identity,
+            directory: config.log_dir.clone(),
+            images: metadata.watch(),
+        };
+        marker.start(node.stopping.subscribe()).await;
         let lags = Arc::new(Lags::default());
         telemetry.set_board(Board {
             topics: topics.clone(),

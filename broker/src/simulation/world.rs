@@ -233,6 +233,7 @@ impl World {
         let is_founder = node <= self.voters && folder == 1;
         let founders = (1..=self.voters).map(|node| replica_id(node, directory_id(node, 1)));
         Identity {
+            format: *crate::base::identity::FORMATS.end(),
             cluster_id: CLUSTER.to_owned(),
             node_id: node,
             directory_id: directory_id(node, folder),

@@ -243,3 +243,17 @@ async fn a_batch_is_bounded() {
         .as_ref()
         .unwrap();
 }
+
+#[test]
+fn records_above_the_feature_level_are_not_written() {
+    let at = |level| {
+        let records = [crate::features::record(OTTLA_VERSION, level)];
+        ottla_proto::metadata::restore(0, &records).unwrap()
+    };
+    assert_eq!(check_level(&at(0), [0, 0].into_iter()), Ok(()));
+    assert_eq!(
+        check_level(&at(0), [0, 1].into_iter()),
+        Err(ControllerError::FeatureLevel(1))
+    );
+    assert_eq!(check_level(&at(1), [0, 1].into_iter()), Ok(()));
+}

@@ -1,5 +1,7 @@
 //! Cluster features (KIP-584): what this build supports and what a new cluster finalizes.
 
+use super::record::MetadataRecord;
+
 /// One feature and the levels of it that this build supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FeatureRange {
@@ -10,14 +12,41 @@ pub struct FeatureRange {
     pub bootstrap_level: i16,
 }
 
-/// Gates the records' format. Its levels are Kafka's, so that Kafka's tools can name them:
+/// Its levels are Kafka's, so that Kafka's tools can name them:
 /// 25 is 4.0-IV3, whose client-visible behaviour this build follows.
 pub const METADATA_VERSION: &str = "metadata.version";
 
+/// Gates Ottla's own stored formats. It can only be raised, and only once every node supports the new level.
+///
+/// | level | effect |
+/// | --- | --- |
+/// | 0 | The formats of release 0.1.0, to which the cluster can be rolled back. |
+/// | 1 | Data directory format 3. Every node speaks peer version 2. |
+pub const OTTLA_VERSION: &str = "ottla.version";
+
 /// A feature that is not listed is neither advertised nor can it be finalized.
-pub const SUPPORTED_FEATURES: &[FeatureRange] = &[FeatureRange {
-    name: METADATA_VERSION,
-    min_level: 25,
-    max_level: 25,
-    bootstrap_level: 25,
-}];
+pub const SUPPORTED_FEATURES: &[FeatureRange] = &[
+    FeatureRange {
+        name: METADATA_VERSION,
+        min_level: 25,
+        max_level: 25,
+        bootstrap_level: 25,
+    },
+    FeatureRange {
+        name: OTTLA_VERSION,
+        min_level: 0,
+        max_level: 1,
+        bootstrap_level: 1,
+    },
+];
+
+/// The lowest level of [`OTTLA_VERSION`] at which the controller may write this record. A new kind of record needs a
+/// new level, because a node stops at a record that it cannot read.
+pub fn required_level(record: &MetadataRecord) -> i16 {
+    use MetadataRecord::*;
+    match record {
+        Cluster(_) | RegisterBroker(_) | BrokerChange(_) | UnregisterBroker(_) | Group(_)
+        | LeaderChange(_) | Topic(_) | Partition(_) | PartitionChange(_) | RemoveTopic(_)
+        | Config(_) | ProducerIds(_) | Feature(_) | Counters(_) | PartitionMove(_) => 0,
+    }
+}

@@ -18,7 +18,9 @@ mod replay;
 mod shared_map;
 mod snapshot;
 
-pub use features::{FeatureRange, METADATA_VERSION, SUPPORTED_FEATURES};
+pub use features::{
+    FeatureRange, METADATA_VERSION, OTTLA_VERSION, SUPPORTED_FEATURES, required_level,
+};
 pub use follower::{Content, Follower, Part, content, snapshot_key};
 pub use image::{
     Broker, CLUSTER_METADATA_TOPIC, ConfigMap, Group, Image, Listener, Partition, PartitionHome,

@@ -7,6 +7,7 @@ use ottla_controller::create_partitions::CreatePartitionsError;
 use ottla_controller::create_topics::CreateTopicError;
 use ottla_controller::delete_topics::DeleteTopicError;
 use ottla_controller::elect_leaders::ElectError;
+use ottla_controller::features::FeatureError;
 use ottla_controller::reassignments::ReassignError;
 use ottla_controller::{ControllerError, PlacementError};
 use ottla_coordinator::GroupError;
@@ -199,6 +200,17 @@ impl From<&ControllerError> for Refusal {
             ControllerError::Append(AppendError::Timeout) => ResponseError::RequestTimedOut,
             ControllerError::Append(AppendError::Storage(_)) => ResponseError::KafkaStorageError,
             ControllerError::TooLarge(_) => ResponseError::PolicyViolation,
+            ControllerError::FeatureLevel(_) => ResponseError::UnsupportedVersion,
+        };
+        Refusal::new(code, error.to_string())
+    }
+}
+
+impl From<&FeatureError> for Refusal {
+    fn from(error: &FeatureError) -> Refusal {
+        let code = match error {
+            FeatureError::Level { .. } => ResponseError::InvalidUpdateVersion,
+            FeatureError::Duplicate(_) => ResponseError::InvalidRequest,
         };
         Refusal::new(code, error.to_string())
     }

@@ -138,6 +138,7 @@ apis! {
     AlterPartitionReassignments = alter_partition_reassignments, AlterPartitionReassignmentsRequest, 0..=1;
     ListPartitionReassignments = list_partition_reassignments, ListPartitionReassignmentsRequest, 0..=0;
     OffsetDelete = offset_delete, OffsetDeleteRequest, 0..=0;
+    UpdateFeatures = update_features, UpdateFeaturesRequest, 0..=2;
     DescribeQuorum = describe_quorum, DescribeQuorumRequest, 0..=2;
     DescribeCluster = describe_cluster, DescribeClusterRequest, 0..=2;
     UnregisterBroker = unregister_broker, UnregisterBrokerRequest, 0..=0;
@@ -160,6 +161,7 @@ fn is_for_controller(key: ApiKey) -> bool {
             | AlterPartitionReassignments
             | ListPartitionReassignments
             | UnregisterBroker
+            | UpdateFeatures
     )
 }
 
