@@ -1,18 +1,20 @@
-/* Ends the process with a clear line on a processor that lacks what .cargo/config.toml compiles for,
- * instead of SIGILL in the middle of something. In C, since Rust code of this build may not run there;
- * as a constructor, since that comes before main. */
+/* Exits with a clear message, instead of SIGILL later, on a CPU that lacks a feature this binary was compiled for.
+ * It is C because this build's Rust code may not run there, and a constructor so that it runs before main.
+ * build.rs defines REQUIRED_FEATURES as a list of REQUIRE("name"). */
 #include <unistd.h>
 
-__attribute__((constructor(101))) static void check_processor(void) {
-    static const char missing[] =
-        "ottla: this processor has no AVX2, BMI2, FMA or PCLMULQDQ; this build needs x86-64-v3\n"
-        "(Intel Haswell, AMD Excavator or newer; in a virtual machine: a CPU model that passes them on)\n";
+#define REQUIRE(feature)                                                                                    \
+    if (!__builtin_cpu_supports(feature)) {                                                                 \
+        static const char message[] =                                                                       \
+            "ottla: this binary needs the CPU feature " feature ", which this machine lacks. Use a newer\n" \
+            "CPU (in a virtual machine, a CPU model that exposes it), or rebuild with\n"                    \
+            "RUSTFLAGS=-Ctarget-cpu=x86-64\n";                                                              \
+        ssize_t written = write(STDERR_FILENO, message, sizeof message - 1);                                \
+        (void)written;                                                                                      \
+        _exit(126);                                                                                         \
+    }
+
+__attribute__((constructor(101))) static void check_cpu(void) {
     __builtin_cpu_init();
-    if (__builtin_cpu_supports("avx2") && __builtin_cpu_supports("bmi2") &&
-        __builtin_cpu_supports("fma") && __builtin_cpu_supports("pclmul"))
-        return;
-    /* The exit status says it too, if nobody can read this. */
-    ssize_t written = write(STDERR_FILENO, missing, sizeof missing - 1);
-    (void)written;
-    _exit(126);
+    REQUIRED_FEATURES
 }
