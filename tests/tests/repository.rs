@@ -1,5 +1,5 @@
-//! What the project says about itself is true: paths in README.md exist, the arrows between crates
-//! hold, files stay readable.
+//! What the project says about itself is true: documented paths exist, the dependencies between crates and
+//! between directories point one way, files stay readable.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -66,6 +66,27 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ),
     ("proto", &["tokio", "rocksdb", "kafka-protocol", "openraft"]),
 ];
+
+/// The directories of a crate's sources, bottom layer first. Each may import only those before it.
+const LAYERS: &[(&str, &str)] = &[
+    (
+        "broker/src",
+        "base metadata partitions cleanup controller_client coordinator bootstrap cluster kafka http server doctor cli \
+         simulation",
+    ),
+    (
+        "broker/raft/src",
+        "model format partition transport log replication group tasks node",
+    ),
+    (
+        "broker/connect/worker/src",
+        "base clients sinks runtime modes rest audit cli",
+    ),
+];
+/// Defined in a crate's root file, for every layer.
+const ROOT_ITEMS: &[&str] = &["off_reactor"];
+/// A sink imports neither another sink nor the registry.
+const SINKS: &[&str] = &["s3", "opensearch", "webhook"];
 
 fn root() -> PathBuf {
     // As cargo says when it runs the test: one target directory may serve several checkouts.
@@ -169,6 +190,102 @@ fn every_crate_has_its_arrows() {
     assert_eq!(members, listed);
 }
 
+/// The paths from the crate's root that a source file names by `crate::` or `super::`, as far as they are spelt out
+/// before any braces. `module` is the file's own path. An inline module's `super::` is taken for the file's.
+fn imports(module: &[&str], source: &str) -> Vec<Vec<String>> {
+    let code = source.lines().filter_map(|line| line.split("//").next());
+    let is_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
+    let words = code.flat_map(|line| line.split(|c| !is_path(c)));
+    let resolve = |word: &str| {
+        let mut parts: Vec<&str> = word.split("::").collect();
+        match parts.iter().take_while(|part| **part == "super").count() {
+            _ if parts.len() < 2 => return None,
+            0 if parts[0] == "crate" => drop(parts.remove(0)),
+            0 => return None,
+            // `use super::*` in the inline tests of a layer's mod.rs.
+            1 if module.len() == 1 && parts[1].is_empty() => return None,
+            up => drop(parts.splice(
+                ..up,
+                module[..module.len().saturating_sub(up)].iter().copied(),
+            )),
+        }
+        Some(parts.into_iter().map(str::to_owned).collect())
+    };
+    words.filter_map(resolve).collect()
+}
+
+fn may_import(layers: &[&str], module: &[&str], path: &[String]) -> bool {
+    let rank = |name: &str| layers.iter().position(|layer| *layer == name);
+    let is_below = rank(&path[0]).is_some_and(|other| Some(other) <= rank(module[0]));
+    let crosses_sinks = match (module, path) {
+        (["sinks", own, ..], [layer, other, ..]) if layer == "sinks" && SINKS.contains(own) => {
+            other != own && !["context", "in_flight"].contains(&other.as_str())
+        }
+        _ => false,
+    };
+    (is_below && !crosses_sinks) || ROOT_ITEMS.contains(&path[0].as_str())
+}
+
+#[test]
+fn upward_imports_are_found() {
+    let layers = ["base", "sinks", "cli"];
+    for (source, allowed) in [
+        ("use crate::base::spool; // unlike crate::cli", true),
+        ("use super::store::Store;", true),
+        ("use crate::sinks::context::{key, text};", true),
+        ("let x = crate::cli::run();", false),
+        ("use super::super::super::cli;", false),
+        ("use crate::{base, cli};", false),
+        ("use crate::ReExported;", false),
+        ("use super::super::webhook::keys;", false),
+        ("use crate::sinks::registry;", false),
+    ] {
+        let module = ["sinks", "s3", "keys"];
+        let found = imports(&module, source);
+        assert_eq!(found.len(), 1, "{source}");
+        assert_eq!(may_import(&layers, &module, &found[0]), allowed, "{source}");
+    }
+}
+
+#[test]
+fn directories_import_only_lower_layers() {
+    let mut wrong = Vec::new();
+    for (directory, layers) in LAYERS {
+        let (directory, layers) = (
+            root().join(directory),
+            Vec::from_iter(layers.split_whitespace()),
+        );
+        let mut sources = Vec::new();
+        files(&directory, "rs", &mut sources);
+        for source in &sources {
+            let relative = source
+                .strip_prefix(&directory)
+                .expect("it is inside")
+                .with_extension("");
+            let parts = relative.iter().filter_map(|part| part.to_str());
+            let module: Vec<&str> = parts.filter(|part| *part != "mod").collect();
+            if module == ["main"] || module == ["lib"] {
+                continue;
+            }
+            assert!(
+                layers.contains(&module[0]),
+                "{} is in no layer",
+                source.display()
+            );
+            for path in imports(&module, &read(source)) {
+                if !may_import(&layers, &module, &path) {
+                    wrong.push(format!(
+                        "{} imports crate::{}",
+                        source.display(),
+                        path.join("::")
+                    ));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
 #[test]
 fn files_stay_readable() {
     let mut sources = Vec::new();
@@ -201,21 +318,28 @@ fn is_path(word: &str) -> bool {
 }
 
 #[test]
-fn paths_in_the_readme_exist() {
+fn documented_paths_exist() {
     let root = root();
-    let readme = read(&root.join("README.md"));
-    let prose: String = readme.split("```").step_by(2).collect();
-    let quoted: Vec<&str> = prose.split('`').skip(1).step_by(2).collect();
-    let paths: Vec<&str> = quoted.into_iter().filter(|word| is_path(word)).collect();
-    assert!(
-        paths.len() > 10,
-        "README.md shows the way through the code: {paths:?}"
-    );
-    let missing: Vec<&str> = paths
-        .into_iter()
-        .filter(|path| !root.join(path).exists())
-        .collect();
-    assert!(missing.is_empty(), "README.md names {missing:?}");
+    let mut documents = vec![root.join("README.md"), root.join("CONTRIBUTING.md")];
+    files(&root.join("docs"), "md", &mut documents);
+    let (mut named, mut missing) = (0, Vec::new());
+    for document in &documents {
+        let text = read(document);
+        let prose: String = text.split("```").step_by(2).collect();
+        for path in prose
+            .split('`')
+            .skip(1)
+            .step_by(2)
+            .filter(|word| is_path(word))
+        {
+            named += 1;
+            if !root.join(path).exists() {
+                missing.push(format!("{}: {path}", document.display()));
+            }
+        }
+    }
+    assert!(named > 50, "only {named} paths were found");
+    assert!(missing.is_empty(), "{}", missing.join("\n"));
 }
 
 #[test]
