@@ -79,6 +79,7 @@ impl Seaweed {
         let child = Command::new(installed("seaweedfs").join("bin/weed"))
             .args([
                 "server",
+                "-master.telemetry=false",
                 "-ip=127.0.0.1",
                 "-ip.bind=127.0.0.1",
                 "-filer",
