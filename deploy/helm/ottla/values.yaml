@@ -1,18 +1,21 @@
-# Every value has a default: `helm install ottla deploy/helm/ottla`. values.schema.json says what each may be.
+# Every value has a default, so `helm install ottla deploy/helm/ottla` needs none. values.schema.json validates them.
 
-# Brokers: 1, or 3 and more. Fewer than before: `helm upgrade --timeout` must leave time to empty those that go.
+# Number of brokers: 1, or 3 or more. When you lower it, set `helm upgrade --timeout` long enough to drain the removed
+# brokers.
 replicas: 3
 
-# An upgrade that restarts pods is refused while some are not ready. true for one that mends them; nothing to keep in a file.
+# An upgrade that restarts pods is rejected while some pods are not ready. Pass `--set repair=true` for an upgrade that
+# fixes those pods. Do not set it in a values file.
 repair: false
 
-# Who decides about the cluster's metadata: 1, 3 or 5 processes. They may become more, not fewer. One broker is its own.
+# The metadata quorum: 1, 3 or 5 controllers. The count can be raised but not lowered. A single broker is its own
+# controller.
 controllers:
   replicas: 3
-  # false: the first brokers. true: pods of their own, so that what brokers do does not slow them down; worth it from about ten
-  # brokers on. It stays as it is at the first install.
+  # false: the first brokers are also controllers. true: dedicated controller pods, isolated from broker load;
+  # recommended from about ten brokers. Cannot be changed after the first install.
   separate: false
-  # Of pods of their own.
+  # Resources and volume size of dedicated controller pods.
   resources:
     requests: { cpu: 250m, memory: 1Gi }
     limits: { memory: 1Gi }
@@ -20,9 +23,9 @@ controllers:
 
 image:
   repository: ottla
-  # The chart's appVersion if empty.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # sha256:...; goes before the tag.
+  # An image digest (sha256:...). Takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
 # Names of Secrets of type kubernetes.io/dockerconfigjson.
@@ -33,36 +36,36 @@ fullnameOverride: ""
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 
-# server.properties: any broker key of docs/configuration.md that the chart does not set itself.
+# Broker settings for server.properties: any key in docs/configuration.md that the chart does not set itself.
 #   config:
 #     log.retention.hours: 24
 #     num.partitions: 6
 config: {}
-# Keys whose values are in Secrets:
+# Broker settings whose values come from Secrets:
 #   configFromSecrets:
 #     some.key: { name: my-secret, key: its-entry }
 configFromSecrets: {}
-# Log levels, as RUST_LOG takes them; empty is info.
+# Log levels in RUST_LOG syntax. Defaults to info.
 logLevels: ""
 
 resources:
   requests: { cpu: 500m, memory: 2Gi }
   limits: { memory: 2Gi }
 memory:
-  # The share of limits.memory that Ottla plans with (ottla.memory.bytes). The rest is for what it does not
-  # count: code, stacks, the allocator, and the system's page cache.
+  # The broker's memory budget (ottla.memory.bytes) as a percentage of limits.memory. The remainder covers code, thread
+  # stacks, allocator overhead and the page cache.
   budgetPercent: 75
 
 persistence:
   size: 20Gi
-  # The cluster's default class if empty.
+  # Defaults to the cluster's default storage class.
   storageClass: ""
   annotations: {}
-  # What becomes of volumes when the release is uninstalled, and of those of brokers that are scaled away.
+  # Whether to Retain or Delete volumes when the release is uninstalled, and when brokers are removed by scaling in.
   whenDeleted: Retain
   whenScaled: Retain
 
-# 0.0.0.0, or "[::]" where pods have IPv6 addresses; the latter takes IPv4, too.
+# Use "[::]" if pods have IPv6 addresses. It accepts IPv4 connections too.
 listenAddress: 0.0.0.0
 ports:
   kafka: 9092
@@ -70,31 +73,35 @@ ports:
   external: 9094
   metrics: 9644
 
-# A Service in front of all ready brokers, for bootstrap.servers.
+# The bootstrap Service, which routes to all ready brokers.
 service:
   annotations: {}
 
-# Clients outside of the Kubernetes cluster: one Service per broker. Without TLS or login: who reaches it may read and write everything.
+# Access from outside Kubernetes, through one Service per broker. There is no TLS or authentication: anyone who can
+# reach these Services can read and write all data.
 externalAccess:
   enabled: false
   # NodePort or LoadBalancer.
   type: NodePort
-  # What clients are told. {index} stands for the broker's number: kafka-{index}.example.com
+  # The host name advertised to clients. {index} is replaced with the broker's index: kafka-{index}.example.com
   host: ""
-  # NodePort: broker 0 has this port, broker 1 the next, and so on.
+  # NodePort only: the port of broker 0. Broker N uses this port plus N.
   nodePort: 31090
-  # From which addresses clients come, as pods see them: [10.0.0.0/8]. Of a NodePort those are the nodes' own. 0.0.0.0/0 lets everybody in,
-  # pods that networkPolicy.clients keeps out included. Needed with networkPolicy; load balancers get them, too.
+  # Allowed client address ranges as the pods see them, for example [10.0.0.0/8]. With NodePort, use the nodes'
+  # addresses. 0.0.0.0/0 admits everyone, including pods that networkPolicy.clients excludes. Required when
+  # networkPolicy is enabled, and also applied to load balancers.
   sourceRanges: []
-  # LoadBalancer: annotations, with {index} and {host} (for external-dns), and class.
+  # LoadBalancer only: Service annotations, which can contain {index} and {host} (for external-dns), and the class.
   annotations: {}
   loadBalancerClass: ""
 
-# broker.rack is what this label of the pod says; empty sets none. Kubernetes puts the node's zone there from 1.35 on; before that, something else has to.
+# The pod label that supplies broker.rack; empty sets no rack. Kubernetes 1.35 and newer copies the node's zone to this
+# label. On older versions you must set it by other means.
 rack:
   podLabel: topology.kubernetes.io/zone
 
-# Brokers on different nodes: preferred, required or none. Over zones: ScheduleAnyway, DoNotSchedule or none. Workers: preferred at most.
+# Pod placement. nodes (anti-affinity): preferred, required or none. zones (topology spread): ScheduleAnyway,
+# DoNotSchedule or none. For Connect workers, both are preferences at most.
 spread:
   nodes: preferred
   zones: ScheduleAnyway
@@ -102,28 +109,29 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 
-# Only with several brokers, or workers: one at a time may be evicted.
+# Allows only one broker or worker to be evicted at a time. Applies only when there are several.
 podDisruptionBudget:
   enabled: true
 
-# How long a pod still serves after Kubernetes has begun to take it out of Services, how long it then waits for other brokers
-# if one of them is gone or has not caught up, and how long Ottla may take to answer what was asked and to stop (it needs at
-# most 30 s).
+# Shutdown phases. The pod's termination grace period is their sum.
+#   sleepSeconds: the broker keeps serving while Kubernetes removes it from Services.
+#   waitSeconds: the longest it waits for another broker that is down or catching up.
+#   graceSeconds: the time to complete in-flight requests and exit. Ottla needs at most 30 s.
 shutdown:
   sleepSeconds: 5
   waitSeconds: 60
   graceSeconds: 60
-# How long a start may take: a start replays at most 1 GB of write-ahead log.
+# The startup timeout, which must cover replaying the write-ahead log.
 startup:
   limitSeconds: 600
 
 serviceAccount:
   create: true
-  # The release's name if empty.
+  # Defaults to the release's name.
   name: ""
   annotations: {}
 
-# Of all pods, workers included, as nodeSelector, tolerations and priorityClassName are.
+# These apply to all pods, including Connect workers, as do nodeSelector, tolerations and priorityClassName.
 podAnnotations: {}
 podLabels: {}
 podSecurityContext:
@@ -140,57 +148,59 @@ securityContext:
 
 networkPolicy:
   enabled: true
-  # Lists of NetworkPolicyPeer; empty lets everybody in. KEDA is a client.
+  # Lists of NetworkPolicyPeer objects. An empty list allows all sources. If you use KEDA, include it in clients.
   clients: []
   metrics: []
 
-# A worker that runs sink connectors (docs/connect.md), on this release's brokers.
+# Connect workers that run sink connectors against this release's brokers. See docs/connect.md.
 connect:
   enabled: false
-  # Workers with the same connectors share their partitions, as members of the connectors' groups.
+  # All workers run the same connectors and share partitions through the connectors' consumer groups.
   replicas: 1
-  # More workers than that while connectors fall behind. KEDA (keda.sh), which must be there, asks the brokers for the lag.
+  # Adds workers beyond `replicas` while connectors lag. Requires KEDA (keda.sh), which reads the lag from the brokers.
   autoscaling:
     enabled: false
     maxReplicas: 4
-    # One worker for each so many records that are not committed. What is in open objects counts: several times flush.size.
+    # Uncommitted records per worker. Records in open S3 objects count as lag, so use several times flush.size.
     lagRecords: 100000
-    # Groups of connectors that come from connectorFiles: [connect-audit]
+    # Consumer groups of the connectors defined in connectorFiles, for example [connect-audit].
     groups: []
-  # Keys of the worker that the chart does not set itself.
+  # Worker settings that the chart does not set itself.
   config:
     key.converter: org.apache.kafka.connect.storage.StringConverter
     value.converter: org.apache.kafka.connect.json.JsonConverter
     value.converter.schemas.enable: false
-  # By name. Wrong keys end the worker at its start; the one before it stays until it is restarted: `helm rollback`.
+  # Connector configurations by name. An invalid key makes the new worker exit at startup. The old worker keeps running
+  # only until its next restart, so run `helm rollback`.
   #   connectors:
   #     archive: { connector.class: S3SinkConnector, topics: payments, s3.bucket.name: archive }
   connectors: {}
-  # Connectors' files in ConfigMaps: a list of { name: CONFIGMAP, key: FILE.json }. A change of one takes a restart.
+  # Connector files in ConfigMaps: a list of { name: CONFIGMAP, key: FILE.json }. Restart the workers after a change.
   connectorFiles: []
-  # Variables whose values are in Secrets, for ${env:NAME} in connectors: NAME: { name: my-secret, key: its-entry }
+  # Environment variables from Secrets, for ${env:NAME} in connectors. Format: NAME: { name: my-secret, key: its-entry }
   secretVariables: {}
-  # Names of Secrets, for ${directory:/etc/ottla-connect/secrets/SECRET:ENTRY}; certificates, too.
+  # Names of Secrets to mount, for certificates and for ${directory:/etc/ottla-connect/secrets/SECRET:ENTRY}.
   secrets: []
   logLevels: ""
-  # Half of limits.memory is for open objects (ottla.connect.memory.bytes); above that they go to the spool.
+  # The worker's memory budget (ottla.connect.memory.bytes) is half of limits.memory. Open S3 objects can use half of
+  # that budget, then spill to spool files.
   resources:
     requests: { cpu: 250m, memory: 1Gi }
     limits: { memory: 1Gi }
-  # Disk space of spool files, on the node.
+  # Node-local disk space for spool files.
   spoolSize: 4Gi
   port: 8083
-  # NetworkPolicyPeers that reach its REST API, which can change connectors; empty: pods of this namespace.
+  # NetworkPolicyPeers that can reach the REST API, and therefore change connectors. Defaults to this namespace's pods.
   clients: []
   graceSeconds: 60
   serviceAccount:
     create: true
-    # The worker's name if empty.
+    # Defaults to the worker's name.
     name: ""
     annotations: {}
 
 monitoring:
-  # Needs the Prometheus operator's CustomResourceDefinitions.
+  # Requires the Prometheus Operator's CustomResourceDefinitions.
   serviceMonitor:
     enabled: false
     interval: 15s
@@ -198,10 +208,10 @@ monitoring:
   rules:
     enabled: false
     labels: {}
-    # Where you have put docs/runbooks, for links in alerts (runbook_url): https://wiki.example.com/runbooks/
-    # Without it alerts only name the page (runbook).
+    # The base URL at which you publish docs/runbooks, for example https://wiki.example.com/runbooks/. If set, alerts
+    # link to their runbook (runbook_url). Otherwise they only name the page (runbook).
     runbookBase: ""
-  # ConfigMaps that Grafana's sidecar picks up by their label. Nothing needs to be there for them.
+  # Dashboard ConfigMaps, which the Grafana sidecar discovers by label. They can be installed without Grafana.
   dashboards:
     enabled: true
     labels: { grafana_dashboard: "1" }
