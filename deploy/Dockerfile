@@ -1,20 +1,20 @@
 # The image of Ottla: docker build -f deploy/Dockerfile -t ottla:0.1.0 .
 #
-# It needs a processor with AVX2 (x86-64-v3), as .cargo/config.toml asks for. The first build compiles RocksDB:
-# about 20 minutes; later ones take it from the cache mounts.
+# The binary needs a CPU with AVX2 (x86-64-v3); see .cargo/config.toml. The first build compiles RocksDB and all
+# dependencies. Later builds reuse them from the cache mounts.
 ARG RUST_IMAGE=rust:1.91-bookworm
 ARG DEBIAN_IMAGE=debian:bookworm-slim
 
 FROM ${RUST_IMAGE} AS build
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends clang cmake libclang-dev libssl-dev mold pkg-config \
+    && apt-get install -y --no-install-recommends clang cmake libclang-dev libssl-dev pkg-config \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-# --locked: exactly what Cargo.lock says. The debug information stays behind.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
-    CARGO_TARGET_DIR=/target cargo build --locked --release --workspace \
+    --mount=type=cache,target=/rocksdb \
+    CARGO_TARGET_DIR=/target OTTLA_ROCKSDB_CACHE=/rocksdb cargo build --locked --release --workspace --bin ottla \
     && strip -o /ottla /target/release/ottla
 
 FROM ${DEBIAN_IMAGE}

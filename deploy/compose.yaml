@@ -45,9 +45,10 @@ services:
 
   s3:
     profiles: [sinks]
-    # Exactly once takes a server that honours If-None-Match. Earlier ones do not.
-    image: chrislusf/seaweedfs:4.48
-    command: server -s3 -dir=/data
+    # Exactly-once delivery needs a server that honours If-None-Match. The tests run this version.
+    image: chrislusf/seaweedfs:4.18
+    # With its IAM API enabled, it rejects every request until a user is configured.
+    command: server -master.telemetry=false -s3 -s3.iam=false -dir=/data
     ports: ["127.0.0.1:8333:8333"]
     volumes: ["s3:/data"]
 

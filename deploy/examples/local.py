@@ -12,11 +12,14 @@ import urllib.error
 import urllib.request
 
 import servers as installs
+from ports import free_port
 
 HERE = pathlib.Path(__file__).resolve().parent
 OPENSEARCH = HERE.parent.parent / "tests" / "opensearch"
 PORTS = {"broker": 9092, "connect": 8083, "s3": 8333, "opensearch": 9200, "alerts": 8084}
 INNER = ("master", "volume", "filer", "transport")
+# SeaweedFS serves gRPC this far above each of its HTTP ports.
+GRPC_OFFSET = 10_000
 BUCKET = "archive"
 # A machine that is busy takes minutes to start a JVM.
 START_S = 600
@@ -39,14 +42,6 @@ def wait_for(what, condition, limit_s=START_S):
 def is_free(port):
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) != 0
-
-
-def free_port(taken):
-    # Below the ports of outgoing connections, and so that 10000 more, SeaweedFS' gRPC, is a port, too.
-    for port in range(20_000 + os.getpid() % 9_000, 32_000):
-        if port not in taken and is_free(port) and is_free(port + 10_000):
-            return port
-    raise Failed("no free port")
 
 
 def ask(method, url, body=None, kind="application/json"):
@@ -73,7 +68,7 @@ class Servers:
         self.processes = []
         self.port = {} if any_port else dict(PORTS)
         for name in (*PORTS, *INNER):
-            self.port.setdefault(name, free_port(self.port.values()))
+            self.port.setdefault(name, free_port(GRPC_OFFSET))
         self.environment = {
             "S3_URL": f"http://127.0.0.1:{self.port['s3']}",
             "OPENSEARCH_URL": f"http://127.0.0.1:{self.port['opensearch']}",
@@ -153,8 +148,9 @@ class Servers:
             {"accessKey": self.environment["AWS_ACCESS_KEY_ID"], "secretKey": self.environment["AWS_SECRET_ACCESS_KEY"]}]}
         (self.folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
         ports = [f"-{name}.port={self.port[name]}" for name in ("s3", "master", "volume", "filer")]
-        return ["server", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-filer", "-s3", "-s3.port.iceberg=0", "-s3.port.lance=0",
-                "-master.volumeSizeLimitMB=64", "-volume.max=20", f"-dir={self.folder}", f"-s3.config={self.folder}/s3.json", *ports]
+        return ["server", "-master.telemetry=false", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-filer", "-s3", "-s3.port.iceberg=0",
+                "-master.volumeSizeLimitMB=64", "-volume.max=20", "-volume.preStopSeconds=0",
+                f"-dir={self.folder}", f"-s3.config={self.folder}/s3.json", *ports]
 
     def broker_options(self):
         worker = (HERE / "worker.properties").read_text()

@@ -12,10 +12,11 @@ import urllib.request
 import pytest
 import servers
 import yaml
+from ports import free_ports
 
 from harness import chart, machine, tools
 from harness.pod import Network, isolated
-from harness.ports import free_ports, wait_for
+from harness.ports import wait_for
 from harness.prometheus import Broker, exported
 
 DEPLOY = tools.ROOT / "deploy"
@@ -67,7 +68,14 @@ def test_image_is_built_with_the_lock_file_and_the_right_compiler():
     build, _ = stages()
     wanted = tomllib.loads((tools.ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
     assert of(build, "FROM")[0].startswith(f"rust:{wanted}-")
-    assert any("cargo build --locked --release --workspace" in text for text in of(build, "RUN"))
+    assert any("cargo build --locked --release --workspace --bin ottla " in text for text in of(build, "RUN"))
+
+
+def test_image_build_caches_its_dependencies_and_rocksdb():
+    (step,) = [text for text in of(stages()[0], "RUN") if "cargo build" in text]
+    mounts = re.findall(r"--mount=type=cache,target=(\S+)", step)
+    for variable in ("CARGO_TARGET_DIR", "OTTLA_ROCKSDB_CACHE"):
+        assert re.search(rf"\b{variable}=(\S+)", step)[1] in mounts
 
 
 def test_first_stage_installs_what_a_build_needs():
@@ -216,7 +224,8 @@ def test_the_s3_server_of_compose(tmp_path):
     """It is the one that exactly once is tested with, and makes its bucket by the file's own command."""
     text = (DEPLOY / "compose.yaml").read_text()
     service = yaml.safe_load(text)["services"]["s3"]
-    assert service["image"].split(":")[1] == servers.SEAWEEDFS.split("==")[1]
+    assert service["image"].split(":")[1] == servers.SEAWEEDFS.split("=")[1]
+    assert "-master.telemetry=false" in service["command"].split()
     (make_bucket,) = re.findall(r"curl -X PUT (localhost:8333/\S+)$", text, re.M)
     host = Network(tmp_path, {})
     weed = servers.installed("seaweedfs") / "bin" / "weed"
@@ -232,6 +241,8 @@ def test_the_s3_server_of_compose(tmp_path):
         once = [f"{make_bucket}/object", "-H", "If-None-Match: *", "-d", "x"]
         wait_for("an object", lambda: put(*once) == "200")
         assert put(*once) == "412"
+        any_key = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "any:key"]
+        assert put(f"{make_bucket}/signed", "-d", "x", *any_key) == "200"
     finally:
         process.kill()
         process.wait()
