@@ -96,6 +96,7 @@ const COUNTERS: &[&str] = &[
     "ottla_log_reclaim_failed_passes_total",
     "ottla_log_reclaim_passes_total",
     "ottla_log_write_bytes_total",
+    "ottla_peer_connection_attempts_total",
     "ottla_producers_refused_total",
     "ottla_raft_elections_total",
     "ottla_raft_leader_changes_total",
