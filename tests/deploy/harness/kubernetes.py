@@ -1,4 +1,4 @@
-"""A real Kubernetes without nodes, on loopback: etcd, kube-apiserver and the controllers of ../kubernetes/main.go."""
+"""A real Kubernetes without nodes, on loopback: etcd, kube-apiserver and kube-controller-manager."""
 
 import json
 import ssl
@@ -7,11 +7,14 @@ import urllib.error
 import urllib.request
 
 import yaml
+from ports import free_ports
 
 from harness import chart, tools
-from harness.ports import free_ports, wait_for
+from harness.ports import wait_for
 
 TOKEN = "only-for-this-test"
+# What a release of the chart needs. The node and volume controllers would interfere with harness/kubelet.py.
+CONTROLLERS = "deployment,disruption,garbagecollector,job,replicaset,statefulset"
 
 
 class Kubernetes:
@@ -50,7 +53,12 @@ class Kubernetes:
             "--disable-admission-plugins=StorageObjectInUseProtection",
         )
         wait_for("the API server", self.is_ready, 180)
-        self._run(programs / "controllers", self.config)
+        self._run(
+            programs / "kube-controller-manager", f"--kubeconfig={self.config}", f"--controllers={CONTROLLERS}",
+            "--leader-elect=false", "--secure-port=0", "--kube-api-qps=500", "--kube-api-burst=500",
+            # It creates this directory, by default under /usr.
+            f"--flex-volume-plugin-dir={self.folder / 'volume-plugins'}",
+        )
         # Of pods it takes only those that can do no harm, as many clusters have it.
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
         self.create("/api/v1/namespaces", {"metadata": {"name": chart.NAMESPACE, "labels": labels}})

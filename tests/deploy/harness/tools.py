@@ -2,7 +2,6 @@
 
 import os
 import pathlib
-import re
 import shutil
 import subprocess
 
@@ -12,7 +11,6 @@ from installs import InstallError
 
 HERE = pathlib.Path(__file__).resolve().parent.parent
 ROOT = HERE.parent.parent
-KUBERNETES_BUILD_S = 5400
 
 
 def _install(name, pin, fill, registry):
@@ -44,7 +42,7 @@ def prometheus():
 
 
 def etcd():
-    return _of_debian("etcd-server") / "usr" / "bin" / "etcd"
+    return installs.program("deploy", "etcd", "etcd=3.4.16") / "bin" / "etcd"
 
 
 def _of_debian(package):
@@ -76,30 +74,8 @@ def debian_image():
 
 
 def kubernetes():
-    """A folder with kube-apiserver, and `controllers`, built from source: several minutes on two free cores, once."""
-    here = HERE / "kubernetes"
-    files = [here / "go.mod", here / "go.sum", here / "main.go"]
-    version = re.search(r"k8s.io/kubernetes (v\S+)", files[0].read_text())[1]
-    # Otherwise it says v0.0.0, which the chart refuses.
-    link = f"-ldflags=-s -w -X k8s.io/component-base/version.gitVersion={version}"
-
-    def fill(folder, run):
-        for program, package in (("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver"), ("controllers", ".")):
-            build = ["env", "CGO_ENABLED=0", str(go()), "build", "-trimpath", link, "-o", str(folder / program), package]
-            run("nice", *build, cwd=here, limit_s=KUBERNETES_BUILD_S)
-
-    return _install("kubernetes", b"".join([link.encode(), *(file.read_bytes() for file in files)]), fill, "the Go module proxy")
-
-
-def go():
-    """This machine's compiler if it is new enough, else one from conda-forge."""
-    wanted = re.search(r"^go (\d+)\.(\d+)", (HERE / "kubernetes" / "go.mod").read_text(), re.M)
-    if found := shutil.which("go"):
-        told = subprocess.run([found, "env", "GOVERSION"], cwd="/", capture_output=True, text=True).stdout
-        version = re.match(r"go(\d+)\.(\d+)", told)
-        if version and tuple(map(int, version.groups())) >= tuple(map(int, wanted.groups())):
-            return found
-    return str(installs.program("deploy", "go", "go=1.26.3") / "bin" / "go")
+    """The directory with kube-apiserver and kube-controller-manager."""
+    return installs.program("deploy", "kubernetes", "kubernetes-server=1.34.3") / "bin"
 
 
 def operators():
