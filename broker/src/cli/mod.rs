@@ -18,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::base::progress::Progress;
-use crate::cli::broker::{self, BrokerCommand};
+use crate::cli::broker::BrokerCommand;
 use crate::doctor;
 use crate::http::telemetry;
 use crate::server::Server;

@@ -29,7 +29,6 @@ use ottla_proto::peer::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use crate::controller_client::clock_skew;
 use crate::controller_client::rpc::{CallError, Calls};
 use crate::metadata::Metadata;
 

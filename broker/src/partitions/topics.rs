@@ -5,14 +5,14 @@ use std::collections::HashMap;
 use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
-use ottla_log::{BATCH_HEAD_BYTES, StoreError};
+use ottla_log::StoreError;
 use ottla_proto::config::{self, ServerConfig, TopicConfig};
 use ottla_proto::ids::PartitionId;
 use ottla_proto::limits::{
     BATCH_INSPECTIONS, INSPECTION_IN_PLACE_BYTES, SMALL_INSPECTION_BYTES, SMALL_INSPECTIONS,
 };
 use ottla_proto::metadata::{Image, Topic};
-use ottla_raft::{BatchMeta, Command, Group, Groups, Partition, ProducerMeta, off_reactor};
+use ottla_raft::{Group, Groups, Partition, off_reactor};
 use ottla_wire::batch::{self, BatchError, BatchHeader, Rules, TimestampType};
 use ottla_wire::compress::Codec;
 use tokio::sync::{Semaphore, watch};

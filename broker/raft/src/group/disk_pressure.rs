@@ -9,15 +9,13 @@
 //! A spared follower does not hear of deletions, because they come behind records that it has no room for. So it asks
 //! what the group has deleted ([`forget_deleted`]), and frees that much.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_log::{Store, StoreError, Trouble};
+use ottla_log::{StoreError, Trouble};
 use ottla_proto::ids::{METADATA_GROUP, PartitionId};
 use ottla_proto::limits::SHORT_LAG_ENTRIES;
 use ottla_proto::peer::{Call, LogStarts, Partitions, call, call_reply};
-use tokio::sync::watch;
 
 use crate::group::Group;
 use crate::group::members::MemberProgress;

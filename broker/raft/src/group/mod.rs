@@ -23,10 +23,9 @@ use tokio::time::Instant;
 
 use crate::group::members::Followers;
 use crate::log::GroupLog;
-use crate::log::storage::StateMachine;
 use crate::model::command::{Command, Outcome};
 use crate::model::tuning::Tuning;
-use crate::model::types::{LogId, TypeConfig};
+use crate::model::types::LogId;
 use crate::partition::Partition;
 use crate::partition::producer_memory::ProducerMemory;
 use crate::replication::Raft;

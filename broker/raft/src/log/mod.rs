@@ -23,9 +23,7 @@ use tokio::sync::watch;
 
 use crate::format::restored::Restored;
 use crate::format::rows::{self, Checkpoint};
-use crate::log::loss_recovery;
 use crate::log::snapshot_install::Staging;
-use crate::log::truncate;
 use crate::model::command::{Command, GroupEntry, Outcome};
 use crate::model::id_set::IdSet;
 use crate::model::state::PartitionState;

@@ -1,11 +1,10 @@
 //! All replication groups of a broker, with what they share: storage, memory, peers, time.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, EmptyNode, SnapshotPolicy};
 use ottla_log::{StateKey, Store, StoreError, Tag, Trouble};
 use ottla_proto::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId};
@@ -35,7 +34,7 @@ use crate::tasks::producer_expiry;
 use crate::tasks::repair;
 use crate::transport::peers::Peers;
 use crate::transport::throttle::Throttle;
-use crate::transport::{Channel, Connection, NoTransport, Transport, node_of};
+use crate::transport::{Channel, Connection, NoTransport, Transport};
 
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use openraft::vote::RaftLeaderId;
 use ottla_proto::ids::NodeId;
 
 use crate::group::Group;
-use crate::model::types::Vote;
 use crate::node::group_manager::Groups;
 
 /// How far a node is behind, in the groups that it follows this one in.

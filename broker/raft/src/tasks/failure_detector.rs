@@ -5,17 +5,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use ottla_proto::limits::{DELETED_LOOK_MS, GROUP_WATCH_MS};
 use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::group::disk_pressure;
-use crate::model::types::{self, RaftState, Vote};
-use crate::transport::node_of;
-use crate::transport::peers::Presence;
 
 /// Rounds in which the preferred replica of a new group asks for votes before its timer would.
 const FIRST_ROUNDS: u32 = 20;

@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use ottla_log::{StoreError, batch_span};
 use ottla_proto::ids::PartitionId;
@@ -31,7 +30,6 @@ use crate::group::Group;
 use crate::group::corruption::unreadable;
 use crate::log::GroupLog;
 use crate::off_reactor;
-use crate::partition::Partition;
 use crate::replication::snapshot_send::TransferError;
 use pieces::Taking;
 pub(crate) use pieces::answer;

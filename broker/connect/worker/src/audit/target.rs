@@ -13,8 +13,9 @@ use ottla_connect::audit::{MAX_MANIFEST_BYTES, StoredObject, hex};
 use sha2::{Digest, Sha256};
 
 use super::{Meter, S3Options};
+use crate::clients::aws::chain;
 use crate::clients::egress_policy::{Guard, trace};
-use crate::sinks::s3::{Address, builder, chain};
+use crate::sinks::s3::{Address, builder};
 
 const PIECE_BYTES: usize = 1 << 20;
 

@@ -1,20 +1,13 @@
 //! Connector classes: their keys, what is checked of them, and the sinks they make.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
-
 use ottla_connect::config::classes::{ConnectorClass, SinkKind, Vendor};
 use ottla_connect::config::providers::Resolved;
 use ottla_connect::config::tables::CONNECTOR;
 use ottla_connect::config::validate::{self, ConfigInfos};
-use ottla_connect::config::{
-    self, DefaultValue, Definition, Importance, Kind, Props, Settings, classes,
-};
+use ottla_connect::config::{self, Definition, Kind, Props};
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkTask;
-use tokio::runtime::Handle;
 
-use crate::base::spool::Spool;
 use crate::clients::egress_policy::Guard;
 use crate::clients::kafka::{self, Role};
 use crate::sinks::context::{NULL, Surroundings, class, key};

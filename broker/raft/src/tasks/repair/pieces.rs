@@ -2,18 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_log::{
     BATCH_HEAD_BYTES, IndexRow, Op, StateKey, StoreError, Write, batch_span, has_lost_records,
 };
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
-use ottla_proto::limits::HEAL_SUSPECT_MS;
 use ottla_proto::peer::snapshot_part::Kind;
 use ottla_proto::peer::{Frame, SnapshotAsk, SnapshotData, SnapshotEnd};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 
 use super::HealError;
 use crate::format::staged::is_as_long_as_it_says;
