@@ -5,7 +5,9 @@ import json
 import pathlib
 import shutil
 
-from .broker import SETTINGS, Broker, free_ports
+from ports import free_ports
+
+from .broker import SETTINGS, Broker
 
 NODES = (1, 2, 3)
 CLUSTER_SETTINGS = SETTINGS | {

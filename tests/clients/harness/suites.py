@@ -19,6 +19,8 @@ class Suite:
     count: Callable
     # Of the cluster that it gets.
     brokers: int = 1
+    # A pytest suite can be split into parts that run at the same time, each with its own brokers.
+    shards: int = 1
 
 
 @dataclasses.dataclass(frozen=True)
@@ -85,14 +87,15 @@ def _upstream_kafka_python(bootstrap, folder):
     return [str(cache.python()), str(script), bootstrap, str(folder)], {"SDIST": str(cache.sdist("kafka-python==3.0.12"))}
 
 
+# The longest start first.
 SUITES = [
-    Suite("cluster", 2400, _with_java_tools("cluster", limit_s=240), count_pytest, brokers=3),
-    Suite("librdkafka", 240, _pytest("librdkafka"), count_pytest),
-    Suite("kafka-python", 240, _pytest("kafka_python"), count_pytest),
-    Suite("aiokafka", 240, _pytest("aiokafka_client"), count_pytest),
-    Suite("kcat", 60, _kcat, count_pytest),
-    Suite("kafkajs", 240, _kafkajs, count_closing_line),
+    Suite("cluster", 2400, _with_java_tools("cluster", limit_s=240), count_pytest, brokers=3, shards=4),
     Suite("java", 480, _java, count_closing_line),
+    Suite("librdkafka", 240, _pytest("librdkafka"), count_pytest, shards=2),
     Suite("java-tools", 240, _with_java_tools("test_java_tools.py"), count_pytest),
+    Suite("kafka-python", 240, _pytest("kafka_python"), count_pytest),
+    Suite("kafkajs", 240, _kafkajs, count_closing_line),
+    Suite("aiokafka", 240, _pytest("aiokafka_client"), count_pytest),
     Suite("upstream-kafka-python", 300, _upstream_kafka_python, count_closing_line),
+    Suite("kcat", 60, _kcat, count_pytest),
 ]

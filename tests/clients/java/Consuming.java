@@ -5,6 +5,7 @@ import java.util.Set;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import java.util.stream.LongStream;
+import org.apache.kafka.clients.consumer.CloseOptions;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
@@ -131,12 +132,13 @@ final class Consuming {
 
     public static void aWaitingFetchIsWokenByARecord() throws Exception {
         String topic = Clients.topic("wake", 1);
-        try (KafkaConsumer<String, String> consumer = Clients.at(topic, 0, "fetch.max.wait.ms", "8000")) {
+        // The fetch would wait longer than Clients.poll does.
+        try (KafkaConsumer<String, String> consumer = Clients.at(topic, 0, "fetch.max.wait.ms", "120000", "request.timeout.ms", "130000")) {
             Suite.equal(0, consumer.poll(Duration.ofMillis(1000)).count());
-            long sent = System.nanoTime();
             Clients.fill(topic, 0, 1);
-            Clients.poll(consumer, 1);
-            Suite.check(System.nanoTime() - sent < 5_000_000_000L, "the record came late");
+            Suite.equal(List.of(0L), Clients.offsets(Clients.poll(consumer, 1)));
+            // An ordinary close would wait for the next fetch.
+            consumer.close(CloseOptions.timeout(Duration.ZERO));
         }
     }
 

@@ -21,14 +21,18 @@ CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
 def pytest_collection_modifyitems(config, items):
-    """Leaves out what the runner's -k, or a broker of someone else's, rules out."""
+    """Keeps this shard's tests, except those that the runner's -k or an external broker rules out."""
     only, controlled = os.environ.get("OTTLA_ONLY", ""), os.environ.get("OTTLA_BROKER_STATE")
 
     def wanted(item):
         return only in item.nodeid and (controlled or not item.get_closest_marker("control"))
 
+    shard, shards = map(int, os.environ["OTTLA_SHARD"].split("/"))
+    items[:] = items[shard - 1 :: shards]
     config.hook.pytest_deselected(items=[item for item in items if not wanted(item)])
-    items[:] = [item for item in items if wanted(item)]
+    # Tests that restart brokers come last. Leadership moves back for some seconds after a restart, and
+    # kafka-python's end_offsets() then retries the former leader until it times out.
+    items[:] = sorted(filter(wanted, items), key=lambda item: bool(item.get_closest_marker("control")))
 
 
 class Control:

@@ -6,6 +6,10 @@ import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from conftest import wait_for
+from harness import FULL
+
+# Records per partition that count as progress, and the pause between two records of a producer.
+PROGRESS, PAUSE_S = (100, 0) if FULL else (10, 0.04)
 
 
 @dataclasses.dataclass
@@ -70,6 +74,7 @@ class Load:
             except BufferError:
                 pass
             producer.poll(0.002)
+            time.sleep(PAUSE_S)
         left = producer.flush(120)
         if left:
             self.failed.append(f"{partition}: {left} records without a verdict")
@@ -108,7 +113,7 @@ class Load:
                 self.commits.setdefault(done.partition, []).append(done.offset)
                 self.committed_at = time.monotonic()
 
-    def wait_for_progress(self, records=100, timeout_s=90, partitions=None):
+    def wait_for_progress(self, records=PROGRESS, timeout_s=90, partitions=None):
         """Until every partition has this many more records acknowledged, and the group has committed again."""
         partitions = range(self.partitions) if partitions is None else partitions
         goals = {p: len(self.acked[p]) + records for p in partitions}

@@ -9,12 +9,13 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BOOTSTRAP, wait_for
+from harness import FULL
 from harness.cluster import Cluster
 
 from . import history
 
 PARTITIONS = 6
-ROUNDS = int(os.environ.get("OTTLA_CLUSTER_ROUNDS", "3"))
+ROUNDS = int(os.environ.get("OTTLA_CLUSTER_ROUNDS", 3 if FULL else 1))
 # What has not come about by then does not, on a busy machine either.
 LONG_S = 90
 

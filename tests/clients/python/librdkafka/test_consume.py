@@ -1,5 +1,3 @@
-import time
-
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, KafkaError, TopicPartition
 from confluent_kafka.admin import NewTopic
@@ -161,22 +159,21 @@ def test_partition_end_is_reported(make_topic, producer, consumer):
 
 def test_a_waiting_fetch_is_woken_by_a_record(make_topic, producer, consumer):
     topic = make_topic()
-    reader = consumer(fetch_wait_max_ms=20_000)
+    reader = consumer(fetch_wait_max_ms=50_000)  # longer than poll_until waits
     reader.assign([TopicPartition(topic, 0, 0)])
     nothing_more(reader, 1.0)  # the fetch now waits in the broker
-    sent = time.monotonic()
     fill(producer(linger_ms=0), topic, 1)
-    poll_until(reader, 1)
-    assert time.monotonic() - sent < 5
+    assert poll_until(reader, 1)[0].offset() == 0
 
 
 def test_min_bytes_waits_no_longer_than_max_wait(make_topic, producer, consumer):
     topic = make_topic()
     fill(producer(), topic, 1)
+    patient = consumer(fetch_min_bytes=1_000_000, fetch_wait_max_ms=50_000)
+    patient.assign([TopicPartition(topic, 0, 0)])
     reader = consumer(fetch_min_bytes=1_000_000, fetch_wait_max_ms=1000)
-    began = time.monotonic()
-    read(reader, topic, 1)
-    assert 0.8 < time.monotonic() - began < 8
+    assert read(reader, topic, 1)[0].offset() == 0
+    nothing_more(patient)
 
 
 def test_a_deleted_and_recreated_topic_starts_anew(admin, make_topic, producer, consumer):
