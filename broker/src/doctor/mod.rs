@@ -13,7 +13,6 @@
 
 mod batches;
 mod catalog;
-mod json;
 mod report;
 mod rows;
 pub mod salvage;

@@ -11,7 +11,6 @@ use ottla_log::verify::{BlobDamage, Files, Offline};
 use ottla_proto::ids::PartitionId;
 use ottla_proto::limits::DOCTOR_FINDINGS;
 
-use super::json::Object;
 use crate::base::identity::Identity;
 
 /// What was checked; each is a line of the report.
@@ -104,21 +103,6 @@ impl Finding {
         let of = self.partition.as_ref().is_some_and(|(p, _)| *p == id);
         let within = |(first, last): (i64, i64)| first <= offset && offset <= last;
         self.is_unreadable && of && self.offsets.is_some_and(within)
-    }
-
-    fn json(&self) -> String {
-        Object::new()
-            .text("check", self.check.name())
-            .maybe_text(
-                "partition",
-                self.partition.as_ref().map(|(_, n)| n.as_str()),
-            )
-            .maybe_number("first_offset", self.offsets.map(|(first, _)| first))
-            .maybe_number("last_offset", self.offsets.map(|(_, last)| last))
-            .maybe_text("file", self.file.as_deref())
-            .maybe_number("byte", self.byte)
-            .text("detail", &self.detail)
-            .end()
     }
 }
 

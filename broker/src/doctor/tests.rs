@@ -13,7 +13,7 @@ use ottla_raft::{Command, Group, Groups, Outcome, RowWriter};
 use ottla_wire::batch::{BatchBuilder, BatchHeader, patch_head, retain};
 use uuid::Uuid;
 
-use super::report::Report;
+use super::report::{Check, Finding, Report};
 use crate::base::append::append_command;
 use crate::base::identity::{Folder, Identity};
 use crate::base::progress::Progress;
@@ -228,6 +228,21 @@ fn with_bytes(row: &[u8], at: usize, bytes: &[u8]) -> Bytes {
         writer.u8(*byte);
     }
     writer.finish()
+}
+
+#[test]
+fn json_keeps_field_order_and_omits_unknown_fields() {
+    let mut report = Report::new(Path::new("data"));
+    report.find(Finding::new(Check::Index, "say \"hi\" \\").at(1, i64::MAX));
+    let json = report.json();
+    let start = r#"{"folder":"data","damaged":true,"read_bytes":0,"elapsed_ms":0,"#;
+    let end = concat!(
+        r#""partitions":[],"findings":[{"check":"index","first_offset":1,"#,
+        r#""last_offset":9223372036854775807,"detail":"say \"hi\" \\"}],"#,
+        r#""more_findings":0,"notes":[]}"#,
+        "\n"
+    );
+    assert!(json.starts_with(start) && json.ends_with(end), "{json}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

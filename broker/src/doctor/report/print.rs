@@ -3,10 +3,10 @@
 use std::fmt::Write;
 
 use ottla_proto::limits::DOCTOR_TABLE_ROWS;
+use serde_json::{Value, json};
 
 use super::{Check, Finding, PartitionRow, Report};
 use crate::base::progress::size;
-use crate::doctor::json::Object;
 
 impl Report {
     fn total(&self) -> PartitionRow {
@@ -73,43 +73,57 @@ impl Report {
 
     pub fn json(&self) -> String {
         let row = |row: &PartitionRow| {
-            Object::new()
-                .text("partition", &row.name)
-                .number("batches", row.batches)
-                .number("records", row.records)
-                .number("bytes", row.bytes)
-                .number("log_start_offset", row.log_start_offset)
-                .number("log_end_offset", row.log_end_offset)
-                .number("reclaimable_bytes", row.reclaimable_bytes)
-                .flag("compacted", row.is_compacted)
-                .number("findings", row.findings)
-                .end()
+            json!({
+                "partition": row.name,
+                "batches": row.batches,
+                "records": row.records,
+                "bytes": row.bytes,
+                "log_start_offset": row.log_start_offset,
+                "log_end_offset": row.log_end_offset,
+                "reclaimable_bytes": row.reclaimable_bytes,
+                "compacted": row.is_compacted,
+                "findings": row.findings,
+            })
         };
-        let check = |check: &Check| {
-            Object::new()
-                .text("check", check.name())
-                .number("findings", self.counts[*check as usize])
-                .end()
+        let finding = |finding: &Finding| {
+            without_nulls(json!({
+                "check": finding.check.name(),
+                "partition": finding.partition.as_ref().map(|(_, name)| name),
+                "first_offset": finding.offsets.map(|(first, _)| first),
+                "last_offset": finding.offsets.map(|(_, last)| last),
+                "file": finding.file,
+                "byte": finding.byte,
+                "detail": finding.detail,
+            }))
         };
-        let note = |note: &String| Object::new().text("detail", note).end();
-        let mut text = Object::new()
-            .text("folder", &self.folder.display().to_string())
-            .maybe_text("cluster_id", self.cluster_id.as_deref())
-            .maybe_number("node_id", self.node_id)
-            .flag("damaged", self.is_damaged())
-            .number("read_bytes", self.read_bytes)
-            .number("elapsed_ms", self.elapsed.as_millis() as i128)
-            .number("file_bytes", self.files_bytes)
-            .number("groups", self.groups)
-            .list("checks", Check::ALL.iter().map(check))
-            .list("partitions", self.rows.iter().map(row))
-            .list("findings", self.findings.iter().map(Finding::json))
-            .number("more_findings", self.more_findings)
-            .list("notes", self.notes.iter().map(note))
-            .end();
-        text.push('\n');
-        text
+        let check =
+            |check: Check| json!({"check": check.name(), "findings": self.counts[check as usize]});
+        let note = |note: &String| json!({"detail": note});
+        let report = without_nulls(json!({
+            "folder": self.folder.display().to_string(),
+            "cluster_id": self.cluster_id,
+            "node_id": self.node_id,
+            "damaged": self.is_damaged(),
+            "read_bytes": self.read_bytes,
+            "elapsed_ms": self.elapsed.as_millis() as u64,
+            "file_bytes": self.files_bytes,
+            "groups": self.groups,
+            "checks": Check::ALL.map(check),
+            "partitions": Value::from_iter(self.rows.iter().map(row)),
+            "findings": Value::from_iter(self.findings.iter().map(finding)),
+            "more_findings": self.more_findings,
+            "notes": Value::from_iter(self.notes.iter().map(note)),
+        }));
+        format!("{report}\n")
     }
+}
+
+/// The JSON report omits unknown fields instead of printing `null`.
+fn without_nulls(mut object: Value) -> Value {
+    if let Value::Object(fields) = &mut object {
+        fields.retain(|_, value| !value.is_null());
+    }
+    object
 }
 
 const HEADINGS: [&str; 8] = [
