@@ -15,31 +15,16 @@ pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
         .map(|(_, candidate)| candidate)
 }
 
-/// Edits from one text to the other: letters put in, left out, exchanged for others, or swapped
-/// with their neighbour (the optimal string alignment distance).
+/// The optimal string alignment distance in bytes: insertions, deletions, substitutions and
+/// transpositions of adjacent bytes.
 fn edits(a: &[u8], b: &[u8]) -> usize {
-    let (a, b) = (
-        &a[..a.len().min(MAX_NAME_BYTES)],
-        &b[..b.len().min(MAX_NAME_BYTES)],
-    );
-    // Three rows of the table suffice: a swap looks two rows back.
-    let mut before: Vec<usize> = vec![0; b.len() + 1];
-    let mut last: Vec<usize> = (0..=b.len()).collect();
-    let mut row = vec![0; b.len() + 1];
-    for i in 1..=a.len() {
-        row[0] = i;
-        for j in 1..=b.len() {
-            let exchange = last[j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut least = exchange.min(last[j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                least = least.min(before[j - 2] + 1);
-            }
-            row[j] = least;
-        }
-        std::mem::swap(&mut before, &mut last);
-        std::mem::swap(&mut last, &mut row);
-    }
-    last[b.len()]
+    let prefix = |name: &[u8]| -> String {
+        name.iter()
+            .take(MAX_NAME_BYTES)
+            .map(|&byte| char::from(byte))
+            .collect()
+    };
+    strsim::osa_distance(&prefix(a), &prefix(b))
 }
 
 #[cfg(test)]
