@@ -1,53 +1,37 @@
 //! A set of numbers that come in long stretches: it is as large as it has gaps.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Each stretch's first number, and the one after its last. They never touch.
+use rangemap::RangeSet;
+
+/// A [`RangeSet`] whose methods take and count single numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ranges(BTreeMap<u64, u64>);
+pub struct Ranges(RangeSet<u64>);
 
 impl Ranges {
     pub fn add(&mut self, number: u64) {
         self.insert(number..number + 1);
     }
 
-    pub fn insert(&mut self, mut added: Range<u64>) {
-        if added.is_empty() {
-            return;
-        }
-        // Whatever it touches becomes part of it.
-        while let Some((&from, &until)) = self.0.range(..=added.end).next_back()
-            && until >= added.start
-        {
-            self.0.remove(&from);
-            added = from.min(added.start)..until.max(added.end);
-        }
-        self.0.insert(added.start, added.end);
+    pub fn insert(&mut self, added: Range<u64>) {
+        self.0.insert(added);
     }
 
-    /// Whether it was there.
+    /// Returns whether the number was in the set.
     pub fn remove(&mut self, number: u64) -> bool {
-        let Some(around) = self.around(number) else {
-            return false;
-        };
-        self.0.remove(&around.start);
-        self.insert(around.start..number);
-        self.insert(number + 1..around.end);
-        true
+        let present = self.contains(number);
+        if present {
+            self.0.remove(number..number + 1);
+        }
+        present
     }
 
     pub fn contains(&self, number: u64) -> bool {
-        self.around(number).is_some()
-    }
-
-    fn around(&self, number: u64) -> Option<Range<u64>> {
-        let (&from, &until) = self.0.range(..=number).next_back()?;
-        (number < until).then_some(from..until)
+        self.0.contains(&number)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = Range<u64>> {
-        self.0.iter().map(|(from, until)| *from..*until)
+        self.0.iter().cloned()
     }
 
     /// How many numbers.
