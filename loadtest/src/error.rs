@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 
 use kafka_protocol::ResponseError;
+use ottla_client::ErrorKind;
 
 /// The one error type of the harness: every scenario ends in a report or in one of these.
 #[derive(Debug)]
@@ -68,6 +69,29 @@ impl LoadError {
         LoadError::System {
             doing: doing.into(),
             cause,
+        }
+    }
+
+    /// A failure to open a connection.
+    pub fn opening(ottla_client::Error { address, kind }: ottla_client::Error) -> Self {
+        match kind {
+            ErrorKind::Connect(cause) => LoadError::Connect { address, cause },
+            ErrorKind::Tls(cause) => LoadError::Tls { address, cause },
+            ErrorKind::Lost(cause) => LoadError::Lost { address, cause },
+            ErrorKind::Malformed(what) => LoadError::Malformed { address, what },
+            ErrorKind::Authentication {
+                mechanism,
+                user,
+                error,
+                detail,
+            } => LoadError::Broker {
+                doing: format!("logging in to {address} as {user} with {mechanism}"),
+                error,
+                detail,
+            },
+            ErrorKind::UnsupportedVersion { .. } | ErrorKind::Encode(_) => {
+                LoadError::Usage(format!("{address}: {kind}"))
+            }
         }
     }
 }

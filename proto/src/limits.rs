@@ -73,8 +73,9 @@ pub const VOTER_SILENT_MS: u64 = 10_000;
 pub const ADMIN_CALL_WAIT_MS: u64 = 30_000;
 pub const ADMIN_ANSWER_BYTES: usize = 256 << 20;
 pub const ADMIN_LOOK_MS: u64 = 500;
-/// Looks in a row without an answer before it gives up waiting.
-pub const ADMIN_SILENT_LOOKS: usize = 120;
+/// While no broker is reachable: its longest delay between retries, and the sum of delays after which it fails.
+pub const ADMIN_BACKOFF_MAX_MS: u64 = 2_000;
+pub const ADMIN_BACKOFF_TOTAL_MS: u64 = 60_000;
 /// Groups that move at a time where the controller moves them by itself.
 pub const GROUP_MOVES: usize = 4;
 /// Replication groups that a broker may be a member of; each costs about 1.3 MB and 8 tasks.

@@ -12,6 +12,7 @@ const LINES_PER_FILE: usize = 600;
 const ARROWS: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("broker/wire", &[]),
+    ("broker/client", &["ottla-wire"]),
     ("broker/coordinator", &[]),
     ("broker/log", &["ottla-proto"]),
     (
@@ -23,7 +24,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("broker/simulation", &["ottla-proto", "ottla-log"]),
     ("controller", &["ottla-proto"]),
     ("broker/connect", &["ottla-proto"]),
-    ("broker/connect/worker", &["ottla-connect", "ottla-proto"]),
+    (
+        "broker/connect/worker",
+        &["ottla-client", "ottla-connect", "ottla-proto"],
+    ),
     (
         "broker",
         &[
@@ -34,12 +38,13 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-controller",
             "ottla-coordinator",
             "ottla-wire",
+            "ottla-client",
             "ottla-connect-worker",
             "ottla-simulation",
             "ottla-tests",
         ],
     ),
-    ("loadtest", &[]),
+    ("loadtest", &["ottla-client"]),
     ("tests", &[]),
 ];
 
@@ -48,6 +53,10 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     (
         "broker/coordinator",
         &["tokio", "rocksdb", "tonic", "kafka-protocol", "openraft"],
+    ),
+    (
+        "broker/client",
+        &["rocksdb", "tonic", "openraft", "rdkafka"],
     ),
     ("broker/wire", &["tokio", "rocksdb", "tonic", "openraft"]),
     (

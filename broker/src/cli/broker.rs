@@ -3,13 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, Write};
+use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -17,20 +16,21 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, RequestHeader,
-    ResponseHeader, TopicName, UnregisterBrokerRequest,
+    ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, TopicName,
+    UnregisterBrokerRequest,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::Backoff;
 use ottla_proto::ids::NodeId;
-use ottla_proto::limits::{
-    ADMIN_ANSWER_BYTES, ADMIN_CALL_WAIT_MS, ADMIN_LOOK_MS, ADMIN_SILENT_LOOKS,
-};
+use ottla_proto::limits::{ADMIN_BACKOFF_MAX_MS, ADMIN_BACKOFF_TOTAL_MS, ADMIN_LOOK_MS};
 
-const METADATA_VERSION: i16 = 9;
-const ALTER_CONFIGS_VERSION: i16 = 1;
-const DESCRIBE_CONFIGS_VERSION: i16 = 4;
-const REASSIGNMENTS_VERSION: i16 = 0;
-const UNREGISTER_VERSION: i16 = 0;
+use super::admin_client::{AdminClient, AdminError, ClientOptions};
+
+const METADATA_VERSIONS: RangeInclusive<i16> = 4..=9;
+const ALTER_CONFIGS_VERSIONS: RangeInclusive<i16> = 0..=1;
+const DESCRIBE_CONFIGS_VERSIONS: RangeInclusive<i16> = 1..=4;
+const REASSIGNMENTS_VERSIONS: RangeInclusive<i16> = 0..=0;
+const UNREGISTER_VERSIONS: RangeInclusive<i16> = 0..=0;
 /// ConfigResource.Type of a broker, and AlterConfigOp's set and delete.
 const BROKER: i8 = 4;
 const SET: i8 = 0;
@@ -43,7 +43,7 @@ pub enum BrokerCommand {
     /// The brokers, and how many partitions each has and leads.
     List {
         #[command(flatten)]
-        to: To,
+        options: ClientOptions,
     },
     /// Empty brokers: what they lead goes to others, then their replicas. They may stop once this ends.
     ///
@@ -52,7 +52,7 @@ pub enum BrokerCommand {
         #[arg(required = true)]
         brokers: Vec<NodeId>,
         #[command(flatten)]
-        to: To,
+        options: ClientOptions,
         /// Do not wait until they are empty.
         #[arg(long)]
         no_wait: bool,
@@ -65,7 +65,7 @@ pub enum BrokerCommand {
         #[arg(required = true)]
         brokers: Vec<NodeId>,
         #[command(flatten)]
-        to: To,
+        options: ClientOptions,
     },
     /// Forget drained brokers for good, once they have stopped. Others may have their ids then.
     ///
@@ -74,46 +74,26 @@ pub enum BrokerCommand {
         #[arg(required = true)]
         brokers: Vec<NodeId>,
         #[command(flatten)]
-        to: To,
+        options: ClientOptions,
     },
 }
 
-#[derive(Args)]
-pub struct To {
-    /// Brokers to ask; one that answers is enough.
-    #[arg(
-        long,
-        value_name = "HOST:PORT,...",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:9092"
-    )]
-    bootstrap_server: Vec<String>,
-}
-
-#[derive(Debug, thiserror::Error)]
-enum AdminError {
-    #[error("no broker answers: {0}. Name one with --bootstrap-server HOST:PORT")]
-    Unreachable(String),
-    #[error("{address}: {error}")]
-    Lost { address: String, error: io::Error },
-    #[error("{0} sent an answer that can't be read")]
-    Malformed(String),
-    #[error("{0}")]
-    Refused(String),
-}
-
 pub fn run(command: BrokerCommand) -> ExitCode {
-    let done = match command {
-        BrokerCommand::List { to } => list(&to),
+    let (BrokerCommand::List { options }
+    | BrokerCommand::Drain { options, .. }
+    | BrokerCommand::Undrain { options, .. }
+    | BrokerCommand::Forget { options, .. }) = &command;
+    let done = AdminClient::new(options).and_then(|client| match &command {
+        BrokerCommand::List { .. } => list(&client),
         BrokerCommand::Drain {
             brokers,
-            to,
             no_wait,
             all_or_nothing,
-        } => drain(&to, &brokers, !no_wait, all_or_nothing),
-        BrokerCommand::Undrain { brokers, to } => undrain(&to, &brokers),
-        BrokerCommand::Forget { brokers, to } => forget(&to, &brokers),
-    };
+            ..
+        } => drain(&client, brokers, !no_wait, *all_or_nothing),
+        BrokerCommand::Undrain { brokers, .. } => undrain(&client, brokers),
+        BrokerCommand::Forget { brokers, .. } => forget(&client, brokers),
+    });
     done.unwrap_or_else(|error| {
         eprintln!("ottla: {error}");
         ExitCode::FAILURE
@@ -127,8 +107,8 @@ struct Share {
     led: usize,
 }
 
-fn list(to: &To) -> Result<ExitCode, AdminError> {
-    let metadata = metadata(to)?;
+fn list(client: &AdminClient) -> Result<ExitCode, AdminError> {
+    let metadata = metadata(client)?;
     let shares = shares(&metadata);
     let mut text = format!(
         "{:>6}  {:<28}{:<16}{:>12}{:>10}\n",
@@ -197,7 +177,11 @@ fn stuck(
 }
 
 /// Brokers other than these, but for those that say that they are drained or cordoned.
-fn takers(metadata: &MetadataResponse, brokers: &[NodeId]) -> BTreeSet<BrokerId> {
+fn takers(
+    client: &AdminClient,
+    metadata: &MetadataResponse,
+    brokers: &[NodeId],
+) -> BTreeSet<BrokerId> {
     let others = metadata.brokers.iter();
     let others = others.filter(|other| !brokers.contains(&other.node_id.0));
     let mut takers = BTreeSet::new();
@@ -210,11 +194,11 @@ fn takers(metadata: &MetadataResponse, brokers: &[NodeId]) -> BTreeSet<BrokerId>
                 StrBytes::from_static_str(CORDON),
             ]));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let own = To {
-            bootstrap_server: vec![format!("{}:{}", other.host, other.port)],
-        };
+        let address = [format!("{}:{}", other.host, other.port)];
         // Who has just gone is in no later answer to a metadata request.
-        let results = call(&own, DESCRIBE_CONFIGS_VERSION, &request).map(|answer| answer.results);
+        let results = client
+            .call_any(&address, DESCRIBE_CONFIGS_VERSIONS, &request)
+            .map(|answer| answer.results);
         let mut configs = results
             .into_iter()
             .flatten()
@@ -228,14 +212,14 @@ fn takers(metadata: &MetadataResponse, brokers: &[NodeId]) -> BTreeSet<BrokerId>
 }
 
 fn drain(
-    to: &To,
+    client: &AdminClient,
     brokers: &[NodeId],
     wait: bool,
     all_or_nothing: bool,
 ) -> Result<ExitCode, AdminError> {
     if all_or_nothing {
-        let cluster = cluster(to)?;
-        let takers = takers(&cluster.metadata, brokers);
+        let cluster = cluster(client)?;
+        let takers = takers(client, &cluster.metadata, brokers);
         if let Some((count, replicas)) = stuck(&cluster, brokers, &takers) {
             eprintln!(
                 "ottla: {count} partitions have {replicas} replicas, and without {} there are not as many brokers \
@@ -247,14 +231,14 @@ fn drain(
     }
     // All of them at once: what leaves one must not go to another.
     for broker in brokers {
-        set_drain(to, *broker, Some("true"))?;
+        set_drain(client, *broker, Some("true"))?;
     }
     if !wait {
         return Ok(ExitCode::SUCCESS);
     }
     let mut told = BTreeMap::new();
     loop {
-        let cluster = cluster_in_time(to)?;
+        let cluster = cluster_with_retries(client)?;
         let shares = shares(&cluster.metadata);
         let share = |id: &NodeId| shares.get(id).copied().unwrap_or_default();
         for broker in brokers {
@@ -272,8 +256,11 @@ fn drain(
             return Ok(ExitCode::SUCCESS);
         }
         if brokers.iter().all(|id| share(id).led == 0)
-            && let Some((count, replicas)) =
-                stuck(&cluster, brokers, &takers(&cluster.metadata, brokers))
+            && let Some((count, replicas)) = stuck(
+                &cluster,
+                brokers,
+                &takers(client, &cluster.metadata, brokers),
+            )
         {
             eprintln!(
                 "ottla: {count} partitions stay: they have {replicas} replicas, and there are not as many other \
@@ -294,18 +281,18 @@ fn names(brokers: &[NodeId]) -> String {
     }
 }
 
-fn undrain(to: &To, brokers: &[NodeId]) -> Result<ExitCode, AdminError> {
+fn undrain(client: &AdminClient, brokers: &[NodeId]) -> Result<ExitCode, AdminError> {
     for broker in brokers {
         // Its server.properties may say that it is to be drained.
-        set_drain(to, *broker, Some("false"))?;
+        set_drain(client, *broker, Some("false"))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn forget(to: &To, brokers: &[NodeId]) -> Result<ExitCode, AdminError> {
+fn forget(client: &AdminClient, brokers: &[NodeId]) -> Result<ExitCode, AdminError> {
     let mut told = false;
     let metadata = loop {
-        let metadata = cluster_in_time(to)?.metadata;
+        let metadata = cluster_with_retries(client)?.metadata;
         let runs = |id: &NodeId| metadata.brokers.iter().any(|b| b.node_id.0 == *id);
         let running: Vec<_> = brokers.iter().copied().filter(runs).collect();
         if running.is_empty() {
@@ -329,8 +316,8 @@ fn forget(to: &To, brokers: &[NodeId]) -> Result<ExitCode, AdminError> {
     for broker in brokers {
         // The mark is for the one that goes, not for the next one with its id. Who is not registered has none.
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(*broker));
-        let unmarked = set_drain(to, *broker, None);
-        let answer = call(to, UNREGISTER_VERSION, &request)?;
+        let unmarked = set_drain(client, *broker, None);
+        let answer = client.call(UNREGISTER_VERSIONS, &request)?;
         if answer.error_code != ResponseError::BrokerIdNotRegistered.code() {
             accepted(answer.error_code, answer.error_message)?;
             unmarked?;
@@ -340,29 +327,33 @@ fn forget(to: &To, brokers: &[NodeId]) -> Result<ExitCode, AdminError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The cluster for somebody who waits for long: brokers may restart meanwhile.
-fn cluster_in_time(to: &To) -> Result<Cluster, AdminError> {
-    let mut left = ADMIN_SILENT_LOOKS;
+/// Like [`cluster`], but retries with backoff: brokers may restart while a command waits.
+fn cluster_with_retries(client: &AdminClient) -> Result<Cluster, AdminError> {
+    let ms = Duration::from_millis;
+    let mut backoff = Backoff::new(ms(ADMIN_LOOK_MS), ms(ADMIN_BACKOFF_MAX_MS));
+    let mut waited = Duration::ZERO;
     loop {
-        match cluster(to) {
-            Err(AdminError::Unreachable(_) | AdminError::Lost { .. }) if left > 0 => left -= 1,
+        match cluster(client) {
+            Err(error) if error.is_retriable() && waited < ms(ADMIN_BACKOFF_TOTAL_MS) => {}
             done => return done,
         }
-        std::thread::sleep(Duration::from_millis(ADMIN_LOOK_MS));
+        let delay = backoff.next_delay();
+        std::thread::sleep(delay);
+        waited += delay;
     }
 }
 
-fn cluster(to: &To) -> Result<Cluster, AdminError> {
+fn cluster(client: &AdminClient) -> Result<Cluster, AdminError> {
     // Before and after, so that no move begins or ends unseen.
-    let mut leaving = leaving(to)?;
-    let metadata = metadata(to)?;
-    leaving.extend(self::leaving(to)?);
+    let mut leaving = leaving(client)?;
+    let metadata = metadata(client)?;
+    leaving.extend(self::leaving(client)?);
     Ok(Cluster { metadata, leaving })
 }
 
-fn leaving(to: &To) -> Result<BTreeMap<(TopicName, i32), Vec<BrokerId>>, AdminError> {
+fn leaving(client: &AdminClient) -> Result<BTreeMap<(TopicName, i32), Vec<BrokerId>>, AdminError> {
     let all = ListPartitionReassignmentsRequest::default().with_topics(None);
-    let answer = call(to, REASSIGNMENTS_VERSION, &all)?;
+    let answer = client.call(REASSIGNMENTS_VERSIONS, &all)?;
     accepted(answer.error_code, answer.error_message)?;
     let mut leaving = BTreeMap::new();
     for topic in answer.topics {
@@ -374,14 +365,18 @@ fn leaving(to: &To) -> Result<BTreeMap<(TopicName, i32), Vec<BrokerId>>, AdminEr
     Ok(leaving)
 }
 
-fn metadata(to: &To) -> Result<MetadataResponse, AdminError> {
+fn metadata(client: &AdminClient) -> Result<MetadataResponse, AdminError> {
     let everything = MetadataRequest::default()
         .with_topics(None)
         .with_allow_auto_topic_creation(false);
-    call(to, METADATA_VERSION, &everything)
+    client.call(METADATA_VERSIONS, &everything)
 }
 
-fn set_drain(to: &To, broker: NodeId, value: Option<&'static str>) -> Result<(), AdminError> {
+fn set_drain(
+    client: &AdminClient,
+    broker: NodeId,
+    value: Option<&'static str>,
+) -> Result<(), AdminError> {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str(DRAIN))
         .with_config_operation(if value.is_some() { SET } else { DELETE })
@@ -391,7 +386,7 @@ fn set_drain(to: &To, broker: NodeId, value: Option<&'static str>) -> Result<(),
         .with_resource_name(StrBytes::from_string(broker.to_string()))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let answer = call(to, ALTER_CONFIGS_VERSION, &request)?;
+    let answer = client.call(ALTER_CONFIGS_VERSIONS, &request)?;
     let mut altered = answer.responses.into_iter();
     altered.try_for_each(|altered| accepted(altered.error_code, altered.error_message))
 }
@@ -402,76 +397,6 @@ fn accepted(error_code: i16, message: Option<StrBytes>) -> Result<(), AdminError
     };
     let told = message.map(|text| text.to_string());
     Err(AdminError::Refused(told.unwrap_or(error.to_string())))
-}
-
-/// One request to the first broker that takes a connection.
-fn call<R: Request>(to: &To, version: i16, request: &R) -> Result<R::Response, AdminError> {
-    let (address, mut stream) = connect(to)?;
-    let header = RequestHeader::default()
-        .with_request_api_key(R::KEY)
-        .with_request_api_version(version)
-        .with_client_id(Some(StrBytes::from_static_str("ottla")));
-    let mut body = BytesMut::new();
-    header
-        .encode(&mut body, R::header_version(version))
-        .and_then(|()| request.encode(&mut body, version))
-        .map_err(|error| AdminError::Refused(error.to_string()))?;
-    let answer = exchange(&mut stream, &body);
-    let mut answer = answer.map_err(|error| AdminError::Lost {
-        address: address.clone(),
-        error,
-    })?;
-    let decoded = ResponseHeader::decode(&mut answer, R::Response::header_version(version))
-        .and_then(|_| R::Response::decode(&mut answer, version));
-    decoded.map_err(|_| AdminError::Malformed(address))
-}
-
-fn connect(to: &To) -> Result<(String, TcpStream), AdminError> {
-    let mut tried = String::new();
-    for address in &to.bootstrap_server {
-        match open(address) {
-            Ok(stream) => return Ok((address.clone(), stream)),
-            Err(error) => {
-                let comma = if tried.is_empty() { "" } else { ", " };
-                let _ = write!(tried, "{comma}{address}: {error}");
-            }
-        }
-    }
-    Err(AdminError::Unreachable(tried))
-}
-
-/// A name may stand for several brokers.
-fn open(address: &str) -> io::Result<TcpStream> {
-    let wait = Duration::from_millis(ADMIN_CALL_WAIT_MS);
-    let mut last = io::ErrorKind::NotFound.into();
-    for found in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&found, wait) {
-            Ok(stream) => {
-                stream.set_read_timeout(Some(wait))?;
-                stream.set_write_timeout(Some(wait))?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-fn exchange(stream: &mut TcpStream, body: &[u8]) -> io::Result<Bytes> {
-    stream.write_all(&(body.len() as u32).to_be_bytes())?;
-    stream.write_all(body)?;
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let length = u32::from_be_bytes(length) as usize;
-    if length > ADMIN_ANSWER_BYTES {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let mut answer = Vec::new();
-    stream.take(length as u64).read_to_end(&mut answer)?;
-    if answer.len() < length {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    Ok(answer.into())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The command line.
 
+mod admin_client;
 pub mod broker;
 
 use std::fmt::Write as _;

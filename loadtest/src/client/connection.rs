@@ -4,18 +4,13 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, RequestHeader, SaslAuthenticateRequest, SaslHandshakeRequest,
-};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::access::{Access, Login, Mechanism, Stream};
+use super::access::{Access, Stream};
 use super::read::{Reader, Truncated};
-use super::scram::Scram;
 use super::{CLIENT_ID, version};
 use crate::error::{LoadError, Result};
 
@@ -97,25 +92,21 @@ impl Connection {
     }
 
     async fn open_one(access: &Access, address: &str) -> Result<Self> {
-        let refused = |cause| LoadError::Connect {
-            address: address.to_string(),
-            cause,
+        let config = ottla_client::Config {
+            client_id: CLIENT_ID.into(),
+            security: access.security.clone(),
+            max_response_bytes: ANSWER_BYTES_MAX,
         };
-        let stream = within(HANG_TIMEOUT_MS, TcpStream::connect(address));
-        let stream = stream.await.map_err(refused)?;
-        stream.set_nodelay(true).map_err(refused)?;
-        let mut connection = Connection {
+        let timeout = Duration::from_millis(HANG_TIMEOUT_MS);
+        let opened = ottla_client::Connection::open(address, &config, timeout).await;
+        Ok(Connection {
             address: address.to_string(),
             answer_bytes_max: ANSWER_BYTES_MAX,
             access: access.clone(),
-            stream: in_time(address, access.wrap(address, stream)).await?,
+            stream: opened.map_err(LoadError::opening)?.into_stream(),
             buffer: BytesMut::new(),
             correlation_id: 0,
-        };
-        if let Some(login) = &access.login {
-            connection.log_in(login).await?;
-        }
-        Ok(connection)
+        })
     }
 
     /// Connects and checks that the broker serves every version the harness speaks.
@@ -161,64 +152,6 @@ impl Connection {
         let opened = Connection::open_checked(&access, &address);
         let opened = tokio::time::timeout(Duration::from_millis(ANY_TIMEOUT_MS), opened).await;
         opened.unwrap_or_else(|_| Err(LoadError::Timeout(format!("{address} does not answer"))))
-    }
-
-    async fn log_in(&mut self, login: &Login) -> Result<()> {
-        let mechanism = StrBytes::from_static_str(login.mechanism.name());
-        let request = SaslHandshakeRequest::default().with_mechanism(mechanism);
-        let answer = self.request(version::SASL_HANDSHAKE, &request).await?;
-        let (code, offered) = self.parse(&answer, |r| {
-            let code = r.i16()?;
-            let count = r.array_len(2)?;
-            let names = (0..count).map(|_| r.string().map(str::to_string));
-            Ok((code, names.collect::<std::result::Result<Vec<_>, _>>()?))
-        })?;
-        self.check_login(
-            login,
-            code,
-            Some(format!("it offers {}", offered.join(", "))),
-        )?;
-        if login.mechanism == Mechanism::Plain {
-            let message = format!("\0{}\0{}", login.user, login.password);
-            return self.authenticate(login, message).await.map(drop);
-        }
-        let Mechanism::Scram(hash) = login.mechanism else {
-            return Ok(());
-        };
-        let nonce = uuid::Uuid::new_v4().simple().to_string();
-        let mut scram = Scram::new(hash, &login.user, &login.password, nonce);
-        let first = self.authenticate(login, scram.first()).await?;
-        let second = scram.second(&first).map_err(|what| self.malformed(what))?;
-        let last = self.authenticate(login, second).await?;
-        match scram.is_server(&last) {
-            true => Ok(()),
-            false => Err(self.malformed("a SCRAM signature of somebody who has no such user")),
-        }
-    }
-
-    async fn authenticate(&mut self, login: &Login, message: String) -> Result<String> {
-        let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-        let answer = self.request(version::SASL_AUTHENTICATE, &request).await?;
-        let (code, detail, answer) = self.parse(&answer, |r| {
-            let (code, detail) = (r.i16()?, r.nullable_string()?.map(str::to_string));
-            let length = r.array_len(1)?;
-            let answer = String::from_utf8_lossy(r.take(length)?).into_owned();
-            Ok((code, detail, answer))
-        })?;
-        self.check_login(login, code, detail)?;
-        Ok(answer)
-    }
-
-    fn check_login(&self, login: &Login, code: i16, detail: Option<String>) -> Result<()> {
-        let (user, name) = (&login.user, login.mechanism.name());
-        match ResponseError::try_from_code(code) {
-            None => Ok(()),
-            Some(error) => Err(LoadError::Broker {
-                doing: format!("logging in to {} as {user} with {name}", self.address),
-                error,
-                detail,
-            }),
-        }
     }
 
     pub async fn api_versions(&mut self) -> Result<Vec<ServedApi>> {

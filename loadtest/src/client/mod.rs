@@ -9,7 +9,6 @@ pub mod fetch;
 pub mod frame;
 pub mod group;
 pub mod read;
-pub mod scram;
 pub mod topics;
 
 /// The one version of each API that the harness speaks: all are served by Kafka 2.4 to 4.x and by Redpanda. None is
@@ -24,8 +23,6 @@ pub mod version {
     pub const CREATE_PARTITIONS: i16 = 1;
     pub const DELETE_TOPICS: i16 = 3;
     pub const INIT_PRODUCER_ID: i16 = 1;
-    pub const SASL_HANDSHAKE: i16 = 1;
-    pub const SASL_AUTHENTICATE: i16 = 1;
 }
 
 /// The client id of every request: shows in the broker's logs and metrics.

@@ -10,6 +10,8 @@
 //! The walk reads counts and lengths and skips what is between: a Produce request costs a few dozen
 //! steps per partition, whatever the records' size. It does not look at values: UTF-8, enums and
 //! ranges are for the decoder and the handler.
+//!
+//! [`check_response`] does the same for the responses that `ottla-client` decodes.
 
 mod header;
 pub mod sample;
@@ -17,10 +19,10 @@ mod schema;
 mod walk;
 
 pub use header::{RequestHeader, header};
-pub use schema::{Api, apis, find};
-pub use walk::check;
+pub use schema::{Api, apis, find, find_response};
+pub use walk::{check, check_response};
 
-/// Bounds for one request.
+/// Limits for one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GuardLimits {
     /// The most array elements and tagged fields in one request, in all its arrays together. An
@@ -41,14 +43,14 @@ impl Default for GuardLimits {
     }
 }
 
-/// Why a request is refused before it is decoded. `field` is the name in Kafka's message definition.
+/// Why a message is rejected before it is decoded. `field` is the name in Kafka's message definition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GuardError {
     #[error("api key {0} is unknown")]
     UnknownApi(i16),
     #[error("version {version} of api key {api_key} is not supported")]
     UnsupportedVersion { api_key: i16, version: i16 },
-    #[error("{field} ends beyond the request's end")]
+    #[error("{field} ends beyond the end of the message")]
     Truncated { field: &'static str },
     #[error("{field} has a malformed length or marker")]
     Malformed { field: &'static str },
@@ -56,7 +58,7 @@ pub enum GuardError {
     Null { field: &'static str },
     #[error("{field} counts {count} elements, more than the bytes left can hold")]
     Count { field: &'static str, count: u32 },
-    #[error("more than {max} elements in one request")]
+    #[error("more than {max} elements in one message")]
     TooManyElements { max: usize },
     #[error("tagged field {tag} does not exist in this version or has the wrong size")]
     Tag { tag: u32 },

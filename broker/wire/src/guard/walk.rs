@@ -1,6 +1,6 @@
 //! The walk of [`check`]. On the hot path: no allocation.
 
-use super::schema::{self, Field, Kind};
+use super::schema::{self, Api, Field, Kind};
 use super::{GuardError, GuardLimits};
 use crate::varint::read_unsigned;
 
@@ -15,18 +15,24 @@ pub fn check(
     limits: &GuardLimits,
 ) -> Result<usize, GuardError> {
     let api = schema::find(api_key).ok_or(GuardError::UnknownApi(api_key))?;
-    if !api.versions().contains(&version) {
-        return Err(GuardError::UnsupportedVersion { api_key, version });
-    }
-    let mut walk = Walk {
-        rest: body,
-        version,
-        flexible: api.is_flexible(version),
-        elements_left: limits.max_elements,
-        limits,
-    };
+    let mut walk = Walk::new(api, version, body, limits)?;
     walk.message(api.name(), api.fields())?;
     Ok(body.len() - walk.rest.len())
+}
+
+/// Checks a response, from its correlation ID on. Returns the bytes that its header and body take.
+pub fn check_response(
+    api_key: i16,
+    version: i16,
+    response: &[u8],
+    limits: &GuardLimits,
+) -> Result<usize, GuardError> {
+    let api = schema::find_response(api_key).ok_or(GuardError::UnknownApi(api_key))?;
+    let mut walk = Walk::new(api, version, response, limits)?;
+    walk.skip("CorrelationId", 4)?;
+    walk.message("ResponseHeader", &[])?; // its tagged fields
+    walk.message(api.name(), api.fields())?;
+    Ok(response.len() - walk.rest.len())
 }
 
 struct Walk<'a> {
@@ -212,6 +218,25 @@ impl Walk<'_> {
 }
 
 impl<'a> Walk<'a> {
+    fn new(
+        api: &Api,
+        version: i16,
+        bytes: &'a [u8],
+        limits: &'a GuardLimits,
+    ) -> Result<Self, GuardError> {
+        if !api.versions().contains(&version) {
+            let api_key = api.key();
+            return Err(GuardError::UnsupportedVersion { api_key, version });
+        }
+        Ok(Walk {
+            rest: bytes,
+            version,
+            flexible: api.is_flexible(version),
+            elements_left: limits.max_elements,
+            limits,
+        })
+    }
+
     fn take(&mut self, name: &'static str, size: usize) -> Result<&'a [u8], GuardError> {
         let (front, rest) = self
             .rest

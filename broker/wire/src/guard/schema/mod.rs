@@ -3,11 +3,12 @@
 //!
 //! A schema is a table of constants. A field without `since` and `until` is in every version of its
 //! message; with `tag` it is a tagged field; `nullable` allows null, in every version or from one on.
-//! The files beside this one hold the tables by area.
+//! The files beside this one hold the tables by area; `responses.rs` holds those of responses.
 
 mod cluster;
 mod data;
 mod group;
+mod responses;
 mod security;
 mod topic;
 mod txn;
@@ -17,7 +18,7 @@ use std::ops::RangeInclusive;
 /// A version that never comes: for no flexible versions, and for what is never null.
 const NEVER: i16 = i16::MAX;
 
-/// One request of the protocol.
+/// The schema of one request or response.
 #[derive(Debug)]
 pub struct Api {
     key: i16,
@@ -291,6 +292,11 @@ const fn by_key() -> [Option<&'static Api>; KEY_COUNT] {
 /// The schema of an api key.
 pub fn find(key: i16) -> Option<&'static Api> {
     *BY_KEY.get(usize::try_from(key).ok()?)?
+}
+
+/// The response schema of an api key.
+pub fn find_response(key: i16) -> Option<&'static Api> {
+    responses::APIS.iter().find(|api| api.key == key)
 }
 
 /// The APIs that have a schema, by key.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::JoinGroupResponse;
+use ottla_client::{Backoff, Security};
 use ottla_connect::cluster::Unit;
 use ottla_connect::cluster::assign::Leader;
 use ottla_connect::cluster::protocol::{Assignment, CONFIG_MISMATCH, Subscription};
@@ -14,13 +15,13 @@ use tokio::sync::{oneshot, watch};
 
 use super::client::{Coordinator, GroupError, check};
 use super::runner::Order;
-use super::security::Security;
 use super::shared::Shared;
 use super::store::Store;
 use crate::base::system::now_ms;
 
-/// Between two tries.
+/// The first and the longest delay between retries.
 const RETRY: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(1);
 /// What a rejoin may take beyond the rebalance's time-out.
 const JOIN_MORE: Duration = Duration::from_secs(5);
 const LEAVE_WAIT: Duration = Duration::from_secs(3);
@@ -47,6 +48,8 @@ pub struct Member {
     orders: Sender<Order>,
     stop: watch::Receiver<bool>,
     coordinator: Option<Coordinator>,
+    /// Reset by each valid assignment.
+    backoff: Backoff,
     id: String,
     generation: i32,
     leader: Option<Leader>,
@@ -79,6 +82,7 @@ impl Member {
             orders,
             stop,
             coordinator: None,
+            backoff: Backoff::new(RETRY, RETRY_MAX),
             id: String::new(),
             generation: -1,
             leader: None,
@@ -108,7 +112,7 @@ impl Member {
                 tracing::warn!("no word from the group's coordinator: the tasks stop");
                 self.lose().await;
             }
-            tokio::time::sleep(RETRY).await;
+            self.back_off().await;
         }
         self.drop_all().await;
         if let (Some(coordinator), false) = (&mut self.coordinator, self.id.is_empty())
@@ -116,6 +120,12 @@ impl Member {
         {
             tracing::warn!("leaving the group: {error}");
         }
+    }
+
+    /// Waits before a retry, but not past the time at which the tasks must stop.
+    async fn back_off(&mut self) {
+        let delay = self.backoff.next_delay().min(self.patience());
+        tokio::time::sleep(delay).await;
     }
 
     fn rebalancing(&self) {
@@ -202,10 +212,11 @@ impl Member {
         };
         if assignment.error == CONFIG_MISMATCH {
             tracing::info!("the leader reads configurations yet");
-            tokio::time::sleep(RETRY).await;
+            self.back_off().await;
             return Ok(Over::Rejoin);
         }
         check("assignment", assignment.error)?;
+        self.backoff.reset();
         self.live(assignment).await
     }
 
@@ -225,6 +236,7 @@ impl Member {
         };
         let wait = self.keys.rebalance + JOIN_MORE;
         let (session, rebalance) = (self.keys.session, self.keys.rebalance);
+        let mut retried = false;
         let answer = loop {
             let join = coordinator.join(&self.id, metadata.clone(), session, rebalance, wait);
             let answer = tokio::select! {
@@ -235,9 +247,11 @@ impl Member {
                     return Ok(None);
                 }
             };
-            if answer.error_code != ResponseError::MemberIdRequired.code() {
+            // One immediate retry is part of the protocol (KIP-394). Further ones back off as errors.
+            if retried || answer.error_code != ResponseError::MemberIdRequired.code() {
                 break answer;
             }
+            retried = true;
             self.id = answer.member_id.to_string();
         };
         check("JoinGroup", answer.error_code)?;

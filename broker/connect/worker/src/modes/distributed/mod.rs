@@ -3,7 +3,6 @@
 //! | file | what |
 //! | --- | --- |
 //! | `client.rs` | the group's requests, by which the client library speaks for consumers only |
-//! | `security.rs`, `scram.rs` | TLS and SASL of their connection |
 //! | `member.rs` | joins the group, is told what to run, stops when it hears nothing; as the leader decides |
 //! | `runner.rs` | the thread that starts and stops what is this worker's, and says how it goes |
 //! | `states.rs` | what this worker has said of its units |
@@ -16,8 +15,6 @@
 mod client;
 mod member;
 mod runner;
-mod scram;
-mod security;
 mod shared;
 mod states;
 mod store;
@@ -29,6 +26,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use ottla_client::Security;
 use ottla_connect::cluster::Unit;
 use ottla_connect::cluster::configs::{
     self, TASKS_MAX, Target, connector_entry, restart_entry, target_entry, task_entries,
@@ -36,6 +34,7 @@ use ottla_connect::cluster::configs::{
 use ottla_connect::config::files::InitialState;
 use ottla_connect::config::tables::DISTRIBUTED;
 use ottla_connect::config::{Props, Settings};
+use ottla_connect::error::ConnectError;
 use rdkafka::ClientConfig;
 use rdkafka::admin::AdminClient;
 use rdkafka::client::DefaultClientContext;
@@ -47,7 +46,6 @@ use tokio::sync::{oneshot, watch};
 
 use self::member::{Keys, Member};
 use self::runner::{Order, Runner};
-use self::security::Security;
 use self::shared::Shared;
 use self::states::States;
 use self::store::Store;
@@ -118,7 +116,9 @@ impl Distributed {
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
         let own_keys = client_keys(Role::Admin, &own_keys, &Props::new())?;
-        let security = Security::of(&client_config(Role::Admin, &own_keys)?)?;
+        let own_config = client_config(Role::Admin, &own_keys)?;
+        let security = Security::from_properties(|key| own_config.get(key))
+            .map_err(|error| ConnectError::config(error.to_string()))?;
         let config = |role: Role| -> Result<ClientConfig, WorkerError> {
             let keys = client_keys(role, worker.props(), &Props::new())?;
             Ok(client_config(role, &keys)?)

@@ -1,0 +1,63 @@
+//! Errors of the client.
+
+use std::io;
+use std::ops::RangeInclusive;
+
+use kafka_protocol::ResponseError;
+
+/// Invalid TLS or SASL settings. The text never contains a password or a key.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub(crate) String);
+
+/// A failure to connect to a broker or to complete a request.
+#[derive(Debug, thiserror::Error)]
+#[error("{address}: {kind}")]
+pub struct Error {
+    pub address: String,
+    pub kind: ErrorKind,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ErrorKind {
+    #[error("cannot connect: {0}")]
+    Connect(io::Error),
+    #[error(
+        "TLS handshake failed: {0}. Check that the listener uses TLS and that ssl.truststore.location \
+         holds the CA of its certificate"
+    )]
+    Tls(String),
+    /// An established connection broke or timed out.
+    #[error(
+        "connection lost: {0}. If this persists, check the broker's log and that security.protocol \
+         matches the listener"
+    )]
+    Lost(io::Error),
+    #[error(
+        "{mechanism} authentication as {user} failed: {}. Check security.protocol, sasl.mechanism, \
+         the user name and the password",
+        detail.clone().unwrap_or_else(|| error.to_string()).trim_end_matches('.')
+    )]
+    Authentication {
+        mechanism: &'static str,
+        user: String,
+        error: ResponseError,
+        detail: Option<String>,
+    },
+    #[error(
+        "malformed response: {0}. Check that this is a Kafka listener and that security.protocol matches it"
+    )]
+    Malformed(String),
+    #[error(
+        "the broker supports none of {api} versions {} to {}. Use a broker release that does",
+        versions.start(),
+        versions.end()
+    )]
+    UnsupportedVersion {
+        api: &'static str,
+        versions: RangeInclusive<i16>,
+    },
+    /// The caller's request cannot be sent.
+    #[error("cannot encode the request: {0}")]
+    Encode(String),
+}

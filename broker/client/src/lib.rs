@@ -1,0 +1,28 @@
+//! A connection to a Kafka broker, shared by the command line, Connect workers and the load harness.
+//!
+//! [`Connection::open`] connects, then runs the TLS and SASL handshakes that [`Security`] asks for.
+//! [`Connection::call`] negotiates the API version, sends one request and checks every length in the
+//! response before decoding it. To use another API, add its response schema to
+//! `broker/wire/src/guard/schema/responses.rs`.
+//!
+//! The crate does not retry. Callers that do should wait for [`Backoff::next_delay`].
+
+mod backoff;
+mod connection;
+mod error;
+mod frame;
+mod sasl;
+mod scram;
+mod security;
+mod settings;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod tls;
+
+pub use backoff::Backoff;
+pub use connection::{Config, Connection};
+pub use error::{ConfigError, Error, ErrorKind};
+pub use security::Security;
+pub use settings::librdkafka_settings;
+pub use stream::Stream;

@@ -1,0 +1,173 @@
+//! Responses that `ottla-client` decodes. The client does not send a request whose response is missing here.
+
+use super::{
+    Api, api, array, boolean, bytes, int8, int16, int32, int32s, int64, string, strings, uuid,
+};
+
+pub(super) const APIS: &[Api] = &[
+    api(3, "Metadata")
+        .version_range(0, 13)
+        .flexible_since(9)
+        .of(&[
+            int32("ThrottleTimeMs").since(3),
+            array("Brokers").of(&[
+                int32("NodeId"),
+                string("Host"),
+                int32("Port"),
+                string("Rack").since(1).nullable(),
+            ]),
+            string("ClusterId").since(2).nullable(),
+            int32("ControllerId").since(1),
+            array("Topics").of(&[
+                int16("ErrorCode"),
+                string("Name").nullable_since(12),
+                uuid("TopicId").since(10),
+                boolean("IsInternal").since(1),
+                array("Partitions").of(&[
+                    int16("ErrorCode"),
+                    int32("PartitionIndex"),
+                    int32("LeaderId"),
+                    int32("LeaderEpoch").since(7),
+                    int32s("ReplicaNodes"),
+                    int32s("IsrNodes"),
+                    int32s("OfflineReplicas").since(5),
+                ]),
+                int32("TopicAuthorizedOperations").since(8),
+            ]),
+            int32("ClusterAuthorizedOperations").since(8).until(10),
+            int16("ErrorCode").since(13),
+        ]),
+    api(10, "FindCoordinator")
+        .version_range(0, 3)
+        .flexible_since(3)
+        .of(&[
+            int32("ThrottleTimeMs").since(1),
+            int16("ErrorCode"),
+            string("ErrorMessage").since(1).nullable(),
+            int32("NodeId"),
+            string("Host"),
+            int32("Port"),
+        ]),
+    api(11, "JoinGroup")
+        .version_range(0, 6)
+        .flexible_since(6)
+        .of(&[
+            int32("ThrottleTimeMs").since(2),
+            int16("ErrorCode"),
+            int32("GenerationId"),
+            // Kafka allows null from version 7; `kafka-protocol` writes and reads it in every version.
+            string("ProtocolName").nullable(),
+            string("Leader"),
+            string("MemberId"),
+            array("Members").of(&[
+                string("MemberId"),
+                string("GroupInstanceId").since(5).nullable(),
+                bytes("Metadata"),
+            ]),
+        ]),
+    api(12, "Heartbeat")
+        .version_range(0, 4)
+        .flexible_since(4)
+        .of(&[int32("ThrottleTimeMs").since(1), int16("ErrorCode")]),
+    api(13, "LeaveGroup")
+        .version_range(0, 5)
+        .flexible_since(4)
+        .of(&[
+            int32("ThrottleTimeMs").since(1),
+            int16("ErrorCode"),
+            array("Members").since(3).of(&[
+                string("MemberId"),
+                string("GroupInstanceId").nullable(),
+                int16("ErrorCode"),
+            ]),
+        ]),
+    api(14, "SyncGroup")
+        .version_range(0, 4)
+        .flexible_since(4)
+        .of(&[
+            int32("ThrottleTimeMs").since(1),
+            int16("ErrorCode"),
+            bytes("Assignment"),
+        ]),
+    api(17, "SaslHandshake")
+        .version_range(0, 1)
+        .of(&[int16("ErrorCode"), strings("Mechanisms")]),
+    // Version 3 is the first flexible one, but keeps header version 0: `check_response` would need that exception.
+    api(18, "ApiVersions").version_range(0, 2).of(&[
+        int16("ErrorCode"),
+        array("ApiKeys").of(&[int16("ApiKey"), int16("MinVersion"), int16("MaxVersion")]),
+        int32("ThrottleTimeMs").since(1),
+    ]),
+    api(32, "DescribeConfigs")
+        .version_range(1, 4)
+        .flexible_since(4)
+        .of(&[
+            int32("ThrottleTimeMs"),
+            array("Results").of(&[
+                int16("ErrorCode"),
+                string("ErrorMessage").nullable(),
+                int8("ResourceType"),
+                string("ResourceName"),
+                array("Configs").of(&[
+                    string("Name"),
+                    string("Value").nullable(),
+                    boolean("ReadOnly"),
+                    int8("ConfigSource"),
+                    boolean("IsSensitive"),
+                    array("Synonyms").of(&[
+                        string("Name"),
+                        string("Value").nullable(),
+                        int8("Source"),
+                    ]),
+                    int8("ConfigType").since(3),
+                    string("Documentation").since(3).nullable(),
+                ]),
+            ]),
+        ]),
+    api(36, "SaslAuthenticate")
+        .version_range(0, 2)
+        .flexible_since(2)
+        .of(&[
+            int16("ErrorCode"),
+            string("ErrorMessage").nullable(),
+            bytes("AuthBytes"),
+            int64("SessionLifetimeMs").since(1),
+        ]),
+    api(44, "IncrementalAlterConfigs")
+        .version_range(0, 1)
+        .flexible_since(1)
+        .of(&[
+            int32("ThrottleTimeMs"),
+            array("Responses").of(&[
+                int16("ErrorCode"),
+                string("ErrorMessage").nullable(),
+                int8("ResourceType"),
+                string("ResourceName"),
+            ]),
+        ]),
+    api(46, "ListPartitionReassignments")
+        .version_range(0, 0)
+        .flexible_since(0)
+        .of(&[
+            int32("ThrottleTimeMs"),
+            int16("ErrorCode"),
+            string("ErrorMessage").nullable(),
+            array("Topics").of(&[
+                string("Name"),
+                array("Partitions").of(&[
+                    int32("PartitionIndex"),
+                    int32s("Replicas"),
+                    int32s("AddingReplicas"),
+                    int32s("RemovingReplicas"),
+                ]),
+            ]),
+        ]),
+    api(64, "UnregisterBroker")
+        .version_range(0, 0)
+        .flexible_since(0)
+        .of(&[
+            int32("ThrottleTimeMs"),
+            int16("ErrorCode"),
+            string("ErrorMessage").nullable(),
+        ]),
+];
