@@ -14,7 +14,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: ottla, instance: "a:9644", ottla_cluster: x }
             exp_annotations:
-              summary: "Ottla on a:9644 does not answer"
+              summary: "Ottla on a:9644 is down"
               runbook_url: docs/runbooks/OttlaBrokerDown.md
       - { alertname: OttlaBrokerDown, eval_time: 7m, exp_alerts: [] }
 
@@ -39,7 +39,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: ottla, ottla_cluster: events/ottla }
             exp_annotations:
-              summary: "2 of 3 brokers and controllers of events/ottla answer"
+              summary: "2 of 3 brokers and controllers of events/ottla are up"
               runbook_url: docs/runbooks/OttlaPodsMissing.md
       - { alertname: OttlaPodsMissing, eval_time: 10m, exp_alerts: [] }
       - alertname: OttlaPodsMissing
@@ -47,7 +47,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: ottla, ottla_cluster: events/ottla }
             exp_annotations:
-              summary: "0 of 3 brokers and controllers of events/ottla answer"
+              summary: "0 of 3 brokers and controllers of events/ottla are up"
               runbook_url: docs/runbooks/OttlaPodsMissing.md
 
   - name: a worker ends at each of its starts, then its pod is gone
@@ -68,14 +68,14 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: ottla-connect, instance: ottla-connect-x, ottla_cluster: events/ottla }
             exp_annotations:
-              summary: "The connectors' worker ottla-connect-x does not answer"
+              summary: "Connect worker ottla-connect-x is down"
               runbook_url: docs/runbooks/OttlaWorkerDown.md
       - alertname: OttlaPodsMissing
         eval_time: 16m
         exp_alerts:
           - exp_labels: { severity: critical, job: ottla-connect, ottla_cluster: events/ottla }
             exp_annotations:
-              summary: "0 of 1 workers of events/ottla answer"
+              summary: "0 of 1 workers of events/ottla are up"
               runbook_url: docs/runbooks/OttlaPodsMissing.md
 
   - name: of three controllers one is missing, then none
@@ -96,7 +96,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, ottla_cluster: x }
             exp_annotations:
-              summary: "2 controllers of cluster x answer: one more lost, and nobody decides"
+              summary: "2 controllers of cluster x are up: one more failure loses the metadata quorum"
               runbook_url: docs/runbooks/OttlaQuorumAtRisk.md
       - { alertname: OttlaQuorumAtRisk, eval_time: 9m, exp_alerts: [] }
 
@@ -135,7 +135,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, ottla_cluster: x }
             exp_annotations:
-              summary: "Cluster x has 0 active controllers, not one"
+              summary: "Cluster x has 0 active controllers, expected 1"
               runbook_url: docs/runbooks/OttlaNoController.md
       - { alertname: OttlaNoController, eval_time: 9m, exp_alerts: [] }
 
@@ -153,7 +153,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, ottla_cluster: x }
             exp_annotations:
-              summary: "Cluster x has 2 active controllers, not one"
+              summary: "Cluster x has 2 active controllers, expected 1"
               runbook_url: docs/runbooks/OttlaNoController.md
 
   - name: partitions lose their leader
@@ -186,7 +186,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, ottla_cluster: x }
             exp_annotations:
-              summary: "7 partitions of cluster x have replicas that are gone or behind"
+              summary: "7 partitions of cluster x are under-replicated"
               runbook_url: docs/runbooks/OttlaUnderReplicated.md
       - { alertname: OttlaUnderReplicated, eval_time: 14m, exp_alerts: [] }
   - name: storage fails
@@ -201,7 +201,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: ottla, instance: "a:9644", ottla_cluster: x }
             exp_annotations:
-              summary: "Storage of a:9644 takes no writes until a restart"
+              summary: "Storage of a:9644 has failed and rejects writes until a restart"
               runbook_url: docs/runbooks/OttlaStorageFailed.md
 
   - name: damage is read; a full disk is none
@@ -218,7 +218,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: ottla, instance: "a:9644", ottla_cluster: x, kind: damaged }
             exp_annotations:
-              summary: "Broker a:9644 has read damaged data"
+              summary: "Broker a:9644 has detected corrupt data"
               runbook_url: docs/runbooks/OttlaDamagedData.md
       - { alertname: OttlaDamagedData, eval_time: 70m, exp_alerts: [] }
 
@@ -240,7 +240,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, ottla_cluster: x, follower: "2" }
             exp_annotations:
-              summary: "Broker 2 of cluster x has not caught up with its leaders for half an hour"
+              summary: "Broker 2 of cluster x has not caught up with its leaders for 30 minutes"
               runbook_url: docs/runbooks/OttlaFollowerBehind.md
       - { alertname: OttlaFollowerBehind, eval_time: 65m, exp_alerts: [] }
 
@@ -270,7 +270,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, ottla_cluster: x }
             exp_annotations:
-              summary: "Cluster x has lost leaders again and again for half an hour"
+              summary: "Cluster x has had repeated leader elections for 30 minutes"
               runbook_url: docs/runbooks/OttlaElectionsRepeat.md
 
   - name: the disk is full
@@ -304,7 +304,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: ottla, instance: "a:9644", ottla_cluster: x }
             exp_annotations:
-              summary: "Broker a:9644 refuses new records within six hours, if its disk fills as in the last one"
+              summary: "Broker a:9644 will run out of disk space within six hours at the last hour's rate"
               runbook_url: docs/runbooks/OttlaDiskFillsSoon.md
 
   - name: 8 GB shrink by 10 MB a minute, so that something would be left in six hours, and 4 GB of it are the reserve
@@ -340,7 +340,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: "a:9644", ottla_cluster: x }
             exp_annotations:
-              summary: "A Produce takes 800 ms on a:9644"
+              summary: "Mean Produce latency is 800 ms on a:9644"
               runbook_url: docs/runbooks/OttlaProduceSlow.md
 
   - name: slow Fetch is waiting, and fast Produce is none
@@ -371,7 +371,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: ottla, instance: "a:9644", ottla_cluster: x }
             exp_annotations:
-              summary: "Broker a:9644 answers 2 partitions a second with an error"
+              summary: "Broker a:9644 returns 2 partition errors per second for Produce and Fetch"
               runbook_url: docs/runbooks/OttlaRequestsFail.md
 
   - name: an error now and then
@@ -398,7 +398,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: ottla, instance: "a:9644", ottla_cluster: x }
             exp_annotations:
-              summary: "Broker a:9644 closes connections because a bound is reached"
+              summary: "Broker a:9644 closes connections because a limit is reached"
               runbook_url: docs/runbooks/OttlaConnectionsRefused.md
       - { alertname: OttlaConnectionsRefused, eval_time: 35m, exp_alerts: [] }
 
@@ -414,7 +414,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: ottla, instance: "a:9644", ottla_cluster: x }
             exp_annotations:
-              summary: "2 partitions on a:9644 can't be compacted"
+              summary: "2 partitions on a:9644 cannot be compacted"
               runbook_url: docs/runbooks/OttlaCompactionBlocked.md
 
   - name: syncs take 20 ms, then 400
@@ -431,7 +431,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations:
-              summary: "A sync of the disk takes 400 ms on a"
+              summary: "Mean disk sync latency is 400 ms on a"
               runbook_url: docs/runbooks/OttlaSyncSlow.md
 
   - name: a broker that syncs nothing has no slow sync
@@ -458,7 +458,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations:
-              summary: "The clock of a is 2.5k ms from the active controller's"
+              summary: "The clock of a is 2.5k ms off from the active controller's"
               runbook_url: docs/runbooks/OttlaClockSkew.md
       - { alertname: OttlaClockSkew, eval_time: 35m, exp_alerts: [] }
 
@@ -480,7 +480,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, ottla_cluster: x, group: fraud, topic: payments }
             exp_annotations:
-              summary: "Group fraud falls behind in topic payments of cluster x"
+              summary: "Consumer group fraud has growing lag on topic payments of cluster x"
               runbook_url: docs/runbooks/OttlaLagGrows.md
 
   - name: one of two tasks fails, and is restarted

@@ -258,7 +258,7 @@ def test_three_controllers_become_five(release):
         assert_nothing_shown_or_lost(load.finish())
     finally:
         load.close()
-    with pytest.raises(chart.Refused, match="controllers.replicas: a cluster keeps its 5 controllers"):
+    with pytest.raises(chart.Refused, match="controllers.replicas: cannot reduce the cluster's 5 controllers"):
         release.upgrade({"replicas": 5})
 
 
@@ -272,8 +272,8 @@ def test_what_the_data_needs_stays(release):
     assert "1 partitions have 5 replicas" in release.kubelet.log("ottla-drain")
     assert release.pods() == before and release.holders("ledger") == {0, 1, 2, 3, 4}
     for values, message in [
-        ({"replicas": 1}, "replicas: a cluster keeps its 3 controllers"),
-        ({"replicas": 5, "controllers": {"separate": True}}, "controllers.separate: controllers stay where they were"),
+        ({"replicas": 1}, "replicas: cannot reduce the cluster's 3 controllers"),
+        ({"replicas": 5, "controllers": {"separate": True}}, "controllers.separate: cannot be changed after the first install"),
     ]:
         with pytest.raises(chart.Refused, match=message):
             release.upgrade(values)
@@ -359,7 +359,7 @@ def test_a_larger_volume(release):
     """By the page's own commands, and nobody is restarted."""
     release.install()
     before = release.pods()
-    with pytest.raises(chart.Refused, match="persistence.size: the volumes of a StatefulSet stay as they were made .20Gi."):
+    with pytest.raises(chart.Refused, match="persistence.size: the volumes of a StatefulSet cannot be changed by an upgrade .20Gi."):
         release.upgrade({"persistence": {"size": "200Gi"}})
     for command in commands("A larger volume"):
         release.follow(command)

@@ -8,7 +8,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Ottla on {{ $labels.instance }} does not answer"
+          summary: "Ottla on {{ $labels.instance }} is down"
           runbook_url: docs/runbooks/OttlaBrokerDown.md
 
       - alert: OttlaWorkerDown
@@ -16,7 +16,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "The connectors' worker {{ $labels.instance }} does not answer"
+          summary: "Connect worker {{ $labels.instance }} is down"
           runbook_url: docs/runbooks/OttlaWorkerDown.md
 
       - alert: OttlaQuorumAtRisk
@@ -26,7 +26,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} controllers of cluster {{ $labels.ottla_cluster }} answer: one more lost, and nobody decides"
+          summary: "{{ $value }} controllers of cluster {{ $labels.ottla_cluster }} are up: one more failure loses the metadata quorum"
           runbook_url: docs/runbooks/OttlaQuorumAtRisk.md
 
       - alert: OttlaNoController
@@ -34,7 +34,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Cluster {{ $labels.ottla_cluster }} has {{ $value }} active controllers, not one"
+          summary: "Cluster {{ $labels.ottla_cluster }} has {{ $value }} active controllers, expected 1"
           runbook_url: docs/runbooks/OttlaNoController.md
 
       - alert: OttlaPartitionsWithoutLeader
@@ -50,7 +50,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} partitions of cluster {{ $labels.ottla_cluster }} have replicas that are gone or behind"
+          summary: "{{ $value }} partitions of cluster {{ $labels.ottla_cluster }} are under-replicated"
           runbook_url: docs/runbooks/OttlaUnderReplicated.md
 
       # A broker that is gone has an alert of its own.
@@ -61,7 +61,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Broker {{ $labels.follower }} of cluster {{ $labels.ottla_cluster }} has not caught up with its leaders for half an hour"
+          summary: "Broker {{ $labels.follower }} of cluster {{ $labels.ottla_cluster }} has not caught up with its leaders for 30 minutes"
           runbook_url: docs/runbooks/OttlaFollowerBehind.md
 
       - alert: OttlaElectionsRepeat
@@ -69,21 +69,21 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "Cluster {{ $labels.ottla_cluster }} has lost leaders again and again for half an hour"
+          summary: "Cluster {{ $labels.ottla_cluster }} has had repeated leader elections for 30 minutes"
           runbook_url: docs/runbooks/OttlaElectionsRepeat.md
 
       - alert: OttlaStorageFailed
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels: { severity: critical }
         annotations:
-          summary: "Storage of {{ $labels.instance }} takes no writes until a restart"
+          summary: "Storage of {{ $labels.instance }} has failed and rejects writes until a restart"
           runbook_url: docs/runbooks/OttlaStorageFailed.md
 
       - alert: OttlaDamagedData
         expr: increase(ottla_storage_failures_total{kind="damaged"}[1h]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "Broker {{ $labels.instance }} has read damaged data"
+          summary: "Broker {{ $labels.instance }} has detected corrupt data"
           runbook_url: docs/runbooks/OttlaDamagedData.md
 
       - alert: OttlaDiskFull
@@ -98,7 +98,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Broker {{ $labels.instance }} refuses new records within six hours, if its disk fills as in the last one"
+          summary: "Broker {{ $labels.instance }} will run out of disk space within six hours at the last hour's rate"
           runbook_url: docs/runbooks/OttlaDiskFillsSoon.md
 
       - alert: OttlaProduceSlow
@@ -109,7 +109,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "A Produce takes {{ $value | humanize }} ms on {{ $labels.instance }}"
+          summary: "Mean Produce latency is {{ $value | humanize }} ms on {{ $labels.instance }}"
           runbook_url: docs/runbooks/OttlaProduceSlow.md
 
       - alert: OttlaRequestsFail
@@ -119,7 +119,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Broker {{ $labels.instance }} answers {{ $value | humanize }} partitions a second with an error"
+          summary: "Broker {{ $labels.instance }} returns {{ $value | humanize }} partition errors per second for Produce and Fetch"
           runbook_url: docs/runbooks/OttlaRequestsFail.md
 
       - alert: OttlaConnectionsRefused
@@ -127,7 +127,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Broker {{ $labels.instance }} closes connections because a bound is reached"
+          summary: "Broker {{ $labels.instance }} closes connections because a limit is reached"
           runbook_url: docs/runbooks/OttlaConnectionsRefused.md
 
       - alert: OttlaCompactionBlocked
@@ -135,7 +135,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} partitions on {{ $labels.instance }} can't be compacted"
+          summary: "{{ $value }} partitions on {{ $labels.instance }} cannot be compacted"
           runbook_url: docs/runbooks/OttlaCompactionBlocked.md
 
       - alert: OttlaSyncSlow
@@ -144,7 +144,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "A sync of the disk takes {{ $value | humanize }} ms on {{ $labels.instance }}"
+          summary: "Mean disk sync latency is {{ $value | humanize }} ms on {{ $labels.instance }}"
           runbook_url: docs/runbooks/OttlaSyncSlow.md
 
       - alert: OttlaClockSkew
@@ -152,7 +152,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The clock of {{ $labels.instance }} is {{ $value | humanize }} ms from the active controller's"
+          summary: "The clock of {{ $labels.instance }} is {{ $value | humanize }} ms off from the active controller's"
           runbook_url: docs/runbooks/OttlaClockSkew.md
 
       # More than it was half an hour ago, and at no moment in between caught up.
@@ -164,7 +164,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} falls behind in topic {{ $labels.topic }} of cluster {{ $labels.ottla_cluster }}"
+          summary: "Consumer group {{ $labels.group }} has growing lag on topic {{ $labels.topic }} of cluster {{ $labels.ottla_cluster }}"
           runbook_url: docs/runbooks/OttlaLagGrows.md
 
       - alert: OttlaConnectorFailed

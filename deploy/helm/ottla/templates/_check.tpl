@@ -3,37 +3,37 @@
 {{- $replicas := int .Values.replicas }}
 {{- $controllers := int .Values.controllers.replicas }}
 {{- if eq $replicas 2 }}
-{{- fail "replicas: two brokers keep one copy of everything, as one does; 1, or 3 and more" }}
+{{- fail "replicas: two brokers keep only one copy of the data; use 1, or 3 or more" }}
 {{- end }}
 {{- if and (gt $replicas 1) (not .Values.controllers.separate) }}
 {{- if eq $controllers 1 }}
-{{- fail "controllers.replicas: a broker that is the only controller runs alone; 3 or 5, or controllers.separate" }}
+{{- fail "controllers.replicas: a broker that is the only controller cannot form a cluster; use 3 or 5, or set controllers.separate" }}
 {{- end }}
 {{- if gt $controllers $replicas }}
-{{- fail (printf "controllers.replicas: %d of %d brokers can't be controllers; fewer, or controllers.separate" $controllers $replicas) }}
+{{- fail (printf "controllers.replicas: %d controllers are more than the %d brokers; use fewer, or set controllers.separate" $controllers $replicas) }}
 {{- end }}
 {{- end }}
 {{- range $key := list "default.replication.factor" "offsets.topic.replication.factor" }}
 {{- if gt (get $.Values.config $key | int) $replicas }}
-{{- fail (printf "config.%s: %v copies need as many brokers (replicas: %d)" $key (get $.Values.config $key) $replicas) }}
+{{- fail (printf "config.%s: %v copies need at least as many brokers (replicas: %d)" $key (get $.Values.config $key) $replicas) }}
 {{- end }}
 {{- end }}
 {{- if and .Values.externalAccess.enabled (not .Values.externalAccess.host) }}
-{{- fail "externalAccess.host: say under what name or address clients reach the brokers, such as kafka-{index}.example.com" }}
+{{- fail "externalAccess.host: set the name or address at which clients reach the brokers, such as kafka-{index}.example.com" }}
 {{- end }}
 {{- if and .Values.externalAccess.enabled (gt $replicas 1) (eq .Values.externalAccess.type "LoadBalancer") (not (contains "{index}" .Values.externalAccess.host)) }}
 {{- fail "externalAccess.host: several load balancers need several names; put {index} into it" }}
 {{- end }}
 {{- if and .Values.externalAccess.enabled .Values.networkPolicy.enabled (not .Values.externalAccess.sourceRanges) }}
-{{- fail "externalAccess.sourceRanges: say from which addresses clients come; 0.0.0.0/0 is everybody, pods of this cluster included" }}
+{{- fail "externalAccess.sourceRanges: list the address ranges of the clients; 0.0.0.0/0 allows all, including pods of this cluster" }}
 {{- end }}
 {{- $last := add (int .Values.externalAccess.nodePort) $replicas -1 }}
 {{- if and .Values.externalAccess.enabled (eq .Values.externalAccess.type "NodePort") (gt $last 32767) }}
-{{- fail (printf "externalAccess.nodePort: the last broker would have %d, and ports of nodes end at 32767" $last) }}
+{{- fail (printf "externalAccess.nodePort: the last broker would have %d, but the highest node port is 32767" $last) }}
 {{- end }}
 {{- $ports := .Values.ports }}
 {{- if ne 4 (len (uniq (list (int $ports.kafka) (int $ports.controller) (int $ports.external) (int $ports.metrics)))) }}
-{{- fail "ports: each must be another number" }}
+{{- fail "ports: all ports must be different" }}
 {{- end }}
 {{- include "ottla.check.installed" . }}
 {{- end -}}
@@ -43,11 +43,11 @@
 {{- $before := splitList "," $installed.voters | compact }}
 {{- if $before }}
 {{- if ne (hasPrefix "100@" $installed.voters) .Values.controllers.separate }}
-{{- fail "controllers.separate: controllers stay where they were at the first install; move the data to another release" }}
+{{- fail "controllers.separate: cannot be changed after the first install; migrate the data to a new release" }}
 {{- end }}
 {{- $voters := include "ottla.voters" . | splitList "," }}
 {{- if gt (len $before) (len $voters) }}
-{{- fail (printf "%s: a cluster keeps its %d controllers" (ternary "replicas" "controllers.replicas" (eq 1 (int .Values.replicas))) (len $before)) }}
+{{- fail (printf "%s: cannot reduce the cluster's %d controllers" (ternary "replicas" "controllers.replicas" (eq 1 (int .Values.replicas))) (len $before)) }}
 {{- end }}
 {{- include "ottla.check.address" (list "ports.controller" (first $before) (first $voters)) }}
 {{- end }}
@@ -60,10 +60,10 @@
 {{- range $name, $set := $installed.sets }}
 {{- $wanted := get $sizes $name }}
 {{- if ne (include "ottla.bytes" $set.size) (include "ottla.bytes" (last $wanted)) }}
-{{- fail (printf "%s: the volumes of a StatefulSet stay as they were made (%s); docs/operations.md#a-larger-volume has the way" (first $wanted) $set.size) }}
+{{- fail (printf "%s: the volumes of a StatefulSet cannot be changed by an upgrade (%s); see docs/operations.md#a-larger-volume" (first $wanted) $set.size) }}
 {{- end }}
 {{- if ne $set.storageClass $.Values.persistence.storageClass }}
-{{- fail (printf "persistence.storageClass: the volumes of a StatefulSet stay as they were made (%s)" ($set.storageClass | default "the default class")) }}
+{{- fail (printf "persistence.storageClass: the volumes of a StatefulSet cannot be changed by an upgrade (%s)" ($set.storageClass | default "the default class")) }}
 {{- end }}
 {{- end }}
 {{- end -}}
@@ -73,10 +73,10 @@
 {{- $before := index . 1 }}
 {{- $now := index . 2 }}
 {{- if ne (regexFind "[0-9]+$" $before) (regexFind "[0-9]+$" $now) }}
-{{- fail (printf "%s: brokers find each other there, so that it stays as it was at the first install (%s)" (first .) (regexFind "[0-9]+$" $before)) }}
+{{- fail (printf "%s: is part of the brokers' addresses and cannot be changed after the first install (%s)" (first .) (regexFind "[0-9]+$" $before)) }}
 {{- end }}
 {{- if ne $before $now }}
-{{- fail (printf "clusterDomain: brokers find each other there, so that it stays as it was at the first install (%s)" $before) }}
+{{- fail (printf "clusterDomain: is part of the brokers' addresses and cannot be changed after the first install (%s)" $before) }}
 {{- end }}
 {{- end -}}
 
@@ -86,6 +86,6 @@ to take away. .name is the StatefulSet's. */}}
 {{- $set := include "ottla.installed" .root | fromYaml | dig "sets" .name dict }}
 {{- $ready := dig "ready" 0 $set | int }}
 {{- if and $ready (lt $ready (int $set.replicas)) (ne $set.template .template) (not .root.Values.repair) }}
-{{- fail (printf "repair: %d of %d pods of %s are ready, and this upgrade restarts them all, so that partitions could lose their majority. Wait for the others, or mend them with --set repair=true (docs/operations.md#upgrade)" $ready (int $set.replicas) .name) }}
+{{- fail (printf "repair: %d of %d pods of %s are ready, and this upgrade restarts them all, so partitions could lose their majority. Wait for the other pods or, if this upgrade fixes them, pass --set repair=true (docs/operations.md#upgrade)" $ready (int $set.replicas) .name) }}
 {{- end }}
 {{- end -}}

@@ -33,7 +33,7 @@ ottla.memory.bytes: resources.limits.memory and memory.budgetPercent
 {{/* A value as .properties files write it. */}}
 {{- define "ottla.property" -}}
 {{- $text := include "ottla.text" . -}}
-{{- if regexMatch "[\r\n]" $text }}{{ fail (printf "%s: a value is one line" .name) }}{{ end -}}
+{{- if regexMatch "[\r\n]" $text }}{{ fail (printf "%s: the value must be a single line" .name) }}{{ end -}}
 {{- $text | replace "\\" "\\\\" -}}
 {{- end -}}
 
@@ -43,7 +43,7 @@ ottla.memory.bytes: resources.limits.memory and memory.budgetPercent
 {{- $percent := int64 .root.Values.memory.budgetPercent -}}
 {{- $budget := div (mul (include "ottla.bytes" $limit | int64) $percent) 100 -}}
 {{- if lt $budget 268435456 -}}
-{{- fail (printf "%s.limits.memory: %d%% of it are %d bytes for Ottla, which needs 268435456 (256Mi) or more" .name $percent $budget) -}}
+{{- fail (printf "%s.limits.memory: %d%% of it is %d bytes, but Ottla needs 268435456 (256Mi) or more" .name $percent $budget) -}}
 {{- end -}}
 {{- $budget -}}
 {{- end -}}
@@ -74,7 +74,7 @@ ottla.memory.bytes: resources.limits.memory and memory.budgetPercent
 {{- $values := $root.Values -}}
 {{- $owned := fromYaml (include "ottla.owned" $root) -}}
 {{- range $key := concat (keys $values.config) (keys $values.configFromSecrets) -}}
-{{- if eq $key "ottla.connect.config" }}{{ fail "config.ottla.connect.config: a broker's process runs no connectors here, and reaches no sink; connect has workers of their own" }}{{ end -}}
+{{- if eq $key "ottla.connect.config" }}{{ fail "config.ottla.connect.config: the chart does not run connectors in broker pods; set connect.enabled for separate workers" }}{{ end -}}
 {{- if hasKey $owned $key }}{{ fail (printf "config.%s: the chart sets it, from %s" $key (get $owned $key)) }}{{ end -}}
 {{- end -}}
 {{- $copies := ternary 3 1 (ge (int $values.replicas) 3) -}}

@@ -91,7 +91,7 @@ matchExpressions:
 {{- $text := toString . -}}
 {{- if kindIs "float64" . }}{{ $text = printf "%.0f" . }}{{ end -}}
 {{- if not (regexMatch "^[0-9]+([kMGTPE]|[KMGTPE]i)?$" $text) -}}
-{{- fail (printf "%s is no whole number with k, M, G, T, P, E, Ki, Mi, Gi, Ti, Pi or Ei" $text) -}}
+{{- fail (printf "%s is not an integer with an optional suffix k, M, G, T, P, E, Ki, Mi, Gi, Ti, Pi or Ei" $text) -}}
 {{- end -}}
 {{- mul (regexFind "^[0-9]+" $text | int64) (get $units (regexFind "[A-Za-z]*$" $text) | int64) -}}
 {{- end -}}

@@ -1,7 +1,7 @@
 {{- if .Values.connect.enabled }}
 {{- $connect := .Values.connect }}
 {{- if not (or $connect.connectors $connect.connectorFiles) }}
-{{- fail "connect.connectors: a worker without connectors does nothing; connect.connectorFiles has them, too" }}
+{{- fail "connect.connectors: no connectors are configured; set this or connect.connectorFiles" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
@@ -141,7 +141,7 @@ spec:
 {{- with $connect.autoscaling }}
 {{- if .enabled }}
 {{- if lt (int .maxReplicas) (int $connect.replicas) }}
-{{- fail "connect.autoscaling.maxReplicas: fewer than connect.replicas, which is the least" }}
+{{- fail "connect.autoscaling.maxReplicas: must be at least connect.replicas" }}
 {{- end }}
 ---
 apiVersion: keda.sh/v1alpha1

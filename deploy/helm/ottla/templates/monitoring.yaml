@@ -101,7 +101,7 @@ data:
         for: 3m
         labels: { severity: critical, job: {{ $job }}, ottla_cluster: {{ $cluster }} }
         annotations:
-          summary: "{{ "{{ $value }}" }} of {{ $wanted }} {{ last . }} of {{ $cluster }} answer"
+          summary: "{{ "{{ $value }}" }} of {{ $wanted }} {{ last . }} of {{ $cluster }} are up"
           runbook_url: docs/runbooks/OttlaPodsMissing.md
       {{- end }}
 {{- end }}
