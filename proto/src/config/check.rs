@@ -10,11 +10,11 @@ use crate::limits::{CONFIG_SECRET_BYTES, CONFIG_VALUE_BYTES};
 pub enum Fault {
     #[error("not true or false")]
     NotBoolean,
-    #[error("not a whole number")]
+    #[error("not an integer")]
     NotWhole,
     #[error("not a number")]
     NotNumber,
-    #[error("a whole number, but outside {0} to {1}")]
+    #[error("an integer, but outside {0} to {1}")]
     TooWide(i64, i64),
     #[error("must be at least {0}")]
     TooSmall(i64),
@@ -30,7 +30,7 @@ pub enum Fault {
     TooLong(usize),
     #[error("only {0} is supported: {1}")]
     Only(String, &'static str),
-    #[error("not built: {0}")]
+    #[error("not supported: {0}")]
     NotBuilt(&'static str),
 }
 
@@ -209,14 +209,14 @@ mod tests {
             ("num.partitions", " 3 ", None),
             ("num.partitions", "+3", None),
             ("num.partitions", "0", Some("must be at least 1")),
-            ("num.partitions", "3.0", Some("not a whole number")),
-            ("num.partitions", "", Some("not a whole number")),
+            ("num.partitions", "3.0", Some("not an integer")),
+            ("num.partitions", "", Some("not an integer")),
             (
                 "num.partitions",
                 "2147483648",
-                Some("a whole number, but outside -2147483648 to 2147483647"),
+                Some("an integer, but outside -2147483648 to 2147483647"),
             ),
-            ("log.retention.hours", "abc", Some("not a whole number")),
+            ("log.retention.hours", "abc", Some("not an integer")),
             ("auto.create.topics.enable", "TRUE", None),
             (
                 "auto.create.topics.enable",
@@ -253,13 +253,13 @@ mod tests {
                 ),
             ),
             ("ssl.client.auth", "none", None),
-            ("ssl.client.auth", "required", Some("not built: TLS")),
+            ("ssl.client.auth", "required", Some("not supported: TLS")),
             ("ssl.key.password", "", None),
             ("remote.log.storage.system.enable", "False", None),
             (
                 "remote.log.storage.system.enable",
                 "true",
-                Some("not built: tiered storage"),
+                Some("not supported: tiered storage"),
             ),
             ("log.cleaner.enable", "maybe", Some("not true or false")),
             ("telemetry.max.bytes", "01048576", None),

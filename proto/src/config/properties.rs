@@ -20,7 +20,7 @@ pub struct Property {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesError {
-    #[error("the file is {0} bytes; {MAX_FILE_BYTES} is the most that is read")]
+    #[error("the file is {0} bytes; the limit is {MAX_FILE_BYTES}")]
     TooLarge(usize),
     /// On this line, from 1.
     #[error("\\u must be followed by four hexadecimal digits of a character")]

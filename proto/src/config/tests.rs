@@ -134,7 +134,7 @@ fn a_wrong_topic_config_is_refused_with_a_reason() {
         (
             "retention.ms",
             "abc",
-            "Invalid value abc for configuration retention.ms: not a whole number",
+            "Invalid value abc for configuration retention.ms: not an integer",
         ),
         (
             "retention.ms",
@@ -151,7 +151,11 @@ fn a_wrong_topic_config_is_refused_with_a_reason() {
             "uncompressed",
             "only producer is supported",
         ),
-        ("remote.storage.enable", "true", "not built: tiered storage"),
+        (
+            "remote.storage.enable",
+            "true",
+            "not supported: tiered storage",
+        ),
         (
             "unclean.leader.election.enable",
             "true",

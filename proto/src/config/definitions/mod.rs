@@ -221,7 +221,7 @@ const fn scaled(key: &'static str, factor: i64) -> Synonym {
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
-const OWN_PACE: &str = "nodes notice each other's silence by themselves, in a second or less";
+const OWN_PACE: &str = "nodes detect each other's failure directly, in a second or less";
 const NO_SEGMENTS: &str = "records are rows of RocksDB, not segment files";
 const ALWAYS_SYNCED: &str = "an acknowledged record is already synced to disk";
 const KEEPS_COMPRESSION: &str = "Ottla keeps batches as the producer compressed them";
@@ -230,7 +230,7 @@ const TIERED: &str = "tiered storage";
 /// Kafka's name of the selector that goes by racks.
 pub(super) const RACK_AWARE_SELECTOR: &str =
     "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-const THROTTLED: &str = "leader.replication.throttled.rate bounds what all replicas get";
+const THROTTLED: &str = "leader.replication.throttled.rate applies to all replicas";
 
 const RETENTION: &[Synonym] = &[
     synonym("log.retention.ms"),

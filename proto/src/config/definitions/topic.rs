@@ -5,7 +5,7 @@ use super::{
     ROLL_JITTER, THROTTLED, TIERED, Valid, boolean, double, int, list, long, synonym, text,
 };
 
-const NO_LEVEL: &str = "the broker never compresses; the producer's level stands";
+const NO_LEVEL: &str = "the broker never compresses; the producer's level applies";
 
 /// The definition of a topic config.
 pub fn find(name: &str) -> Option<&'static ConfigDef> {
@@ -177,9 +177,9 @@ pub static TOPIC: &[ConfigDef] = &[
     int(
         "min.insync.replicas",
         "1",
-        "Replicas that must be in sync for a write with acks=all to be accepted, or all if there are \
-         fewer. As many have it when it is acknowledged, and in any case a majority: a leader without one \
-         answers NOT_LEADER_OR_FOLLOWER.",
+        "Minimum number of in-sync replicas for a write with acks=all, capped at the replication factor. A \
+         write is acknowledged once that many replicas, and at least a majority, have it. A leader without a \
+         majority returns NOT_LEADER_OR_FOLLOWER.",
     )
     .at_least(1)
     .supplied_by(&[synonym("min.insync.replicas")]),
@@ -224,8 +224,8 @@ pub static TOPIC: &[ConfigDef] = &[
     int(
         "segment.bytes",
         "1073741824",
-        "The grain of compaction by size: what was written since a partition last passed a multiple \
-         of it stays uncompacted (there are no segment files). `retention.bytes` is kept to 64 KB.",
+        "Granularity of compaction by size: data written since the partition last passed a multiple of this \
+         size stays uncompacted (there are no segment files). `retention.bytes` is accurate to 64 KB.",
     )
     .at_least(1_048_576)
     .supplied_by(&[synonym("log.segment.bytes")]),
@@ -240,7 +240,7 @@ pub static TOPIC: &[ConfigDef] = &[
     long(
         "segment.jitter.ms",
         "0",
-        "A random part of the time after which Kafka starts a new segment file.",
+        "Jitter of the time after which Kafka starts a new segment file.",
     )
     .at_least(0)
     .no_effect(NO_SEGMENTS)
@@ -248,9 +248,9 @@ pub static TOPIC: &[ConfigDef] = &[
     long(
         "segment.ms",
         "604800000",
-        "The grain of compaction by time: records that are older may be compacted though \
-         `segment.bytes` would still hold them back. Records go at most this long after \
-         `retention.ms` is over, or a tenth of that, if it is less.",
+        "Granularity of compaction by time: older records may be compacted even if `segment.bytes` would \
+         hold them back. Records are deleted at most this long after `retention.ms` has passed, or a tenth \
+         of `retention.ms` if that is less.",
     )
     .at_least(1)
     .supplied_by(ROLL),

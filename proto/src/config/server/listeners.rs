@@ -221,7 +221,7 @@ fn endpoints(
         match protocols.get(&name) {
             Some(SecurityProtocol::Plaintext) => {}
             Some(_) => {
-                let text = format!("{text}: not built: TLS and SASL; use PLAINTEXT");
+                let text = format!("{text}: not supported: TLS and SASL; use PLAINTEXT");
                 problems.add(&[key, PROTOCOL_MAP], text);
             }
             None => {
@@ -305,21 +305,21 @@ fn check_roles(
     if !roles.broker && !broker.is_empty() {
         let names: Vec<_> = broker.iter().map(|l| l.name.as_str()).collect();
         let text = format!(
-            "a process that is only a controller listens only where controller.listener.names \
-             says; it does not name {}",
+            "a controller-only process may use only the listeners in controller.listener.names, which does \
+             not name {}",
             names.join(", ")
         );
         problems.add(&[LISTENERS, CONTROLLER_NAMES, ROLES], text);
     }
     if !roles.controller && !controller.is_empty() {
         let text = format!(
-            "{} is a listener of controllers, and this process is only a broker",
+            "{} is a controller listener, but this process is only a broker",
             controller[0].name
         );
         problems.add(&[LISTENERS, CONTROLLER_NAMES, ROLES], text);
     }
     if roles.controller && controller.is_empty() && !controller_names.is_empty() {
-        let text = "a controller needs a listener that controller.listener.names names";
+        let text = "a controller needs a listener that is named in controller.listener.names";
         problems.add(&[LISTENERS, CONTROLLER_NAMES, ROLES], text.into());
     }
     // A process that is its own whole quorum needs nobody to reach its controller.
@@ -339,7 +339,7 @@ fn check_advertised(
     for listener in advertised {
         if matches!(listener.host.as_str(), "0.0.0.0" | "::") {
             let text = format!(
-                "{listener}: nobody can connect to {}; advertise an address that clients can reach",
+                "{listener}: clients cannot connect to {}; advertise an address that clients can reach",
                 listener.host
             );
             problems.add(&[ADVERTISED, LISTENERS], text);
@@ -372,7 +372,7 @@ fn inter_broker(
         return name;
     }
     if controller_names.contains(&name) {
-        let text = format!("{name} is a listener of controllers");
+        let text = format!("{name} is a controller listener");
         problems.add(&[INTER_BROKER, CONTROLLER_NAMES], text);
     } else if !advertised.iter().any(|l| l.name == name) && !problems.has(&[LISTENERS, ADVERTISED])
     {

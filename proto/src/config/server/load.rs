@@ -65,7 +65,7 @@ pub fn notices_line(notices: &[Notice]) -> Option<String> {
     let titled = |title, keys: String| (!keys.is_empty()).then(|| format!("{title}: {keys}"));
     let parts: Vec<_> = [
         titled("accepted without effect", gather(false)),
-        titled("in effect in part", gather(true)),
+        titled("partly in effect", gather(true)),
     ]
     .into_iter()
     .flatten()
@@ -211,7 +211,7 @@ impl Gathered {
             }
             Recognised::NotBuilt(_) if entry.value.trim().is_empty() => {}
             Recognised::NotBuilt(what) => {
-                let text = format!("{}: not built: {what}", entry.key);
+                let text = format!("{}: not supported: {what}", entry.key);
                 self.fail(entry, text);
             }
             Recognised::Unknown => {
@@ -249,7 +249,7 @@ impl Gathered {
             Effect::NotBuilt(_) => {}
             Effect::Honoured | Effect::Partly(_) | Effect::Only(..) => {
                 let text = format!(
-                    "{}: not built: values per listener; {} holds for all listeners",
+                    "{}: not supported: values per listener; {} applies to all listeners",
                     entry.key, def.name
                 );
                 self.fail(entry, text);
@@ -310,10 +310,10 @@ fn unknown(entry: &Entry) -> String {
     if let Some(def) = topic::find(key) {
         return match def.synonyms.first() {
             Some(synonym) => format!(
-                "{shown} is a config of topics; its default for all topics is {}",
+                "{shown} is a topic config; its default for all topics is {}",
                 spelled(synonym.key)
             ),
-            None => format!("{shown} is a config of topics"),
+            None => format!("{shown} is a topic config"),
         };
     }
     // Other images put a word before the key: KAFKA_CFG_NODE_ID.

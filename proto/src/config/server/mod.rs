@@ -153,8 +153,7 @@ fn roles(values: &Values, problems: &mut Problems) -> Roles {
         // What a process without a role lacks besides says nothing.
         problems.failed.insert(ROLES.into());
     } else if has("connect") && !has("broker") {
-        let text =
-            "connect runs beside a broker in one process; alone it is `ottla connect-distributed`";
+        let text = "the connect role requires the broker role; for a separate worker, run `ottla connect-distributed`";
         problems.add(&[ROLES], text.into());
     }
     Roles {
@@ -175,7 +174,7 @@ fn node_id(values: &Values, problems: &mut Problems) -> i32 {
     if id < 0 {
         problems.add(
             &[NODE_ID, BROKER_ID],
-            "is required: a number from 0 up".into(),
+            "is required: an integer of at least 0".into(),
         );
     }
     id
@@ -190,8 +189,7 @@ fn log_dir(values: &Values, problems: &mut Problems) -> PathBuf {
     let dirs = values.list(key);
     if dirs.len() != 1 {
         let text = format!(
-            "names {} directories, and a broker keeps everything in one; put several disks under \
-             one file system",
+            "names {} directories, but a broker supports only one; put several disks under one file system",
             dirs.len()
         );
         problems.add(&[key], text);
@@ -222,7 +220,8 @@ fn check_quorum(config: &ServerConfig, problems: &mut Problems) {
         && voters.is_empty()
         && config.quorum_bootstrap_servers.is_empty()
     {
-        let text = format!("a broker needs the addresses of the controllers: set {VOTERS} or this");
+        let text =
+            format!("a broker needs the addresses of the controllers: set {VOTERS} or this key");
         problems.add(&[BOOTSTRAP, VOTERS, ROLES], text);
     }
 }

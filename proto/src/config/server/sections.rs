@@ -341,7 +341,7 @@ pub(super) fn check_together(values: &Values, problems: &mut Problems) {
     }
     let protocols = "group.coordinator.rebalance.protocols";
     if !values.list(protocols).iter().any(|p| p == "classic") {
-        problems.add(&[protocols], "must have classic in it".into());
+        problems.add(&[protocols], "must include classic".into());
     }
 }
 

@@ -7,8 +7,8 @@ use super::super::{
     text_unset,
 };
 
-const SHARE: &str = "share groups are not built";
-const STREAMS: &str = "streams groups are not built";
+const SHARE: &str = "share groups are not supported";
+const STREAMS: &str = "streams groups are not supported";
 
 pub(super) static DEFS: &[ConfigDef] = &[
     boolean(
@@ -24,35 +24,35 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .not_built(TIERED),
     text_unset(
         "remote.log.storage.manager.class.path",
-        "Where that class is.",
+        "Class path of the remote storage manager.",
     )
     .not_built(TIERED),
     text(
         "remote.log.storage.manager.impl.prefix",
         "rsm.config.",
-        "The prefix of keys for that class.",
+        "Prefix of the keys passed to the remote storage manager.",
     )
     .not_built(TIERED),
     class(
         "remote.log.metadata.manager.class.name",
         "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",
-        "The Java class that knows what is remote.",
+        "The Java class that manages remote log metadata.",
     )
     .not_built(TIERED),
     text_unset(
         "remote.log.metadata.manager.class.path",
-        "Where that class is.",
+        "Class path of the remote log metadata manager.",
     )
     .not_built(TIERED),
     text(
         "remote.log.metadata.manager.impl.prefix",
         "rlmm.config.",
-        "The prefix of keys for that class.",
+        "Prefix of the keys passed to the remote log metadata manager.",
     )
     .not_built(TIERED),
     text_unset(
         "remote.log.metadata.manager.listener.name",
-        "The listener that class uses.",
+        "The listener that the remote log metadata manager uses.",
     )
     .not_built(TIERED),
     int(
@@ -100,61 +100,61 @@ pub(super) static DEFS: &[ConfigDef] = &[
     long(
         "remote.log.manager.task.interval.ms",
         "30000",
-        "How often there is copying and deleting.",
+        "Interval of the tasks that copy and delete remote data.",
     )
     .not_built(TIERED),
     long(
         "remote.log.manager.task.retry.backoff.ms",
         "500",
-        "The wait after a failure.",
+        "Initial retry backoff of those tasks.",
     )
     .not_built(TIERED),
     long(
         "remote.log.manager.task.retry.backoff.max.ms",
         "30000",
-        "The longest that wait grows to.",
+        "Maximum retry backoff of those tasks.",
     )
     .not_built(TIERED),
     double(
         "remote.log.manager.task.retry.jitter",
         "0.2",
-        "A random part of that wait.",
+        "Jitter of the retry backoff.",
     )
     .not_built(TIERED),
     long(
         "remote.log.manager.copy.max.bytes.per.second",
         "9223372036854775807",
-        "Bytes a second that are copied.",
+        "Maximum bytes per second copied to remote storage.",
     )
     .not_built(TIERED),
     int(
         "remote.log.manager.copy.quota.window.num",
         "11",
-        "Samples that the previous limit looks back on.",
+        "Number of samples for the remote copy quota.",
     )
     .not_built(TIERED),
     int(
         "remote.log.manager.copy.quota.window.size.seconds",
         "1",
-        "The length of such a sample.",
+        "Length of a sample for the remote copy quota.",
     )
     .not_built(TIERED),
     long(
         "remote.log.manager.fetch.max.bytes.per.second",
         "9223372036854775807",
-        "Bytes a second that are read back.",
+        "Maximum bytes per second fetched from remote storage.",
     )
     .not_built(TIERED),
     int(
         "remote.log.manager.fetch.quota.window.num",
         "11",
-        "Samples that the previous limit looks back on.",
+        "Number of samples for the remote fetch quota.",
     )
     .not_built(TIERED),
     int(
         "remote.log.manager.fetch.quota.window.size.seconds",
         "1",
-        "The length of such a sample.",
+        "Length of a sample for the remote fetch quota.",
     )
     .not_built(TIERED),
     int(
@@ -166,7 +166,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "remote.log.reader.max.pending.tasks",
         "100",
-        "Reads of remote data that may wait.",
+        "Maximum number of queued remote reads.",
     )
     .not_built(TIERED),
     int(
@@ -197,49 +197,49 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "group.share.max.size",
         "200",
-        "Members that a share group may have.",
+        "Maximum number of members in a share group.",
     )
     .no_effect(SHARE),
     short(
         "group.share.max.groups",
         "10",
-        "Share groups that there may be.",
+        "Maximum number of share groups.",
     )
     .no_effect(SHARE),
     int(
         "group.share.session.timeout.ms",
         "45000",
-        "How long a member may be silent.",
+        "Session timeout of share group members.",
     )
     .no_effect(SHARE),
     int(
         "group.share.min.session.timeout.ms",
         "45000",
-        "The least that timeout may be.",
+        "Minimum session timeout of share group members.",
     )
     .no_effect(SHARE),
     int(
         "group.share.max.session.timeout.ms",
         "60000",
-        "The most that timeout may be.",
+        "Maximum session timeout of share group members.",
     )
     .no_effect(SHARE),
     int(
         "group.share.heartbeat.interval.ms",
         "5000",
-        "How often members heartbeat.",
+        "Heartbeat interval of share group members.",
     )
     .no_effect(SHARE),
     int(
         "group.share.min.heartbeat.interval.ms",
         "5000",
-        "The least that interval may be.",
+        "Minimum heartbeat interval of share group members.",
     )
     .no_effect(SHARE),
     int(
         "group.share.max.heartbeat.interval.ms",
         "15000",
-        "The most that interval may be.",
+        "Maximum heartbeat interval of share group members.",
     )
     .no_effect(SHARE),
     int(
@@ -251,19 +251,19 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "group.share.delivery.count.limit",
         "5",
-        "Times that a record is delivered at most.",
+        "Maximum number of delivery attempts for a record.",
     )
     .no_effect(SHARE),
     int(
         "group.share.min.delivery.count.limit",
         "2",
-        "The least that limit may be.",
+        "Minimum value of a group's delivery count limit.",
     )
     .no_effect(SHARE),
     int(
         "group.share.max.delivery.count.limit",
         "10",
-        "The most that limit may be.",
+        "Maximum value of a group's delivery count limit.",
     )
     .no_effect(SHARE),
     int(
@@ -275,31 +275,31 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "group.share.min.record.lock.duration.ms",
         "15000",
-        "The least that time may be.",
+        "Minimum record lock duration.",
     )
     .no_effect(SHARE),
     int(
         "group.share.max.record.lock.duration.ms",
         "60000",
-        "The most that time may be.",
+        "Maximum record lock duration.",
     )
     .no_effect(SHARE),
     int(
         "group.share.partition.max.record.locks",
         "2000",
-        "Records of a partition that may be locked.",
+        "Maximum number of record locks per partition.",
     )
     .no_effect(SHARE),
     int(
         "group.share.min.partition.max.record.locks",
         "100",
-        "The least that limit may be.",
+        "Minimum value of a group's record lock limit.",
     )
     .no_effect(SHARE),
     int(
         "group.share.max.partition.max.record.locks",
         "4000",
-        "The most that limit may be.",
+        "Maximum value of a group's record lock limit.",
     )
     .no_effect(SHARE),
     int(
@@ -316,7 +316,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "share.coordinator.append.linger.ms",
         "5",
-        "How long share state is gathered before it is written.",
+        "How long the share coordinator batches writes.",
     )
     .no_effect(SHARE),
     int(
@@ -400,61 +400,61 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "share.fetch.purgatory.purge.interval.requests",
         "1000",
-        "Requests after which waiting share fetches are swept.",
+        "Purge interval of the share fetch purgatory, in requests.",
     )
     .no_effect(SHARE),
     int(
         "group.streams.session.timeout.ms",
         "45000",
-        "How long a member may be silent.",
+        "Session timeout of streams group members.",
     )
     .no_effect(STREAMS),
     int(
         "group.streams.min.session.timeout.ms",
         "45000",
-        "The least that timeout may be.",
+        "Minimum session timeout of streams group members.",
     )
     .no_effect(STREAMS),
     int(
         "group.streams.max.session.timeout.ms",
         "60000",
-        "The most that timeout may be.",
+        "Maximum session timeout of streams group members.",
     )
     .no_effect(STREAMS),
     int(
         "group.streams.heartbeat.interval.ms",
         "5000",
-        "How often members heartbeat.",
+        "Heartbeat interval of streams group members.",
     )
     .no_effect(STREAMS),
     int(
         "group.streams.min.heartbeat.interval.ms",
         "5000",
-        "The least that interval may be.",
+        "Minimum heartbeat interval of streams group members.",
     )
     .no_effect(STREAMS),
     int(
         "group.streams.max.heartbeat.interval.ms",
         "15000",
-        "The most that interval may be.",
+        "Maximum heartbeat interval of streams group members.",
     )
     .no_effect(STREAMS),
     int(
         "group.streams.max.size",
         "2147483647",
-        "Members that a streams group may have.",
+        "Maximum number of members in a streams group.",
     )
     .no_effect(STREAMS),
     int(
         "group.streams.num.standby.replicas",
         "0",
-        "Standby copies of each task.",
+        "Number of standby replicas of each task.",
     )
     .no_effect(STREAMS),
     int(
         "group.streams.max.standby.replicas",
         "2",
-        "The most that number may be.",
+        "Maximum number of standby replicas of each task.",
     )
     .no_effect(STREAMS),
     int(

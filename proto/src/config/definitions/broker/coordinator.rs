@@ -7,11 +7,12 @@ use crate::limits::PARTITIONS_PER_REQUEST;
 /// The topics are made in one request.
 const PARTITIONS: Valid = Valid::Between(1, PARTITIONS_PER_REQUEST as i64);
 const LOADED_FROM_STATE: &str = "coordinators read their state in bounded batches";
-const CLASSIC_ONLY: &str = "groups are classic: the consumer protocol (KIP-848) is not built yet";
-const NO_TRANSACTIONS: &str = "transactions are not built yet: a transactional id is refused";
+const CLASSIC_ONLY: &str =
+    "only classic groups are supported, not yet the consumer protocol (KIP-848)";
+const NO_TRANSACTIONS: &str = "transactions are not supported yet: a transactional id is refused";
 const TRANSACTION_STATE: &str =
-    "transactions are not built yet; the topic exists only if a client asks for it by name";
-const APPEND_GATHERING: &str = "writes are gathered while the previous one syncs";
+    "transactions are not supported yet; the topic exists only if a client asks for it by name";
+const APPEND_GATHERING: &str = "writes are batched while the previous one syncs";
 
 pub(super) static DEFS: &[ConfigDef] = &[
     int(
@@ -31,7 +32,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "offsets.topic.segment.bytes",
         "104857600",
-        "`segment.bytes` of `__consumer_offsets` when it is made, at least 1 MiB.",
+        "`segment.bytes` of `__consumer_offsets` at creation, at least 1 MiB.",
     )
     .at_least(1)
     .high(),
@@ -59,18 +60,18 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "offset.metadata.max.bytes",
         "4096",
-        "The longest text that a client may store with an offset.",
+        "Maximum size of the metadata that a client may commit with an offset.",
     )
     .at_least(0)
     .high(),
     int(
         "offsets.commit.timeout.ms",
         "5000",
-        "How long a coordinator waits until what it wrote is committed.",
+        "How long a coordinator waits for its writes to be committed.",
     )
     .at_least(1)
     .high()
-    .no_effect("a commit is answered when it is on disk, however long that takes"),
+    .no_effect("a commit is acknowledged once it is on disk, without a timeout"),
     int(
         "offsets.load.buffer.size",
         "5242880",
@@ -100,13 +101,13 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "group.max.size",
         "2147483647",
-        "Members that a classic group may have.",
+        "Maximum number of members in a classic group.",
     )
     .at_least(1),
     list(
         "group.coordinator.rebalance.protocols",
         "classic,consumer",
-        "The group protocols on offer: `classic` and `consumer` (KIP-848).",
+        "The enabled group protocols: `classic` and `consumer` (KIP-848).",
     )
     .valid(Valid::EachOf(&["classic", "consumer"]))
     .no_effect(CLASSIC_ONLY),
@@ -129,7 +130,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "group.coordinator.append.linger.ms",
         "5",
-        "How long the group coordinator gathers records before it writes them.",
+        "How long the group coordinator batches writes.",
     )
     .at_least(-1)
     .no_effect(APPEND_GATHERING),
@@ -143,64 +144,63 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "group.consumer.session.timeout.ms",
         "45000",
-        "How long a member of a consumer group may be silent.",
+        "Session timeout of consumer group members.",
     )
     .at_least(1)
     .no_effect(CLASSIC_ONLY),
     int(
         "group.consumer.min.session.timeout.ms",
         "45000",
-        "The least that a group may set its session timeout to.",
+        "Minimum session timeout that a group may set.",
     )
     .at_least(1)
     .no_effect(CLASSIC_ONLY),
     int(
         "group.consumer.max.session.timeout.ms",
         "60000",
-        "The most that a group may set its session timeout to.",
+        "Maximum session timeout that a group may set.",
     )
     .at_least(1)
     .no_effect(CLASSIC_ONLY),
     int(
         "group.consumer.heartbeat.interval.ms",
         "5000",
-        "How often members of a consumer group are told to heartbeat.",
+        "Heartbeat interval of consumer group members.",
     )
     .at_least(1)
     .no_effect(CLASSIC_ONLY),
     int(
         "group.consumer.min.heartbeat.interval.ms",
         "5000",
-        "The least that a group may set its heartbeat interval to.",
+        "Minimum heartbeat interval that a group may set.",
     )
     .at_least(1)
     .no_effect(CLASSIC_ONLY),
     int(
         "group.consumer.max.heartbeat.interval.ms",
         "15000",
-        "The most that a group may set its heartbeat interval to.",
+        "Maximum heartbeat interval that a group may set.",
     )
     .at_least(1)
     .no_effect(CLASSIC_ONLY),
     int(
         "group.consumer.max.size",
         "2147483647",
-        "Members that a consumer group may have.",
+        "Maximum number of members in a consumer group.",
     )
     .at_least(1)
     .no_effect(CLASSIC_ONLY),
     list(
         "group.consumer.assignors",
         "uniform,range",
-        "The server-side assignors on offer; the first is the default.",
+        "The available server-side assignors; the first is the default.",
     )
     .valid(Valid::EachOf(&["uniform", "range"]))
     .no_effect(CLASSIC_ONLY),
     text(
         "group.consumer.migration.policy",
         "bidirectional",
-        "Which way a group that has members may change between the classic and the consumer \
-         protocol.",
+        "Allowed directions of migration between the classic and the consumer protocol for a non-empty group.",
     )
     .valid(Valid::OneOf(&[
         "bidirectional",
@@ -283,7 +283,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     boolean(
         "transaction.partition.verification.enable",
         "true",
-        "Whether a partition checks that a transaction is open before it takes its records.",
+        "Whether a partition verifies that a transaction is open before it accepts its records.",
     )
     .low()
     .no_effect(NO_TRANSACTIONS),
@@ -297,7 +297,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "transactional.id.expiration.ms",
         "604800000",
-        "How long a transactional id without a transaction is remembered.",
+        "How long an idle transactional id is kept.",
     )
     .at_least(1)
     .high()
@@ -305,7 +305,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "producer.id.expiration.ms",
         "86400000",
-        "How long a partition remembers a producer that sends nothing.",
+        "How long a partition keeps the state of an idle producer.",
     )
     .at_least(1)
     .low()
@@ -313,15 +313,15 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "producer.id.expiration.check.interval.ms",
         "600000",
-        "How often partitions look for producers to forget.",
+        "How often expired producer ids are removed.",
     )
     .at_least(1)
     .low()
-    .no_effect("a partition looks at a producer's age when it sends"),
+    .no_effect("a partition checks a producer's expiry when the producer writes"),
     int(
         "add.partitions.to.txn.retry.backoff.ms",
         "20",
-        "The wait before a broker asks again whether a transaction is open.",
+        "Initial retry backoff when verifying that a transaction is open.",
     )
     .at_least(0)
     .low()
@@ -329,7 +329,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "add.partitions.to.txn.retry.backoff.max.ms",
         "100",
-        "The longest that the previous wait grows to.",
+        "Maximum retry backoff when verifying that a transaction is open.",
     )
     .at_least(0)
     .low()

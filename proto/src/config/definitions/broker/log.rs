@@ -13,30 +13,31 @@ pub(super) static DEFS: &[ConfigDef] = &[
     list(
         "log.dir",
         "/tmp/kafka-logs",
-        "Where data lives, if `log.dirs` is unset.",
+        "The data directory, if `log.dirs` is unset.",
     )
     .high(),
     list_unset(
         "log.dirs",
-        "Where data lives. One directory only: a broker keeps everything in one database.",
+        "The data directory. Only one is supported: a broker keeps everything in one database.",
     )
     .high(),
     int(
         "num.partitions",
         "1",
-        "Partitions of a topic that is created without saying how many.",
+        "Default number of partitions of a new topic.",
     )
     .at_least(1),
     int(
         "default.replication.factor",
         "1",
-        "Replicas of a topic that is created without saying how many: 1, 3 or 5. Of 2 and 4 one more is made, where there are brokers for it, and the broker logs a warning.",
+        "Default replication factor of a new topic: 1, 3 or 5. 2 and 4 are rounded up if there are enough \
+         brokers, and the broker logs a warning.",
     )
     .valid(Valid::Between(1, 32_767)),
     boolean(
         "auto.create.topics.enable",
         "true",
-        "Whether a topic comes into being when a client first asks for it.",
+        "Whether a topic is created automatically when a client first asks for it.",
     )
     .high(),
     int(
@@ -93,7 +94,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .cluster_wide(),
     long_unset(
         "log.retention.ms",
-        "Default of `retention.ms`; -1 is forever. Wins over minutes and hours.",
+        "Default of `retention.ms`; -1 is forever. Takes precedence over minutes and hours.",
     )
     .at_least(-1)
     .high()
@@ -101,7 +102,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .supplied_by(RETENTION),
     int_unset(
         "log.retention.minutes",
-        "Default of `retention.ms` in minutes; -1 is forever. Wins over hours.",
+        "Default of `retention.ms` in minutes; -1 is forever. Takes precedence over hours.",
     )
     .at_least(-1)
     .high()
@@ -148,11 +149,11 @@ pub(super) static DEFS: &[ConfigDef] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    boolean("log.cleaner.enable", "true", "Whether the broker compacts."),
+    boolean("log.cleaner.enable", "true", "Whether log compaction is enabled."),
     long(
         "log.cleaner.backoff.ms",
         "15000",
-        "How long compaction rests when there is nothing to compact.",
+        "How long compaction sleeps when there is nothing to compact.",
     )
     .at_least(0),
     long(
@@ -183,22 +184,22 @@ pub(super) static DEFS: &[ConfigDef] = &[
     )
     .valid(Valid::Ratio(0.0, 1.0))
     .cluster_wide(),
-    int("log.cleaner.threads", "1", "Threads that compact.").at_least(0),
+    int("log.cleaner.threads", "1", "Number of compaction threads.").at_least(0),
     double(
         "log.cleaner.io.max.bytes.per.second",
         "1.7976931348623157E308",
-        "Bytes that compaction reads and writes in a second, over all threads.",
+        "Maximum bytes per second that compaction reads and writes, over all threads.",
     ),
     long(
         "log.cleaner.dedupe.buffer.size",
         "134217728",
-        "Memory in which compaction finds duplicate keys, over all threads: 24 bytes per key. Not more \
-         than a 32nd of `ottla.memory.bytes`.",
+        "Memory for key deduplication during compaction, over all threads: 24 bytes per key. At most 1/32 of \
+         `ottla.memory.bytes`.",
     ),
     double(
         "log.cleaner.io.buffer.load.factor",
         "0.9",
-        "How full compaction fills the previous buffer.",
+        "Load factor of the deduplication buffer.",
     ),
     int(
         "log.cleaner.io.buffer.size",
@@ -206,7 +207,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Memory for reading and writing while Kafka compacts.",
     )
     .at_least(0)
-    .no_effect("compaction reads and writes in pieces of a fixed size"),
+    .no_effect("compaction reads and writes in fixed-size chunks"),
     int(
         "log.segment.bytes",
         "1073741824",
@@ -214,7 +215,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     )
     .at_least(1_048_576)
     .high(),
-    long_unset("log.roll.ms", "Default of `segment.ms`. Wins over hours.")
+    long_unset("log.roll.ms", "Default of `segment.ms`. Takes precedence over hours.")
         .at_least(1)
         .high()
         .supplied_by(ROLL),
@@ -224,7 +225,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         .supplied_by(ROLL),
     long_unset(
         "log.roll.jitter.ms",
-        "Default of `segment.jitter.ms`. Wins over hours.",
+        "Default of `segment.jitter.ms`. Takes precedence over hours.",
     )
     .at_least(0)
     .high()
@@ -286,7 +287,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "log.flush.offset.checkpoint.interval.ms",
         "60000",
-        "How often Kafka writes down up to where it has synced.",
+        "How often Kafka checkpoints the recovery point.",
     )
     .at_least(0)
     .high()
@@ -294,7 +295,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "log.flush.start.offset.checkpoint.interval.ms",
         "60000",
-        "How often Kafka writes down where logs start.",
+        "How often Kafka checkpoints log start offsets.",
     )
     .at_least(0)
     .high()

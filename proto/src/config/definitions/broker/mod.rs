@@ -18,10 +18,10 @@ use super::{ConfigDef, Kind};
 const THREADS: &str = "threads follow the number of cores";
 const FIXED_QUORUM: &str = "Raft's own timers apply";
 const PERIODIC: &str = "the controller's times are metrics";
-const METADATA_KEPT: &str = "what a snapshot of the metadata covers goes at once";
+const METADATA_KEPT: &str = "metadata covered by a snapshot is deleted immediately";
 const ROWS_NOT_FILES: &str = "the metadata log is rows of RocksDB, not files";
 const NO_ZOOKEEPER: &str = "there is no ZooKeeper";
-const BOUNDED_WAITS: &str = "a request that waits is removed when it is answered";
+const BOUNDED_WAITS: &str = "a delayed request is removed when it completes";
 const NO_JVM_METRICS: &str = "metrics are served for Prometheus, see ottla.metrics.listener";
 
 const fn list_unset(name: &'static str, doc: &'static str) -> ConfigDef {

@@ -14,7 +14,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     list(
         "advertised.listeners",
         "",
-        "The addresses that clients are told, as `name://host:port`; those of `listeners` if unset.",
+        "The addresses advertised to clients, as `name://host:port`; those of `listeners` if unset.",
     )
     .high(),
     text(
@@ -34,7 +34,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "The security protocol between brokers, if `inter.broker.listener.name` is unset.",
     )
     .valid(Valid::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]))
-    .only(&["PLAINTEXT"], "not built: TLS and SASL"),
+    .only(&["PLAINTEXT"], "not supported: TLS and SASL"),
     list(
         "controller.listener.names",
         "",
@@ -58,58 +58,57 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "socket.request.max.bytes",
         "104857600",
-        "The largest request. A connection that announces a larger one is closed. At most five \
-         eighths of queued.max.request.bytes, or half of that if it is more; without records \
-         (all but Produce) 16 MiB, or an eighth.",
+        "Maximum size of a request. A connection that announces a larger one is closed. Capped at 5/8 of \
+         queued.max.request.bytes; requests other than Produce are capped at 16 MiB, or at 1/8 of it if that \
+         is less.",
     )
     .at_least(1024)
     .high(),
     int(
         "socket.listen.backlog.size",
         "50",
-        "Connections that may wait to be accepted.",
+        "Size of the listen backlog.",
     )
     .at_least(1),
     long(
         "socket.connection.setup.timeout.ms",
         "10000",
-        "How long a connection to another node may take to open.",
+        "Timeout for connecting to another node.",
     )
     .at_least(1)
     .no_effect(OWN_PACE),
     long(
         "socket.connection.setup.timeout.max.ms",
         "30000",
-        "The longest that the previous timeout grows to after failures.",
+        "Maximum to which the connection timeout grows after failures.",
     )
     .at_least(1)
     .no_effect(OWN_PACE),
     int(
         "max.connections",
         "2147483647",
-        "Connections that the broker holds at once, over all listeners.",
+        "Maximum number of connections, over all listeners.",
     )
     .at_least(0)
     .cluster_wide(),
     int(
         "max.connections.per.ip",
         "2147483647",
-        "Connections that the broker holds at once from one address.",
+        "Maximum number of connections from one IP address.",
     )
     .at_least(0)
     .cluster_wide(),
     text(
         "max.connections.per.ip.overrides",
         "",
-        "Other limits for some IP addresses, as `address:count`, comma separated. A host name is \
-         refused: it is not looked up.",
+        "Per-address overrides of the connection limit, as `address:count`, comma separated. Host names are \
+         not accepted.",
     )
     .cluster_wide(),
     int(
         "max.connection.creation.rate",
         "2147483647",
-        "New connections that the broker accepts in a second, over all listeners. Those beyond it \
-         wait.",
+        "Maximum number of new connections per second, over all listeners. Further connections wait.",
     )
     .at_least(0)
     .cluster_wide(),
@@ -130,7 +129,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "num.network.threads",
         "3",
-        "Threads that read requests and write answers.",
+        "Threads that read requests and write responses.",
     )
     .at_least(1)
     .high()
@@ -146,16 +145,16 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "queued.max.requests",
         "500",
-        "Requests that may wait for a thread at once.",
+        "Maximum number of requests queued for a thread.",
     )
     .at_least(1)
     .high()
-    .no_effect("a request is worked on as soon as it is read: none is queued"),
+    .no_effect("requests are processed as soon as they are read, without a queue"),
     long(
         "queued.max.request.bytes",
         "-1",
-        "Bytes of requests, of those over 16 KiB, that may be in memory unprocessed at once; beyond \
-         it, connections wait to be read. -1 is three 32nds of the memory (ottla.memory.bytes).",
+        "Maximum total bytes of unprocessed requests larger than 16 KiB; at the limit, the broker pauses \
+         reading. -1 is 3/32 of the memory budget (ottla.memory.bytes).",
     )
     .at_least(-1),
     int(
@@ -169,13 +168,13 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "fetch.max.bytes",
         "57671680",
-        "The most that one fetch returns, whatever the client asks for.",
+        "Maximum bytes that one fetch returns, whatever the client asks for.",
     )
     .at_least(1024),
     int(
         "max.request.partition.size.limit",
         "2000",
-        "Partitions that one DescribeTopicPartitions answer holds.",
+        "Maximum number of partitions in a DescribeTopicPartitions response.",
     )
     .at_least(1),
     int(
@@ -184,23 +183,23 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Incremental fetch sessions that the broker holds (KIP-227).",
     )
     .at_least(0)
-    .no_effect("every fetch is a full one: no session is kept"),
+    .no_effect("every fetch is a full fetch: no session is kept"),
     int(
         "fetch.purgatory.purge.interval.requests",
         "1000",
-        "Requests after which Kafka sweeps its waiting fetches.",
+        "Purge interval of Kafka's fetch purgatory, in requests.",
     )
     .no_effect(BOUNDED_WAITS),
     int(
         "producer.purgatory.purge.interval.requests",
         "1000",
-        "Requests after which Kafka sweeps its waiting produces.",
+        "Purge interval of Kafka's produce purgatory, in requests.",
     )
     .no_effect(BOUNDED_WAITS),
     int(
         "delete.records.purgatory.purge.interval.requests",
         "1",
-        "Requests after which Kafka sweeps its waiting DeleteRecords.",
+        "Purge interval of Kafka's DeleteRecords purgatory, in requests.",
     )
     .no_effect(BOUNDED_WAITS),
 ];

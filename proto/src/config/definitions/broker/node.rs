@@ -10,8 +10,8 @@ pub(super) static DEFS: &[ConfigDef] = &[
     list(
         "process.roles",
         "",
-        "What this process is: `broker`, `controller`, or both; and with a broker also `connect`, \
-         which runs connectors.",
+        "The roles of this process: `broker`, `controller`, or both. A broker may also have the role \
+         `connect`, which runs connectors.",
     )
     .valid(Valid::EachOf(&["broker", "controller", "connect"]))
     .high(),
@@ -32,16 +32,16 @@ pub(super) static DEFS: &[ConfigDef] = &[
     list(
         "controller.quorum.voters",
         "",
-        "The voters of the metadata quorum, as `id@host:port`, comma separated. The first start of \
-         a cluster takes all of them.",
+        "The voters of the metadata quorum, as `id@host:port`, comma separated. All of them must be running \
+         when the cluster first starts.",
     )
     .high(),
     list(
         "controller.quorum.bootstrap.servers",
         "",
-        "The controllers, all of them, as `host:port`: where there is no `controller.quorum.voters` \
-         they are asked for their ids. A process that is broker and controller and names only one \
-         address is a cluster of its own.",
+        "All controllers, as `host:port`. Without `controller.quorum.voters`, their ids are discovered from \
+         these addresses. A combined broker and controller that names only one address forms a single-node \
+         cluster.",
     )
     .high(),
     boolean(
@@ -50,11 +50,11 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Whether a new controller adds itself to the voters.",
     )
     .low()
-    .not_built("controllers that join the quorum by themselves"),
+    .not_built("automatic joining of the controller quorum"),
     int(
         "controller.quorum.election.timeout.ms",
         "1000",
-        "How long a controller waits to hear from a leader before it stands for election.",
+        "How long a controller waits to hear from a leader before it starts an election.",
     )
     .at_least(1)
     .high()
@@ -78,21 +78,21 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "controller.quorum.append.linger.ms",
         "25",
-        "How long the leader gathers metadata records before it syncs them.",
+        "How long the leader batches metadata records before it syncs them.",
     )
     .at_least(0)
-    .no_effect("writes are gathered while the previous one syncs"),
+    .no_effect("writes are batched while the previous one syncs"),
     int(
         "controller.quorum.request.timeout.ms",
         "2000",
-        "How long a controller waits for the answer of another.",
+        "Timeout of requests between controllers.",
     )
     .at_least(0)
     .no_effect(FIXED_QUORUM),
     int(
         "controller.quorum.retry.backoff.ms",
         "20",
-        "The wait before a failed request to the quorum is tried again.",
+        "Retry backoff of requests to the quorum.",
     )
     .at_least(0)
     .low()
@@ -140,13 +140,13 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "broker.heartbeat.interval.ms",
         "2000",
-        "How often a broker tells the controller that it is alive.",
+        "Interval of a broker's heartbeats to the controller.",
     )
     .at_least(1),
     int(
         "broker.session.timeout.ms",
         "9000",
-        "How long a broker may be silent before the controller fences it.",
+        "Time without a heartbeat after which the controller fences a broker.",
     )
     .at_least(1),
     long(
@@ -159,32 +159,31 @@ pub(super) static DEFS: &[ConfigDef] = &[
     boolean(
         "controlled.shutdown.enable",
         "true",
-        "Whether a broker hands its leaderships over before it stops.",
+        "Whether a broker transfers its leaderships before it stops.",
     ),
     int(
         "ottla.shutdown.wait.ms",
         "0",
-        "How long a node that is asked to stop goes on for want of others: while replicas of what it has, or voters of the \
-         metadata quorum, are gone or behind elsewhere. A key of Ottla.",
+        "How long a controlled shutdown waits while other replicas of this node's partitions, or other \
+         voters of the metadata quorum, are offline or lagging. Specific to Ottla.",
     )
     .at_least(0),
     boolean(
         "delete.topic.enable",
         "true",
-        "Whether topics may be deleted. If not, DeleteTopics answers TOPIC_DELETION_DISABLED.",
+        "Whether topics may be deleted. If not, DeleteTopics returns TOPIC_DELETION_DISABLED.",
     )
     .high(),
     boolean(
         "auto.leader.rebalance.enable",
         "true",
-        "Whether leaderships move back to the preferred replicas by themselves.",
+        "Whether leadership returns to the preferred replicas automatically.",
     )
     .high(),
     int(
         "leader.imbalance.check.interval.seconds",
         "300",
-        "How often a broker looks for leaderships to move back: those whose preferred replica has been in \
-         sync for 10 seconds.",
+        "How often a broker returns leadership to preferred replicas that have been in sync for 10 seconds.",
     )
     .at_least(1)
     .high(),
@@ -212,15 +211,15 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .no_effect(super::THREADS),
     text_unset(
         "metadata.log.dir",
-        "Where the metadata log lives.",
+        "The directory of the metadata log.",
     )
     .high()
     .no_effect("the metadata log is in the database of `log.dirs`"),
     long(
         "metadata.log.max.record.bytes.between.snapshots",
         "20971520",
-        "Bytes of metadata records after which a snapshot is taken. The log then begins behind what \
-         it covers.",
+        "Bytes of metadata records after which a snapshot is taken. Records that the snapshot covers are \
+         then deleted.",
     )
     .at_least(1)
     .high(),
@@ -275,7 +274,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     )
     .at_least(0)
     .low()
-    .no_effect("an idle quorum keeps in touch by Raft heartbeats"),
+    .no_effect("an idle quorum uses Raft heartbeats"),
     int_unset(
         "internal.metadata.log.segment.bytes",
         "The size of a file of the metadata log, for Kafka's own tests.",
@@ -319,46 +318,46 @@ pub(super) static DEFS: &[ConfigDef] = &[
     text(
         "ottla.metrics.listener",
         "127.0.0.1:9644",
-        "Where metrics are served over HTTP, as `host:port`; empty serves none. A key of Ottla.",
+        "Where metrics are served over HTTP, as `host:port`; empty disables the listener. Specific to Ottla.",
     ),
     text_unset(
         "ottla.connect.config",
-        "With the role `connect`: a file with the keys of Kafka Connect's distributed worker. Without \
-         it the REST API listens on port 8083 and the rest is as in docs/connect.md. A key of Ottla.",
+        "With the role `connect`: a properties file for a Kafka Connect distributed worker. Without it, the \
+         REST API listens on port 8083 and the defaults in docs/connect.md apply. Specific to Ottla.",
     ),
     text(
         "ottla.log.format",
         "auto",
-        "How log lines are written: `human`, `json`, or `auto`, which is `human` on a terminal \
-         and `json` elsewhere. A key of Ottla.",
+        "Log format: `human`, `json`, or `auto`, which is `human` on a terminal and `json` elsewhere. \
+         Specific to Ottla.",
     )
     .valid(Valid::OneOf(&["human", "json", "auto"])),
     long_unset(
         "ottla.memory.bytes",
-        "Memory that the process may use: memtables, caches, queued records, requests, fetches and \
-         compaction share it. Unset: half of the machine's or the control group's memory, at most 2 \
-         GiB. A key of Ottla.",
+        "Memory budget of the process, shared by memtables, caches, queued records, requests, fetches and \
+         compaction. If unset: half of the machine's or the cgroup's memory, at most 2 GiB. Specific to \
+         Ottla.",
     )
     .at_least(MIN_MEMORY_BYTES as i64),
     long(
         "ottla.disk.reserve.bytes",
         "-1",
-        "Disk space that new records leave free, beyond what is still to be flushed from memory. \
-         Below it they are refused with KAFKA_STORAGE_ERROR, which clients retry; deletes, \
-         retention and reads go on, and so do offset commits until half of the reserve is used, and \
-         then fail with COORDINATOR_NOT_AVAILABLE, which clients retry, too. -1 is 5 % of the volume, at least 64 MiB and at \
-         most 4 GiB. A key of Ottla.",
+        "Disk space to keep free, in addition to the data still to be flushed from memory. Below it, new \
+         records are refused with KAFKA_STORAGE_ERROR, which clients retry; deletes, retention and reads \
+         continue. Offset commits continue until half of the reserve is used and then fail with \
+         COORDINATOR_NOT_AVAILABLE, which clients also retry. -1 is 5 % of the volume, at least 64 MiB and \
+         at most 4 GiB. Specific to Ottla.",
     )
     .valid(Valid::AtLeast(-1)),
     boolean(
         "ottla.storage.accept.loss",
         "false",
-        "Whether to start although acknowledged data is missing from the data folder, without what \
-         is lost. Without it such a start is refused and says where the damage is. Every record that \
-         is whole is served; batches without records take the offsets of lost ones, and of damaged ones \
-         that no other replica has, and the log names them. The damaged write-ahead logs are kept aside. \
-         In a cluster, what other brokers have is copied from them anew, once they are seen to get on \
-         without this one, and partitions whose only replica was on another disk of this broker begin anew, \
-         empty: see first that it is not merely unmounted. Needed for one start. A key of Ottla.",
+        "Whether to start even though acknowledged data is missing from the data directory. If false, the \
+         broker refuses to start and reports where the corruption is. If true, every intact record is \
+         served. Empty batches replace lost batches, and corrupt ones that no other replica has; their \
+         offsets are logged. The corrupt write-ahead logs are saved. In a cluster, data that other brokers \
+         hold is copied from them again once they have a leader without this broker. Partitions whose only \
+         replica was on a previous disk of this broker are recreated empty, so first check that the disk is \
+         not just unmounted. Needed for one start only. Specific to Ottla.",
     ),
 ];

@@ -69,14 +69,14 @@ pub(super) static DEFS: &[ConfigDef] = &[
     long(
         "replica.high.watermark.checkpoint.interval.ms",
         "5000",
-        "How often Kafka writes the high watermarks down.",
+        "How often Kafka checkpoints high watermarks.",
     )
     .high()
     .no_effect("the high watermark is Raft's commit index"),
     int(
         "replica.socket.timeout.ms",
         "30000",
-        "How long a follower waits for an answer.",
+        "Socket timeout of a follower's requests.",
     )
     .high()
     .no_effect(RAFT_STREAMS),
@@ -90,22 +90,23 @@ pub(super) static DEFS: &[ConfigDef] = &[
     boolean(
         "ottla.broker.drain",
         "false",
-        "Whether the broker is to be emptied: it hands over what it leads, takes no new replicas, and those \
-         that it has move to other brokers. `ottla broker drain` sets it. A key of Ottla.",
+        "Whether to drain the broker: it transfers its leaderships, takes no new replicas, and its replicas \
+         are reassigned to other brokers. `ottla broker drain` sets it. Specific to Ottla.",
     )
     .per_broker(),
     long(
         "ottla.broker.replace.after.ms",
         "1800000",
-        "A broker that has been gone for so long is replaced: its replicas are made anew on other brokers, \
-         where there are any. -1: never. A key of Ottla.",
+        "Time after which the replicas of an offline broker are recreated on other brokers, if there are \
+         any. -1 is never. Specific to Ottla.",
     )
     .valid(Valid::AtLeast(-1))
     .cluster_wide(),
     boolean(
         "ottla.rebalance.enable",
         "true",
-        "Whether replicas move by themselves to brokers that have fewer, such as new ones. A key of Ottla.",
+        "Whether replicas are reassigned automatically to brokers that have fewer, such as new ones. \
+         Specific to Ottla.",
     )
     .cluster_wide(),
     class_unset(
@@ -118,28 +119,28 @@ pub(super) static DEFS: &[ConfigDef] = &[
             "org.apache.kafka.common.replica.LeaderSelector",
             RACK_AWARE_SELECTOR,
         ],
-        "a Java class can't be loaded",
+        "Java classes cannot be loaded",
     ),
     int(
         "replication.quota.window.num",
         "11",
-        "Samples that a replication throttle looks back on.",
+        "Number of samples for replication quotas.",
     )
     .at_least(1)
     .low()
-    .no_effect("a throttle goes by bytes since the last one, not by samples"),
+    .no_effect("throttling counts bytes and uses no samples"),
     int(
         "replication.quota.window.size.seconds",
         "1",
-        "The length of such a sample.",
+        "Length of a sample for replication quotas.",
     )
     .at_least(1)
     .low()
-    .no_effect("a throttle goes by bytes since the last one, not by samples"),
+    .no_effect("throttling counts bytes and uses no samples"),
     int(
         "alter.log.dirs.replication.quota.window.num",
         "11",
-        "Samples that a throttle between directories looks back on.",
+        "Number of samples for quotas on moves between log directories.",
     )
     .at_least(1)
     .low()
@@ -147,7 +148,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "alter.log.dirs.replication.quota.window.size.seconds",
         "1",
-        "The length of such a sample.",
+        "Length of a sample for quotas on moves between log directories.",
     )
     .at_least(1)
     .low()
@@ -155,15 +156,15 @@ pub(super) static DEFS: &[ConfigDef] = &[
     long(
         "leader.replication.throttled.rate",
         "9223372036854775807",
-        "Bytes a second of old records that leave this broker for other replicas, all together: those that are new, \
-         or were away. While it has its default, only the first copies for new replicas are bounded, to 100 MiB a second.",
+        "Maximum total bytes per second of old records that this broker sends to new or recovering replicas. \
+         At the default, only the initial copies for new replicas are limited, to 100 MiB per second.",
     )
     .at_least(0)
     .per_broker(),
     long(
         "follower.replication.throttled.rate",
         "9223372036854775807",
-        "Bytes a second that throttled replicas on this broker read.",
+        "Maximum bytes per second that throttled replicas on this broker read.",
     )
     .at_least(0)
     .per_broker()
@@ -171,7 +172,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     long(
         "replica.alter.log.dirs.io.max.bytes.per.second",
         "9223372036854775807",
-        "Bytes a second that move between directories.",
+        "Maximum bytes per second moved between log directories.",
     )
     .at_least(0)
     .per_broker()
@@ -179,7 +180,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "quota.window.num",
         "11",
-        "Samples that a client quota looks back on.",
+        "Number of samples for client quotas.",
     )
     .at_least(1)
     .low()
@@ -187,7 +188,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "quota.window.size.seconds",
         "1",
-        "The length of such a sample.",
+        "Length of a sample for client quotas.",
     )
     .at_least(1)
     .low()
@@ -195,7 +196,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "controller.quota.window.num",
         "11",
-        "Samples that a quota of topic changes looks back on.",
+        "Number of samples for controller mutation quotas.",
     )
     .at_least(1)
     .low()
@@ -203,7 +204,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "controller.quota.window.size.seconds",
         "1",
-        "The length of such a sample.",
+        "Length of a sample for controller mutation quotas.",
     )
     .at_least(1)
     .low()
@@ -221,14 +222,14 @@ pub(super) static DEFS: &[ConfigDef] = &[
     )
     .low()
     .no_effect(NO_JVM_METRICS),
-    int("metrics.num.samples", "2", "Samples behind a metric.")
+    int("metrics.num.samples", "2", "Number of samples per metric.")
         .at_least(1)
         .low()
         .no_effect(NO_JVM_METRICS),
     text(
         "metrics.recording.level",
         "INFO",
-        "How many metrics are kept.",
+        "The metrics recording level.",
     )
     .valid(Valid::OneOf(&["INFO", "DEBUG", "TRACE"]))
     .low()
@@ -244,14 +245,14 @@ pub(super) static DEFS: &[ConfigDef] = &[
     list(
         "kafka.metrics.reporters",
         "",
-        "Java classes that report the older kind of metrics.",
+        "Java classes that report Yammer metrics.",
     )
     .low()
     .no_effect(NO_JVM_METRICS),
     int(
         "kafka.metrics.polling.interval.secs",
         "10",
-        "How often those are polled.",
+        "Polling interval of the Yammer metrics reporters.",
     )
     .at_least(1)
     .low()

@@ -18,7 +18,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     list(
         "sasl.enabled.mechanisms",
         "GSSAPI",
-        "The SASL mechanisms on offer.",
+        "The enabled SASL mechanisms.",
     )
     .not_built(SASL),
     password("sasl.jaas.config", "The JAAS login of a SASL mechanism.").not_built(SASL),
@@ -48,7 +48,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     double(
         "sasl.kerberos.ticket.renew.jitter",
         "0.05",
-        "A random part of the renewal time of tickets.",
+        "Jitter of the ticket renewal time.",
     )
     .not_built(SASL),
     double(
@@ -65,12 +65,12 @@ pub(super) static DEFS: &[ConfigDef] = &[
     class_unset("sasl.login.class", "A Java class that logs in.").not_built(SASL),
     int_unset(
         "sasl.login.connect.timeout.ms",
-        "How long connecting to the authority may take.",
+        "Timeout for connecting to the identity provider.",
     )
     .not_built(SASL),
     int_unset(
         "sasl.login.read.timeout.ms",
-        "How long an answer of the authority may take.",
+        "Timeout for a response of the identity provider.",
     )
     .not_built(SASL),
     short(
@@ -94,19 +94,19 @@ pub(super) static DEFS: &[ConfigDef] = &[
     double(
         "sasl.login.refresh.window.jitter",
         "0.05",
-        "A random part of that time.",
+        "Jitter of the login renewal time.",
     )
     .not_built(SASL),
     long(
         "sasl.login.retry.backoff.ms",
         "100",
-        "The wait after a failed login.",
+        "Initial retry backoff after a failed login.",
     )
     .not_built(SASL),
     long(
         "sasl.login.retry.backoff.max.ms",
         "10000",
-        "The longest that wait grows to.",
+        "Maximum retry backoff after a failed login.",
     )
     .not_built(SASL),
     text(
@@ -152,7 +152,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "sasl.oauthbearer.assertion.claim.exp.seconds",
         "300",
-        "How long assertions are good for.",
+        "How long assertions are valid.",
     )
     .not_built(SASL),
     text_unset(
@@ -169,7 +169,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "sasl.oauthbearer.assertion.claim.nbf.seconds",
         "60",
-        "From how long ago assertions are good.",
+        "How far in the past an assertion's validity starts.",
     )
     .not_built(SASL),
     text_unset(
@@ -199,12 +199,12 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .not_built(SASL),
     text_unset(
         "sasl.oauthbearer.client.credentials.client.id",
-        "The client id at the authority.",
+        "The client id at the identity provider.",
     )
     .not_built(SASL),
     password(
         "sasl.oauthbearer.client.credentials.client.secret",
-        "The client secret at the authority.",
+        "The client secret at the identity provider.",
     )
     .not_built(SASL),
     int(
@@ -238,18 +238,18 @@ pub(super) static DEFS: &[ConfigDef] = &[
     long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
         "100",
-        "The wait after a failed fetch of keys.",
+        "Initial retry backoff after a failed JWKS fetch.",
     )
     .not_built(SASL),
     long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
         "10000",
-        "The longest that wait grows to.",
+        "Maximum retry backoff after a failed JWKS fetch.",
     )
     .not_built(SASL),
     text_unset(
         "sasl.oauthbearer.jwks.endpoint.url",
-        "Where the authority's keys are.",
+        "The identity provider's JWKS endpoint.",
     )
     .not_built(SASL),
     class(
@@ -283,7 +283,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .not_built(SASL),
     text_unset(
         "sasl.oauthbearer.token.endpoint.url",
-        "Where tokens come from.",
+        "The identity provider's token endpoint.",
     )
     .not_built(SASL),
 ];

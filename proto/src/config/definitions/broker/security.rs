@@ -13,13 +13,13 @@ pub(super) static DEFS: &[ConfigDef] = &[
     text(
         "authorizer.class.name",
         "",
-        "The authorizer that checks ACLs; empty lets everybody do everything.",
+        "The authorizer that checks ACLs; empty allows all operations.",
     )
     .low()
     .not_built(ACLS),
     text_unset(
         "super.users",
-        "Principals whom no ACL holds back, semicolon separated.",
+        "Principals that bypass ACLs, semicolon separated.",
     )
     .low()
     .not_built(ACLS),
@@ -71,17 +71,17 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .at_least(1)
     .low()
     .not_built(TOKENS),
-    list("ssl.cipher.suites", "", "The cipher suites on offer.").not_built(TLS),
+    list("ssl.cipher.suites", "", "The enabled cipher suites.").not_built(TLS),
     text(
         "ssl.client.auth",
         "none",
-        "Whether clients must show a certificate.",
+        "Whether clients must present a certificate.",
     )
     .not_built(TLS),
     list(
         "ssl.enabled.protocols",
         "TLSv1.2,TLSv1.3",
-        "The TLS versions on offer.",
+        "The enabled TLS versions.",
     )
     .not_built(TLS),
     text(
@@ -92,7 +92,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .not_built(TLS),
     class_unset(
         "ssl.engine.factory.class",
-        "A Java class that makes TLS engines.",
+        "A Java class that creates TLS engines.",
     )
     .not_built(TLS),
     password("ssl.key.password", "The password of the private key.").not_built(TLS),

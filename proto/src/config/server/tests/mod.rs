@@ -115,12 +115,12 @@ fn what_is_in_effect_in_part_is_said_apart() {
     assert_eq!(
         notices_line(&notices).unwrap(),
         "accepted without effect: log.index.interval.bytes (records are rows of RocksDB, not \
-         segment files); in effect in part: transaction.state.log.num.partitions (transactions are \
-         not built yet; the topic exists only if a client asks for it by name)"
+         segment files); partly in effect: transaction.state.log.num.partitions (transactions are \
+         not supported yet; the topic exists only if a client asks for it by name)"
     );
     let (_, notices) = load(None, &[], &[topic]).unwrap();
     let line = notices_line(&notices).unwrap();
-    assert!(line.starts_with("in effect in part: "), "{line}");
+    assert!(line.starts_with("partly in effect: "), "{line}");
     assert_eq!(notices_line(&[]), None);
 }
 
@@ -259,11 +259,11 @@ fn every_mistake_is_reported_on_its_own_line() {
         "--override: nonsense: not of the form key=value".to_owned(),
         "--override: =1: not of the form key=value".into(),
         format!(
-            "server.properties:{}: log.retention.hours=abc: not a whole number",
+            "server.properties:{}: log.retention.hours=abc: not an integer",
             lines - 1
         ),
         format!(
-            "server.properties:{lines}: retention.ms is a config of topics; its default for all \
+            "server.properties:{lines}: retention.ms is a topic config; its default for all \
              topics is log.retention.ms"
         ),
         "environment KAFKA_CFG_NODE_ID: cfg.node.id is not a configuration key; did you mean \
@@ -272,7 +272,7 @@ fn every_mistake_is_reported_on_its_own_line() {
         "environment KAFKA_NUM_PARTITONS: num.partitons is not a configuration key; did you mean \
          num.partitions (KAFKA_NUM_PARTITIONS)?"
             .into(),
-        "environment KAFKA_SSL_KEY_PASSWORD: ssl.key.password=[hidden]: not built: TLS".into(),
+        "environment KAFKA_SSL_KEY_PASSWORD: ssl.key.password=[hidden]: not supported: TLS".into(),
         "--override: fetch.max.bytes=10: must be at least 1024".into(),
     ];
     assert_eq!(found, expected);

@@ -9,7 +9,7 @@ fn what_does_not_fit_together_is_refused() {
         (&["process.roles="], "process.roles: is required"),
         (
             &["process.roles=controller,connect"],
-            "process.roles: connect runs beside a broker",
+            "process.roles: the connect role requires the broker role",
         ),
         (
             &["process.roles=zookeeper"],
@@ -49,7 +49,7 @@ fn what_does_not_fit_together_is_refused() {
         ),
         (
             &["listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9094"],
-            "not built: TLS and SASL",
+            "not supported: TLS and SASL",
         ),
         (
             &["listeners=PLAINTEXT://:1,plaintext://:2,CONTROLLER://:3"],
@@ -61,14 +61,14 @@ fn what_does_not_fit_together_is_refused() {
         ),
         (
             &["advertised.listeners=PLAINTEXT://0.0.0.0:9092"],
-            "nobody can connect to 0.0.0.0",
+            "clients cannot connect to 0.0.0.0",
         ),
         (
             &[
                 "advertised.listeners=",
                 "listeners=PLAINTEXT://[::]:9092,CONTROLLER://:9093",
             ],
-            "nobody can connect to ::",
+            "clients cannot connect to ::",
         ),
         (
             &["inter.broker.listener.name=OTHER"],
@@ -76,7 +76,7 @@ fn what_does_not_fit_together_is_refused() {
         ),
         (
             &["inter.broker.listener.name=CONTROLLER"],
-            "CONTROLLER is a listener of controllers",
+            "CONTROLLER is a controller listener",
         ),
         (&["security.inter.broker.protocol=PLAINTEXT"], "only one of"),
         (
@@ -114,9 +114,12 @@ fn what_does_not_fit_together_is_refused() {
         ),
         (
             &["process.roles=broker"],
-            "CONTROLLER is a listener of controllers",
+            "CONTROLLER is a controller listener",
         ),
-        (&["process.roles=controller"], "it does not name PLAINTEXT"),
+        (
+            &["process.roles=controller"],
+            "which does not name PLAINTEXT",
+        ),
         (
             &[
                 "controller.listener.names=PLAINTEXT,CONTROLLER",
@@ -152,7 +155,7 @@ fn what_does_not_fit_together_is_refused() {
         (&["group.consumer.assignors="], "must name at least one"),
         (
             &["group.coordinator.rebalance.protocols=consumer"],
-            "must have classic in it",
+            "must include classic",
         ),
         (
             &["log.retention.ms=0"],
@@ -170,19 +173,19 @@ fn what_does_not_fit_together_is_refused() {
             &["replica.fetch.wait.max.ms=30001"],
             "30001 is more than replica.socket.timeout.ms",
         ),
-        (&["log.cleaner.threads=two"], "not a whole number"),
-        (&["log.retention.bytes=1.5"], "not a whole number"),
+        (&["log.cleaner.threads=two"], "not an integer"),
+        (&["log.retention.bytes=1.5"], "not an integer"),
         (
             &["group.consumer.migration.policy=sideways"],
             "must be one of: bidirectional",
         ),
         (
             &["listener.name.plaintext.num.io.threads=many"],
-            "not a whole number",
+            "not an integer",
         ),
         (
             &["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"],
-            "not built: authorization (ACLs)",
+            "not supported: authorization (ACLs)",
         ),
         (
             &["unclean.leader.election.enable=true"],
@@ -190,19 +193,19 @@ fn what_does_not_fit_together_is_refused() {
         ),
         (
             &["sasl.unheard.of=1"],
-            "sasl.unheard.of: not built: SASL authentication",
+            "sasl.unheard.of: not supported: SASL authentication",
         ),
         (
             &["listener.name.plaintext.ssl.keystore.location=/k"],
-            "not built: TLS",
+            "not supported: TLS",
         ),
         (
             &["listener.name.plaintext.plain.sasl.jaas.config=x"],
-            "listener.name.plaintext.plain.sasl.jaas.config=[hidden]: not built: SASL",
+            "listener.name.plaintext.plain.sasl.jaas.config=[hidden]: not supported: SASL",
         ),
         (
             &["listener.name.plaintext.max.connections=1"],
-            "not built: values per listener",
+            "not supported: values per listener",
         ),
         (
             &["listener.name.other.num.io.threads=1"],
