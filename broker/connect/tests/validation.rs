@@ -110,12 +110,12 @@ fn every_wrong_key_is_named() {
         (
             "value.converter",
             "io.confluent.connect.avro.AvroConverter",
-            "Converter io.confluent.connect.avro.AvroConverter is not supported: it needs a schema registry, which is not built",
+            "Converter io.confluent.connect.avro.AvroConverter is not supported: it needs a schema registry, which Ottla does not support",
         ),
         (
             "connector.plugin.version",
             "1",
-            "connector.plugin.version is not supported: there is one version of each plugin, the one that is built in",
+            "connector.plugin.version is not supported: each plugin has only its built-in version",
         ),
         (
             "transforms.mask.type",
@@ -135,7 +135,7 @@ fn every_wrong_key_is_named() {
         (
             "path.format",
             "year=YYYY",
-            "Invalid value year=YYYY for configuration path.format: 'r' is no letter of a date pattern; put text between single quotes",
+            "Invalid value year=YYYY for configuration path.format: 'r' is not a date pattern letter; put text between single quotes",
         ),
         (
             "flush.size",
@@ -161,7 +161,7 @@ fn the_answer_has_kafka_connects_shape() {
     let tasks = serde_json::json!({
         "definition": {
             "name": "tasks.max", "type": "INT", "required": false, "default_value": "1",
-            "importance": "HIGH", "documentation": "Tasks of this connector at most.",
+            "importance": "HIGH", "documentation": "Maximum number of tasks for this connector.",
             "group": "Common", "width": "SHORT", "display_name": "Tasks max", "dependents": [],
             "order_in_group": 4
         },

@@ -281,14 +281,14 @@ async fn damage_of_every_kind_is_caught_and_named() {
         let after = middle + 1;
         let named = at(
             after,
-            &format!("manifest {middle} is missing: this is {after}"),
+            &format!("manifest {middle} is missing: found {after} instead"),
         );
         assert_eq!(removed.damages()[0], named, "{removed}");
 
         // The last one's absence shows in its objects, or in the hash that was kept.
         let cut = damaged(&seaweed, &[key_of(last)], None, &[]);
         assert_eq!(cut.code, 1, "{cut}");
-        assert!(cut.damages()[0].ends_with("no manifest names it"), "{cut}");
+        assert!(cut.damages()[0].ends_with("no manifest lists it"), "{cut}");
         let mut tail = vec![key_of(last)];
         for object in chain[last]["objects"].as_array().expect("objects") {
             tail.push(format!(
@@ -299,7 +299,7 @@ async fn damage_of_every_kind_is_caught_and_named() {
         let cut = damaged(&seaweed, &tail, None, &with_heads);
         assert_eq!(cut.code, 1, "{cut}");
         assert!(
-            cut.damages()[0].starts_with(&at(last, "it is missing, and its SHA-256 was kept")),
+            cut.damages()[0].starts_with(&at(last, "it is missing although it is a saved head")),
             "{cut}"
         );
 
@@ -333,7 +333,7 @@ async fn damage_of_every_kind_is_caught_and_named() {
         seaweed.overwrite("letters/ledger/more.json", b"{}");
         let more = verify(&target, &seaweed, &[]);
         seaweed.delete("letters/ledger/more.json");
-        let named = "object ledger/more.json is in the store, and no manifest names it";
+        let named = "object ledger/more.json is in the store, but no manifest lists it";
         assert_eq!((more.code, more.damages()), (1, vec![named]), "{more}");
         assert_eq!(
             verify(&target, &seaweed, &with_heads).code,
@@ -343,7 +343,10 @@ async fn damage_of_every_kind_is_caught_and_named() {
 
         let above = verify(&seaweed.target(""), &seaweed, &[]);
         assert_eq!(above.code, 2, "{above}");
-        assert!(above.text.contains("letters in it has"), "{above}");
+        assert!(
+            above.text.contains("try its subdirectory letters"),
+            "{above}"
+        );
     })
     .await;
 }
@@ -485,7 +488,7 @@ async fn a_chain_in_the_way_stops_the_task_with_a_message() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let log = worker.log();
-        assert!(log.contains("is there already, of offsets 0 to "), "{log}");
+        assert!(log.contains("already exists for offsets 0 to "), "{log}");
         assert_eq!(worker.stop(), 0, "{}", worker.log());
         assert_eq!(seaweed.list(), before);
         let verified = verify(&seaweed.target("letters"), &seaweed, &[]);

@@ -88,7 +88,7 @@ async fn a_connector_begins_at_any_time_or_offset_and_shows_when_it_is_live() {
             .expect("ottla runs");
         let text = String::from_utf8_lossy(&watched.stdout).into_owned();
         assert!(
-            watched.status.success() && text.ends_with("live: all is delivered that was there\n"),
+            watched.status.success() && text.ends_with("live: the backlog is delivered\n"),
             "{text}"
         );
         assert_eq!(changed.taken().len(), 24);

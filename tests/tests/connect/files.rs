@@ -185,7 +185,7 @@ fn wrong_keys_are_named_with_the_nearest_right_one() {
         "Configuration is not defined: s3.bucket.nam. Did you mean s3.bucket.name?",
         "Missing required configuration \"s3.bucket.name\"",
         "Invalid value 0 for configuration flush.size",
-        "not supported: JsonFormat, ParquetFormat and ByteArrayFormat are built",
+        "not supported: use JsonFormat, ParquetFormat or ByteArrayFormat",
         "consumer.interceptor.classes is not supported",
         "s3.acl.canned is not supported",
     ] {
@@ -206,14 +206,18 @@ fn keys_of_opensearch_that_do_not_go_together_are_refused() {
         (
             aiven,
             "data.stream.enabled=true\nindex.write.method=upsert\n",
-            "data streams take no upsert",
+            "data streams do not support upsert",
         ),
         (
             aiven,
             "index.write.method=upsert\nkey.ignore=true\n",
             "upsert needs the record's key as id",
         ),
-        (aiven, "connection.username=u\n", "set both or not at all"),
+        (
+            aiven,
+            "connection.username=u\n",
+            "set both connection.username and",
+        ),
         (
             aiven,
             "index.name=a-%{+QQ}\n",
@@ -222,14 +226,14 @@ fn keys_of_opensearch_that_do_not_go_together_are_refused() {
         (
             aiven,
             "connection.ssl.truststore.type=JKS\n",
-            "Java key stores are not read",
+            "Java key stores are not supported",
         ),
         (
             confluent,
             "data.stream.type=logs\n",
-            "set both or not at all",
+            "set both data.stream.type and",
         ),
-        (confluent, "proxy.host=p\n", "proxies are not built"),
+        (confluent, "proxy.host=p\n", "proxies are not supported"),
         (confluent, "batch.sise=3\n", "Did you mean batch.size?"),
     ] {
         let (passes, said) = with(class, more);
@@ -250,7 +254,7 @@ fn cloud_metadata_is_refused() {
         ),
         (
             "s3.bucket.name=169.254.169.254/x\ns3.path.style.access.enabled=false\n",
-            "the bucket 169.254.169.254/x has more than letters",
+            "the bucket 169.254.169.254/x may contain only letters",
         ),
         (
             "s3.bucket.name=bbb\nconsumer.override.bootstrap.servers=b:9092,169.254.169.254:80\n",

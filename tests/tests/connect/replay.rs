@@ -86,7 +86,7 @@ async fn every_letter_is_sent_once_through_kills_and_second_calls() {
         worker.start();
         let few = ["--to", "20", "--where", "stage=VALUE_CONVERTER", "--where", "exception.message~serialization error"];
         let (done, text) = replay(&worker, "archive", &few);
-        assert!(done && text.contains("20 letters chosen, 0 left"), "{text}");
+        assert!(done && text.contains("20 dead letters selected, 0 left"), "{text}");
         assert_eq!(replayed(&seaweed).len(), 20);
         for _ in 0..kills {
             rest::call(&worker, "GET", "/", &serde_json::Value::Null);
@@ -102,7 +102,7 @@ async fn every_letter_is_sent_once_through_kills_and_second_calls() {
         assert_eq!(replayed(&seaweed), once);
         let objects = seaweed.list();
         let (done, text) = replay(&worker, "archive", &[]);
-        assert!(done && text.contains("0 letters chosen, 0 left"), "{text}");
+        assert!(done && text.contains("0 dead letters selected, 0 left"), "{text}");
         assert_eq!(seaweed.list(), objects);
         assert_eq!(worker.stop(), 0, "{}", worker.log());
     })
@@ -130,7 +130,7 @@ async fn a_letter_keeps_its_id_and_may_fail_again() {
         // It is refused once more: that is another letter.
         let (done, text) = replay(&worker, "a hook", &[]);
         assert!(
-            !done && text.contains("1 letters chosen, 0 left, 1 failed again"),
+            !done && text.contains("1 dead letters selected, 0 left, 1 failed again"),
             "{text}"
         );
         records(broker.address, "dead", 2).await;
@@ -141,13 +141,13 @@ async fn a_letter_keeps_its_id_and_may_fail_again() {
         worker.start();
         let (done, text) = replay(&worker, "a hook", &["--where", "stage=TASK_PUT"]);
         assert!(
-            done && text.contains("1 letters chosen, 0 left, 0 failed again"),
+            done && text.contains("1 dead letters selected, 0 left, 0 failed again"),
             "{text}"
         );
         let taken = kinder.taken();
         assert_eq!((taken.len(), &taken[0]["id"]), (1, &refused));
         let (done, text) = replay(&worker, "a hook", &[]);
-        assert!(done && text.contains("0 letters chosen"), "{text}");
+        assert!(done && text.contains("0 dead letters selected"), "{text}");
         let (done, text) = replay(&worker, "nobody", &[]);
         assert!(
             !done && text.contains("Connector nobody not found"),

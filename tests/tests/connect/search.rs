@@ -156,7 +156,7 @@ async fn a_key_is_a_document_and_an_offset_its_version() {
         assert_eq!(worker.stop(), 0, "{}", worker.log());
         let log = worker.log();
         assert!(
-            log.contains("again: 6 documents were there already, 0 were dropped"),
+            log.contains("again: 6 documents already existed, 0 were dropped"),
             "{log}"
         );
         assert!(!log.contains("failed"), "{log}");
@@ -282,7 +282,7 @@ async fn data_streams_upserts_and_refused_documents() {
         })
         .await;
 
-        let failed = "the document was refused: status 400 mapper_parsing_exception";
+        let failed = "the document was rejected: status 400 mapper_parsing_exception";
         wait_until("the task fails", || worker.log().contains(failed)).await;
         let log = worker.log();
         assert!(

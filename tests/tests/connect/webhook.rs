@@ -164,7 +164,7 @@ async fn nobody_is_led_to_a_host_that_is_not_allowed() {
         for (url, why) in [
             ("http://169.254.169.254/latest", "not in ottla.connect.allowed.hosts"),
             ("http://localhost:1/", "not in ottla.connect.allowed.hosts"),
-            ("ftp://127.0.0.1/", "no http:// or https:// address"),
+            ("ftp://127.0.0.1/", "not an http:// or https:// URL"),
         ] {
             let config = json!({
                 "connector.class": "WebhookSinkConnector", "topics": TOPIC, "http.url": url});

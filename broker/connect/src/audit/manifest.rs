@@ -118,9 +118,9 @@ pub enum ManifestError {
     TooLarge,
     #[error("the manifest cannot be read: {0}")]
     Malformed(String),
-    #[error("the manifest is of version {0}; {VERSION} is known")]
+    #[error("the manifest has version {0}; only version {VERSION} is supported")]
     Version(u32),
-    #[error("the manifest is not written as it was signed")]
+    #[error("the manifest is not in canonical form")]
     NotCanonical,
 }
 

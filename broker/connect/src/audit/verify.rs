@@ -28,13 +28,11 @@ pub struct Proof {
 pub enum Fault {
     #[error("{0}")]
     Unreadable(#[from] ManifestError),
-    #[error("manifest {expected} is missing: this is {found}")]
+    #[error("manifest {expected} is missing: found {found} instead")]
     ManifestMissing { expected: u64, found: u64 },
-    #[error("it does not follow the manifest before it: that one has been changed or replaced")]
+    #[error("it does not link to the previous manifest, which has been changed or replaced")]
     BrokenHash,
-    #[error(
-        "it is of another cluster, connector, topic or partition than its place in the chain says"
-    )]
+    #[error("it belongs to another cluster, connector, topic or partition than its chain")]
     OtherChain,
     #[error("it is not signed")]
     Unsigned,
@@ -48,9 +46,9 @@ pub enum Fault {
     Overlap { first: i64, last: i64 },
     #[error("its last offset {last} is below its first {first}")]
     BadRange { first: i64, last: i64 },
-    #[error("its counts sum to {sum}, its range has {range} offsets")]
+    #[error("its counts sum to {sum}, but its range has {range} offsets")]
     Sum { sum: u64, range: u64 },
-    #[error("its objects have {objects} records, it counts {written}")]
+    #[error("its objects have {objects} records, but it counts {written}")]
     Written { objects: u64, written: u64 },
     #[error("object {key} is named twice")]
     ObjectTwice { key: String },
@@ -67,9 +65,9 @@ pub enum Fault {
         found: String,
         bytes: u64,
     },
-    #[error("it has been replaced: its SHA-256 is {found}, and {kept} was kept")]
+    #[error("it has been replaced: its SHA-256 is {found}, but the saved head is {kept}")]
     OtherHead { kept: String, found: String },
-    #[error("it is missing, and its SHA-256 was kept: the chain has been cut off before it")]
+    #[error("it is missing although it is a saved head: the chain has been truncated")]
     CutOff,
 }
 

@@ -55,9 +55,9 @@ pub const CONFIG_MISMATCH: i16 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    #[error("it ends too early")]
+    #[error("unexpected end of data")]
     Short,
-    #[error("a text is not UTF-8")]
+    #[error("a string is not valid UTF-8")]
     Text,
     #[error("a count or a task is out of range")]
     Range,

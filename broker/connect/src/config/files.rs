@@ -47,9 +47,9 @@ pub enum FileError {
         name: String,
         inner: String,
     },
-    #[error("{file}: {key} must be a text, a number or a boolean")]
+    #[error("{file}: {key} must be a string, a number or a boolean")]
     NotFlat { file: String, key: String },
-    #[error("{file}: initial_state {state:?} is none of RUNNING, PAUSED, STOPPED")]
+    #[error("{file}: initial_state {state:?} is not one of RUNNING, PAUSED, STOPPED")]
     BadState { file: String, state: String },
     #[error("{first} and {second} both define the connector {name:?}")]
     Duplicate {
@@ -259,7 +259,7 @@ mod tests {
             ),
             (
                 r#"{"name":"a","x":[1]}"#,
-                "f: x must be a text, a number or a boolean",
+                "f: x must be a string, a number or a boolean",
             ),
             (
                 r#"{"name":"a","config":{"name":"b"}}"#,
@@ -271,7 +271,7 @@ mod tests {
             ),
             (
                 r#"{"name":"a","config":{},"initial_state":"ON"}"#,
-                "f: initial_state \"\\\"ON\\\"\" is none of RUNNING, PAUSED, STOPPED",
+                "f: initial_state \"\\\"ON\\\"\" is not one of RUNNING, PAUSED, STOPPED",
             ),
         ] {
             assert_eq!(parse("f", text).unwrap_err().to_string(), message);

@@ -183,7 +183,7 @@ impl Provider {
     fn get(&self, what: &str, lookup: &dyn Lookup) -> Result<String, String> {
         match self {
             Provider::Closed => Err(
-                "connectors made by REST have secrets of those providers that the worker names in \
+                "connectors created through REST can use only the providers listed in the worker's \
                  config.providers"
                     .into(),
             ),
@@ -211,7 +211,7 @@ impl Provider {
             Provider::Directory { allowed } => {
                 let (path, file) = path_and_key(what, allowed)?;
                 if file.contains(['/', '\\']) || file == ".." {
-                    return Err(format!("{file} is no file name"));
+                    return Err(format!("{file} is not a valid file name"));
                 }
                 let path = format!("{}/{file}", path.trim_end_matches('/'));
                 lookup.file(&path).map_err(|e| format!("file {path}: {e}"))
@@ -259,8 +259,8 @@ fn provider(name: &str, keys: &Props) -> Result<Provider, ConnectError> {
         }
         _ => {
             let message = format!(
-                "config.providers.{name}.class {class} is not supported: EnvVarConfigProvider, \
-                 FileConfigProvider and DirectoryConfigProvider are"
+                "config.providers.{name}.class {class} is not supported: use EnvVarConfigProvider, \
+                 FileConfigProvider or DirectoryConfigProvider"
             );
             return Err(ConnectError::config(message));
         }

@@ -30,11 +30,11 @@ impl std::str::FromStr for Start {
         for part in text.split(',').map(str::trim) {
             let (place, offset) = entry(part).ok_or_else(|| {
                 format!(
-                    "{part} is none of earliest, latest, a time like 2026-03-01T12:00Z, topic:partition:offset"
+                    "{part} is not one of earliest, latest, a time like 2026-03-01T12:00Z, topic:partition:offset"
                 )
             })?;
             if offsets.insert(place, offset).is_some() {
-                return Err(format!("{part}: its topic-partition is there twice"));
+                return Err(format!("{part}: the topic-partition occurs twice"));
             }
         }
         Ok(Start::Offsets(offsets))

@@ -55,7 +55,7 @@ fn class(name: &str, header: bool) -> Result<Class, ConnectError> {
         "SimpleHeaderConverter" if header => Class::SimpleHeader,
         "AvroConverter" | "JsonSchemaConverter" | "ProtobufConverter" => {
             return refuse(&format!(
-                "Converter {name} is not supported: it needs a schema registry, which is not built"
+                "Converter {name} is not supported: it needs a schema registry, which Ottla does not support"
             ));
         }
         simple => match primitive::Number::of_class(simple) {

@@ -98,7 +98,10 @@ pub(super) fn as_it_was(copy: &RawRecord) -> RawRecord {
 pub struct Replayed(HashMap<LetterKey, i64>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this connector has replayed {LETTERS_MAX} letters: delete its replay topic to begin anew")]
+#[error(
+    "this connector has replayed the maximum of {LETTERS_MAX} dead letters: delete its replay topic to reset \
+    the count"
+)]
 pub struct TooMany;
 
 impl Replayed {
@@ -165,7 +168,8 @@ impl std::str::FromStr for Condition {
 
     fn from_str(text: &str) -> Result<Condition, String> {
         let at = text.find(['=', '~']).filter(|at| *at > 0);
-        let at = at.ok_or_else(|| format!("{text} is not as HEADER=VALUE or HEADER~PART"))?;
+        let at =
+            at.ok_or_else(|| format!("{text} is not of the form HEADER=VALUE or HEADER~PART"))?;
         Ok(Condition {
             header: text[..at].to_owned(),
             text: text[at + 1..].to_owned(),

@@ -24,9 +24,9 @@ pub enum IndexNameError {
     Unknown(String),
     #[error("%{{+{0}}}: {1}")]
     Pattern(String, PatternError),
-    #[error("the record has no time, which the index's name asks for")]
+    #[error("the record has no timestamp, which the index name requires")]
     NoTime,
-    #[error("{0:?} cannot be an index: {1}")]
+    #[error("{0:?} is not a valid index name: {1}")]
     Invalid(String, &'static str),
 }
 

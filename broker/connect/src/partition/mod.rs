@@ -81,8 +81,8 @@ pub fn partitioner(settings: &Settings) -> Result<Partitioner, ConnectError> {
         )),
         "TimeBasedPartitioner" => time_based(format, duration),
         other => Err(ConnectError::config(format!(
-            "partitioner.class {other} is not supported: DefaultPartitioner, FieldPartitioner, \
-             TimeBasedPartitioner, DailyPartitioner and HourlyPartitioner are"
+            "partitioner.class {other} is not supported: use DefaultPartitioner, FieldPartitioner, \
+             TimeBasedPartitioner, DailyPartitioner or HourlyPartitioner"
         ))),
     }
 }
@@ -97,7 +97,7 @@ fn extractor(settings: &Settings) -> Result<TimestampExtractor, ConnectError> {
             settings.required_text("timestamp.field").to_owned(),
         )),
         _ => Err(ConnectError::config(format!(
-            "timestamp.extractor {name} is not supported: Wallclock, Record and RecordField are"
+            "timestamp.extractor {name} is not supported: use Wallclock, Record or RecordField"
         ))),
     }
 }

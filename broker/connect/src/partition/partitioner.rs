@@ -81,7 +81,7 @@ fn part(name: &str, value: &Value) -> Result<String, ConnectError> {
     text.ok_or_else(|| {
         let kind = value.type_name();
         ConnectError::data(format!(
-            "Error encoding partition: field {name} of type {kind} makes no path"
+            "Error encoding partition: field {name} of type {kind} cannot be part of a path"
         ))
     })
 }

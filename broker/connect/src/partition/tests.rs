@@ -123,9 +123,9 @@ fn what_a_partitioner_needs_is_said() {
         ),
         (
             vec![("path.format", "year=YYYY")],
-            "is no letter of a date pattern",
+            "is not a date pattern letter",
         ),
-        (vec![("timezone", "Nowhere")], "is no time zone"),
+        (vec![("timezone", "Nowhere")], "is not a time zone"),
         (vec![("path.fromat", "x")], "Did you mean path.format?"),
         (
             vec![

@@ -84,7 +84,7 @@ pub struct Commit {
 pub enum PlanError {
     #[error("the offset's metadata is of a newer version: {0:.20}")]
     Newer(String),
-    #[error("the offset's metadata is damaged")]
+    #[error("the offset's metadata is corrupt")]
     Damaged,
 }
 

@@ -80,7 +80,7 @@ impl Zone {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no time zone: a name such as Europe/Paris, or an offset such as +02:00")]
+#[error("{0:?} is not a time zone: use a name such as Europe/Paris, or an offset such as +02:00")]
 pub struct ZoneError(String);
 
 impl FromStr for Zone {

@@ -108,17 +108,17 @@ impl FromStr for Locale {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
-    #[error("{0:?} is no letter of a date pattern; put text between single quotes")]
+    #[error("{0:?} is not a date pattern letter; put text between single quotes")]
     UnknownLetter(char),
-    #[error("a single quote has no other to end the text")]
+    #[error("a single quote is not closed")]
     OpenQuote,
     #[error("the pattern is empty")]
     Empty,
-    #[error("{0:?} is no language tag such as en-US")]
+    #[error("{0:?} is not a language tag such as en-US")]
     BadLocale(String),
-    #[error("names of months, days and eras are built in English, not for locale {0:?}")]
+    #[error("names of months, days and eras are available only in English, not for locale {0:?}")]
     NamesNotBuilt(String),
-    #[error("{0:?} asks for the long name of a time zone, which is not built")]
+    #[error("{0:?} asks for the long name of a time zone, which is not supported")]
     LongZoneName(String),
     #[error("the pattern is longer than {MAX_PATTERN_BYTES} bytes")]
     TooLong,

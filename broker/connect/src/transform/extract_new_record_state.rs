@@ -20,9 +20,9 @@ pub(super) const TABLE: &[Definition] = &[
     low("drop.tombstones", Kind::Boolean, NULL, "Debezium 2: whether tombstones are dropped."),
     low("add.fields", Kind::List, text(""), "What of the event goes into fields: op, ts_ms, source.lsn, table:name. Without a struct before the dot, from source.")
         .check(Check::By(references)),
-    low("add.fields.prefix", Kind::String, text("__"), "What stands before the names of those fields."),
+    low("add.fields.prefix", Kind::String, text("__"), "Prefix for the names of added fields."),
     low("add.headers", Kind::List, text(""), "What of the event goes into headers.").check(Check::By(references)),
-    low("add.headers.prefix", Kind::String, text("__"), "What stands before the names of those headers."),
+    low("add.headers.prefix", Kind::String, text("__"), "Prefix for the names of added headers."),
     low("route.by.field", Kind::String, text(""), "Field of the row whose value becomes the topic."),
     low("drop.fields.header.name", Kind::String, NULL, "Header with names of fields to drop.").refused(NOT_BUILT),
     low("drop.fields.from.key", Kind::Boolean, NULL, "Whether they are dropped from the key too.").refused(NOT_BUILT),

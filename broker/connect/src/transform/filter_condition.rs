@@ -27,7 +27,7 @@ pub(super) const TABLE: &[Definition] = &[
         "missing.or.null.behavior",
         Kind::String,
         text("fail"),
-        "What a record is of which the path leads nowhere: an error (fail), kept (include) or dropped (exclude).",
+        "How to handle a record in which the path matches nothing: fail, include or exclude.",
     )
     .one_of(&["fail", "include", "exclude"]),
 ];

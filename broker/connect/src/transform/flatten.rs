@@ -10,7 +10,7 @@ pub(super) const TABLE: &[Definition] = &[medium(
     "delimiter",
     Kind::String,
     text("."),
-    "What stands between the joined names.",
+    "Delimiter between the joined names.",
 )];
 
 const PURPOSE: &str = "flattening";

@@ -15,7 +15,7 @@ pub const CLIENT_PREFIXES: &[&str] = &[
     "admin.override.",
 ];
 
-const ONE_LOADER: &str = "there is one version of each plugin, the one that is built in";
+const ONE_LOADER: &str = "each plugin has only its built-in version";
 
 pub const CONNECTOR: &[Definition] = &[
     high("name", Kind::String, REQUIRED, "Name of the connector, unique among all connectors of the workers.")
@@ -26,10 +26,10 @@ pub const CONNECTOR: &[Definition] = &[
     low("connector.plugin.version", Kind::String, NULL, "Version of the connector's plugin.")
         .shown(COMMON, Medium, "Connector version")
         .refused(ONE_LOADER),
-    high("tasks.max", Kind::Int, text("1"), "Tasks of this connector at most.")
+    high("tasks.max", Kind::Int, text("1"), "Maximum number of tasks for this connector.")
         .check(Check::AtLeast(1))
         .shown(COMMON, Short, "Tasks max"),
-    low("tasks.max.enforce", Kind::Boolean, text("true"), "Whether tasks.max is kept when a connector asks for more tasks.")
+    low("tasks.max.enforce", Kind::Boolean, text("true"), "Whether tasks.max is enforced when a connector asks for more tasks.")
         .shown(COMMON, Short, "Enforce tasks max")
         .without_effect("no connector here asks for more tasks than tasks.max"),
     low("key.converter", Kind::Class, NULL, "Converter of record keys; the worker's if not set.")
@@ -44,17 +44,17 @@ pub const CONNECTOR: &[Definition] = &[
     low("transforms", Kind::List, text(""), "Aliases of the transforms that records go through, in this order.")
         .check(Check::Aliases)
         .shown("Transforms", Long, "Transforms"),
-    low("predicates", Kind::List, text(""), "Aliases of the predicates that transforms may ask.")
+    low("predicates", Kind::List, text(""), "Aliases of the predicates that transforms may use.")
         .check(Check::Aliases)
         .shown("Predicates", Long, "Predicates"),
     low("config.action.reload", Kind::String, text("restart"), "What to do when a config provider says that a value has changed.")
         .one_of(&["none", "restart"])
         .shown(COMMON, Medium, "Reload Action")
-        .without_effect("the providers that are built announce no changes"),
-    medium("errors.retry.timeout", Kind::Long, text("0"), "Milliseconds for which a failed operation is tried again; -1 is forever, 0 is not at all.")
+        .without_effect("the built-in providers do not report changes"),
+    medium("errors.retry.timeout", Kind::Long, text("0"), "Milliseconds for which a failed operation is retried; -1 is forever, 0 disables retries.")
         .check(Check::AtLeast(-1))
         .shown(ERRORS, Medium, "Retry Timeout for Errors"),
-    medium("errors.retry.delay.max.ms", Kind::Long, text("60000"), "Longest pause between two tries.")
+    medium("errors.retry.delay.max.ms", Kind::Long, text("60000"), "Maximum delay between retries.")
         .check(Check::AtLeast(1))
         .shown(ERRORS, Medium, "Maximum Delay Between Retries for Errors"),
     medium("errors.tolerance", Kind::String, text("none"), "none: any error fails the task. all: records with errors are skipped.")
@@ -74,7 +74,7 @@ pub const CONNECTOR: &[Definition] = &[
         .shown(COMMON, Medium, "Start"),
     medium("errors.deadletterqueue.topic.name", Kind::String, text(""), "Topic for records that failed; none if empty.")
         .shown(ERRORS, Medium, "Dead Letter Queue Topic Name"),
-    medium("errors.deadletterqueue.topic.replication.factor", Kind::Short, text("3"), "Replication factor with which the dead letter topic is made if it is missing.")
+    medium("errors.deadletterqueue.topic.replication.factor", Kind::Short, text("3"), "Replication factor of the dead letter topic, if it has to be created.")
         .check(Check::By(replication_factor))
         .shown(ERRORS, Medium, "Dead Letter Queue Topic Replication Factor"),
     medium("errors.deadletterqueue.context.headers.enable", Kind::Boolean, text("false"), "Whether dead letters carry __connect.errors.* headers that say what failed.")
@@ -130,7 +130,7 @@ pub const CONVERTER: &[Definition] = &[
         "schemas.cache.size",
         Kind::Int,
         text("1000"),
-        "JsonConverter: how many schemas are remembered.",
+        "JsonConverter: size of the schema cache.",
     )
     .check(Check::Between(1, 100_000)),
     low(
@@ -173,5 +173,5 @@ pub const CONVERTER: &[Definition] = &[
         NULL,
         "Address of a schema registry.",
     )
-    .without_effect("no converter that is built asks a registry"),
+    .without_effect("no built-in converter uses a registry"),
 ];

@@ -13,13 +13,13 @@ const AUDITED: &str = "Audit";
 pub const PARTITIONING: &[Definition] = &[
     high("topics.dir", Kind::String, text("topics"), "First part of every object's name.")
         .shown("Storage", Medium, "Topics directory"),
-    medium("directory.delim", Kind::String, text("/"), "What stands between the parts of an object's path.")
+    medium("directory.delim", Kind::String, text("/"), "Delimiter between the parts of an object's path.")
         .check(Check::NonEmpty)
         .shown("Storage", Medium, "Directory Delimiter"),
-    medium("file.delim", Kind::String, text("+"), "What stands between topic, partition and offset in an object's name.")
+    medium("file.delim", Kind::String, text("+"), "Delimiter between topic, partition and offset in an object's name.")
         .check(Check::NonEmpty)
         .shown("Storage", Medium, "File Delimiter"),
-    high("partitioner.class", Kind::Class, text("io.confluent.connect.storage.partitioner.DefaultPartitioner"), "What decides which path a record goes to.")
+    high("partitioner.class", Kind::Class, text("io.confluent.connect.storage.partitioner.DefaultPartitioner"), "Partitioner that maps a record to a path.")
         .shown(PARTITIONER, Long, "Partitioner Class")
         .recommend(PARTITIONERS),
     medium("partition.field.name", Kind::List, text(""), "FieldPartitioner: the fields whose values make the path.")
@@ -36,7 +36,8 @@ pub const PARTITIONING: &[Definition] = &[
     medium("timezone", Kind::String, text(""), "Time zone of the path.")
         .check(Check::By(timezone))
         .shown(PARTITIONER, Medium, "Timezone"),
-    medium("timestamp.extractor", Kind::String, text("Wallclock"), "Which time of a record decides: when it is processed (Wallclock), the record's own (Record), or one of its fields (RecordField).")
+    medium("timestamp.extractor", Kind::String, text("Wallclock"), "Source of a record's time: the processing time (Wallclock), the record's timestamp (Record), or one \
+        of its fields (RecordField).")
         .shown(PARTITIONER, Medium, "Timestamp Extractor")
         .recommend(&["Wallclock", "Record", "RecordField"]),
     medium("timestamp.field", Kind::String, text("timestamp"), "RecordField: the field that has the time, with dots for fields in fields.")
@@ -64,10 +65,11 @@ pub const ROTATING: &[Definition] = &[
     medium("ottla.rotate.size.bytes", Kind::Long, text("-1"), "Bytes of records after which an object is closed; -1 is never.")
         .check(Check::AtLeast(-1))
         .shown(ROTATION, Medium, "Rotate Size (bytes)"),
-    medium("ottla.rotate.idle.ms", Kind::Long, NULL, "Milliseconds without a record after which an object is closed, so that a topic that falls silent is still delivered; as rotate.interval.ms if not set, -1 is never.")
+    medium("ottla.rotate.idle.ms", Kind::Long, NULL, "Milliseconds without a record after which an object is closed, so that an idle topic is still \
+        delivered. Defaults to rotate.interval.ms; -1 is never.")
         .check(Check::AtLeast(-1))
         .shown(ROTATION, Medium, "Rotate Idle (ms)"),
-    low("filename.offset.zero.pad.width", Kind::Int, text("10"), "Digits of the offset in an object's name, at least.")
+    low("filename.offset.zero.pad.width", Kind::Int, text("10"), "Minimum number of digits of the offset in an object's name.")
         .check(Check::Between(0, 20))
         .shown(ROTATION, Medium, "Filename Offset Zero Pad Width"),
 ];
@@ -77,7 +79,7 @@ pub const AUDIT: &[Definition] = &[
         .shown(AUDITED, Medium, "Audit"),
     medium("ottla.audit.key", Kind::Password, NULL, "Key of at least 32 bytes that manifests are signed with (HMAC-SHA256); they are not signed if not set.")
         .shown(AUDITED, Long, "Audit key"),
-    low("ottla.audit.key.id", Kind::String, text("1"), "Names that key in the manifests.")
+    low("ottla.audit.key.id", Kind::String, text("1"), "Identifier of the audit key in the manifests.")
         .check(Check::NonEmpty)
         .shown(AUDITED, Medium, "Audit key id"),
 ];
@@ -87,7 +89,7 @@ pub const AIVEN_NAMING: &[Definition] = &[
     medium("file.name.template", Kind::String, NULL, "Name of an object: {{topic}}, {{partition}}, {{start_offset}}, {{timestamp}} and, instead of those, {{key}}.")
         .check(Check::By(aiven_template))
         .shown("File", Long, "File name template"),
-    high("file.max.records", Kind::Int, text("0"), "Records of one object at most; 0 is without bound.")
+    high("file.max.records", Kind::Int, text("0"), "Maximum number of records in an object; 0 is unlimited.")
         .check(Check::AtLeast(0))
         .shown("File", Medium, "The max number of records in a file"),
     low("file.name.timestamp.timezone", Kind::String, text("Z"), "Time zone of {{timestamp}}.")
@@ -99,7 +101,7 @@ pub const AIVEN_NAMING: &[Definition] = &[
         .check(Check::OneOfIgnoringCase(&["wallclock", "event"]))
         .shown("File", Medium, "Source of the timestamp")
         .recommend(&["wallclock", "event"]),
-    medium("aws.s3.prefix", Kind::String, text(""), "What stands before the name of every object; it may have {{timestamp}}.")
+    medium("aws.s3.prefix", Kind::String, text(""), "Prefix of every object's name; it may contain {{timestamp}}.")
         .formerly("aws_s3_prefix")
         .shown("AWS", Medium, "Prefix"),
 ];

@@ -6,8 +6,7 @@ use crate::config::{Check, Definition, Kind};
 const NO_JVM: &str = "there is no JVM";
 const BUILT_IN: &str = "plugins are built in";
 const NO_SOURCES: &str = "there are no source connectors";
-const NO_PAGES: &str =
-    "requests of other sites' pages are refused; a proxy in front can answer them";
+const NO_PAGES: &str = "cross-origin requests are refused; handle CORS in a proxy";
 const NO_REPORTERS: &str = "metrics are served for Prometheus";
 
 /// What stands before keys of the Kafka clients that a worker makes, and of security, which go to all
@@ -28,14 +27,14 @@ pub const WORKER: &[Definition] = &[
         "bootstrap.servers",
         Kind::List,
         text("localhost:9092"),
-        "Brokers to ask first, as host:port.",
+        "Bootstrap brokers, as host:port.",
     )
     .check(Check::NonEmptyList),
     low(
         "client.dns.lookup",
         Kind::String,
         text("use_all_dns_ips"),
-        "How clients use the addresses of a name.",
+        "How clients resolve broker host names.",
     )
     .one_of(&[
         "use_all_dns_ips",
@@ -51,7 +50,7 @@ pub const WORKER: &[Definition] = &[
         "security.protocol",
         Kind::String,
         text("PLAINTEXT"),
-        "How to talk to brokers.",
+        "Protocol used to connect to brokers.",
     )
     .check(Check::OneOfIgnoringCase(&[
         "PLAINTEXT",
@@ -119,7 +118,7 @@ pub const WORKER: &[Definition] = &[
         "Milliseconds that a commit may take.",
     )
     .check(Check::AtLeast(1))
-    .without_effect("a commit that fails is tried again, and nothing is given up for it"),
+    .without_effect("a failed commit is retried, and no data is discarded"),
     low(
         "listeners",
         Kind::List,
@@ -156,26 +155,26 @@ pub const WORKER: &[Definition] = &[
         "Which listener other workers use.",
     )
     .check(Check::OneOfIgnoringCase(&["http", "https"]))
-    .without_effect("there are listeners without TLS only"),
+    .without_effect("only listeners without TLS are supported"),
     low(
         "access.control.allow.origin",
         Kind::String,
         text(""),
-        "Access-Control-Allow-Origin of answers.",
+        "Access-Control-Allow-Origin header of responses.",
     )
     .without_effect(NO_PAGES),
     low(
         "access.control.allow.methods",
         Kind::String,
         text(""),
-        "Access-Control-Allow-Methods of answers.",
+        "Access-Control-Allow-Methods header of responses.",
     )
     .without_effect(NO_PAGES),
     low(
         "response.http.headers.config",
         Kind::String,
         text(""),
-        "Rules for headers of REST answers.",
+        "Rules for the headers of REST responses.",
     )
     .refused("put a proxy in front to set headers"),
     low(
@@ -192,7 +191,7 @@ pub const WORKER: &[Definition] = &[
         "Extensions of the REST API.",
     )
     .refused("extensions are Java classes"),
-    low("plugin.path", Kind::List, NULL, "Folders with plugins.").without_effect(BUILT_IN),
+    low("plugin.path", Kind::List, NULL, "Directories that contain plugins.").without_effect(BUILT_IN),
     low(
         "plugin.discovery",
         Kind::String,
@@ -205,14 +204,14 @@ pub const WORKER: &[Definition] = &[
         "metrics.sample.window.ms",
         Kind::Long,
         text("30000"),
-        "Window of a metric.",
+        "Length of a metrics sample window.",
     )
     .without_effect(NO_REPORTERS),
     low(
         "metrics.num.samples",
         Kind::Int,
         text("2"),
-        "Windows of a metric.",
+        "Number of samples per metric.",
     )
     .without_effect(NO_REPORTERS),
     low(
@@ -240,8 +239,8 @@ pub const WORKER: &[Definition] = &[
         "config.providers",
         Kind::List,
         text(""),
-        "Names of config providers, which connectors made by REST may use. The worker's own file and connectors' files \
-         on the command line have env, file and directory besides.",
+        "Names of the config providers that connectors created through REST may use. The worker's own file \
+         and connector files on the command line can also use env, file and directory.",
     ),
     low(
         "connector.client.config.override.policy",
@@ -261,19 +260,19 @@ pub const WORKER: &[Definition] = &[
         "topic.tracking.enable",
         Kind::Boolean,
         text("true"),
-        "Whether the REST API tells the topics of a connector.",
+        "Whether the REST API reports the topics of a connector.",
     ),
     low(
         "topic.tracking.allow.reset",
         Kind::Boolean,
         text("true"),
-        "Whether PUT /connectors/NAME/topics/reset is taken. Nothing is remembered that it could forget.",
+        "Whether PUT /connectors/NAME/topics/reset is accepted. The request has no effect.",
     ),
     low(
         "topic.creation.enable",
         Kind::Boolean,
         text("true"),
-        "Whether topics of source connectors are made.",
+        "Whether topics of source connectors are created.",
     )
     .without_effect(NO_SOURCES),
     medium(
@@ -294,21 +293,21 @@ pub const WORKER: &[Definition] = &[
         "ottla.connect.spool.dir",
         Kind::String,
         NULL,
-        "Folder for outputs that do not fit in memory; the system's folder for temporary files if not set.",
+        "Directory for outputs that do not fit in memory; the system's temporary directory if not set.",
     ),
     medium(
         "ottla.connect.spool.bytes",
         Kind::Long,
         text("10737418240"),
-        "Bytes of those files at most.",
+        "Maximum total size of the spool files in bytes.",
     )
     .check(Check::AtLeast(0)),
     medium(
         "ottla.connect.restart.delay.ms",
         Kind::Long,
         text("10000"),
-        "Milliseconds after which a task that failed is started again, unless a record is at fault. Each time twice as \
-         many, up to ten minutes. 0: it stays as it is.",
+        "Milliseconds before a failed task is restarted, unless a record caused the failure. The delay \
+         doubles each time, up to ten minutes. 0 disables restarts.",
     )
     .check(Check::Between(0, 86_400_000)),
     medium(
@@ -334,7 +333,7 @@ fn listeners(text: &str) -> Result<(), String> {
             .rsplit_once(':')
             .and_then(|(_, p)| p.parse::<u16>().ok());
         if !known || port.is_none() {
-            return Err(format!("{listener} is no listener such as http://:8083"));
+            return Err(format!("{listener} is not a listener such as http://:8083"));
         }
     }
     Ok(())

@@ -70,14 +70,14 @@ pub const DISTRIBUTED: &[Definition] = &[
         "offset.storage.partitions",
         Kind::Int,
         text("25"),
-        "Partitions with which that topic is made.",
+        "Number of partitions of the offsets topic, if it has to be created.",
     )
     .check(Check::By(partitions)),
     low(
         "offset.storage.replication.factor",
         Kind::Short,
         text("3"),
-        "Replication factor with which that topic is made.",
+        "Replication factor of the offsets topic, if it has to be created.",
     )
     .check(Check::By(partitions)),
     high(
@@ -91,7 +91,7 @@ pub const DISTRIBUTED: &[Definition] = &[
         "config.storage.replication.factor",
         Kind::Short,
         text("3"),
-        "Replication factor with which that topic is made.",
+        "Replication factor of the config topic, if it has to be created.",
     )
     .check(Check::By(partitions)),
     high(
@@ -105,14 +105,14 @@ pub const DISTRIBUTED: &[Definition] = &[
         "status.storage.partitions",
         Kind::Int,
         text("5"),
-        "Partitions with which that topic is made.",
+        "Number of partitions of the status topic, if it has to be created.",
     )
     .check(Check::By(partitions)),
     low(
         "status.storage.replication.factor",
         Kind::Short,
         text("3"),
-        "Replication factor with which that topic is made.",
+        "Replication factor of the status topic, if it has to be created.",
     )
     .check(Check::By(partitions)),
     low(
@@ -138,7 +138,7 @@ pub const DISTRIBUTED: &[Definition] = &[
         text("HmacSHA256"),
         "Algorithm of the workers' shared key.",
     )
-    .only(&["HmacSHA256"], "one algorithm is built"),
+    .only(&["HmacSHA256"], "only one algorithm is supported"),
     low(
         "inter.worker.key.size",
         Kind::Int,
@@ -160,14 +160,14 @@ pub const DISTRIBUTED: &[Definition] = &[
         text("HmacSHA256"),
         "Algorithm that signs requests between workers.",
     )
-    .only(&["HmacSHA256"], "one algorithm is built"),
+    .only(&["HmacSHA256"], "only one algorithm is supported"),
     low(
         "inter.worker.verification.algorithms",
         Kind::List,
         text("HmacSHA256"),
         "Algorithms that requests between workers may be signed with.",
     )
-    .only(&["HmacSHA256"], "one algorithm is built"),
+    .only(&["HmacSHA256"], "only one algorithm is supported"),
     low(
         "exactly.once.source.support",
         Kind::String,

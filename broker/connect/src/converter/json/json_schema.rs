@@ -73,7 +73,7 @@ impl<'a> Reader<'a> {
             other => {
                 return fail(
                     path,
-                    &format!("{other} is no type of JSON Schema that a column can have"),
+                    &format!("{other} is not a JSON Schema type that a column can have"),
                 );
             }
         };
@@ -100,7 +100,7 @@ impl<'a> Reader<'a> {
             }
             _ => fail(
                 path,
-                "a choice of several types has no column; one type and null have",
+                "a choice of several types cannot be a column; use one type, optionally with null",
             ),
         }
     }
@@ -181,7 +181,10 @@ fn kind<'a>(json: &'a Json, path: &str) -> Result<(&'a str, bool), ConnectError>
             let mut others = named().filter(|k| *k != "null");
             match (others.next(), others.next()) {
                 (Some(only), None) => Ok((only, named().any(|k| k == "null"))),
-                _ => fail(path, "several types have no column; one type and null have"),
+                _ => fail(
+                    path,
+                    "several types cannot be a column; use one type, optionally with null",
+                ),
             }
         }
         _ if json.get("properties").is_some() => Ok(("object", false)),

@@ -179,7 +179,7 @@ impl Converter for JsonConverter {
 /// A schema as text: Connect's own, or a JSON Schema.
 pub fn given_schema(text: &str) -> Result<SchemaRef, ConnectError> {
     let parsed: serde_json::Value = serde_json::from_str(text)
-        .map_err(|e| ConnectError::config(format!("the schema is no JSON: {e}")))?;
+        .map_err(|e| ConnectError::config(format!("the schema is not valid JSON: {e}")))?;
     let schema = if json_schema::is_json_schema(&parsed) {
         json_schema::read(&parsed)
     } else {

@@ -44,17 +44,17 @@ pub struct Appended {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RotateError {
-    #[error("offset {offset} comes after {next} was expected")]
+    #[error("received offset {offset}, but expected at least {next}")]
     Order { offset: i64, next: i64 },
     /// Records of a planned object are gone, or go elsewhere now: the topic lost records, or the
     /// configuration changed between plan and write.
-    #[error("the planned object from offset {first} to {last} cannot be made again at offset {at}")]
+    #[error("the planned object from offset {first} to {last} cannot be rebuilt at offset {at}")]
     Replay { first: i64, last: i64, at: i64 },
     #[error("the output's name has {0} bytes, more than {MAX_OUTPUT_BYTES}")]
     LongOutput(usize),
     /// A chain can begin only where nothing is half delivered.
     #[error(
-        "its manifests cannot begin: objects above offset {0} were written or planned before \
+        "cannot start a manifest chain: objects above offset {0} were written or planned before \
          ottla.audit.enable was set. Give the connector another name and another topics.dir"
     )]
     Unchained(i64),

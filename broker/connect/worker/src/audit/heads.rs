@@ -13,7 +13,7 @@ impl Heads {
     pub fn parse(text: &str) -> Result<Heads, String> {
         let mut heads = BTreeMap::new();
         for (number, line) in (1..).zip(text.lines()) {
-            let wrong = || format!("line {number} is no SHA-256 and name of a manifest");
+            let wrong = || format!("line {number} is not a SHA-256 followed by a manifest name");
             let (hash, name) = line.split_once("  ").ok_or_else(wrong)?;
             let (topic, partition, sequence) = parse_manifest_name(name).ok_or_else(wrong)?;
             let is_digit = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);

@@ -26,14 +26,14 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct Link {
-    /// The folder that has `_manifests` in it: `s3://BUCKET/TOPICS.DIR`, or a copy of it on this machine.
+    /// The directory that contains `_manifests`: `s3://BUCKET/TOPICS.DIR`, or a local copy of it.
     target: String,
-    /// An index of OpenSearch whose documents have ids of topic, partition and offset (`key.ignore=true`):
-    /// `http://localhost:9200/audit`. It may have `user:password@`.
+    /// URL of an OpenSearch index whose document ids are topic, partition and offset (`key.ignore=true`):
+    /// `http://localhost:9200/audit`. It may include `user:password@`.
     index: String,
     #[command(flatten)]
     s3: S3Options,
-    /// Go on with manifests that come, until SIGTERM.
+    /// Keep processing new manifests until SIGTERM.
     #[arg(long)]
     follow: bool,
 }
@@ -54,12 +54,13 @@ impl Link {
         if !self.follow {
             return look(&target, &index, &mut next, meter).await;
         }
-        let mut stop = signal(SignalKind::terminate()).map_err(|e| format!("no signals: {e}"))?;
+        let mut stop = signal(SignalKind::terminate())
+            .map_err(|e| format!("failed to install signal handlers: {e}"))?;
         loop {
             // Servers come back.
             match look(&target, &index, &mut next, meter).await {
                 Ok(linked) if linked.documents > 0 => {
-                    println!("{} documents name their objects", linked.documents);
+                    println!("{} documents linked to their objects", linked.documents);
                 }
                 Ok(_) => {}
                 Err(error) => eprintln!("ottla: {error}"),
@@ -98,7 +99,8 @@ async fn look(
             };
             let manifest = manifest.map_err(|e| format!("{target}/{name}: {e}"))?;
             apart(&manifest.objects).map_err(|key| {
-                format!("{target}/{name}: objects share offsets with {key}: only paths by partition tell them apart")
+                format!("{target}/{name}: the offset range of {key} overlaps another object's; linking requires \
+                    object paths by partition")
             })?;
             for object in &manifest.objects {
                 let place = format!("{topic}+{partition}+");
@@ -185,7 +187,8 @@ impl Index {
         }
         if found.len() as u64 > object.records {
             return Err(format!(
-                "{}: it has {} records, and its range has {} documents: the two connectors filter differently",
+                "{}: the object has {} records, but its offset range has {} documents: the two connectors \
+                 filter differently",
                 object.key,
                 object.records,
                 found.len()

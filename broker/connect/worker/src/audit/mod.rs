@@ -44,29 +44,29 @@ pub trait Meter: Send + Sync {
 /// What `ottla audit` does.
 #[derive(Subcommand)]
 pub enum AuditCommand {
-    /// Check what a sink with `ottla.audit.enable=true` has delivered. Reads all of it, writes nothing.
+    /// Verify the output of a sink with `ottla.audit.enable=true`. Reads every object and changes nothing.
     ///
     /// Checks that each topic-partition's manifests are an unbroken chain that accounts for every offset once, and
-    /// that every object is there, byte for byte. Exit code 0: whole; 1: damage was found, and is listed; 2: it could
-    /// not be checked.
+    /// that every object exists and is unchanged. Exit code 0: intact; 1: corruption was found and is listed; 2: the
+    /// check could not run.
     Verify(Verify),
-    /// Write into documents of OpenSearch which object has their record. Exit code 1: some are not there yet.
+    /// Add to each OpenSearch document the object that holds its record. Exit code 1: some are not indexed yet.
     Link(link::Link),
 }
 
 #[derive(Args)]
 pub struct Verify {
-    /// The folder that has `_manifests` in it: `s3://BUCKET/TOPICS.DIR`, or a copy of it on this machine.
+    /// The directory that contains `_manifests`: `s3://BUCKET/TOPICS.DIR`, or a local copy of it.
     target: String,
     #[command(flatten)]
     s3: S3Options,
-    /// Manifests whose SHA-256 was kept: each must be there, and be the same.
+    /// Saved chain heads from `--write-heads`. Each listed manifest must exist and have the same SHA-256.
     #[arg(long, value_name = "FILE")]
     heads: Option<PathBuf>,
-    /// If all is whole, write the SHA-256 of each chain's last manifest, as sha256sum does. Keep it elsewhere.
+    /// On success, write the SHA-256 of each chain's last manifest in sha256sum format. Store the file elsewhere.
     #[arg(long, value_name = "FILE")]
     write_heads: Option<PathBuf>,
-    /// A key of `ottla.audit.key.id` and the file that has it; every manifest must be signed. May be given several times.
+    /// A key id (`ottla.audit.key.id`) and the file with the key. Every manifest must then be signed. Repeatable.
     #[arg(long = "key", value_name = "ID=FILE")]
     keys: Vec<String>,
 }
@@ -81,7 +81,7 @@ pub struct S3Options {
     /// Region of the bucket; AWS_REGION, or us-east-1, if not given.
     #[arg(long)]
     region: Option<String>,
-    /// The bucket's name stands in the host and not in the path.
+    /// Use virtual-hosted-style instead of path-style addressing.
     #[arg(long)]
     virtual_hosted: bool,
 }
@@ -116,9 +116,9 @@ fn run_link(link: &link::Link, meter: &Arc<dyn Meter>) -> ExitCode {
             ExitCode::from(2)
         }
         Ok(linked) => {
-            println!("{} documents name their objects", linked.documents);
+            println!("{} documents linked to their objects", linked.documents);
             for object in &linked.waiting {
-                println!("{object}: not all of its documents are there yet");
+                println!("{object}: some of its documents are not indexed yet");
             }
             ExitCode::from(u8::from(!linked.waiting.is_empty()))
         }
@@ -128,7 +128,7 @@ fn run_link(link: &link::Link, meter: &Arc<dyn Meter>) -> ExitCode {
 fn runtime() -> Result<tokio::runtime::Runtime, String> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.enable_all().build();
-    runtime.map_err(|e| format!("no threads: {e}"))
+    runtime.map_err(|e| format!("failed to start the async runtime: {e}"))
 }
 
 /// `Err`: it could not be checked; damage is in the report.
@@ -179,9 +179,11 @@ async fn check(
     };
     target.list(list).await?;
     if chains.is_empty() && heads.is_empty() {
-        let found = elsewhere.map_or(String::new(), |folder| format!(": {folder} in it has"));
+        let found = elsewhere.map_or(String::new(), |folder| {
+            format!("; try its subdirectory {folder}")
+        });
         return Err(format!(
-            "{target} is not the folder that has {MANIFESTS} in it{found}"
+            "{target} does not directly contain {MANIFESTS}{found}"
         ));
     }
     for (topic, partition) in heads.chains() {
@@ -219,7 +221,7 @@ impl Keys {
     fn read(options: &[String]) -> Result<Keys, String> {
         let keys = options.iter().map(|option| {
             let parts = option.split_once('=');
-            let (id, file) = parts.ok_or_else(|| format!("--key {option}: ID=FILE is needed"))?;
+            let (id, file) = parts.ok_or_else(|| format!("--key {option}: expected ID=FILE"))?;
             let file = Path::new(file);
             let secret = Secret::new(text_of(file)?.trim_end());
             HmacKey::new(id, &secret).map_err(|e| named(file, &e))

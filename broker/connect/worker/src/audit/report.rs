@@ -86,21 +86,24 @@ impl Report {
             }
         }
         for name in self.strange.iter().take(NAMES_SHOWN) {
-            line(&mut text, &format!("DAMAGED: {name} is no manifest's name"));
+            line(
+                &mut text,
+                &format!("DAMAGED: {name} is not a valid manifest name"),
+            );
         }
         more(
             &mut text,
             self.strange.len().saturating_sub(NAMES_SHOWN) as u64,
         );
         for name in &self.unnamed {
-            let what = format!("DAMAGED: object {name} is in the store, and no manifest names it");
+            let what = format!("DAMAGED: object {name} is in the store, but no manifest lists it");
             line(&mut text, &what);
         }
         more(&mut text, self.more_unnamed);
         if self.chains.iter().any(|chain| chain.unchecked_signatures) {
             line(
                 &mut text,
-                "Signatures were not looked at: no --key was given.",
+                "Signatures were not checked: no --key was given.",
             );
         }
         line(&mut text, &self.sum());
@@ -119,7 +122,7 @@ impl Report {
             (false, _) => "Whole".to_owned(),
             (true, broken) => format!("Damaged ({broken} of {} chains broken)", self.chains.len()),
         };
-        format!("{state}: {manifests} manifests and {objects} objects with {bytes} bytes hold.")
+        format!("{state}: verified {manifests} manifests and {objects} objects with {bytes} bytes.")
     }
 }
 
@@ -130,7 +133,7 @@ fn line(text: &mut String, line: &str) {
 
 fn more(text: &mut String, names: u64) {
     if names > 0 {
-        line(text, &format!("DAMAGED: so it is with {names} more"));
+        line(text, &format!("DAMAGED: {names} more of the same kind"));
     }
 }
 

@@ -156,7 +156,7 @@ fn what_is_no_manifest_is_said() {
     folder.write("_manifests/t/0/2.json", b"{}");
     let report = folder.check(&Heads::default());
     assert!(report.is_damaged());
-    let line = "DAMAGED: _manifests/t/0/2.json is no manifest's name\n";
+    let line = "DAMAGED: _manifests/t/0/2.json is not a valid manifest name\n";
     assert!(report.text().contains(line), "{}", report.text());
     let folder = Folder::new(2);
     folder.write(&manifest_name("t", 0, 1), b"{\"version\":1}");
@@ -175,6 +175,6 @@ fn many_objects_without_a_manifest_are_some_names_and_a_number() {
         folder.write(&format!("t/more-{i}"), b"");
     }
     let text = folder.check(&Heads::default()).text();
-    assert_eq!(text.matches("no manifest names it").count(), 10, "{text}");
-    assert!(text.contains("so it is with 15 more"), "{text}");
+    assert_eq!(text.matches("no manifest lists it").count(), 10, "{text}");
+    assert!(text.contains("15 more of the same kind"), "{text}");
 }

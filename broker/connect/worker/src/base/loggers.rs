@@ -20,7 +20,7 @@ pub struct Logger {
 pub enum LevelError {
     #[error("invalid log level '{0}'.")]
     Unknown(String),
-    #[error("the log takes no new level: {0}")]
+    #[error("failed to change the log level: {0}")]
     Fixed(String),
 }
 

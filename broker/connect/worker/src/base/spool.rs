@@ -91,7 +91,10 @@ fn remove_orphans(dir: &Path) {
                 free
             });
             if free {
-                tracing::info!("{}: what a worker left there is removed", dir.display());
+                tracing::info!(
+                    "{}: removed spool files left by an earlier worker",
+                    dir.display()
+                );
             }
         } else if let Some(old) = name.strip_suffix(".spool") {
             // Of earlier releases: `PID-NUMBER.spool`, in no folder.

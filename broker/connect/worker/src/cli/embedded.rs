@@ -77,7 +77,7 @@ impl Role {
             .thread_name("connect")
             .enable_all()
             .build()
-            .map_err(|e| format!("no threads for connectors: {e}"))?;
+            .map_err(|e| format!("failed to start the async runtime for connectors: {e}"))?;
         let (stop, told) = mpsc::channel();
         let (end, ended) = mpsc::channel();
         let thread = std::thread::Builder::new().name("connect".into());
@@ -87,7 +87,7 @@ impl Role {
             run(&props, &runtime, &told);
             runtime.shutdown_background();
         });
-        spawned.map_err(|e| format!("no thread for connectors: {e}"))?;
+        spawned.map_err(|e| format!("failed to start a thread for connectors: {e}"))?;
         Ok(Running { stop, ended })
     }
 }
@@ -99,7 +99,7 @@ impl Running {
         let _ = self.stop.send(());
         if self.ended.recv_timeout(STOP_WAIT) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!(
-                "connectors do not stop after {STOP_WAIT:?}: what they have not committed is read again"
+                "connectors did not stop within {STOP_WAIT:?}; their uncommitted records will be consumed again"
             );
         }
     }
@@ -115,7 +115,8 @@ fn run(props: &Props, runtime: &Runtime, told: &Receiver<()>) {
             }
             Err(error) => {
                 tracing::error!(
-                    "connectors do not run, and the broker does: {error}. Trying again in {PAUSE:?}"
+                    "failed to start the connector worker; the broker keeps running: {error}. Retrying in \
+                     {PAUSE:?}"
                 );
             }
         }

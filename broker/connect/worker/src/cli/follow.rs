@@ -23,7 +23,7 @@ fn begun(url: &str, path: &str) -> Result<Vec<Value>, String> {
         if !rows.is_empty() && rows.iter().all(|row| row["committed"].is_i64()) {
             return Ok(rows);
         }
-        println!("not begun yet");
+        println!("waiting for the connector's first committed offsets");
         std::thread::sleep(LOOK_AGAIN);
     }
 }
@@ -47,7 +47,7 @@ pub fn lag(url: &str, name: &str) -> Outcome {
     loop {
         let left = left(&now);
         if left == 0 {
-            println!("live: all is delivered that was there");
+            println!("live: the backlog is delivered");
             return Ok(ExitCode::SUCCESS);
         }
         let rate = (all - left) as f64 / began.elapsed().as_secs_f64().max(0.001);
@@ -68,14 +68,15 @@ pub fn replay(url: &str, name: &str, chosen: &Value) -> Outcome {
         let progress = ask(Method::POST, url, &path, chosen)?;
         let of = |key: &str| number(&progress[key]);
         let (letters, left, failed) = (of("letters"), of("left"), of("failed"));
-        println!("{letters} letters chosen, {left} left, {failed} failed again");
+        println!("{letters} dead letters selected, {left} left, {failed} failed again");
         if let Some(error) = progress["error"].as_str() {
             return Err(error.to_owned());
         }
         if progress["done"] == true {
             if of("unmarked") > 0 {
                 println!(
-                    "{} letters do not say what they are of: errors.deadletterqueue.context.headers.enable was false",
+                    "{} dead letters have no context headers: errors.deadletterqueue.context.headers.enable \
+                     was false",
                     of("unmarked")
                 );
             }

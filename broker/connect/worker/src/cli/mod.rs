@@ -27,19 +27,19 @@ use crate::sinks::registry;
 /// What `ottla connector` does.
 #[derive(Subcommand)]
 pub enum ConnectorCommand {
-    /// Check a connector's file, and print each key that is wrong. Exit code 0: nothing is.
+    /// Validate a connector's configuration file and print each invalid key. Exit code 0: the file is valid.
     Validate {
-        /// .properties, or JSON as Kafka Connect or MSK Connect take it.
+        /// A .properties file, or JSON in the format of Kafka Connect or MSK Connect.
         file: PathBuf,
     },
-    /// Print CREATE EXTERNAL TABLE for what a S3 sink writes, for Athena and Glue.
+    /// Print CREATE EXTERNAL TABLE for the output of an S3 sink, for Athena and Glue.
     Table(table::TableCommand),
-    /// Names of the connectors of a worker, with their states.
+    /// List a worker's connectors and their states.
     List {
         #[command(flatten)]
         worker: Rest,
     },
-    /// A connector's state and its tasks', with what failed. Exit code 1: something has.
+    /// Show the state and errors of a connector and its tasks. Exit code 1: a task has failed.
     Status {
         name: String,
         #[command(flatten)]
@@ -54,25 +54,25 @@ pub enum ConnectorCommand {
         #[command(flatten)]
         worker: Rest,
     },
-    /// How far a connector is behind, by topic-partition.
+    /// Show a connector's lag by topic-partition.
     Lag {
         name: String,
-        /// Show how fast it catches up, until all is delivered that is there now.
+        /// Show progress until the current backlog is delivered.
         #[arg(long)]
         watch: bool,
         #[command(flatten)]
         worker: Rest,
     },
-    /// Send a connector's dead letters through it again, each once, however often this is called.
+    /// Replay a connector's dead letters. Each is replayed once, even if the command is repeated.
     ReplayDlq {
         name: String,
-        /// Only from this offset of the dead letter topic on, or from this time of records on (2026-03-01T12:00Z).
+        /// Start at this offset of the dead letter topic, or at this record time (2026-03-01T12:00Z).
         #[arg(long)]
         from: Option<String>,
-        /// Only before this offset or time.
+        /// Stop before this offset or time.
         #[arg(long)]
         to: Option<String>,
-        /// Only letters with this header, as stage=VALUE_CONVERTER or exception.message~PART. All that are given must hold.
+        /// Filter by header, as in stage=VALUE_CONVERTER or exception.message~PART. All filters must match.
         #[arg(long = "where")]
         conditions: Vec<String>,
         #[command(flatten)]
@@ -83,7 +83,7 @@ pub enum ConnectorCommand {
 /// Which worker to ask.
 #[derive(Args)]
 pub struct Rest {
-    /// Its REST API.
+    /// URL of the worker's REST API.
     #[arg(long = "url", default_value = "http://localhost:8083")]
     url: String,
 }
@@ -149,7 +149,7 @@ fn runtime() -> Result<Runtime, String> {
     let built = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
-    built.map_err(|e| format!("no threads: {e}"))
+    built.map_err(|e| format!("failed to start the async runtime: {e}"))
 }
 
 /// What every worker begins with. From here on a signal stops it in order.
@@ -227,7 +227,7 @@ struct Signals {
 
 impl Signals {
     fn listen() -> Result<Signals, String> {
-        let wrong = |e: std::io::Error| format!("no signals: {e}");
+        let wrong = |e: std::io::Error| format!("failed to install signal handlers: {e}");
         Ok(Signals {
             terminate: signal(SignalKind::terminate()).map_err(wrong)?,
             interrupt: signal(SignalKind::interrupt()).map_err(wrong)?,

@@ -15,15 +15,15 @@ use crate::sinks::s3::table::{Question, statements};
 
 #[derive(Args)]
 pub struct TableCommand {
-    /// A connector's file, or the name of one that runs.
+    /// A connector's configuration file, or the name of a running connector.
     connector: PathBuf,
-    /// File with the schema of what is written: a JSON Schema, or Connect's. Else value.converter.schema.content.
+    /// File with the output schema, as JSON Schema or a Connect schema. Default: value.converter.schema.content.
     #[arg(long)]
     schema: Option<PathBuf>,
-    /// Partitions of the topic, where paths name them. Of a connector that runs they are known.
+    /// Number of partitions of the topic, if paths contain the partition. Not needed for a running connector.
     #[arg(long)]
     partitions: Option<u32>,
-    /// Day of the first records, where paths name times. Else today.
+    /// Date of the first records, if paths contain times. Default: today.
     #[arg(long, value_name = "YYYY-MM-DD")]
     since: Option<String>,
     #[command(flatten)]
@@ -66,7 +66,7 @@ impl TableCommand {
         let path = format!("/connectors/{}", path_part(&name));
         let get = |path: &str| remote::get(&self.worker.url, path);
         let config = get(&format!("{path}/config"))
-            .map_err(|e| format!("{name} is no file, and no connector that runs: {e}"))?;
+            .map_err(|e| format!("{name} is neither a file nor a running connector: {e}"))?;
         let config = config.as_object().into_iter().flatten();
         let config =
             config.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));

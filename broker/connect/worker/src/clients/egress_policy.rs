@@ -27,12 +27,13 @@ pub struct Guard {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    #[error("{0} is no http:// or https:// address")]
+    #[error("{0} is not an http:// or https:// URL")]
     Address(String),
     #[error("{0} is not in ottla.connect.allowed.hosts")]
     Host(String),
     #[error(
-        "{0} is link-local, where clouds keep their metadata: refused unless ottla.connect.allow.link.local=true"
+        "{0} is link-local and may reach a cloud metadata service; set ottla.connect.allow.link.local=true \
+         to allow it"
     )]
     LinkLocal(String),
 }

@@ -76,7 +76,7 @@ pub fn alter(
         let (low, high) = marks.map_err(wrong)?;
         if !(low..=high).contains(offset) {
             return Err(WorkerError::NoOffset(format!(
-                "{topic}-{index} has offsets {low} to {high}, and not {offset}"
+                "{topic}-{index} has offsets {low} to {high}; {offset} is out of range"
             )));
         }
         let added = list.add_partition_offset(topic, index, Offset::Offset(*offset));

@@ -58,11 +58,11 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("auto.include.jmx.reporter", NO_REPORTERS),
     (
         "max.block.ms",
-        "a dead letter waits up to two minutes for room and for its acknowledgement",
+        "a dead letter waits up to two minutes for buffer space and its acknowledgement",
     ),
     (
         "max.poll.records",
-        "how many records a poll gives is decided by their bytes",
+        "polls are limited by bytes, not by record count",
     ),
     ("metric.reporters", NO_REPORTERS),
     ("metrics.num.samples", NO_REPORTERS),
@@ -258,9 +258,9 @@ fn translate(
         _ => {
             let name = format!("{}{key}", role.prefix());
             let why = match key {
-                _ if key.starts_with("ssl.") => "stores of keys are read as PEM",
+                _ if key.starts_with("ssl.") => "key stores must be in PEM format",
                 _ if key.contains("class") || key.contains("serializer") => "there is no JVM",
-                _ => "librdkafka has nothing like it",
+                _ => "librdkafka has no equivalent",
             };
             return Err(ConnectError::config(format!(
                 "{name} is not supported by this worker's clients: {why}"
@@ -286,7 +286,7 @@ fn strategies(value: &str) -> Result<String, ConnectError> {
             _ => Err(bad(
                 "partition.assignment.strategy",
                 simple,
-                "an assignor that is built in",
+                "a built-in assignor",
             )),
         }
     });

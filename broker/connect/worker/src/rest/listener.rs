@@ -54,7 +54,7 @@ impl Listening {
             tracing::info!("{what} at {address}");
             runtime.spawn(async move {
                 if let Err(error) = axum::serve(listener, router).await {
-                    tracing::error!("{what} at {address} ended: {error}");
+                    tracing::error!("{what} at {address} stopped: {error}");
                 }
             });
         };

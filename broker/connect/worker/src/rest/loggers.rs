@@ -11,7 +11,12 @@ use super::{Answer, Arguments, RestError};
 use crate::base::loggers::{LevelError, Loggers, loggers};
 
 fn here() -> Result<&'static Loggers, RestError> {
-    let none = || RestError::new(StatusCode::NOT_FOUND, "This process has no log");
+    let none = || {
+        RestError::new(
+            StatusCode::NOT_FOUND,
+            "Log levels cannot be managed in this process",
+        )
+    };
     loggers().ok_or_else(none)
 }
 
@@ -31,7 +36,7 @@ pub async fn set(
     body: axum::body::Bytes,
 ) -> Answer {
     if query.get("scope").is_some_and(|scope| scope != "worker") {
-        let message = "only scope=worker is built: ask each worker";
+        let message = "only scope=worker is supported: send the request to each worker";
         return Err(RestError::new(StatusCode::NOT_IMPLEMENTED, message));
     }
     let body: HashMap<String, String> =

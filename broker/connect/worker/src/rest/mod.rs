@@ -167,7 +167,7 @@ pub fn router(herder: Arc<dyn Herder>) -> Router {
 async fn same_origin(request: Request, next: Next) -> Response {
     let writes = !request.method().is_safe();
     if writes && request.headers().contains_key(header::ORIGIN) {
-        let message = "requests of web pages are refused".into();
+        let message = "write requests with an Origin header (from web pages) are refused".into();
         return RestError {
             status: StatusCode::FORBIDDEN,
             message,

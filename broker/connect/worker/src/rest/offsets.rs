@@ -47,7 +47,7 @@ where
 {
     let value = serde_json::Value::deserialize(from)?;
     let text = value.as_str().map_or(value.to_string(), str::to_owned);
-    let wrong = |_| serde::de::Error::custom(format!("{text} is no number"));
+    let wrong = |_| serde::de::Error::custom(format!("{text} is not a number"));
     text.parse().map_err(wrong)
 }
 

@@ -82,7 +82,7 @@ pub async fn exchange(
     while let Some(chunk) = response.chunk().await.map_err(Failed::http)? {
         if body.len() + chunk.len() > bytes_max {
             return Err(Failed::new(format!(
-                "an answer of more than {bytes_max} bytes"
+                "the response exceeds {bytes_max} bytes"
             )));
         }
         body.extend_from_slice(&chunk);

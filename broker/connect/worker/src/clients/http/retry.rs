@@ -69,7 +69,7 @@ impl Pauses {
             });
         }
         if self.failed % SAY_EVERY == 1 {
-            tracing::warn!("{who}: a request, to be tried again: {why}");
+            tracing::warn!("{who}: retrying a request after an error: {why}");
         }
         self.retries.count.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(self.next(asked, rand::random_range(0.5..=1.0))).await;

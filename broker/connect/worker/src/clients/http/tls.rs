@@ -4,7 +4,7 @@ use ottla_connect::config::Settings;
 use ottla_connect::error::ConnectError;
 use reqwest::{Certificate, ClientBuilder, Identity};
 
-pub const CHOSEN: &str = "protocol and ciphers are OpenSSL's choice";
+pub const CHOSEN: &str = "OpenSSL selects the protocol and ciphers";
 /// Certificates and keys are some kilobytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -32,7 +32,7 @@ pub fn configure(
         let wrong = |e| ConnectError::config(format!("{}: {e}", key("truststore")));
         let certificates = Certificate::from_pem_bundle(trusted.as_bytes()).map_err(wrong)?;
         if certificates.is_empty() {
-            let message = format!("{} has no certificate in PEM", key("truststore"));
+            let message = format!("{} contains no PEM certificate", key("truststore"));
             return Err(ConnectError::config(message));
         }
         builder = builder.tls_certs_only(certificates);
@@ -45,7 +45,7 @@ pub fn configure(
         let wrong = |e| {
             let e = crate::clients::egress_policy::trace(&e);
             ConnectError::config(format!(
-                "{}, certificate and PKCS #8 key in PEM: {e}",
+                "{}: expected a certificate and a PKCS #8 key in PEM format: {e}",
                 key("keystore")
             ))
         };
@@ -85,74 +85,74 @@ macro_rules! tls_keys {
                 concat!($prefix, "ssl.truststore.location"),
                 Kind::String,
                 NULL,
-                "File of trusted certificates, PEM.",
+                "Path of the trusted certificates, in PEM format.",
             ),
             key(
                 concat!($prefix, "ssl.truststore.certificates"),
                 Kind::Password,
                 NULL,
-                "Trusted certificates themselves, PEM.",
+                "Trusted certificates, inline in PEM format.",
             ),
             key(
                 concat!($prefix, "ssl.truststore.password"),
                 Kind::Password,
                 NULL,
-                "Of a Java key store.",
+                "Password of a Java trust store.",
             )
-            .without_effect("PEM has none"),
+            .without_effect("PEM files have no store password"),
             key(
                 concat!($prefix, "ssl.truststore.type"),
                 Kind::String,
                 text("PEM"),
-                "Format of that file.",
+                "Format of the trust store.",
             )
-            .only(&["PEM"], "Java key stores are not read"),
+            .only(&["PEM"], "Java key stores are not supported"),
             key(
                 concat!($prefix, "ssl.keystore.location"),
                 Kind::String,
                 NULL,
-                "File of the client's certificate and key, PEM.",
+                "Path of the client certificate and key, in PEM format.",
             ),
             key(
                 concat!($prefix, "ssl.keystore.certificate.chain"),
                 Kind::Password,
                 NULL,
-                "The client's certificate itself, PEM.",
+                "Client certificate, inline in PEM format.",
             ),
             key(
                 concat!($prefix, "ssl.keystore.key"),
                 Kind::Password,
                 NULL,
-                "Its key, PKCS #8 in PEM.",
+                "Client key, inline as PKCS #8 in PEM format.",
             ),
             key(
                 concat!($prefix, "ssl.keystore.password"),
                 Kind::Password,
                 NULL,
-                "Of a Java key store.",
+                "Password of a Java key store.",
             )
-            .without_effect("PEM has none"),
+            .without_effect("PEM files have no store password"),
             key(
                 concat!($prefix, "ssl.keystore.type"),
                 Kind::String,
                 text("PEM"),
-                "Format of that file.",
+                "Format of the key store.",
             )
-            .only(&["PEM"], "Java key stores are not read"),
+            .only(&["PEM"], "Java key stores are not supported"),
             key(
                 concat!($prefix, "ssl.key.password"),
                 Kind::Password,
                 NULL,
-                "Of the client's key.",
+                "Password of the client key.",
             )
-            .refused("keys with a password are not read"),
+            .refused("encrypted keys are not supported"),
             key(
                 concat!($prefix, "ssl.endpoint.identification.algorithm"),
                 Kind::String,
                 text("https"),
-                "https, or nothing: certificates of any host.",
+                "https verifies the server's host name; empty disables the check.",
             )
-            .only(&["https", "HTTPS", ""], "there are no others"),
+            .only(&["https", "HTTPS", ""], "no other algorithm exists"),
             key(
                 concat!($prefix, "ssl.protocol"),
                 Kind::String,

@@ -105,7 +105,7 @@ impl Member {
                 break;
             }
             if Instant::now() >= self.valid_until && !self.shared.mine().is_empty() {
-                tracing::warn!("no word from the group's coordinator: the tasks stop");
+                tracing::warn!("lost contact with the group coordinator; stopping all tasks");
                 self.lose().await;
             }
             tokio::time::sleep(RETRY).await;
@@ -114,7 +114,7 @@ impl Member {
         if let (Some(coordinator), false) = (&mut self.coordinator, self.id.is_empty())
             && let Err(error) = coordinator.leave(&self.id, LEAVE_WAIT).await
         {
-            tracing::warn!("leaving the group: {error}");
+            tracing::warn!("failed to leave the group: {error}");
         }
     }
 
@@ -157,15 +157,19 @@ impl Member {
                 self.coordinator = None
             }
             Some(ResponseError::InconsistentGroupProtocol) => tracing::error!(
-                "group {} has members that are no workers of Ottla: a group of Kafka Connect's workers is \
-                 stopped first",
+                "group {} has members that are not Ottla workers: stop the Kafka Connect workers first, or \
+                 use another group.id",
                 self.keys.group
             ),
             Some(ResponseError::InvalidSessionTimeout) => tracing::error!(
-                "session.timeout.ms is out of what the brokers allow (group.min.session.timeout.ms)"
+                "session.timeout.ms is outside the range that the brokers allow \
+                 (group.min.session.timeout.ms to group.max.session.timeout.ms)"
             ),
             Some(ResponseError::GroupAuthorizationFailed) => {
-                tracing::error!("the worker may not use group {}", self.keys.group);
+                tracing::error!(
+                    "the worker is not authorized to access group {}; check the brokers' ACLs",
+                    self.keys.group
+                );
             }
             _ => self.coordinator = None,
         }
@@ -201,7 +205,7 @@ impl Member {
             return Ok(Over::Rejoin);
         };
         if assignment.error == CONFIG_MISMATCH {
-            tracing::info!("the leader reads configurations yet");
+            tracing::info!("the leader is still reading the config topic; rejoining");
             tokio::time::sleep(RETRY).await;
             return Ok(Over::Rejoin);
         }
@@ -283,7 +287,10 @@ impl Member {
                 Ok(said) => {
                     members.insert(member.member_id.to_string(), said);
                 }
-                Err(error) => tracing::warn!("{}'s subscription: {error}", member.member_id),
+                Err(error) => tracing::warn!(
+                    "failed to decode the subscription of member {}: {error}",
+                    member.member_id
+                ),
             }
         }
         let newest = members.values().map(|m| m.config_offset).max().unwrap_or(0);
@@ -317,12 +324,12 @@ impl Member {
         self.round_due = (round.delay_ms > 0).then(|| Instant::now() + delay);
         self.assigned = units;
         tracing::info!(
-            "generation {}: {} units for {} workers{}",
+            "generation {}: {} connectors and tasks for {} workers{}",
             self.generation,
             self.assigned.len(),
             owned.len(),
             self.round_due.map_or(String::new(), |_| format!(
-                "; what a worker left behind waits for {delay:?}"
+                "; the work of a departed worker is reassigned in {delay:?}"
             ))
         );
         let changes = round.changes.into_iter().map(|(member, change)| {

@@ -172,7 +172,9 @@ impl Distributed {
                         let _ = tell.send(Order::Restart(restart));
                     }
                     Ok(_) => {}
-                    Err(error) => tracing::warn!("configurations: {error}"),
+                    Err(error) => {
+                        tracing::warn!("skipping an invalid record of the config topic: {error}")
+                    }
                 }
                 image.read.send_replace(next);
                 let _ = tell.send(Order::Look);
@@ -190,7 +192,7 @@ impl Distributed {
             stop_reading.clone(),
             move |_, key, value| {
                 if let Err(error) = image.statuses().replay(key, value) {
-                    tracing::warn!("states: {error}");
+                    tracing::warn!("skipping an invalid record of the status topic: {error}");
                 }
             },
             move || {
@@ -204,7 +206,8 @@ impl Distributed {
         for _ in 0..2 {
             if is_ready.recv_timeout(READ_WAIT).is_err() {
                 stop_reading.store(true, Ordering::Relaxed);
-                let why = format!("the worker's topics are not read after {READ_WAIT:?}");
+                let why =
+                    format!("timed out after {READ_WAIT:?} reading the worker's internal topics");
                 return Err(WorkerError::Client(why));
             }
         }
@@ -217,7 +220,9 @@ impl Distributed {
         let runner = Runner::new(worker.clone(), shared.clone(), said, id.clone());
         let thread = std::thread::Builder::new().name("runner".into());
         let thread = thread.spawn(move || runner.run(&told));
-        threads.push(thread.map_err(|e| WorkerError::Other(format!("no thread: {e}")))?);
+        threads.push(
+            thread.map_err(|e| WorkerError::Other(format!("failed to start a thread: {e}")))?,
+        );
         let store = Store::new(
             shared.clone(),
             producer,
@@ -410,7 +415,9 @@ impl Herder for Distributed {
                     .clone();
                 let sent = orders.map(|o| o.send(Order::RestartTask { unit, done }));
                 if !matches!(sent, Some(Ok(()))) || self.runtime.block_on(restarted).is_err() {
-                    return Err(WorkerError::Rebalancing("the worker stops".into()));
+                    return Err(WorkerError::Rebalancing(
+                        "the worker is shutting down".into(),
+                    ));
                 }
                 Ok(())
             }
@@ -442,7 +449,7 @@ impl Herder for Distributed {
         if let Some(member) = member
             && self.runtime.block_on(member).is_err()
         {
-            tracing::error!("the group's member has panicked");
+            tracing::error!("the group membership task panicked");
         }
         self.orders
             .lock()
@@ -452,7 +459,7 @@ impl Herder for Distributed {
         let threads = std::mem::take(&mut *self.threads.lock().expect("no panic while it is held"));
         for thread in threads {
             if thread.join().is_err() {
-                tracing::error!("a thread of the worker has panicked");
+                tracing::error!("a worker thread panicked");
             }
         }
     }

@@ -186,7 +186,7 @@ impl Runner {
         let task = spec.map(Task::start).map_err(|error| {
             let error = error.to_string();
             let error = secrets::hide(&error);
-            tracing::error!("task {unit} cannot be started: {error}");
+            tracing::error!("task {unit} failed to start: {error}");
             format!("org.apache.kafka.connect.errors.ConnectException: {error}")
         });
         Running {

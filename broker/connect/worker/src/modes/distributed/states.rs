@@ -105,7 +105,9 @@ impl States {
             .runtime
             .block_on(async { tokio::time::timeout(WAIT, wait).await });
         if waited.is_err() {
-            tracing::warn!("states of units that are given away are not written after {WAIT:?}");
+            tracing::warn!(
+                "timed out after {WAIT:?} writing the status of revoked connectors and tasks"
+            );
         }
     }
 }

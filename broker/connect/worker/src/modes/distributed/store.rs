@@ -67,7 +67,7 @@ impl Store {
             for one in sent {
                 let delivery = one
                     .await
-                    .map_err(|_| failed("the producer has ended".into()))?;
+                    .map_err(|_| failed("the producer is closed".into()))?;
                 last = delivery
                     .map_err(|(e, _)| failed(e.to_string()))?
                     .offset
@@ -77,7 +77,7 @@ impl Store {
             let _ = read.wait_for(|offset| *offset > last).await;
             Ok(())
         };
-        let late = |_| failed(format!("not written after {WRITE_WAIT:?}"));
+        let late = |_| failed(format!("the write timed out after {WRITE_WAIT:?}"));
         tokio::time::timeout(WRITE_WAIT, written)
             .await
             .map_err(late)?
@@ -120,7 +120,9 @@ impl Store {
             let names = store.shared.configs().names();
             for name in names {
                 if let Err(error) = store.write_tasks(&name).await {
-                    tracing::warn!("tasks of connector {name}: {error}");
+                    tracing::warn!(
+                        "failed to write the task configurations of connector {name}: {error}"
+                    );
                     return;
                 }
             }

@@ -46,7 +46,7 @@ impl Wanted {
         loop {
             match self.try_ensure(admin, client).await {
                 Err(Trouble::Passing(why)) if began.elapsed() < START_WAIT => {
-                    tracing::warn!("topic {}, to be tried again: {why}", self.name);
+                    tracing::warn!("topic {} is not ready, retrying: {why}", self.name);
                     tokio::time::sleep(LOOK_AGAIN).await;
                 }
                 Err(Trouble::Passing(why) | Trouble::Wrong(why)) => return Err(why),
@@ -71,14 +71,14 @@ impl Wanted {
         let made = admin.create_topics([&new], &options).await;
         for result in made.map_err(passing)? {
             match result {
-                Ok(_) => tracing::info!("topic {} is made, for {}", self.name, self.what),
+                Ok(_) => tracing::info!("created topic {} for {}", self.name, self.what),
                 Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
                 Err((_, code)) if is_passing(code) => {
                     return Err(Trouble::Passing(code.to_string()));
                 }
                 Err((_, code)) => {
                     return Err(Trouble::Wrong(format!(
-                        "Topic '{}' of '{}' cannot be made: {code}",
+                        "Topic '{}' of '{}' cannot be created: {code}",
                         self.name, self.key
                     )));
                 }
@@ -124,7 +124,10 @@ impl Wanted {
                 .map(|e| e.value.clone());
             // Kafka says nothing of a topic that it has made a moment ago.
             let Some(policy) = entry.flatten() else {
-                let why = format!("the brokers do not say cleanup.policy of {} yet", self.name);
+                let why = format!(
+                    "the brokers do not report the cleanup.policy of {} yet",
+                    self.name
+                );
                 return Err(Trouble::Passing(why));
             };
             if policy != "compact" {
@@ -207,7 +210,10 @@ pub fn follow(
                 None => {}
                 Some(Ok(message)) => match message.key().map(std::str::from_utf8) {
                     Some(Ok(key)) => each(message.offset(), key, message.payload()),
-                    _ => tracing::warn!("{name}: the key at {} is no text", message.offset()),
+                    _ => tracing::warn!(
+                        "{name}: skipping the record at offset {}: its key is missing or not UTF-8",
+                        message.offset()
+                    ),
                 },
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
                     ended.insert(partition);
@@ -222,7 +228,9 @@ pub fn follow(
         }
     };
     let thread = std::thread::Builder::new().name(format!("follow-{topic}"));
-    thread.spawn(body).map_err(|e| format!("no thread: {e}"))
+    thread
+        .spawn(body)
+        .map_err(|e| format!("failed to start a thread: {e}"))
 }
 
 /// Sends an entry; it is durable when the future says so.

@@ -98,7 +98,9 @@ impl Replays {
                         progress.error = outcome.err().map(|e| e.to_string());
                         of.ended.notify_all();
                     });
-                    spawned.map_err(|e| WorkerError::Other(format!("no thread: {e}")))?;
+                    spawned.map_err(|e| {
+                        WorkerError::Other(format!("failed to start a thread: {e}"))
+                    })?;
                     all.insert(key, replay.clone());
                     replay
                 }

@@ -49,7 +49,7 @@ pub fn read_all(
             None if heard.elapsed() < SILENCE_MAX => continue,
             None => {
                 return Err(WorkerError::Client(format!(
-                    "{topic}: the brokers are silent"
+                    "{topic}: timed out waiting for the brokers"
                 )));
             }
             Some(Ok(message)) => {

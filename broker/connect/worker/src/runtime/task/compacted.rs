@@ -18,7 +18,7 @@ pub fn refuse(admin: &ClientConfig, runtime: &Handle, topics: &[&str]) -> Result
         Ok(policies) => policies,
         Err(error) => {
             tracing::warn!(
-                "whether {} are compacted is not known: {error}",
+                "could not check whether {} are compacted: {error}",
                 topics.join(", ")
             );
             return Ok(());
@@ -28,12 +28,13 @@ pub fn refuse(admin: &ClientConfig, runtime: &Handle, topics: &[&str]) -> Result
         match policy {
             Ok(policy) if policy.split(',').any(|p| p.trim() == "compact") => {
                 return Err(ConnectError::config(format!(
-                    "topic {topic} has cleanup.policy={policy}: with ottla.audit.enable every record is accounted \
-                     for, and compaction takes records away before that. Only topics with delete can be audited"
+                    "topic {topic} has cleanup.policy={policy}: ottla.audit.enable must account for every \
+                     record, but compaction may remove records before they are delivered. Only topics with \
+                     cleanup.policy=delete can be audited"
                 )));
             }
             Ok(_) => {}
-            Err(error) => tracing::warn!("whether {topic} is compacted is not known: {error}"),
+            Err(error) => tracing::warn!("could not check whether {topic} is compacted: {error}"),
         }
     }
     Ok(())

@@ -138,7 +138,7 @@ impl Context {
         }
         let committed = offsets(&ready).and_then(|list| consumer.commit(&list, CommitMode::Sync));
         if let Err(error) = committed {
-            tracing::warn!("offsets of partitions that are taken away are not committed: {error}");
+            tracing::warn!("could not commit the offsets of revoked partitions: {error}");
         }
     }
 
@@ -149,7 +149,7 @@ impl Context {
         consumer: &BaseConsumer<Self>,
         list: &TopicPartitionList,
     ) -> Result<Starts, String> {
-        let wrong = |e: KafkaError| format!("committed offsets cannot be read: {e}");
+        let wrong = |e: KafkaError| format!("failed to read committed offsets: {e}");
         let committed = consumer
             .committed_offsets(list.clone(), ASK_WAIT)
             .map_err(wrong)?;
@@ -209,7 +209,7 @@ impl Context {
                     return match (low..=high).contains(at) {
                         true => Ok(*at),
                         false => Err(format!(
-                            "ottla.start.from: {name} has offsets {low} to {high}, and not {at}"
+                            "ottla.start.from: {name} has offsets {low} to {high}; {at} is out of range"
                         )),
                     };
                 }
@@ -330,7 +330,7 @@ impl TaskConsumer {
         let metadata = match self.inner.fetch_metadata(None, ASK_WAIT) {
             Ok(metadata) => metadata,
             Err(error) => {
-                tracing::warn!("topics cannot be listed: {error}");
+                tracing::warn!("could not list topics: {error}");
                 return Ok(());
             }
         };
@@ -395,7 +395,7 @@ impl TaskConsumer {
                     RDKafkaErrorCode::InvalidCommitOffsetSize,
                 ];
                 if code.is_some_and(|c| hopeless.contains(&c)) {
-                    let message = format!("offsets cannot be committed: {error}");
+                    let message = format!("failed to commit offsets: {error}");
                     return Err(ConnectError::new(ErrorKind::Connect, message));
                 }
                 Ok(Committed::No(error.to_string()))
@@ -405,13 +405,13 @@ impl TaskConsumer {
 
     pub fn pause(&self, partitions: &HashSet<TopicPartition>) {
         if let Err(error) = self.inner.pause(&listed(partitions)) {
-            tracing::warn!("pause: {error}");
+            tracing::warn!("could not pause partitions: {error}");
         }
     }
 
     pub fn resume(&self, partitions: &HashSet<TopicPartition>) {
         if let Err(error) = self.inner.resume(&listed(partitions)) {
-            tracing::warn!("resume: {error}");
+            tracing::warn!("could not resume partitions: {error}");
         }
     }
 }

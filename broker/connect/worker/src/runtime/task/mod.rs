@@ -140,7 +140,7 @@ impl Task {
         if let Err(error) = &thread {
             let mut status = status.lock().expect("no panic while it is held");
             status.state = State::Failed;
-            status.trace = Some(format!("no thread: {error}"));
+            status.trace = Some(format!("failed to start a thread: {error}"));
         }
         Task {
             control,
@@ -184,7 +184,7 @@ fn run_on(spec: &Spec, commands: &Receiver<Control>, seen: &Mutex<Status>) {
         };
         let error = secrets::hide_error(error);
         let pause = restarts.after(&error, began.elapsed());
-        let then = pause.map_or("".into(), |p| format!("; it is started again in {p:?}"));
+        let then = pause.map_or("".into(), |p| format!("; restarting it in {p:?}"));
         tracing::error!("task {connector}-{index} failed: {error}{then}");
         status.state = State::Failed;
         status.trace = Some(error.trace());
@@ -217,7 +217,7 @@ impl Drop for Task {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("a task's thread has panicked");
+            tracing::error!("a task thread panicked");
         }
     }
 }

@@ -175,7 +175,7 @@ impl Running<'_> {
     }
 
     fn later(&mut self, what: &str, error: &ConnectError) {
-        tracing::warn!("{what}, to be tried again: {error}");
+        tracing::warn!("retrying {what} after an error: {error}");
         self.retries.fetch_add(1, Ordering::Relaxed);
         std::thread::sleep(Duration::from_millis(RETRY_MS as u64));
     }
@@ -265,7 +265,10 @@ impl Running<'_> {
                     if !fresh.is_empty()
                         && let Committed::No(why) = self.consumer.commit(&fresh)?
                     {
-                        tracing::warn!("{}: first offsets: {why}", self.handler.connector);
+                        tracing::warn!(
+                            "{}: could not commit the initial offsets: {why}",
+                            self.handler.connector
+                        );
                     }
                 }
                 Event::Revoked(revoked) => {
@@ -460,7 +463,7 @@ impl Running<'_> {
             }
             Committed::No(why) => {
                 tracing::warn!(
-                    "{}: offsets are not committed: {why}",
+                    "{}: could not commit offsets: {why}",
                     self.handler.connector
                 );
                 self.next_commit_ms = now + RETRY_MS;

@@ -285,10 +285,10 @@ fn read(answer: &Answer, items: usize) -> Tried {
             Tried::Answered(parsed.items.into_iter().map(|i| i.create).collect())
         }
         Ok(parsed) => Tried::Later(format!(
-            "the answer has {} items, the request {items}",
+            "the response has {} items, but the request had {items}",
             parsed.items.len()
         )),
-        Err(error) => Tried::Later(format!("the answer cannot be read: {error}")),
+        Err(error) => Tried::Later(format!("failed to parse the response: {error}")),
     }
 }
 
@@ -302,7 +302,7 @@ fn reason(result: &ItemResult) -> String {
 fn bad(item: &Item, why: String) -> BadRecord {
     BadRecord {
         record: item.record.clone(),
-        error: ConnectError::data(format!("the document was refused: {why}")),
+        error: ConnectError::data(format!("the document was rejected: {why}")),
     }
 }
 

@@ -215,7 +215,7 @@ impl Documents {
         }
         if out.get(start) != Some(&b'{') {
             return Err(ConnectError::data(
-                "a document must be an object: compact.map.entries=false makes a list of a map",
+                "a document must be an object: compact.map.entries=false turns a map into a list",
             ));
         }
         if let Some(time) = &self.data_stream {
@@ -261,7 +261,7 @@ impl Documents {
             (None, Some(ms)) => write!(stamp, "{ms}").expect("a Vec takes all"),
             (None, None) => {
                 return Err(ConnectError::data(
-                    "the record has no time, which a data stream needs",
+                    "the record has no timestamp, which a data stream requires",
                 ));
             }
         }
@@ -276,14 +276,18 @@ impl Documents {
         let Some(name) = &self.version_header else {
             return Ok(record.offset);
         };
-        let header = record.header(name).ok_or_else(|| {
-            ConnectError::data(format!("there is no header {name}, which has the version"))
-        })?;
+        let header = record
+            .header(name)
+            .ok_or_else(|| ConnectError::data(format!("the version header {name} is missing")))?;
         let value = &header.value.value;
         let parsed = value
             .as_i64()
             .or_else(|| value.to_text().and_then(|t| t.trim().parse().ok()));
-        let wrong = || ConnectError::data(format!("header {name} is no version from 0 on"));
+        let wrong = || {
+            ConnectError::data(format!(
+                "header {name} is not a valid version (an integer of at least 0)"
+            ))
+        };
         parsed.filter(|v| *v >= 0).ok_or_else(wrong)
     }
 }
@@ -295,7 +299,7 @@ fn object(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ConnectError> {
     };
     let parsed: serde_json::Value = serde_json::from_slice(bytes).map_err(|e| wrong(&e))?;
     if !parsed.is_object() {
-        return Err(wrong(&"it is another JSON value"));
+        return Err(wrong(&"the JSON value is of another type"));
     }
     serde_json::to_writer(out, &parsed).map_err(|e| wrong(&e))
 }
@@ -309,7 +313,7 @@ fn id(strategy: IdStrategy, record: &SinkRecord) -> Result<Option<String>, Conne
         IdStrategy::RecordKey => match &record.key.value {
             Value::Null => {
                 return Err(ConnectError::data(
-                    "the key is null, and it is the document's id (key.ignore is false)",
+                    "the key is null and cannot be the document's id (key.ignore is false)",
                 ));
             }
             Value::String(text) => text.clone(),
@@ -317,7 +321,7 @@ fn id(strategy: IdStrategy, record: &SinkRecord) -> Result<Option<String>, Conne
                 Some(number) => number.to_string(),
                 None => {
                     return Err(ConnectError::data(format!(
-                        "{} cannot be a document's id: text and integers can",
+                        "{} cannot be a document's id: use a string or an integer",
                         key.type_name()
                     )));
                 }
@@ -326,7 +330,7 @@ fn id(strategy: IdStrategy, record: &SinkRecord) -> Result<Option<String>, Conne
     };
     if id.is_empty() || id.len() > ID_BYTES_MAX {
         return Err(ConnectError::data(format!(
-            "a document's id has 1 to {ID_BYTES_MAX} bytes, not {}",
+            "a document's id must have 1 to {ID_BYTES_MAX} bytes, not {}",
             id.len()
         )));
     }

@@ -7,10 +7,10 @@ use crate::clients::http::tls::tls_keys;
 use crate::sinks::context::{NULL, REQUIRED, key, text};
 
 const PAUSES: &str = "partitions are paused while the server is behind";
-const FOLLOWS: &str = "offsets follow what is written";
+const FOLLOWS: &str = "offsets are committed only for written documents";
 const NO_TYPES: &str = "OpenSearch has no types";
-const NO_PROXY: &str = "proxies are not built";
-const NO_KERBEROS: &str = "Kerberos is not built";
+const NO_PROXY: &str = "proxies are not supported";
+const NO_KERBEROS: &str = "Kerberos is not supported";
 
 const COMMON: &[Definition] = &[
     key(
@@ -24,21 +24,21 @@ const COMMON: &[Definition] = &[
         "connection.username",
         Kind::String,
         NULL,
-        "User of basic authentication.",
+        "User name for basic authentication.",
     ),
-    key("connection.password", Kind::Password, NULL, "Its password."),
+    key("connection.password", Kind::Password, NULL, "Password for basic authentication."),
     key(
         "batch.size",
         Kind::Int,
         text("2000"),
-        "Most records of a bulk request.",
+        "Maximum number of records in a bulk request.",
     )
     .check(Check::Between(1, 1_000_000)),
     key(
         "bulk.size.bytes",
         Kind::Long,
         text("5242880"),
-        "Most bytes of a bulk request with several records; -1 for 64 MiB.",
+        "Maximum size in bytes of a bulk request with several records; -1 for 64 MiB.",
     )
     .check(Check::Between(-1, 64 << 20)),
     key(
@@ -52,105 +52,106 @@ const COMMON: &[Definition] = &[
         "max.in.flight.requests",
         Kind::Int,
         text("5"),
-        "Most bulk requests of a task on their way.",
+        "Maximum number of bulk requests in flight per task.",
     )
     .check(Check::Between(1, 1000)),
     key(
         "max.buffered.records",
         Kind::Int,
         text("20000"),
-        "Records of a task that are not written yet, above which it takes no more.",
+        "Maximum number of unwritten records that a task buffers.",
     )
     .check(Check::AtLeast(1)),
     key(
         "flush.timeout.ms",
         Kind::Long,
         text("180000"),
-        "Longest wait for room.",
+        "Maximum time to wait for buffer space.",
     )
     .without_effect(PAUSES),
     key(
         "flush.synchronously",
         Kind::Boolean,
         text("false"),
-        "Whether to wait before offsets.",
+        "Whether to flush before offsets are committed.",
     )
     .without_effect(FOLLOWS),
     key(
         "max.retries",
         Kind::Int,
         text("2147483647"),
-        "How often a request is tried again before the task fails.",
+        "Number of retries of a request before the task fails.",
     )
     .check(Check::AtLeast(0)),
     key(
         "retry.backoff.ms",
         Kind::Long,
         text("100"),
-        "First pause between tries; it doubles, up to 10 s.",
+        "Initial retry backoff; it doubles, up to 10 s.",
     )
     .check(Check::Between(0, 86_400_000)),
     key(
         "connection.timeout.ms",
         Kind::Int,
         text("1000"),
-        "Longest wait for a connection.",
+        "Connection timeout.",
     )
     .check(Check::Between(1, 43_200_000)),
     key(
         "read.timeout.ms",
         Kind::Int,
         text("3000"),
-        "Longest wait for an answer; doubled by each timeout, up to 60 s.",
+        "Response timeout; it doubles after each timeout, up to 60 s.",
     )
     .check(Check::Between(1, 604_800_000)),
     key(
         "connection.compression",
         Kind::Boolean,
         text("false"),
-        "Whether requests are sent as gzip.",
+        "Whether requests are compressed with gzip.",
     ),
     key(
         "key.ignore",
         Kind::Boolean,
         text("false"),
-        "Whether the record's key is not the document's id.",
+        "Whether to ignore the record key instead of using it as the document id.",
     ),
     key(
         "topic.key.ignore",
         Kind::List,
         text(""),
-        "Topics of which keys are ignored.",
+        "Topics whose keys are ignored.",
     ),
     key(
         "schema.ignore",
         Kind::Boolean,
         text("false"),
-        "Whether no mapping is made from the schema.",
+        "Whether to ignore the schema instead of creating a mapping from it.",
     ),
     key(
         "topic.schema.ignore",
         Kind::List,
         text(""),
-        "Topics of which schemas are ignored.",
+        "Topics whose schemas are ignored.",
     ),
     key(
         "compact.map.entries",
         Kind::Boolean,
         text("true"),
-        "Whether maps are objects; else lists of {key, value}.",
+        "Whether maps are written as objects; otherwise as lists of {key, value}.",
     ),
     key(
         "drop.invalid.message",
         Kind::Boolean,
         text("false"),
-        "Whether a record that is no document is dropped.",
+        "Whether to drop a record that cannot be converted to a document.",
     ),
     key(
         "behavior.on.malformed.documents",
         Kind::String,
         text("fail"),
-        "What becomes of a document that the server refuses: fail and report as errors.tolerance says, warn and ignore drop it.",
+        "How to handle a document that the server rejects: fail and report follow errors.tolerance; warn and \
+         ignore drop it.",
     )
     .check(Check::OneOfIgnoringCase(&[
         "ignore", "warn", "fail", "report",
@@ -174,13 +175,13 @@ const COMMON: &[Definition] = &[
         "ottla.index.template.name",
         Kind::String,
         NULL,
-        "Index template that is made if it is not there.",
+        "Name of an index template to create if it does not exist.",
     ),
     key(
         "ottla.index.template",
         Kind::String,
         NULL,
-        "That template, as JSON.",
+        "Body of the index template, as JSON.",
     )
     .check(Check::By(json_object)),
 ];
@@ -190,7 +191,7 @@ const CONFLUENT: &[Definition] = &[
         "behavior.on.null.values",
         Kind::String,
         text("fail"),
-        "What a null does: ignore, delete the key's document, or fail.",
+        "How to handle a null value: ignore, delete the key's document, or fail.",
     )
     .check(Check::OneOfIgnoringCase(&["ignore", "delete", "fail"])),
     key(
@@ -204,7 +205,7 @@ const CONFLUENT: &[Definition] = &[
         "use.autogenerated.ids",
         Kind::Boolean,
         text("false"),
-        "Whether the server makes ids. A replay makes duplicates then.",
+        "Whether the server generates document ids. A replay then creates duplicates.",
     ),
     key(
         "external.version.header",
@@ -230,9 +231,9 @@ const CONFLUENT: &[Definition] = &[
         "auto.create.indices.at.start",
         Kind::Boolean,
         text("true"),
-        "Of old versions.",
+        "Setting of older connector versions.",
     )
-    .without_effect("indexes are made when they are first written to"),
+    .without_effect("indexes are created on the first write"),
     key(
         "data.stream.type",
         Kind::String,
@@ -259,13 +260,13 @@ const CONFLUENT: &[Definition] = &[
         "data.stream.timestamp.field",
         Kind::List,
         text(""),
-        "Fields of which the first that is there is @timestamp; the record's time if none is.",
+        "Candidate fields for @timestamp. The first one present is used, otherwise the record's timestamp.",
     ),
     key(
         "external.resource.usage",
         Kind::String,
         text("disabled"),
-        "Whether indexes, data streams or aliases are there already.",
+        "Whether to write to existing indexes, data streams or aliases.",
     )
     .check(Check::OneOfIgnoringCase(&[
         "disabled",
@@ -278,15 +279,21 @@ const CONFLUENT: &[Definition] = &[
         "topic.to.external.resource.mapping",
         Kind::List,
         text(""),
-        "Those of topics, as topic:resource.",
+        "Existing resource of each topic, as topic:resource.",
     )
     .check(Check::By(pairs)),
     key("proxy.host", Kind::String, text(""), "Proxy.").only(&[""], NO_PROXY),
-    key("proxy.port", Kind::Int, text("8080"), "Its port.").without_effect(NO_PROXY),
-    key("proxy.username", Kind::String, text(""), "Its user.").only(&[""], NO_PROXY),
-    key("proxy.password", Kind::Password, NULL, "Its password.").refused(NO_PROXY),
+    key("proxy.port", Kind::Int, text("8080"), "Proxy port.").without_effect(NO_PROXY),
+    key("proxy.username", Kind::String, text(""), "Proxy user name.").only(&[""], NO_PROXY),
+    key("proxy.password", Kind::Password, NULL, "Proxy password.").refused(NO_PROXY),
     key("kerberos.user.principal", Kind::String, NULL, "Principal.").refused(NO_KERBEROS),
-    key("kerberos.keytab.path", Kind::String, NULL, "Key table.").refused(NO_KERBEROS),
+    key(
+        "kerberos.keytab.path",
+        Kind::String,
+        NULL,
+        "Path of the Kerberos keytab.",
+    )
+    .refused(NO_KERBEROS),
     key(
         "elastic.security.protocol",
         Kind::String,
@@ -301,7 +308,7 @@ const AIVEN: &[Definition] = &[
         "behavior.on.null.values",
         Kind::String,
         text("ignore"),
-        "What a null does: ignore, delete the key's document, or fail.",
+        "How to handle a null value: ignore, delete the key's document, or fail.",
     )
     .check(Check::OneOfIgnoringCase(&["ignore", "delete", "fail"])),
     key(
@@ -315,7 +322,7 @@ const AIVEN: &[Definition] = &[
         "key.ignore.id.strategy",
         Kind::String,
         text("topic.partition.offset"),
-        "Ids where keys are ignored: none, record.key, topic.partition.offset.",
+        "Document id when keys are ignored: none, record.key or topic.partition.offset.",
     )
     .check(Check::OneOfIgnoringCase(&[
         "none",
@@ -326,7 +333,7 @@ const AIVEN: &[Definition] = &[
         "behavior.on.version.conflict",
         Kind::String,
         text("ignore"),
-        "What a document that is there already does. It never fails: ignore counts it, all else logs it too.",
+        "How to handle a version conflict. It never fails the task: ignore counts it, other values also log it.",
     )
     .check(Check::OneOfIgnoringCase(&[
         "ignore", "warn", "fail", "report",
@@ -341,27 +348,27 @@ const AIVEN: &[Definition] = &[
         "data.stream.prefix",
         Kind::String,
         NULL,
-        "Stands with a - before the topic in a data stream's name.",
+        "Prefix of a data stream's name, joined to the topic with a -.",
     )
     .check(Check::NonEmpty),
     key(
         "data.stream.timestamp.field",
         Kind::String,
         text("@timestamp"),
-        "The data stream's time; the record's time where a document has none.",
+        "Timestamp field of the data stream; the record's timestamp is used if a document lacks it.",
     )
     .check(Check::NonEmpty),
     key(
         "data.streams.existing.index.template.name",
         Kind::String,
         NULL,
-        "Index template of the data streams, made if it is not there.",
+        "Index template of the data streams, created if it does not exist.",
     ),
     key(
         "aws.region",
         Kind::String,
         NULL,
-        "Region of AWS: with it requests are signed.",
+        "AWS region. If set, requests are signed.",
     ),
     key(
         "aws.service.signing.name",
@@ -382,7 +389,7 @@ const AIVEN: &[Definition] = &[
         "Secret key.",
     ),
     key("aws.sts.role.arn", Kind::String, NULL, "Role to assume.")
-        .refused("assuming roles by STS is not built; web identity tokens are"),
+        .refused("assuming a role through STS is not supported; use a web identity token"),
     key(
         "connection.trust.all.certificates",
         Kind::Boolean,
@@ -398,7 +405,7 @@ fn pairs(value: &str) -> Result<(), String> {
     for pair in value.split(',').map(str::trim).filter(|p| !p.is_empty()) {
         match pair.split_once(':') {
             Some((topic, name)) if !topic.is_empty() && !name.is_empty() => {}
-            _ => return Err(format!("{pair} is not as topic:name")),
+            _ => return Err(format!("{pair} is not of the form topic:name")),
         }
     }
     Ok(())
@@ -414,7 +421,7 @@ fn json_object(value: &str) -> Result<(), String> {
     match serde_json::from_str::<serde_json::Value>(value) {
         Ok(serde_json::Value::Object(_)) => Ok(()),
         Ok(_) => Err("must be a JSON object".into()),
-        Err(error) => Err(format!("is no JSON: {error}")),
+        Err(error) => Err(format!("is not valid JSON: {error}")),
     }
 }
 

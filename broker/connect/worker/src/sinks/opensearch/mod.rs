@@ -72,19 +72,21 @@ fn confluent(settings: &Settings) -> Result<Streams, ConnectError> {
     let usage = lower(settings, "external.resource.usage");
     if (kind == "none") != dataset.is_empty() {
         return Err(ConnectError::config(
-            "data.stream.type and data.stream.dataset are set both or not at all",
+            "set both data.stream.type and data.stream.dataset, or neither",
         ));
     }
     let external = pairs(settings, "topic.to.external.resource.mapping");
     if (usage == "disabled") != external.is_empty() {
         return Err(ConnectError::config(
-            "topic.to.external.resource.mapping is set where external.resource.usage is not disabled",
+            "topic.to.external.resource.mapping must be set if, and only if, external.resource.usage is not \
+             disabled",
         ));
     }
     let stream = kind != "none" || usage.ends_with("datastream");
     if kind != "none" && usage != "disabled" {
         return Err(ConnectError::config(
-            "data.stream.* make data streams; external.resource.usage says that there are some",
+            "data.stream.* creates data streams and cannot be combined with external.resource.usage, which \
+             uses existing resources",
         ));
     }
     Ok(Streams {
@@ -175,7 +177,7 @@ fn parts(vendor: Vendor, settings: &Settings) -> Result<Parts, ConnectError> {
         (None, None) => None,
         _ => {
             return Err(ConnectError::config(
-                "ottla.index.template and ottla.index.template.name are set both or not at all",
+                "set both ottla.index.template and ottla.index.template.name, or neither",
             ));
         }
     };
@@ -264,9 +266,9 @@ fn check_together(
     ignored_key: IdStrategy,
 ) -> Result<(), ConnectError> {
     let wrong = if streams.time.is_some() && upsert {
-        "data streams take no upsert"
+        "data streams do not support upsert"
     } else if streams.time.is_some() && on_null == OnNull::Delete {
-        "of data streams nothing is deleted: behavior.on.null.values must be ignore or fail"
+        "data streams do not support deletes: behavior.on.null.values must be ignore or fail"
     } else if upsert && key_ignore && ignored_key != IdStrategy::RecordKey {
         "upsert needs the record's key as id"
     } else {
@@ -296,12 +298,15 @@ fn cluster(vendor: Vendor, settings: &Settings, guard: &Guard) -> Result<Cluster
     let authorization = match (user, password) {
         (Some(user), Some(password)) => {
             let header = basic(user, password.reveal());
-            Some(header.ok_or_else(|| wrong(&"connection.username cannot be sent"))?)
+            Some(
+                header
+                    .ok_or_else(|| wrong(&"connection.username is not valid in an HTTP header"))?,
+            )
         }
         (None, None) => None,
         _ => {
             return Err(ConnectError::config(
-                "connection.username and connection.password are set both or not at all",
+                "set both connection.username and connection.password, or neither",
             ));
         }
     };
@@ -311,7 +316,7 @@ fn cluster(vendor: Vendor, settings: &Settings, guard: &Guard) -> Result<Cluster
     };
     if signer.is_some() && authorization.is_some() {
         return Err(ConnectError::config(
-            "requests are either signed (aws.region) or have a password",
+            "use either signed requests (aws.region) or a password, not both",
         ));
     }
     let connect = Duration::from_millis(settings.long("connection.timeout.ms") as u64);
@@ -358,7 +363,7 @@ fn signer(settings: &Settings, guard: &Guard) -> Result<Option<Signer>, ConnectE
         (None, None) => builder = crate::clients::aws::chain(builder),
         _ => {
             return Err(ConnectError::config(
-                "aws.access_key_id and aws.secret_access_key are set both or not at all",
+                "set both aws.access_key_id and aws.secret_access_key, or neither",
             ));
         }
     }

@@ -179,10 +179,7 @@ impl OpenSearchSink {
                 self.duplicates += outcome.duplicates;
                 if self.behavior.log_duplicates {
                     let count = outcome.duplicates;
-                    tracing::warn!(
-                        "{}: {count} documents were there already",
-                        self.bulk.connector
-                    );
+                    tracing::warn!("{}: {count} documents already existed", self.bulk.connector);
                 }
             }
             report.duplicates += outcome.duplicates;
@@ -301,7 +298,7 @@ impl SinkTask for OpenSearchSink {
         if self.duplicates + self.dropped > 0 {
             let (duplicates, dropped) = (self.duplicates, self.dropped);
             tracing::info!(
-                "{}: {duplicates} documents were there already, {dropped} were dropped",
+                "{}: {duplicates} documents already existed, {dropped} were dropped",
                 self.bulk.connector
             );
         }

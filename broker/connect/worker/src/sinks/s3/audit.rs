@@ -80,7 +80,7 @@ impl Audit {
 
     pub fn new_chain(&self, cluster_id: Option<String>) -> Result<ChainState, ConnectError> {
         let cluster_id = cluster_id.ok_or_else(|| {
-            let message = "the brokers have not told the cluster's id, which manifests name";
+            let message = "the brokers did not report the cluster ID, which manifests require";
             ConnectError::new(ErrorKind::Connect, message)
         })?;
         Ok(ChainState {
@@ -98,7 +98,7 @@ impl Audit {
             .ok_or_else(|| ConnectError::data(format!("object {key} is not in {}", self.folder)))?;
         match name.strip_prefix(MANIFESTS) {
             Some(rest) if rest.starts_with('/') => Err(ConnectError::data(format!(
-                "object {key}: {MANIFESTS} is the folder of manifests"
+                "object {key}: {MANIFESTS} is reserved for manifests"
             ))),
             _ => Ok(name),
         }
@@ -152,10 +152,10 @@ impl Audit {
         match bucket.offsets(&key).await? {
             Some(found) if found != own => {
                 let message = format!(
-                    "{}-{}: manifest {key} is there already, of offsets {} to {}, and not of {} to {}: the offsets \
-                     of the connector were reset, auditing was off for a time, or another connector writes here. \
-                     Nothing was written. Give the connector another topics.dir (or aws.s3.prefix), where a new \
-                     chain begins, or set its offsets back to where they were",
+                    "{}-{}: manifest {key} already exists for offsets {} to {}, not {} to {}: the \
+                     connector's offsets were reset, auditing was off for a time, or another connector \
+                     writes here. Nothing was written. Start a new chain under another topics.dir (or \
+                     aws.s3.prefix), or restore the connector's previous offsets",
                     partition.topic, partition.partition, found.0, found.1, own.0, own.1
                 );
                 Err(ConnectError::new(ErrorKind::Connect, message))

@@ -6,16 +6,16 @@ use ottla_connect::config::{Check, Definition, Kind};
 
 use crate::sinks::context::{NULL, REQUIRED, key, text};
 
-const NOT_PUBLIC: &str = "objects keep the access that their bucket gives";
+const NOT_PUBLIC: &str = "objects inherit the bucket's access policy";
 const PRIVATE_JVM: &str = "there is no JVM";
-const RETRIES: &str = "retries are without bound, with a growing pause";
-const PARTS: &str = "an object is put in one request";
+const RETRIES: &str = "retries are unlimited, with exponential backoff";
+const PARTS: &str = "an object is uploaded in one request";
 const NO_KEYS: &str = "keys are not written";
 const NO_HEADERS: &str = "headers are not written";
-const NO_AVRO: &str = "Avro is not built";
-const NO_PROXY: &str = "proxies are not built";
-const NO_TAGS: &str = "tags are not built";
-const NO_STS: &str = "assuming roles by STS is not built; web identity tokens are";
+const NO_AVRO: &str = "Avro is not supported";
+const NO_PROXY: &str = "proxies are not supported";
+const NO_TAGS: &str = "tags are not supported";
+const NO_STS: &str = "assuming a role through STS is not supported; use a web identity token";
 const DEFAULT_CHAIN: &[&str] = &["com.amazonaws.auth.DefaultAWSCredentialsProviderChain"];
 const BY_CHAIN: &str = "credentials come from keys or the default chain";
 
@@ -43,7 +43,7 @@ const CONFLUENT: &[Definition] = &[
         "s3.path.style.access.enabled",
         Kind::Boolean,
         text("true"),
-        "Whether the bucket's name stands in the path and not in the host.",
+        "Whether to use path-style instead of virtual-hosted-style addressing.",
     ),
     key(
         "aws.access.key.id",
@@ -61,7 +61,7 @@ const CONFLUENT: &[Definition] = &[
         "s3.credentials.provider.class",
         Kind::Class,
         NULL,
-        "Java class that gives credentials.",
+        "Java class that provides credentials.",
     )
     .only(DEFAULT_CHAIN, BY_CHAIN),
     key(
@@ -71,7 +71,7 @@ const CONFLUENT: &[Definition] = &[
         "How records are written.",
     )
     .check(Check::By(format_class)),
-    key("storage.class", Kind::Class, NULL, "Where objects go.").only(
+    key("storage.class", Kind::Class, NULL, "Class of the storage backend.").only(
         &["io.confluent.connect.s3.storage.S3Storage"],
         "this is the S3 sink",
     ),
@@ -93,28 +93,28 @@ const CONFLUENT: &[Definition] = &[
         "s3.part.size",
         Kind::Int,
         text("26214400"),
-        "Bytes of a part.",
+        "Part size of a multipart upload, in bytes.",
     )
     .without_effect(PARTS),
     key(
         "s3.part.retries",
         Kind::Int,
         text("3"),
-        "Tries of a request.",
+        "Number of retries of a request.",
     )
     .without_effect(RETRIES),
     key(
         "s3.retry.backoff.ms",
         Kind::Long,
         text("200"),
-        "First pause between tries.",
+        "Initial retry backoff.",
     )
     .check(Check::AtLeast(0)),
     key(
         "retry.backoff.ms",
         Kind::Long,
         text("5000"),
-        "Longest pause between tries.",
+        "Maximum retry backoff.",
     )
     .check(Check::AtLeast(0)),
     key(
@@ -128,9 +128,9 @@ const CONFLUENT: &[Definition] = &[
         "s3.sse.kms.key.id",
         Kind::String,
         text(""),
-        "Key of aws:kms.",
+        "KMS key for aws:kms.",
     ),
-    key("s3.sse.customer.key", Kind::Password, NULL, "Key of SSE-C.").refused("SSE-C is not built"),
+    key("s3.sse.customer.key", Kind::Password, NULL, "Customer key for SSE-C.").refused("SSE-C is not supported"),
     key("s3.acl.canned", Kind::String, NULL, "Canned ACL.").refused(NOT_PUBLIC),
     key(
         "s3.wan.mode",
@@ -138,10 +138,10 @@ const CONFLUENT: &[Definition] = &[
         text("false"),
         "Transfer acceleration.",
     )
-    .only(&["false"], "transfer acceleration is not built"),
+    .only(&["false"], "transfer acceleration is not supported"),
     key("s3.proxy.url", Kind::String, NULL, "Proxy.").refused(NO_PROXY),
-    key("s3.proxy.user", Kind::String, NULL, "Its user.").refused(NO_PROXY),
-    key("s3.proxy.password", Kind::Password, NULL, "Its password.").refused(NO_PROXY),
+    key("s3.proxy.user", Kind::String, NULL, "Proxy user name.").refused(NO_PROXY),
+    key("s3.proxy.password", Kind::Password, NULL, "Proxy password.").refused(NO_PROXY),
     key(
         "s3.object.tagging",
         Kind::String,
@@ -153,28 +153,28 @@ const CONFLUENT: &[Definition] = &[
         "s3.object.tagging.key.value.pairs",
         Kind::List,
         text(""),
-        "Tags besides.",
+        "Additional tags.",
     )
     .only(&[""], NO_TAGS),
     key(
         "s3.object.behavior.on.tagging.error",
         Kind::String,
         text("ignore"),
-        "What a failed tagging does.",
+        "How to handle a tagging error.",
     )
     .without_effect(NO_TAGS),
     key(
         "s3.elastic.buffer.enable",
         Kind::Boolean,
         text("false"),
-        "Buffers of the JVM.",
+        "Whether to use elastic JVM buffers.",
     )
     .without_effect(PRIVATE_JVM),
     key(
         "s3.elastic.buffer.init.capacity",
         Kind::Int,
         text("131072"),
-        "Their size at first.",
+        "Initial size of an elastic buffer.",
     )
     .without_effect(PRIVATE_JVM),
     key(
@@ -195,7 +195,7 @@ const CONFLUENT: &[Definition] = &[
         "behavior.on.null.values",
         Kind::String,
         text("fail"),
-        "What a record without a value is: an error (fail), or skipped (ignore).",
+        "How to handle a record with a null value: fail, or ignore (skip it).",
     )
     .check(Check::By(null_behavior))
     .recommend(&["fail", "ignore"]),
@@ -203,27 +203,27 @@ const CONFLUENT: &[Definition] = &[
         "tombstone.encoded.partition",
         Kind::String,
         text("tombstone"),
-        "Folder of records without a value.",
+        "Directory for records with a null value.",
     )
     .without_effect(NO_TOMBSTONES),
     key(
         "json.decimal.format",
         Kind::String,
         text("NUMERIC"),
-        "JsonFormat: decimals as numbers (NUMERIC), or as their bytes (BASE64), which is what Confluent's sink does by itself.",
+        "JsonFormat: write decimals as numbers (NUMERIC) or as bytes (BASE64, the default of Confluent's sink).",
     )
     .check(Check::OneOfIgnoringCase(&["NUMERIC", "BASE64"])),
     key(
         "format.bytearray.extension",
         Kind::String,
         text(".bin"),
-        "ByteArrayFormat: end of objects' names.",
+        "ByteArrayFormat: file extension of objects.",
     ),
     key(
         "format.bytearray.separator",
         Kind::String,
         NULL,
-        "ByteArrayFormat: what follows each record; a line feed if not set.",
+        "ByteArrayFormat: separator after each record; a line feed if not set.",
     ),
     key(
         "store.kafka.keys",
@@ -253,12 +253,12 @@ const CONFLUENT: &[Definition] = &[
         text("NONE"),
         "Whether the schema's name is in the path.",
     )
-    .only(&["NONE"], "schemas' names are not in the path"),
+    .only(&["NONE"], "schema names are not part of the path"),
     key(
         "schema.generator.class",
         Kind::Class,
         NULL,
-        "Unused since long.",
+        "Obsolete.",
     )
     .without_effect("there are no Hive tables"),
     key(
@@ -272,33 +272,33 @@ const CONFLUENT: &[Definition] = &[
         "schema.cache.size",
         Kind::Int,
         text("1000"),
-        "Schemas that are remembered.",
+        "Size of the schema cache.",
     )
     .without_effect("schemas are shared"),
     key(
         "schemas.cache.config",
         Kind::Int,
         text("1000"),
-        "The same, of Avro.",
+        "Size of the Avro schema cache.",
     )
     .without_effect(NO_AVRO),
     key(
         "allow.optional.map.keys",
         Kind::Boolean,
         text("false"),
-        "Of Avro.",
+        "Avro setting.",
     )
     .without_effect(NO_AVRO),
     key(
         "enhanced.avro.schema.support",
         Kind::Boolean,
         text("false"),
-        "Of Avro.",
+        "Avro setting.",
     )
     .without_effect(NO_AVRO),
-    key("connect.meta.data", Kind::Boolean, text("true"), "Of Avro.")
+    key("connect.meta.data", Kind::Boolean, text("true"), "Avro setting.")
         .without_effect(NO_AVRO),
-    key("avro.codec", Kind::String, text("null"), "Codec of Avro.")
+    key("avro.codec", Kind::String, text("null"), "Avro compression codec.")
         .without_effect(NO_AVRO),
     key(
         "parquet.codec",
@@ -311,7 +311,7 @@ const CONFLUENT: &[Definition] = &[
         "rotate.file.on.partition.change",
         Kind::Boolean,
         text("false"),
-        "Whether another path closes the object.",
+        "Whether a change of path closes the object.",
     )
     .only(&["false"], "several outputs are open at a time"),
 ];
@@ -321,7 +321,7 @@ const NO_TOMBSTONES: &str = "records without a value are not written";
 fn null_behavior(value: &str) -> Result<(), String> {
     match value.to_ascii_lowercase().as_str() {
         "fail" | "ignore" => Ok(()),
-        "write" => Err(format!("{NO_TOMBSTONES}: fail and ignore are built")),
+        "write" => Err(format!("{NO_TOMBSTONES}: use fail or ignore")),
         _ => Err("String must be one of: fail, ignore".into()),
     }
 }
@@ -330,7 +330,7 @@ fn format_class(value: &str) -> Result<(), String> {
     match value.rsplit('.').next().unwrap_or(value) {
         "JsonFormat" | "ByteArrayFormat" | "ParquetFormat" => Ok(()),
         "AvroFormat" => {
-            Err("not supported: JsonFormat, ParquetFormat and ByteArrayFormat are built".into())
+            Err("not supported: use JsonFormat, ParquetFormat or ByteArrayFormat".into())
         }
         _ => {
             Err("must be JsonFormat, ParquetFormat or ByteArrayFormat of io.confluent.connect.s3.format".into())
@@ -379,14 +379,14 @@ const AIVEN: &[Definition] = &[
         "aws.credentials.provider",
         Kind::Class,
         NULL,
-        "Java class that gives credentials.",
+        "Java class that provides credentials.",
     )
     .only(DEFAULT_CHAIN, BY_CHAIN),
     key(
         "aws.s3.path.style.access.enabled",
         Kind::Boolean,
         text("true"),
-        "Whether the bucket's name stands in the path.",
+        "Whether to use path-style addressing.",
     ),
     key(
         "aws.s3.sse.algorithm",
@@ -399,21 +399,21 @@ const AIVEN: &[Definition] = &[
         "aws.s3.part.size.bytes",
         Kind::Int,
         text("5242880"),
-        "Bytes of a part.",
+        "Part size of a multipart upload, in bytes.",
     )
     .without_effect(PARTS),
     key(
         "aws.s3.backoff.delay.ms",
         Kind::Long,
         text("100"),
-        "First pause between tries.",
+        "Initial retry backoff.",
     )
     .check(Check::AtLeast(1)),
     key(
         "aws.s3.backoff.max.delay.ms",
         Kind::Long,
         text("20000"),
-        "Longest pause between tries.",
+        "Maximum retry backoff.",
     )
     .check(Check::AtLeast(1)),
     key("aws.s3.backoff.max.retries", Kind::Int, text("3"), "Tries.").without_effect(RETRIES),
@@ -421,7 +421,7 @@ const AIVEN: &[Definition] = &[
         "kafka.retry.backoff.ms",
         Kind::Long,
         NULL,
-        "Pause of a task.",
+        "Retry backoff of a task.",
     )
     .without_effect(RETRIES),
     key("aws.sts.role.arn", Kind::String, NULL, "Role to assume.").refused(NO_STS),
@@ -429,15 +429,21 @@ const AIVEN: &[Definition] = &[
         "aws.sts.role.session.name",
         Kind::String,
         NULL,
-        "Its session.",
+        "Session name for the assumed role.",
     )
     .refused(NO_STS),
-    key("aws.sts.role.external.id", Kind::String, NULL, "Its id.").refused(NO_STS),
+    key(
+        "aws.sts.role.external.id",
+        Kind::String,
+        NULL,
+        "External ID for the assumed role.",
+    )
+    .refused(NO_STS),
     key(
         "aws.sts.role.session.duration",
         Kind::Int,
         text("3600"),
-        "Seconds of the session.",
+        "Session duration in seconds.",
     )
     .without_effect(NO_STS),
     key(
@@ -451,7 +457,7 @@ const AIVEN: &[Definition] = &[
         "file.compression.type",
         Kind::String,
         text("gzip"),
-        "none, gzip or zstd; with parquet its codec, which may be snappy too.",
+        "none, gzip or zstd. With parquet it selects the codec, which may also be snappy.",
     )
     .one_of(&["none", "gzip", "snappy", "zstd"])
     .formerly("output_compression"),
@@ -466,7 +472,7 @@ const AIVEN: &[Definition] = &[
         "format.output.fields",
         Kind::List,
         text("value"),
-        "What of a record is written: key, value, offset, timestamp, headers.",
+        "Parts of a record to write: key, value, offset, timestamp, headers.",
     )
     .check(Check::By(aiven_fields))
     .formerly("output_fields"),
@@ -481,7 +487,7 @@ const AIVEN: &[Definition] = &[
         "format.output.envelope",
         Kind::Boolean,
         text("true"),
-        "jsonl, parquet: whether a single field stands in an object or column of its own.",
+        "jsonl, parquet: whether a single field is wrapped in its own object or column.",
     ),
 ];
 
@@ -489,7 +495,7 @@ fn aiven_type(value: &str) -> Result<(), String> {
     match value {
         "csv" | "jsonl" | "parquet" => Ok(()),
         "json" | "avro" => Err(format!(
-            "{value} is not supported: csv, jsonl and parquet are built"
+            "{value} is not supported: use csv, jsonl or parquet"
         )),
         _ => Err("must be csv, jsonl or parquet".into()),
     }
@@ -499,7 +505,7 @@ fn aiven_fields(value: &str) -> Result<(), String> {
     let known = ["key", "value", "offset", "timestamp", "headers"];
     match value.split(',').map(str::trim).find(|f| !known.contains(f)) {
         None => Ok(()),
-        Some(other) => Err(format!("{other} is none of {}", known.join(", "))),
+        Some(other) => Err(format!("{other} is not one of {}", known.join(", "))),
     }
 }
 

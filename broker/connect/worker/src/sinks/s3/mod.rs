@@ -162,7 +162,7 @@ fn aiven(settings: &Settings, interval_ms: i64) -> Result<S3Config, ConnectError
     let parquet =
         (output == "parquet").then(|| (columns_of(&fields, envelope), Codec::of(compressed_by)));
     if parquet.is_none() && compressed_by == "snappy" {
-        let why = "file.compression.type=snappy goes with format.output.type=parquet only";
+        let why = "file.compression.type=snappy requires format.output.type=parquet";
         return Err(ConnectError::config(why));
     }
     let format = match output {

@@ -81,7 +81,7 @@ pub fn builder(address: &Address<'_>, guard: &Guard) -> Result<AmazonS3Builder, 
         // Both become parts of the host.
         let is_part = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         if !name.chars().all(is_part) {
-            let message = format!("the {what} {name} has more than letters, digits, -, _ and .");
+            let message = format!("the {what} {name} may contain only letters, digits, -, _ and .");
             return Err(ConnectError::config(message));
         }
     }
@@ -260,7 +260,9 @@ impl Bucket {
             Ok(found) => found,
             // Another put of the same name was on its way, and has failed.
             Err(object_store::Error::NotFound { .. }) => {
-                return Ok(Put::Later("a put of the same name collided with it".into()));
+                return Ok(Put::Later(
+                    "conflict with a concurrent upload of the same name".into(),
+                ));
             }
             Err(error) => return later_or_never(&object.key, error).map(Put::Later),
         };
@@ -276,7 +278,7 @@ impl Bucket {
         Err(ConnectError::new(
             ErrorKind::Connect,
             format!(
-                "object {} exists and is another one than offsets {} to {} of {}-{} with SHA-256 {sha256}: \
+                "object {} exists and does not match offsets {} to {} of {}-{} with SHA-256 {sha256}: \
                  another task or connector writes here, or the offsets were reset",
                 object.key, object.first, object.last, object.source.topic, object.source.partition
             ),

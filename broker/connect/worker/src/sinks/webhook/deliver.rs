@@ -128,7 +128,7 @@ fn failed(events: &[Event], why: &str) -> impl Iterator<Item = BadRecord> {
 fn never(answer: &Answer) -> ConnectError {
     let message = match answer.headers.get(LOCATION) {
         Some(to) if answer.status < 400 => format!(
-            "http.url: status {}, to {}: redirects are not followed; set http.url to where it leads",
+            "http.url: status {}, to {}: redirects are not followed; set http.url to the redirect target",
             answer.status,
             String::from_utf8_lossy(to.as_bytes())
         ),

@@ -6,7 +6,7 @@ use super::signature;
 use crate::clients::http::tls::tls_keys;
 use crate::sinks::context::{NULL, REQUIRED, key, text};
 
-const NO_OAUTH2: &str = "OAuth 2 is not built: http.authorization.type is none or static";
+const NO_OAUTH2: &str = "OAuth 2 is not supported: http.authorization.type must be none or static";
 
 const OWN: &[Definition] = &[
     key(
@@ -33,7 +33,7 @@ const OWN: &[Definition] = &[
         "http.headers.content.type",
         Kind::String,
         NULL,
-        "Value of the header Content-Type; what the body is if not set.",
+        "Value of the Content-Type header; derived from the body if not set.",
     )
     .check(Check::NonEmpty),
     key(
@@ -47,89 +47,89 @@ const OWN: &[Definition] = &[
         "http.timeout",
         Kind::Int,
         text("30"),
-        "Longest wait for an answer, in seconds; doubled by each time-out, up to 60.",
+        "Response timeout in seconds; it doubles after each timeout, up to 60.",
     )
     .check(Check::Between(1, 3600)),
     key(
         "batching.enabled",
         Kind::Boolean,
         text("false"),
-        "Whether a request has several records.",
+        "Whether a request may contain several records.",
     ),
     key(
         "batch.max.size",
         Kind::Int,
         text("500"),
-        "Most records of a request.",
+        "Maximum number of records in a request.",
     )
     .check(Check::Between(1, 1_000_000)),
     key(
         "batch.prefix",
         Kind::String,
         text(""),
-        "Stands before the first record of a request.",
+        "Prefix before the first record of a request.",
     ),
     key(
         "batch.suffix",
         Kind::String,
         NULL,
-        "Stands after the last one; a line feed if not set.",
+        "Suffix after the last record; a line feed if not set.",
     ),
     key(
         "batch.separator",
         Kind::String,
         NULL,
-        "Stands between two; a line feed if not set.",
+        "Separator between records; a line feed if not set.",
     ),
     key(
         "max.retries",
         Kind::Int,
         text("2147483647"),
-        "How often a request is tried again before its records have failed.",
+        "Number of retries of a request before its records fail.",
     )
     .check(Check::AtLeast(0)),
     key(
         "retry.backoff.ms",
         Kind::Int,
         text("500"),
-        "First pause between tries; it doubles, up to 10 s.",
+        "Initial retry backoff; it doubles, up to 10 s.",
     )
     .check(Check::Between(0, 86_400_000)),
     key(
         "kafka.retry.backoff.ms",
         Kind::Long,
         NULL,
-        "Pause before the runtime gives a batch again.",
+        "Backoff before the runtime redelivers a batch.",
     )
-    .without_effect("the sink tries again by itself"),
+    .without_effect("the sink does its own retries"),
     key(
         "max.outstanding.records",
         Kind::Int,
         text("10000"),
-        "Records that are not delivered yet, above which no more are taken.",
+        "Maximum number of undelivered records that a task buffers.",
     )
     .check(Check::AtLeast(1)),
     key(
         "max.in.flight.requests",
         Kind::Int,
         text("1"),
-        "Most requests of a task on their way. 1 keeps the order of records.",
+        "Maximum number of requests in flight per task. 1 preserves record order.",
     )
     .check(Check::Between(1, 1000)),
     key(
         "oauth2.access.token.url",
         Kind::String,
         NULL,
-        "Where tokens come from.",
+        "OAuth 2 token endpoint.",
     )
     .refused(NO_OAUTH2),
     key("oauth2.client.id", Kind::String, NULL, "Client.").refused(NO_OAUTH2),
-    key("oauth2.client.secret", Kind::Password, NULL, "Its secret.").refused(NO_OAUTH2),
+    key("oauth2.client.secret", Kind::Password, NULL, "OAuth 2 client secret.").refused(NO_OAUTH2),
     key(
         "oauth2.client.authorization.mode",
         Kind::String,
         text("HEADER"),
-        "Where those stand.",
+        "How the OAuth 2 client credentials are sent.",
     )
     .without_effect(NO_OAUTH2),
     key("oauth2.client.scope", Kind::String, NULL, "Scope.").refused(NO_OAUTH2),
@@ -137,7 +137,7 @@ const OWN: &[Definition] = &[
         "oauth2.response.token.property",
         Kind::String,
         text("access_token"),
-        "Where the token stands.",
+        "Response property that holds the OAuth 2 token.",
     )
     .without_effect(NO_OAUTH2),
     key(
@@ -152,7 +152,7 @@ const OWN: &[Definition] = &[
         "ottla.signature.secret",
         Kind::Password,
         NULL,
-        "whsec_ and the key in base64: with it requests are signed as Standard Webhooks has it.",
+        "whsec_ followed by the key in base64. If set, requests are signed according to Standard Webhooks.",
     )
     .check(Check::By(secret)),
     key(
@@ -182,7 +182,7 @@ fn headers(value: &str) -> Result<(), String> {
     for header in given {
         let (name, _) = super::header(header)?;
         if names.contains(&name.to_string()) {
-            return Err(format!("{name} is there twice"));
+            return Err(format!("{name} occurs twice"));
         }
         names.push(name.to_string());
     }

@@ -40,13 +40,13 @@ const CONNECT_WAIT: Duration = Duration::from_secs(10);
 fn header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     let (name, value) = text
         .split_once(':')
-        .ok_or("a header is not as name:value")?;
+        .ok_or("a header is not of the form name:value")?;
     let name = name.trim().to_ascii_lowercase();
     let known = HeaderName::from_bytes(name.as_bytes());
-    let known = known.map_err(|_| format!("{name} is no name of a header"))?;
+    let known = known.map_err(|_| format!("{name} is not a valid header name"))?;
     // The value may be a secret.
     let mut value = HeaderValue::from_str(value.trim())
-        .map_err(|_| format!("the value of {name} cannot be sent"))?;
+        .map_err(|_| format!("the value of {name} is not a valid header value"))?;
     value.set_sensitive(true);
     Ok((known, value))
 }
@@ -81,14 +81,14 @@ fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Deliver
     let authorization = match (is_static, given) {
         (true, Some(value)) => {
             let value = HeaderValue::from_str(value.reveal());
-            let mut value =
-                value.map_err(|_| wrong(&"http.headers.authorization cannot be sent"))?;
+            let mut value = value
+                .map_err(|_| wrong(&"http.headers.authorization is not a valid header value"))?;
             value.set_sensitive(true);
             Some(value)
         }
         (false, None) => None,
         _ => {
-            let why = "http.headers.authorization is set with http.authorization.type=static, and only then";
+            let why = "http.headers.authorization must be set if, and only if, http.authorization.type=static";
             return Err(wrong(&why));
         }
     };
@@ -111,7 +111,7 @@ fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Deliver
     let mut headers = HeaderMap::new();
     let content_type = match settings.text("http.headers.content.type") {
         Some(given) => HeaderValue::from_str(given)
-            .map_err(|_| wrong(&"http.headers.content.type cannot be sent"))?,
+            .map_err(|_| wrong(&"http.headers.content.type is not a valid header value"))?,
         None => form.content_type(),
     };
     headers.insert(CONTENT_TYPE, content_type);

@@ -23,7 +23,7 @@ pub struct Key(Hmac<Sha256>);
 impl Key {
     pub fn parse(text: &str) -> Result<Key, String> {
         let wrong = || {
-            "it is whsec_ and 24 to 64 bytes in base64: echo whsec_$(openssl rand -base64 32)"
+            "expected whsec_ and 24 to 64 bytes in base64: echo whsec_$(openssl rand -base64 32)"
                 .to_owned()
         };
         let encoded = text.trim().strip_prefix(PREFIX).ok_or_else(wrong)?;

@@ -113,7 +113,11 @@ fn what_is_no_document_says_why() {
             "1 to 512 bytes, not 513",
         ),
         ("k".into(), Value::Int64(1), "must be an object, not int64"),
-        ("k".into(), "[1]".into(), "it is another JSON value"),
+        (
+            "k".into(),
+            "[1]".into(),
+            "the JSON value is of another type",
+        ),
     ] {
         let said = fault(&documents, &record("t", key, value));
         assert!(said.contains(expected), "{said}");
@@ -155,7 +159,7 @@ fn a_header_may_have_the_version() {
         ..documents()
     };
     let mut record = record("t", "k".into(), object("a", 1));
-    assert!(fault(&documents, &record).contains("there is no header v"));
+    assert!(fault(&documents, &record).contains("the version header v is missing"));
     for (value, expected) in [
         (Value::Int64(9), Some(9)),
         ("8".into(), Some(8)),
@@ -169,7 +173,7 @@ fn a_header_may_have_the_version() {
             Some(version) => {
                 assert!(lines(&documents, &record).contains(&format!("\"version\":{version},")))
             }
-            None => assert!(fault(&documents, &record).contains("no version from 0 on")),
+            None => assert!(fault(&documents, &record).contains("not a valid version")),
         }
     }
 }

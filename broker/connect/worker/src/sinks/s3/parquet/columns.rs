@@ -93,7 +93,7 @@ impl Lists {
         let last = *self.ends.last().expect("it begins with 0");
         let end = i32::try_from(length).ok().and_then(|l| last.checked_add(l));
         self.ends
-            .push(end.ok_or_else(|| io::Error::other("too many elements of lists"))?);
+            .push(end.ok_or_else(|| io::Error::other("too many list elements"))?);
         self.there.append(is_there);
         Ok(())
     }

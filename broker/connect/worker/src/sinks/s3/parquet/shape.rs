@@ -119,7 +119,7 @@ fn kind(schema: &Schema) -> Result<Kind, ConnectError> {
     let inner = |schema: &Option<SchemaRef>| match schema {
         Some(schema) => Shape::of(schema).map(Box::new),
         None => Err(ConnectError::data(
-            "An array or map schema has no schema of its elements",
+            "An array or map schema has no element schema",
         )),
     };
     Ok(match (schema.logical_type(), schema.kind) {
@@ -129,7 +129,7 @@ fn kind(schema: &Schema) -> Result<Kind, ConnectError> {
                 Some(scale) => Kind::Decimal(scale as i8),
                 None => {
                     return Err(ConnectError::data(format!(
-                        "Parquet has decimals with a scale of 0 to {DECIMAL_DIGITS} only"
+                        "Parquet supports only decimals with a scale of 0 to {DECIMAL_DIGITS}"
                     )));
                 }
             }
@@ -154,7 +154,7 @@ fn kind(schema: &Schema) -> Result<Kind, ConnectError> {
         }
         (None, Type::Struct) if schema.fields.is_empty() => {
             return Err(ConnectError::data(
-                "Parquet has no columns for a struct without fields",
+                "Parquet cannot store a struct without fields",
             ));
         }
         (None, Type::Struct) => {

@@ -74,9 +74,10 @@ fn misplaced(partition: &TopicPartition, error: RotateError) -> SinkError {
     let name = format!("{}-{}", partition.topic, partition.partition);
     match error {
         RotateError::Order { offset, next } => fatal(format!(
-            "{name} goes on at offset {offset}, where {next} was expected: the topic was deleted and made again, or \
-             has lost records. New objects would have the names of old ones. Stop the connector, forget its offsets \
-             (DELETE /connectors/NAME/offsets), give it another folder (topics.dir, aws.s3.prefix), and resume it"
+            "{name} continues at offset {offset}, but {next} was expected: the topic was deleted and \
+             recreated, or has lost records. New objects would have the names of old ones. Stop the \
+             connector, reset its offsets (DELETE /connectors/NAME/offsets), give it another directory \
+             (topics.dir, aws.s3.prefix), and resume it"
         )),
         other => fatal(format!("{name}: {other}")),
     }
@@ -140,7 +141,7 @@ impl SinkTask for S3Sink {
             let (policy, stable) = (self.config.policy.clone(), self.config.naming.is_stable());
             if plan.chain.is_some() && !policy.chained {
                 tracing::warn!(
-                    "{}-{}: its chain of manifests ends at offset {}: ottla.audit.enable was set before",
+                    "{}-{}: the manifest chain ends at offset {} because ottla.audit.enable is no longer set",
                     partition.topic,
                     partition.partition,
                     committed.offset
@@ -313,11 +314,7 @@ mod tests {
             .put(vec![record], 0)
             .expect_err("another offset")
             .to_string();
-        for part in [
-            "t-0 goes on at offset 0, where 5000",
-            "made again",
-            "DELETE",
-        ] {
+        for part in ["t-0 continues at offset 0, but 5000", "recreated", "DELETE"] {
             assert!(error.contains(part), "{error}");
         }
     }

@@ -70,7 +70,7 @@ impl S3Sink {
         }
         if closed > 0 {
             tracing::warn!(
-                "memory and ottla.connect.spool.bytes are full: {closed} bytes are put before their time"
+                "memory and ottla.connect.spool.bytes are full: uploading {closed} bytes early"
             );
         }
     }

@@ -139,7 +139,8 @@ fn folder(pieces: &[Piece], since_ms: i64, pattern: &str) -> Result<Folder, Conn
     };
     let Some((name, rest)) = name else {
         return Err(ConnectError::config(format!(
-            "path.format {pattern} makes folders without names, which are no columns: write them as 'dt'=YYYY-MM-dd"
+            "path.format {pattern} creates unnamed directories, which cannot be partition columns: write \
+             them as 'dt'=YYYY-MM-dd"
         )));
     };
     let mut value = pieces[1..].to_vec();

@@ -47,7 +47,7 @@ pub fn statements(question: &Question<'_>) -> Result<String, ConnectError> {
     let class = context::class(question.props)?;
     if class.sink != SinkKind::S3 {
         return wrong(format!(
-            "{} writes no objects: tables are of S3 sinks",
+            "{} writes no objects: only S3 sinks have tables",
             class.class
         ));
     }
@@ -55,12 +55,12 @@ pub fn statements(question: &Question<'_>) -> Result<String, ConnectError> {
     let topics = settings.list("topics");
     if topics.is_empty() {
         return wrong(
-            "the connector has no topics, only topics.regex: name one in topics for its table",
+            "the connector has only topics.regex: name a topic in topics to get its table",
         );
     }
     if class.vendor == Vendor::Aiven && topics.len() > 1 {
         return wrong(
-            "objects of all topics lie in one folder: a table needs a connector with one topic",
+            "objects of all topics share one directory: a table needs a connector with one topic",
         );
     }
     let each = topics
@@ -81,7 +81,7 @@ fn statement(
         (Some((source, _)), _) => (source.clone(), true),
         (None, Format::Json(DecimalFormat::Numeric)) => (Source::Value, false),
         (None, Format::Json(DecimalFormat::Base64)) => {
-            return wrong("a table has numbers: json.decimal.format must be NUMERIC");
+            return wrong("a table needs decimals as numbers: json.decimal.format must be NUMERIC");
         }
         (None, Format::Lines { fields, envelope }) => (columns_of(fields, *envelope), false),
         (None, _) => return wrong("the format has no columns: a table needs Parquet or JSON"),
@@ -97,7 +97,7 @@ fn statement(
     for (name, shape) in table.columns() {
         if !names.insert(name.to_lowercase()) {
             return wrong(format!(
-                "two columns are called {name}: Athena knows no upper case"
+                "two columns are called {name}: Athena ignores case"
             ));
         }
         // What the path says is not said twice.
@@ -171,7 +171,7 @@ fn confluent_folders(
     topic: &str,
 ) -> Result<(String, Vec<Folder>), ConnectError> {
     if settings.required_text("directory.delim") != "/" {
-        return wrong("directory.delim must be / for objects to lie in folders");
+        return wrong("directory.delim must be / so that objects are stored in directories");
     }
     let of = |pattern| of_pattern(pattern, question.since_ms);
     let folders = match simple_name(settings.required_text("partitioner.class")) {
@@ -220,7 +220,7 @@ fn sample(question: &Question<'_>, topic: &str) -> Result<SinkRecord, ConnectErr
     let given = question.schema.map(|text| ("--schema", text));
     let Some((name, text)) = given.or_else(of_converter) else {
         return wrong(format!(
-            "the connector's file does not say what its records have: give --schema, or set {KEY}"
+            "the connector's configuration has no record schema: give --schema, or set {KEY}"
         ));
     };
     let schema = given_schema(text);
@@ -246,13 +246,13 @@ fn sample(question: &Question<'_>, topic: &str) -> Result<SinkRecord, ConnectErr
     })?;
     let untold = |why: String| {
         let why = format!(
-            "{why}: the transforms do not tell what they write; give its schema by --schema"
+            "{why}: cannot infer the output schema of the transforms; give it with --schema"
         );
         ConnectError::config(why)
     };
     match chain.apply(record) {
         Ok(Some(record)) => Ok(record),
-        Ok(None) => Err(untold("the sample of a record was filtered".into())),
+        Ok(None) => Err(untold("the sample record was filtered out".into())),
         Err(failed) => Err(untold(failed.error.to_string())),
     }
 }
