@@ -57,7 +57,7 @@ pub enum AlterConfigError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// INVALID_CONFIG
-    #[error("The broker could not run with these configs: {0}")]
+    #[error("The broker cannot run with this configuration: {0}")]
     Together(String),
     /// INVALID_CONFIG
     #[error("The value of {key} has {bytes} bytes, too many for a metadata record")]

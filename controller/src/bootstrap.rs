@@ -6,7 +6,9 @@ use crate::{Decision, features};
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum BootstrapError {
-    #[error("the metadata log is of cluster {found}, and this server of cluster {expected}")]
+    #[error(
+        "the metadata log belongs to cluster {found}, but this server belongs to cluster {expected}"
+    )]
     OtherCluster { expected: String, found: String },
     #[error("the cluster id must have 1 to 64 characters")]
     Invalid,

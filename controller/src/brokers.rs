@@ -33,8 +33,8 @@ pub enum RegisterError {
     ClusterId { expected: String, found: String },
     /// DUPLICATE_BROKER_REGISTRATION
     #[error(
-        "Another live broker is registered with id {0}. If this broker was just restarted, the \
-         registration becomes free when the session of the one before it ends"
+        "Another live broker is registered with id {0}. If this broker was just restarted, it can register \
+         once its previous session expires"
     )]
     Duplicate(NodeId),
     /// UNSUPPORTED_VERSION

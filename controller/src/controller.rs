@@ -214,7 +214,7 @@ impl<L: MetadataLog> Controller<L> {
         };
         let fenced = self.run_at(now, decide).await?;
         for id in &fenced {
-            tracing::warn!(broker = id, "fenced a broker whose session ended");
+            tracing::warn!(broker = id, "fenced a broker whose session expired");
         }
         Ok(fenced)
     }
@@ -310,7 +310,7 @@ impl<L: MetadataLog> Controller<L> {
         match self.server.with_dynamic(dynamic, &Default::default()) {
             Ok(server) => decide(image, &server),
             Err(errors) => {
-                tracing::error!(%errors, "the dynamic configs of all brokers do not fit this node's");
+                tracing::error!(%errors, "ignoring the cluster-wide dynamic configuration: it is invalid on this node");
                 decide(image, &self.server)
             }
         }

@@ -49,7 +49,7 @@ pub enum CreatePartitionsError {
     #[error("Number of partitions {0} is more than {PARTITIONS_PER_TOPIC}, a topic's maximum")]
     TooManyPartitions(usize),
     /// POLICY_VIOLATION
-    #[error("The request makes more than {PARTITIONS_PER_REQUEST} partitions: split it")]
+    #[error("The request creates more than {PARTITIONS_PER_REQUEST} partitions: split it")]
     RequestTooLarge,
     /// POLICY_VIOLATION
     #[error("The cluster would have more than {PARTITIONS_PER_CLUSTER} partitions")]

@@ -53,7 +53,7 @@ pub enum CreateTopicError {
     #[error(transparent)]
     Name(#[from] NameError),
     /// TOPIC_AUTHORIZATION_FAILED
-    #[error("Topic {CLUSTER_METADATA_TOPIC} is the cluster's own and cannot be created")]
+    #[error("Topic {CLUSTER_METADATA_TOPIC} is internal and cannot be created")]
     Prohibited,
     /// TOPIC_ALREADY_EXISTS
     #[error("Topic '{0}' already exists.")]
@@ -71,7 +71,7 @@ pub enum CreateTopicError {
     #[error("Number of partitions {0} is more than {PARTITIONS_PER_TOPIC}, a topic's maximum")]
     TooManyPartitions(usize),
     /// POLICY_VIOLATION
-    #[error("The request makes more than {PARTITIONS_PER_REQUEST} partitions: split it")]
+    #[error("The request creates more than {PARTITIONS_PER_REQUEST} partitions: split it")]
     RequestTooLarge,
     /// POLICY_VIOLATION
     #[error("The cluster would have more than {PARTITIONS_PER_CLUSTER} partitions")]

@@ -35,14 +35,17 @@ pub enum ElectError {
     #[error("Leader election not needed for topic partition.")]
     NotNeeded,
     /// PREFERRED_LEADER_NOT_AVAILABLE
-    #[error("The preferred leader {0} is not in sync, or not there")]
+    #[error("The preferred leader {0} is not in sync or not available")]
     PreferredNotAvailable(NodeId),
     /// PREFERRED_LEADER_NOT_AVAILABLE
-    #[error("The partition has no leader that could hand over to {0}: a majority must be there")]
+    #[error(
+        "The partition has no leader that could transfer leadership to {0}: a majority of its replicas must \
+        be available"
+    )]
     NoLeader(NodeId),
     /// ELIGIBLE_LEADERS_NOT_AVAILABLE
     #[error(
-        "A majority of the replicas must be there to elect a leader; there are no unclean elections"
+        "A majority of the replicas must be available to elect a leader; unclean elections are not supported"
     )]
     NoUnclean,
 }

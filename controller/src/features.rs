@@ -158,7 +158,7 @@ fn check(
     }
     if update.level < current && !update.allow_downgrade {
         return refuse(format!(
-            "It is a downgrade from {current}, and was not asked for as one."
+            "This is a downgrade from level {current}, but the request does not allow downgrades."
         ));
     }
     Ok(())

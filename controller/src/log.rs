@@ -8,10 +8,10 @@ use thiserror::Error;
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum AppendError {
     /// Nothing was written.
-    #[error("this node does not lead the metadata quorum")]
+    #[error("this node is not the leader of the metadata quorum")]
     NotController,
     /// The records may be committed, now or later, or may be lost.
-    #[error("the metadata quorum did not commit in time")]
+    #[error("timed out waiting for the metadata quorum to commit")]
     Timeout,
     /// As for a timeout, the outcome is unknown.
     #[error("the metadata log failed: {0}")]

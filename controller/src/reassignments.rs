@@ -44,15 +44,17 @@ pub enum ReassignError {
     NotMoving,
     /// INVALID_REPLICA_ASSIGNMENT
     #[error(
-        "The partition moves with its replication group, of which these are not in the request: {0}. Cancel all of them"
+        "The partition is reassigned together with its replication group, and these partitions of the group \
+         are not in the request: {0}. Cancel all of them"
     )]
     Shared(String),
     /// INVALID_REPLICA_ASSIGNMENT
-    #[error("The partition has never had a leader, which would have to bring it to other brokers")]
+    #[error("The partition cannot be reassigned because it has never had a leader")]
     NeverLed,
     /// INVALID_REPLICATION_FACTOR
     #[error(
-        "The request does not allow another replication factor, and asks for {asked} instead of {now} replica(s)"
+        "The request does not allow a change of the replication factor, but asks for {asked} instead of \
+         {now} replica(s)"
     )]
     Factor { now: usize, asked: usize },
     /// INVALID_REPLICA_ASSIGNMENT

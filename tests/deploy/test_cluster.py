@@ -74,7 +74,7 @@ def test_an_upgrade_shows_no_error_and_loses_nothing(cluster, load):
     cluster.kcat("-L", "-t", "refunds")
     assert len(cluster.partitions("refunds")) == 5, "the pods run with their new files"
     for pod in cluster.pods:
-        assert "was not handed over" not in pod.log.read_text(errors="replace")
+        assert "failed to transfer leadership" not in pod.log.read_text(errors="replace")
 
 
 SEPARATE = {"controllers": {"separate": True}}

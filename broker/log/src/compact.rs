@@ -131,7 +131,7 @@ impl Compactor {
             .each_ref()
             .map(|(option, value)| (*option, value.as_str()));
         if let Err(error) = self.db.inner.set_options_cf(&family, &set) {
-            tracing::warn!(%error, name, option, bytes, "not set");
+            tracing::warn!(%error, name, option, bytes, "failed to set a RocksDB column family option");
         }
     }
 
@@ -152,8 +152,13 @@ impl Compactor {
             }
             drop(rows);
             match self.db.inner.delete_file_in_range_cf(&family, from, to) {
-                Ok(()) => tracing::info!(file = file.name, "dropped: all of it was deleted"),
-                Err(error) => tracing::warn!(%error, file = file.name, "not dropped"),
+                Ok(()) => tracing::info!(
+                    file = file.name,
+                    "dropped an SST file that held only deleted data"
+                ),
+                Err(error) => {
+                    tracing::warn!(%error, file = file.name, "failed to drop an SST file that holds only deleted data")
+                }
             }
         }
     }

@@ -73,7 +73,7 @@ impl Durable {
         let newest = slots.iter().flatten().max_by_key(|mark| mark.syncs);
         let mark = newest.copied().unwrap_or_default();
         if newest.is_none() && file.metadata()?.len() > 0 {
-            tracing::warn!(file = %path.display(), "damaged: it cannot tell whether synced data is missing");
+            tracing::warn!(file = %path.display(), "the sync marker file is corrupt; loss of synced data cannot be detected");
         }
         // The slot that is not the newest is written next.
         let next = u64::from(newest.is_some() && slots[0] == Some(mark));

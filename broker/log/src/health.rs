@@ -152,11 +152,12 @@ impl Health {
         match low {
             true => tracing::error!(
                 folder = %self.path.display(),
-                "disk full: new records are refused; reads, deletes and retention go on"
+                "disk full: new records are refused; reads, deletes and retention continue. Free space or \
+                 enlarge the volume"
             ),
             false => tracing::info!(
                 folder = %self.path.display(),
-                "there is space again: new records are taken"
+                "disk space is available again; accepting new records"
             ),
         }
     }
@@ -168,7 +169,10 @@ impl Health {
             state.no_space = true;
             self.troubled.store(true, Ordering::Release);
             count("no_space");
-            tracing::error!(error = what, "disk full: writes wait until there is space");
+            tracing::error!(
+                error = what,
+                "disk full: writes are blocked until space is available. Free space or enlarge the volume"
+            );
         }
     }
 
@@ -182,7 +186,7 @@ impl Health {
             state.no_space = false;
             self.troubled
                 .store(state.failed.is_some(), Ordering::Release);
-            tracing::info!("there is space again: writes go on");
+            tracing::info!("disk space is available again; writes resumed");
         }
         self.changed.notify_all();
     }
@@ -223,7 +227,7 @@ impl Health {
         tracing::error!(
             kind,
             error = what,
-            "storage failed: no write is taken until the broker is started again; reads go on"
+            "storage failed: writes are rejected, reads continue. Check the disk, then restart the broker"
         );
         // Best effort on a broken disk. It need not survive a loss of power: that also drops the
         // pages that must not be trusted.
@@ -244,7 +248,10 @@ impl Health {
         let is_new =
             state.damages.len() < DAMAGES_REMEMBERED && state.damages.insert(what.to_owned());
         if is_new {
-            tracing::error!(error = what, "damaged data; what is whole is served");
+            tracing::error!(
+                error = what,
+                "detected corrupt data; intact data is still served"
+            );
         }
         is_new
     }

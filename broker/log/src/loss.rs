@@ -54,7 +54,7 @@ pub(crate) fn find(path: &Path, options: &StoreOptions, synced: u64) -> Option<S
     };
     match open() {
         Ok(found) if found < synced => Some(format!(
-            "its logs end at sync {found}, and {synced} were made"
+            "the write-ahead logs end at sync {found}, but {synced} syncs had completed"
         )),
         Ok(_) => None,
         Err(error) => is_about_logs(&error).then_some(error),

@@ -34,7 +34,7 @@ pub(crate) const DAMAGED: &str = "damaged-logs";
 /// The same once the loss is accepted, and which loss it was.
 pub(crate) const ACCEPTED: &str = "lost-logs-";
 const ACCEPT: &str =
-    "To start without what is lost: ottla server --override ottla.storage.accept.loss=true";
+    "To start without the lost data: ottla server --override ottla.storage.accept.loss=true";
 
 /// How to open a database.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,7 +73,7 @@ pub(crate) fn open(
     if let Some(reason) = &last_failure {
         tracing::warn!(
             reason,
-            "storage failed in the last run: what it left is written anew"
+            "storage failed in the last run; rewriting the data recovered from that run"
         );
     }
     sync_logs(path)?;
@@ -97,15 +97,16 @@ pub(crate) fn open(
     if let Err(error) = &opened {
         let what = error.as_ref();
         if is_no_space(what) {
-            tracing::warn!(%error, "disk full: what the logs hold is kept in memory");
+            tracing::warn!(%error, "disk full: keeping the replayed write-ahead logs in memory");
             opened = open(Way::Roomy).and_then(|db| narrow(db, options));
         } else if is_of_a_read(what) && what.contains(".sst") {
-            tracing::error!(%error, "a table is damaged or missing: what is whole is served");
+            tracing::error!(%error, "an SST file is corrupt or missing; intact data is still served. Check the data directory \
+                with `ottla doctor`");
             opened = open(Way::Later);
         }
     }
     if let (Err(error), true) = (&opened, lost) {
-        tracing::warn!(%error, "the logs are taken up to their damage only");
+        tracing::warn!(%error, "replaying the write-ahead logs only up to the first corrupt record");
         opened = open(Way::Cut);
     }
     let db = match opened {
@@ -148,8 +149,8 @@ fn is_loss_accepted(
     {
         let (folder, damage) = (path.display(), logs.damage());
         tracing::warn!(
-            "acknowledged data is missing from {folder}: {why}{damage}; starting without it, as \
-             ottla.storage.accept.loss says, with every record that is whole"
+            "acknowledged data is missing from {folder}: {why}{damage}; starting with the intact records \
+             because ottla.storage.accept.loss is set"
         );
         loss::announce(path)?;
     }
@@ -179,13 +180,14 @@ fn accept_or_refuse(
     }
     if !lost {
         let what = format!(
-            "acknowledged data is missing from {}: its logs end at sync {found}, and {synced} were made{}",
+            "acknowledged data is missing from {}: the write-ahead logs end at sync {found}, but {synced} \
+             syncs had completed{}",
             path.display(),
             logs.damage()
         );
         let kept = logs.keep();
         return Err(StoreError::Lost(format!(
-            "{what}. The logs are kept in {kept}. {ACCEPT}"
+            "{what}. The write-ahead logs are kept in {kept}. {ACCEPT}"
         )));
     }
     let lower = durable.set(|mark| mark.syncs = found);
@@ -204,8 +206,11 @@ pub(crate) fn manifest(path: &Path) -> io::Result<Option<(u64, PathBuf)>> {
     };
     let name = current.trim_end();
     let number = name.strip_prefix("MANIFEST-").and_then(|n| n.parse().ok());
-    let number =
-        number.ok_or_else(|| io::Error::other(format!("CURRENT is damaged: it names {name:?}")))?;
+    let number = number.ok_or_else(|| {
+        io::Error::other(format!(
+            "CURRENT is corrupt: {name:?} is not a manifest name"
+        ))
+    })?;
     Ok(Some((number, path.join(name))))
 }
 
@@ -236,7 +241,7 @@ pub(crate) fn check_manifest(path: &Path, synced: &Mark) -> Result<(), StoreErro
     let folder = path.display();
     let refuse = |what: String| {
         Err(StoreError::Lost(format!(
-            "{what}. Without it nothing says which files hold the data: restore it from a copy of {folder}"
+            "{what}. The database cannot be opened without this file: restore it from a copy of {folder}"
         )))
     };
     let found = match manifest(path) {
@@ -253,7 +258,7 @@ pub(crate) fn check_manifest(path: &Path, synced: &Mark) -> Result<(), StoreErro
     if number < synced.manifest {
         let newer = synced.manifest;
         return refuse(format!(
-            "{folder}/CURRENT is damaged: it names manifest {number}, and {newer} was in use"
+            "{folder}/CURRENT is corrupt: it names manifest {number}, but manifest {newer} was in use"
         ));
     }
     let end = match wal::scan(&file, None) {
@@ -262,10 +267,10 @@ pub(crate) fn check_manifest(path: &Path, synced: &Mark) -> Result<(), StoreErro
     };
     if number == synced.manifest && end.whole_bytes < synced.manifest_bytes {
         return refuse(format!(
-            "{} is damaged at byte {} ({}), and was synced up to byte {}",
+            "{} is corrupt at byte {} ({}), but was synced up to byte {}",
             file.display(),
             end.whole_bytes,
-            end.broken.unwrap_or("it ends there"),
+            end.broken.unwrap_or("unexpected end of file"),
             synced.manifest_bytes
         ));
     }
@@ -273,7 +278,7 @@ pub(crate) fn check_manifest(path: &Path, synced: &Mark) -> Result<(), StoreErro
     // ordinary record its reader (`log_reader.cc`) answers to them without going on, and is asked for ever.
     if let Some(why) = end.damage() {
         let (file, at) = (file.display(), end.whole_bytes);
-        return refuse(format!("{file} is damaged at byte {at} ({why})"));
+        return refuse(format!("{file} is corrupt at byte {at} ({why})"));
     }
     Ok(())
 }
@@ -347,14 +352,16 @@ impl Logs {
                 Ok(end) => {
                     if let Some(why) = end.broken {
                         let (at, of) = (end.whole_bytes, end.file_bytes);
-                        text += &format!("; {name} is whole up to byte {at} of {of} ({why})");
+                        text += &format!("; {name} is intact up to byte {at} of {of} ({why})");
                     }
                 }
                 Err(error) => text += &format!("; {name}: {error}"),
             }
         }
         match text.is_empty() {
-            true => "; no log is damaged, so one is missing or was cut".to_owned(),
+            true => {
+                "; no write-ahead log is corrupt, so one is missing or was truncated".to_owned()
+            }
             false => text,
         }
     }
@@ -366,7 +373,7 @@ impl Logs {
                 let damage = self.damage();
                 let kept = self.keep();
                 format!(
-                    "{}: {error}{damage}. The logs are kept in {kept}. {ACCEPT}",
+                    "{}: {error}{damage}. The write-ahead logs are kept in {kept}. {ACCEPT}",
                     path.display()
                 )
             }
@@ -385,7 +392,7 @@ impl Logs {
         if let Err(error) = fs::remove_dir_all(&self.aside)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(folder = %self.aside.display(), %error, "not removed");
+            tracing::warn!(folder = %self.aside.display(), %error, "failed to remove the temporary links to the write-ahead logs");
         }
     }
 
@@ -396,7 +403,7 @@ impl Logs {
             true => self.forget(),
             false => {
                 if let Err(error) = fs::rename(&self.aside, &self.damaged) {
-                    tracing::warn!(folder = %self.aside.display(), %error, "not renamed");
+                    tracing::warn!(folder = %self.aside.display(), %error, "failed to rename the directory of saved write-ahead logs");
                     return self.aside.display().to_string();
                 }
             }
@@ -410,11 +417,11 @@ impl Logs {
         let target = self.damaged.with_file_name(format!("{ACCEPTED}{losses}"));
         match fs::rename(&self.damaged, &target) {
             Ok(()) => {
-                tracing::warn!(folder = %target.display(), "the logs are kept here; nothing reads them")
+                tracing::warn!(folder = %target.display(), "saved the old write-ahead logs for inspection; the broker does not need them")
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                tracing::warn!(folder = %self.damaged.display(), %error, "not renamed")
+                tracing::warn!(folder = %self.damaged.display(), %error, "failed to rename the directory of saved write-ahead logs")
             }
         }
     }

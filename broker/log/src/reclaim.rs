@@ -246,7 +246,10 @@ impl Reclaimer {
             if FAMILIES.iter().all(compact) {
                 self.freed.gave_back(stretch.bytes);
                 let freed_bytes = stretch.bytes;
-                tracing::info!(freed_bytes, "gave the space of one stretch of records back");
+                tracing::info!(
+                    freed_bytes,
+                    "reclaimed disk space from one range of deleted records"
+                );
             }
         }
     }
@@ -278,7 +281,7 @@ impl Reclaimer {
             metrics::counter!("ottla_log_reclaim_failed_passes_total").increment(1);
             tracing::warn!(
                 freed_bytes,
-                "the space of deleted records was not given back; it is tried again"
+                "failed to reclaim disk space from deleted records; will retry"
             );
             return None;
         }
@@ -299,7 +302,7 @@ impl Reclaimer {
             is_short,
             is_whole,
             elapsed_ms = took.as_millis() as u64,
-            "gave the space of deleted records back"
+            "reclaimed disk space from deleted records"
         );
         Some(took)
     }
@@ -311,7 +314,7 @@ impl Reclaimer {
             if !self.compactor.all(name, way) && !self.is_hindered() {
                 tracing::warn!(
                     name,
-                    "a compaction met damage: what is whole is compacted piece by piece"
+                    "RocksDB compaction hit corrupt data; compacting the intact ranges separately"
                 );
                 self.compactor.around_damage(name, way);
                 is_whole = false;

@@ -221,7 +221,7 @@ impl RocksStore {
         let look = move || {
             if let Some(found) = find_damaged(&path, partition, offset) {
                 let file = path.join(found.file);
-                tracing::error!(%partition, offset, file = %file.display(), byte = found.byte, "the damaged batch is there");
+                tracing::error!(%partition, offset, file = %file.display(), byte = found.byte, "located the corrupt batch");
             }
         };
         // Without a thread for it, `ottla doctor` tells the place.
@@ -440,7 +440,10 @@ impl Store for RocksStore {
             let at = || format!("the batch of {partition} at key {key:02x?}");
             let span = batch_span(batch).ok_or_else(|| damaged(&at(), "too short"))?;
             if keys::batch_offset(key) != Some((partition, span.0)) {
-                return Err(damaged(&at(), format!("its header says offset {}", span.0)));
+                return Err(damaged(
+                    &at(),
+                    format!("the batch header has offset {}", span.0),
+                ));
             }
             if span.1 >= offset {
                 if !found.is_empty() && bytes + batch.len() > max_bytes {

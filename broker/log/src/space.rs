@@ -77,7 +77,7 @@ impl Monitor {
         match volume(&self.path) {
             Ok(volume) => self.look_at_space(&volume, memory),
             Err(error) => {
-                tracing::warn!(%error, folder = %self.path.display(), "free space is unknown")
+                tracing::warn!(%error, folder = %self.path.display(), "failed to read the free disk space")
             }
         }
         self.pause_damaged_compactions(memory);
@@ -148,7 +148,7 @@ impl Monitor {
             // Not every file system can; the reserve does without.
             memory.ballast_failed = true;
             let _ = fs::remove_file(&path);
-            tracing::info!(%error, file = %path.display(), "no ballast file");
+            tracing::info!(%error, file = %path.display(), "failed to allocate the ballast file; continuing without it");
         }
     }
 
@@ -204,7 +204,7 @@ impl Monitor {
             .inner
             .set_options_cf(&family, &[("disable_auto_compactions", off)]);
         if let Err(error) = set {
-            tracing::warn!(%error, name, "compactions go on as before");
+            tracing::warn!(%error, name, "failed to switch RocksDB automatic compactions on or off");
         }
     }
 }
@@ -215,7 +215,9 @@ pub(crate) fn give_up_ballast(folder: &Path) {
     match fs::remove_file(&path) {
         Ok(()) => tracing::debug!(file = %path.display(), "the ballast file is given up"),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => tracing::warn!(%error, file = %path.display(), "not removed"),
+        Err(error) => {
+            tracing::warn!(%error, file = %path.display(), "failed to remove the ballast file")
+        }
     }
 }
 

@@ -17,16 +17,16 @@ pub const BATCH_HEAD_BYTES: usize = 16;
 pub enum StoreError {
     #[error("storage failed: {0}")]
     Io(Arc<str>),
-    #[error("{what} is damaged: {detail}")]
+    #[error("{what} is corrupt: {detail}")]
     Damaged { what: String, detail: String },
     /// Damaged here; other replicas have it.
-    #[error("{0}; other replicas have it")]
+    #[error("{0}; other replicas hold this data")]
     Healing(Arc<str>),
     /// There is too little space for it now; later there may be.
-    #[error("the disk is full: new records are refused until there is space")]
+    #[error("the disk is full: new records are refused until space is available")]
     DiskFull,
     /// A write or sync failed: none is taken until the process is started again.
-    #[error("storage takes no writes since this failed: {0}")]
+    #[error("storage rejects writes after an earlier failure: {0}")]
     Failed(Arc<str>),
     /// Acknowledged data is not there any more. The message says what an operator can do.
     #[error("{0}")]

@@ -101,7 +101,7 @@ impl Scan {
                         _ => (true, true),
                     };
                     if first == self.within_record {
-                        self.end.broken = Some("a piece of a record is missing");
+                        self.end.broken = Some("a record fragment is missing");
                         return;
                     }
                     self.within_record = !last;
@@ -145,10 +145,10 @@ fn fragment(block: &[u8], left: usize, number: Option<u32>) -> Fragment {
         false => HEADER_BYTES,
     };
     if recyclable && number.is_none() {
-        return Fragment::Broken("a type of recycled logs");
+        return Fragment::Broken("unexpected recyclable record type");
     }
     if header_bytes + length > left {
-        return Fragment::Broken("a length that does not fit its block");
+        return Fragment::Broken("a record length exceeds its block");
     }
     let Some(whole) = block.get(..header_bytes + length) else {
         return Fragment::Broken(IN_RECORD);
@@ -159,7 +159,7 @@ fn fragment(block: &[u8], left: usize, number: Option<u32>) -> Fragment {
     }
     let stored = u32::from_le_bytes([whole[0], whole[1], whole[2], whole[3]]);
     if masked(crc32c::crc32c(&whole[6..])) != stored {
-        return Fragment::Broken("the checksum is wrong");
+        return Fragment::Broken("checksum mismatch");
     }
     Fragment::Whole {
         kind,

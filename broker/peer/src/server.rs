@@ -214,18 +214,23 @@ impl Calls {
     /// names itself and its cluster again.
     fn caller(&self, metadata: &MetadataMap) -> Result<(NodeId, Channel), Status> {
         let Some(&node) = self.caller.get() else {
-            return Err(Status::failed_precondition("the first call is a hello"));
+            return Err(Status::failed_precondition(
+                "the first call must be a hello",
+            ));
         };
         let text = |key: &str| metadata.get(key).and_then(|value| value.to_str().ok());
         if text(CLUSTER) != Some(&self.server.member()?.me.cluster_id) {
-            return Err(Status::failed_precondition("a node of another cluster"));
+            return Err(Status::failed_precondition(
+                "the node belongs to another cluster",
+            ));
         }
         if text(NODE).and_then(|node| node.parse().ok()) != Some(node) {
             let why = format!("the hello came from node {node}");
             return Err(Status::failed_precondition(why));
         }
         let channel = text(CHANNEL).and_then(Channel::from_name);
-        let channel = channel.ok_or_else(|| Status::invalid_argument("a link names its channel"));
+        let channel =
+            channel.ok_or_else(|| Status::invalid_argument("a link must name its channel"));
         Ok((node, channel?))
     }
 }
@@ -239,7 +244,7 @@ impl Peer for Calls {
         let mut reply = peer::answer_hello(&member.me, request)?;
         reply.broker_epoch = member.broker_epoch.load(Ordering::Relaxed);
         if *self.caller.get_or_init(|| request.node_id) != request.node_id {
-            let why = "another node has said hello on this connection";
+            let why = "another node already sent a hello on this connection";
             return Err(Status::failed_precondition(why));
         }
         Ok(Response::new(reply))
@@ -258,7 +263,9 @@ impl Peer for Calls {
         request: Request<ControlRequest>,
     ) -> Result<Response<ControlReply>, Status> {
         let Some(&caller) = self.caller.get() else {
-            return Err(Status::failed_precondition("the first call is a hello"));
+            return Err(Status::failed_precondition(
+                "the first call must be a hello",
+            ));
         };
         let Some(control) = self.server.0.control.get() else {
             return Err(Status::unavailable("this node is starting"));

@@ -294,7 +294,7 @@ async fn a_link_is_for_who_has_said_hello() {
     };
     refused(
         &named("2", "loopback", "control"),
-        "the first call is a hello",
+        "the first call must be a hello",
     )
     .await;
     let mut client = raw(port).await;
@@ -346,7 +346,10 @@ async fn a_link_is_for_who_has_said_hello() {
             said.insert(reply.id, why);
         }
     }
-    assert!(said[&1].contains("speaks for replica"), "{said:?}");
-    assert!(said[&2].contains("does not run here"), "{said:?}");
+    assert!(
+        said[&1].contains("which belongs to another node"),
+        "{said:?}"
+    );
+    assert!(said[&2].contains("is not running on this node"), "{said:?}");
     drop(node);
 }

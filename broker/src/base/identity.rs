@@ -65,7 +65,7 @@ pub enum IdentityError {
     Io { path: PathBuf, source: io::Error },
     #[error("{} holds Apache Kafka's data (meta.properties has no ottla.format): choose an empty log.dirs", .0.display())]
     OfKafka(PathBuf),
-    #[error("log.dirs: {} is a file, not a folder", .0.display())]
+    #[error("log.dirs: {} is a file, not a directory", .0.display())]
     NotAFolder(PathBuf),
     #[error("{} is not empty and has no meta.properties: choose an empty log.dirs", .0.display())]
     NotOurs(PathBuf),
@@ -280,7 +280,7 @@ impl Folder {
         let found = get("node.id")?;
         let node_id = found
             .parse()
-            .map_err(|_| malformed("node.id is no number".into()))?;
+            .map_err(|_| malformed("node.id is not a number".into()))?;
         if let Some(expected) = expected.filter(|expected| *expected != node_id) {
             return Err(IdentityError::OtherNode {
                 path: path(),
@@ -290,7 +290,7 @@ impl Folder {
         }
         let directory_id = get("directory.id")?
             .parse()
-            .map_err(|_| malformed("directory.id is no UUID".into()))?;
+            .map_err(|_| malformed("directory.id is not a UUID".into()))?;
         let Some(cluster_id) = values.get("cluster.id").cloned() else {
             return Ok(Folder::Prepared(Prepared {
                 folder: folder.to_owned(),
@@ -317,10 +317,11 @@ impl Folder {
             cluster_id,
             node_id,
             directory_id,
-            losses: losses.map_err(|_| malformed("ottla.losses is no number".into()))?,
-            founders: founders.map_err(|_| malformed("ottla.founders are no numbers".into()))?,
+            losses: losses.map_err(|_| malformed("ottla.losses is not a number".into()))?,
+            founders: founders
+                .map_err(|_| malformed("ottla.founders is not a list of numbers".into()))?,
             voters: voters
-                .map_err(|()| malformed("ottla.voters are not of the form id@host:port".into()))?,
+                .map_err(|()| malformed("ottla.voters is not a list of id@host:port".into()))?,
         }))
     }
 }

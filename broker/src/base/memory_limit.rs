@@ -13,7 +13,8 @@ pub fn shares(configured_bytes: Option<u64>) -> MemoryShares {
         tracing::warn!(
             budget,
             available_bytes,
-            "the memory budget (ottla.memory.bytes) is more than there is: the system may end this process under load"
+            "the memory budget (ottla.memory.bytes) exceeds the available memory; the process may be killed \
+             under load. Lower the budget or add memory"
         );
     }
     MemoryShares::of(budget)

@@ -38,7 +38,8 @@ pub enum FormationError {
     #[error("controller.quorum.bootstrap.servers does not name this controller, node {0}: {1}")]
     NotListed(NodeId, String),
     #[error(
-        "controller.quorum.bootstrap.servers names this process, node {0}, which is only a broker"
+        "controller.quorum.bootstrap.servers names this process, node {0}, which does not have the \
+         controller role"
     )]
     NotAController(NodeId),
 }
@@ -94,13 +95,13 @@ pub async fn form(
             }
             Next::Found(founders) => {
                 let cluster_id = random_cluster_id();
-                tracing::info!(cluster_id, "founding a cluster");
+                tracing::info!(cluster_id, "bootstrapping a new cluster");
                 return Ok(prepared.join(cluster_id, founders, voters)?);
             }
             Next::Wait(missing) if round % ROUNDS_PER_LINE == ROUNDS_PER_LINE - 1 => {
                 tracing::info!(
                     ?missing,
-                    "waiting for the other voters to found the cluster"
+                    "waiting for the other voters to bootstrap the cluster"
                 );
             }
             Next::Wait(_) => {}

@@ -63,8 +63,8 @@ async fn wait_for_controller(identity: &Identity, config: &ServerConfig, calls: 
         }
         if round % ROUNDS_PER_LINE == 0 {
             tracing::warn!(
-                "data was lost here, and nobody leads the metadata quorum: this node keeps what is left, and waits until the \
-                 other controllers get on without it"
+                "this node lost data and the metadata quorum has no leader; keeping the remaining data and \
+                 waiting for the other controllers to elect a leader"
             );
         }
         tokio::time::sleep(Duration::from_millis(FORMATION_PAUSE_MS)).await;

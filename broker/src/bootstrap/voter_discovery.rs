@@ -54,7 +54,7 @@ pub async fn find(
             (true, false) => Err(FormationError::NotListed(config.node_id, list(&found))),
             (false, true) => Err(FormationError::NotAController(config.node_id)),
             _ => {
-                tracing::info!(voters = list(&found), "found the controllers");
+                tracing::info!(voters = list(&found), "discovered the controllers");
                 Ok(found)
             }
         };

@@ -305,14 +305,14 @@ impl Candidate {
     }
 
     fn not_looked_at(&self, error: &StoreError) {
-        tracing::error!(%error, topic = %self.topic, partition = self.index, "old records could not be looked for");
+        tracing::error!(%error, topic = %self.topic, partition = self.index, "failed to find the records past retention");
     }
 }
 
 /// Whether nothing is left to find out of a partition's size.
 fn is_told(replica: &Replica, learned: Result<bool, StoreError>) -> bool {
     learned.unwrap_or_else(|error| {
-        tracing::error!(%error, partition = %replica.partition.id, "its size is not known: nothing of it is deleted by size");
+        tracing::error!(%error, partition = %replica.partition.id, "failed to determine the partition's size; size-based retention is skipped");
         true
     })
 }
@@ -410,12 +410,12 @@ async fn trim(trims: &[(&Candidate, i64)]) {
         Ok(outcomes) => outcomes,
         // The next look tries again.
         Err(error) => {
-            return tracing::warn!(%error, partitions = trims.len(), "old records were not deleted");
+            return tracing::warn!(%error, partitions = trims.len(), "failed to delete records past retention; will retry");
         }
     };
     for ((candidate, _), outcome) in trims.iter().zip(outcomes) {
         if let Outcome::Trimmed { log_start_offset } = outcome {
-            tracing::info!(topic = %candidate.topic, partition = candidate.index, log_start_offset, "deleted old records");
+            tracing::info!(topic = %candidate.topic, partition = candidate.index, log_start_offset, "deleted records past retention");
         }
     }
 }
@@ -423,7 +423,7 @@ async fn trim(trims: &[(&Candidate, i64)]) {
 /// Frees the space before a partition's log start offset. Blocks on the disk.
 pub fn reclaim(replica: &Replica) {
     if let Err(error) = replica.group.reclaim(&replica.partition) {
-        tracing::error!(%error, partition = %replica.partition.id, "the space of deleted records was not freed");
+        tracing::error!(%error, partition = %replica.partition.id, "failed to reclaim disk space from deleted records");
     }
 }
 

@@ -44,48 +44,48 @@ enum Command {
     },
     /// Print every configuration key: what it does, its default, and whether it has an effect.
     Config,
-    /// Check a data folder that no broker has open. Reads all of it, writes nothing.
+    /// Check the data directory of a stopped broker. Reads all data and writes nothing.
     ///
-    /// Checks every checksum, that offsets are dense, and what is stored against the log. Exit code 0: whole;
-    /// 1: damage was found, and is listed; 2: it could not be checked (in use, or not a data folder).
+    /// Verifies checksums, offset continuity and the stored data against the Raft log. Exit code 0: intact;
+    /// 1: corruption was found and is listed; 2: the check could not run (in use, or not a data directory).
     Doctor {
-        /// The data folder: `log.dirs` of its broker.
+        /// The data directory: the broker's `log.dirs`.
         dir: PathBuf,
-        /// List every partition, not only damaged ones, however many there are.
+        /// List every partition. By default, a long list shows only the corrupt ones.
         #[arg(long)]
         all: bool,
         /// Print one JSON object instead of tables.
         #[arg(long)]
         json: bool,
-        /// Check nothing: copy all that can be read into this empty folder, which a broker can then serve.
+        /// Skip the checks and copy all readable data into this empty directory, which a broker can then serve.
         #[arg(long, value_name = "FOLDER", conflicts_with_all = ["all", "json"])]
         salvage: Option<PathBuf>,
     },
-    /// Look after the brokers of a running cluster.
+    /// Manage the brokers of a running cluster.
     Broker {
         #[command(subcommand)]
         command: BrokerCommand,
     },
-    /// Run connectors: a worker of Kafka Connect's standalone mode, without a JVM.
+    /// Run connectors in Kafka Connect's standalone mode, without a JVM.
     ConnectStandalone {
         /// Kafka Connect's worker.properties.
         worker: PathBuf,
-        /// Connectors: .properties, or JSON as Kafka Connect or MSK Connect take it.
+        /// Connector configurations: .properties files, or JSON in the format of Kafka Connect or MSK Connect.
         connectors: Vec<PathBuf>,
     },
     /// Run connectors together with other workers: Kafka Connect's distributed mode, without a JVM.
     ///
-    /// Workers with the same `group.id` share the connectors that are made by REST, and keep them in topics.
+    /// Workers with the same `group.id` share the connectors created through REST and store them in topics.
     ConnectDistributed {
         /// Kafka Connect's worker.properties.
         worker: PathBuf,
     },
-    /// Check connectors' files, and look after running connectors.
+    /// Validate connector configurations and manage running connectors.
     Connector {
         #[command(subcommand)]
         command: ConnectorCommand,
     },
-    /// Prove what connectors have delivered, offline.
+    /// Verify offline what connectors have delivered.
     Audit {
         #[command(subcommand)]
         command: AuditCommand,
@@ -150,7 +150,7 @@ impl Settings<'_> {
             match self.load() {
                 Ok((config, _)) if is_clustered(&config) => return,
                 Ok(_) => {}
-                Err(error) => tracing::warn!("the settings have changed, and are wrong: {error}"),
+                Err(error) => tracing::warn!("the changed configuration is invalid: {error}"),
             }
         }
         std::future::pending().await
@@ -177,7 +177,7 @@ fn serve(settings: &Settings) -> ExitCode {
         .build()
     {
         Ok(runtime) => runtime,
-        Err(error) => return fail(&format!("no threads: {error}")),
+        Err(error) => return fail(&format!("failed to start the async runtime: {error}")),
     };
     match runtime.block_on(run_server(config, settings)) {
         Ok(Next::Nothing) => ExitCode::SUCCESS,
@@ -193,7 +193,7 @@ fn start_anew() -> ExitCode {
         Ok(program) => process::Command::new(program).args(words).exec(),
         Err(error) => error,
     };
-    fail(&format!("it can't start anew: {error}"))
+    fail(&format!("failed to restart the process: {error}"))
 }
 
 async fn run_server(config: ServerConfig, settings: &Settings<'_>) -> Result<Next, String> {
@@ -204,7 +204,8 @@ async fn run_server(config: ServerConfig, settings: &Settings<'_>) -> Result<Nex
     let connect = connect.transpose()?;
     let signals =
         signal(SignalKind::terminate()).and_then(|t| Ok((t, signal(SignalKind::interrupt())?)));
-    let (mut terminate, mut interrupt) = signals.map_err(|e| format!("no signals: {e}"))?;
+    let (mut terminate, mut interrupt) =
+        signals.map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let server = Server::start(config).await.map_err(|e| e.to_string())?;
     let connect = connect.and_then(|role| start_connect(role, &server.config));
     let _ = io::stdout().write_all(screen(&server.config).as_bytes());
@@ -215,7 +216,7 @@ async fn run_server(config: ServerConfig, settings: &Settings<'_>) -> Result<Nex
     };
     match next {
         Next::Nothing => tracing::info!("stopping"),
-        Next::StartAnew => tracing::info!("the settings name other nodes now: starting anew"),
+        Next::StartAnew => tracing::info!("the configuration now names other nodes; restarting"),
     }
     if let Some(connect) = connect {
         // Connectors commit to the broker, which serves until they are done.

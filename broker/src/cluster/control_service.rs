@@ -55,8 +55,9 @@ fn refused(why: impl ToString) -> Refused {
     Refused::Because(why.to_string())
 }
 
-const ALONE: &str = "the controller runs alone: controller.quorum.voters names itself only, and it is a broker, too. More \
-     brokers need three voters, or a controller with process.roles=controller. Once its file says so, it starts anew";
+const ALONE: &str = "the controller runs alone: it is also a broker and the only entry in its controller.quorum.voters. To \
+    add brokers, configure three voters or a dedicated controller (process.roles=controller). The node \
+    restarts itself once its configuration file has that change";
 
 /// The Kafka API handlers, for client requests that another broker forwards to the controller.
 pub trait ForwardedRequests: Send + Sync {
@@ -143,7 +144,7 @@ impl ControlService {
     async fn decide(&self, caller: NodeId, request: ControlRequest) -> Reply {
         use control_request::Kind;
         if request.cluster_id != self.cluster_id {
-            return Err(refused("a node of another cluster"));
+            return Err(refused("the node belongs to another cluster"));
         }
         // Whoever leads a group hands it over, the active controller or not.
         if let Some(Kind::HandOvers(asked)) = request.kind {
@@ -209,9 +210,9 @@ impl ControlService {
                 Some(voters) => Ok(control_reply::Kind::Voters(Voters { voters })),
                 None => Err(Refused::Unknown("the voters are changing".into())),
             },
-            Some(Kind::HandOvers(_) | Kind::Pull(_) | Kind::Features(_)) | None => Err(refused(
-                "a request of a kind that this release does not know",
-            )),
+            Some(Kind::HandOvers(_) | Kind::Pull(_) | Kind::Features(_)) | None => {
+                Err(refused("this release does not support the request type"))
+            }
         }
     }
 
@@ -290,7 +291,7 @@ impl ControlService {
             let group = self.groups.get(id);
             let led = group.filter(|group| group.leader_epoch() == Some(asked.leader_epoch));
             let failed = match led {
-                None => Some("this broker does not lead the group in that epoch".to_owned()),
+                None => Some("this broker is not the Raft group's leader in that epoch".to_owned()),
                 Some(group) => {
                     let handed = match asked.to == caller {
                         true => preferred_leader::hand_over_to_caller(&group, caller).await,
@@ -299,7 +300,7 @@ impl ControlService {
                     handed.err().map(|error| error.to_string())
                 }
             };
-            tracing::info!(group = %id, to = asked.to, failed, "asked to hand over");
+            tracing::info!(group = %id, to = asked.to, failed, "handled a leadership transfer request");
             HandOverResult {
                 group: asked.group,
                 failed: failed.unwrap_or_default(),
@@ -347,17 +348,17 @@ fn registration_of(
 ) -> Result<RegisterBroker, &'static str> {
     let broker = registration
         .broker
-        .ok_or("a registration without a broker")?;
+        .ok_or("the registration names no broker")?;
     if broker.broker_id != caller {
-        return Err("a node registers itself");
+        return Err("a node may register only itself");
     }
     let listeners = broker.listeners.iter().map(|listener| {
         Ok(ottla_proto::metadata::Listener {
             name: listener.name.clone(),
             host: listener.host.clone(),
-            port: u16::try_from(listener.port).map_err(|_| "a port that is none")?,
+            port: u16::try_from(listener.port).map_err(|_| "invalid listener port")?,
             security_protocol: records::SecurityProtocol::try_from(listener.security_protocol)
-                .map_err(|_| "a security protocol that this release does not know")?,
+                .map_err(|_| "this release does not support the security protocol")?,
         })
     });
     Ok(RegisterBroker {

@@ -23,14 +23,18 @@ pub async fn wait_for_others(metadata: &Metadata, voting: &Voting) {
         .await
         .is_err()
     {
-        tracing::warn!("stopping although replicas on other nodes have not caught up");
+        tracing::warn!(
+            "controlled shutdown timed out; stopping although replicas on other nodes have not caught up"
+        );
     }
 }
 
 async fn wait_for_replicas(metadata: &Metadata) {
     let me = metadata.node_id();
     if misses_somebody(&metadata.current(), me) {
-        tracing::info!("replicas on other brokers have not caught up: waiting for them");
+        tracing::info!(
+            "controlled shutdown: replicas on other brokers have not caught up; waiting for them"
+        );
         let mut image = metadata.watch();
         let _ = image.wait_for(|image| !misses_somebody(image, me)).await;
     }

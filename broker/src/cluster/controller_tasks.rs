@@ -28,7 +28,9 @@ pub async fn run(
             if metadata.current().cluster_id().is_none() {
                 match controller.bootstrap(&cluster_id).await {
                     Ok(Ok(())) => {}
-                    Ok(Err(error)) => tracing::error!(%error, "the cluster is not begun"),
+                    Ok(Err(error)) => {
+                        tracing::error!(%error, "failed to bootstrap the cluster metadata")
+                    }
                     Err(error) => told(&error),
                 }
             }
@@ -38,7 +40,7 @@ pub async fn run(
             match controller.balance(Instant::now()).await {
                 Ok(moves) => {
                     for Replacement { group, from, to } in moves {
-                        tracing::info!(%group, from, to, "a replica moves to another broker");
+                        tracing::info!(%group, from, to, "reassigning a replica to another broker");
                     }
                 }
                 Err(error) => told(&error),
@@ -56,6 +58,6 @@ pub async fn run(
 fn told(error: &ControllerError) {
     match error {
         ControllerError::Append(AppendError::NotController) => {}
-        error => tracing::warn!(%error, "the controller could not look after the brokers"),
+        error => tracing::warn!(%error, "a periodic controller task failed"),
     }
 }

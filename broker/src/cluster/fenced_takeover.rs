@@ -54,7 +54,11 @@ impl Fenced {
         }
         let stayed = self.controllers.hand_over(&due).await;
         let taken = due.len() - stayed.len();
-        tracing::info!(taken, ?stayed, "asked fenced brokers for what they lead");
+        tracing::info!(
+            taken,
+            ?stayed,
+            "asked fenced brokers to transfer their leaderships"
+        );
     }
 
     /// Groups whose leader is heard here and fenced, and for how long this broker waits before it asks for each.

@@ -102,7 +102,7 @@ impl Leaderships {
         let epoch = self.registration.epoch();
         tokio::spawn(async move {
             if let Err(error) = controllers.report_leaders(epoch, &reports).await {
-                tracing::warn!(%error, "leaders were not reported");
+                tracing::warn!(%error, "failed to report partition leaders to the controller");
             }
             reporting.store(false, Ordering::Release);
         });
@@ -166,7 +166,7 @@ pub async fn hand_over(
             match group.transfer_leader(other.replica, wait / 2).await {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::warn!(group = %group.id, to = other.node, %error, "a leadership was not handed over");
+                    tracing::warn!(group = %group.id, to = other.node, %error, "failed to transfer leadership");
                 }
             }
         }
@@ -174,6 +174,6 @@ pub async fn hand_over(
     let all = join_all(groups.into_iter().map(hand_over));
     let wait = Duration::from_millis(LEADER_HANDOVER_WAIT_MS);
     if tokio::time::timeout(wait, all).await.is_err() {
-        tracing::warn!("some leaderships were not handed over in time");
+        tracing::warn!("timed out waiting for leadership transfers");
     }
 }

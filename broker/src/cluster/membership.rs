@@ -192,10 +192,10 @@ impl Membership {
         tokio::spawn(async move {
             let id = group.id;
             match make(&group, &step, images, wanted).await {
-                Ok(()) => tracing::info!(group = %id, ?step, "the group's members have changed"),
+                Ok(()) => tracing::info!(group = %id, ?step, "changed the Raft group's membership"),
                 Err(MembershipError::NotLeader | MembershipError::Late) => {}
                 Err(error) => {
-                    tracing::warn!(group = %id, ?step, %error, "the group's members stay")
+                    tracing::warn!(group = %id, ?step, %error, "failed to change the Raft group's membership")
                 }
             }
             steps.end(id);

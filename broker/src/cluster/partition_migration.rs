@@ -30,11 +30,11 @@ const TRIES: usize = 20;
 
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
-    #[error("this broker does not lead the group of the copy")]
+    #[error("this broker is not the leader of the target Raft group")]
     NotLeader,
     #[error("the partition has no leader")]
     NoSource,
-    #[error("the partition's leader sent what does not fit")]
+    #[error("the partition's leader sent a malformed response")]
     Malformed,
     #[error(transparent)]
     Control(#[from] ControlError),
@@ -153,7 +153,7 @@ impl Moves {
             // Records may be in the copy whose tombstones have gone since: their keys would come back.
             let lacks_tombstones = end > 0 && piece.tombstones_end > end.max(tombstones_end);
             if lacks_tombstones || piece.overlaps(end) || refusals >= TRIES {
-                tracing::info!(partition = %from, copy = %to.id, "a copy no longer fits, and is begun anew");
+                tracing::info!(partition = %from, copy = %to.id, "the partition copy is inconsistent with its source; restarting the copy");
                 // A pass of compaction that was under way goes on; no other one begins.
                 pause(PARTITION_RELEASE_WAIT_MS).await;
                 return Ok(self.controllers.partition_copied(to.id, true).await?);
@@ -218,7 +218,7 @@ impl Moves {
         let is_over = image.wait_for(|image| image.partition_move(from) != Some(&to));
         let wait = Duration::from_millis(METADATA_COMMIT_WAIT_MS);
         let _ = tokio::time::timeout(wait, is_over).await;
-        tracing::info!(partition = %from, copy = %to.id, group = %to.group, "a partition has moved");
+        tracing::info!(partition = %from, copy = %to.id, group = %to.group, "partition migration ended");
         // Once it is served here: a partition of groups has timers to run.
         pause(PARTITION_MOVE_LOOK_MS).await;
         self.coordinators.load_all().await;
@@ -236,7 +236,7 @@ impl Moves {
             let commands: Vec<_> = left.filter_map(|id| leftover(image, &group, id)).collect();
             if !commands.is_empty() {
                 is_settled = false;
-                tracing::info!(group = %group.id, ?commands, "after moves of partitions");
+                tracing::info!(group = %group.id, ?commands, "cleaning up after partition migrations");
                 drop(group.append(commands, 0, None));
             }
         }
@@ -262,7 +262,7 @@ impl Moves {
                 continue;
             }
             *since = Instant::now();
-            tracing::warn!(%copy, "a partition's copy is not complete in time: another one is begun");
+            tracing::warn!(%copy, "timed out waiting for a partition copy to complete; starting a new copy");
             let controllers = self.controllers.clone();
             tokio::spawn(async move { controllers.partition_copied(copy, true).await });
         }
@@ -308,12 +308,17 @@ pub async fn give(
     let to = image.partition_move(from).filter(|to| to.id == copy);
     let home = source(&image, from).filter(|(id, _)| id.0 == asked.group);
     let (Some(_), Some((id, _))) = (to, home) else {
-        return Err("this broker knows of no such move".to_owned());
+        return Err("this broker does not know of this partition migration".to_owned());
     };
     let group = groups
         .get(id)
         .filter(|group| group.leader_epoch().is_some());
-    let group = group.ok_or_else(|| format!("{} does not lead group {id}", metadata.node_id()))?;
+    let group = group.ok_or_else(|| {
+        format!(
+            "broker {} is not the leader of Raft group {id}",
+            metadata.node_id()
+        )
+    })?;
     let partition = group.partition(from);
     let piece = group.piece(&partition, copy, asked.offset).await;
     let piece = piece.map_err(|error| error.to_string())?;
@@ -328,7 +333,7 @@ pub async fn give(
     };
     let released = group.append(vec![release], 0, None).outcome().await;
     released.map_err(|error| error.to_string())?;
-    tracing::info!(partition = %from, %copy, "released a partition");
+    tracing::info!(partition = %from, %copy, "released a partition to its migration target");
     let rest = group.piece(&partition, copy, asked.offset).await;
     rest.map(Piece::put).map_err(|error| error.to_string())
 }

@@ -27,7 +27,7 @@ pub struct Preferred {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandOverError {
-    #[error("broker {0} is not close enough behind the leader, or its disk is full")]
+    #[error("broker {0} lags too far behind the leader, or its disk is full")]
     NotInSync(NodeId),
     #[error(transparent)]
     Group(#[from] MembershipError),
@@ -122,9 +122,11 @@ impl Preferred {
         };
         let to = known.members[0];
         match hand_over(image, &group, to).await {
-            Ok(()) => tracing::info!(group = %id, to, "handed over to the preferred replica"),
+            Ok(()) => {
+                tracing::info!(group = %id, to, "transferred leadership to the preferred replica")
+            }
             Err(error) => {
-                tracing::warn!(group = %id, to, %error, "the preferred replica does not lead");
+                tracing::warn!(group = %id, to, %error, "preferred leader election failed");
             }
         }
     }

@@ -123,8 +123,12 @@ impl Reconciler {
         };
         match self.groups.leave(group.id, at).await {
             Ok(true) => tracing::info!(group = %group.id, "left a replication group"),
-            Ok(false) => tracing::info!(group = %group.id, "a member again"),
-            Err(error) => tracing::error!(group = %group.id, %error, "its data stays"),
+            Ok(false) => {
+                tracing::info!(group = %group.id, "this broker is a member of the Raft group again; keeping its replica")
+            }
+            Err(error) => {
+                tracing::error!(group = %group.id, %error, "failed to leave a Raft group; its data stays on disk")
+            }
         }
         true
     }
@@ -149,7 +153,7 @@ impl Reconciler {
             Ok(running) => running,
             Err(GroupError::Stopping) => return false,
             Err(error) => {
-                tracing::error!(%error, "its partitions are not served");
+                tracing::error!(%error, "failed to start a Raft group; its partitions are not served by this broker");
                 return false;
             }
         };
@@ -174,19 +178,20 @@ impl Reconciler {
         match begun.await {
             Ok(Remains::Something) => true,
             Ok(Remains::Begun) => {
-                tracing::warn!(group = %id, partitions, "its partitions begin anew, empty: their only replicas are lost");
+                tracing::warn!(group = %id, partitions, "recreated the Raft group's partitions empty: their only replicas are lost");
                 true
             }
             Ok(Remains::Nothing) => {
                 tracing::error!(
                     group = %id, partitions,
-                    "its partitions have no leader: their only replicas were on another disk of this broker. Bring that \
-                     back, or begin them anew, empty: ottla server --override ottla.storage.accept.loss=true"
+                    "the Raft group's partitions have no leader: their only replicas were on a previous disk \
+                     of this broker. Restore that disk, or recreate them empty: ottla server --override \
+                     ottla.storage.accept.loss=true"
                 );
                 false
             }
             Err(error) => {
-                tracing::error!(group = %id, %error, "its partitions have no leader");
+                tracing::error!(group = %id, %error, "failed to recover a Raft group; its partitions have no leader");
                 false
             }
         }
@@ -203,7 +208,7 @@ impl Reconciler {
         let has_lost = self.groups.has_lost(group.id, self.replica).await;
         let waits = !is_led && has_lost.unwrap_or(false);
         if waits {
-            tracing::warn!(group = %group.id, "data was lost here: the replica waits until another one leads");
+            tracing::warn!(group = %group.id, "this replica lost data; waiting for another replica to become leader");
         }
         waits
     }

@@ -35,12 +35,12 @@ use crate::metadata::Metadata;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
     /// Nothing happened.
-    #[error("no active controller was found in time")]
+    #[error("timed out looking for the active controller")]
     NoController,
-    #[error("the controller refuses: {0}")]
+    #[error("the controller rejected the request: {0}")]
     Refused(String),
     /// It may have happened.
-    #[error("the controller did not answer: {0}")]
+    #[error("the controller did not respond: {0}")]
     Unknown(String),
 }
 
@@ -197,7 +197,7 @@ impl Controllers {
         let asked = of_leader.into_iter().map(|(leader, groups)| async move {
             let answer = self.ask_leader(leader, &groups).await;
             answer.unwrap_or_else(|error| {
-                let why = format!("The leader {leader} was not asked: {error}");
+                let why = format!("The request was not sent to leader {leader}: {error}");
                 groups.iter().map(|g| (g.group, why.clone())).collect()
             })
         });
@@ -313,11 +313,11 @@ impl Controllers {
             Ok(answer.map_err(failed)?.kind)
         };
         let answer = timeout_at(deadline, answer).await;
-        let late = |_| ControlError::Unknown("no answer in time".into());
+        let late = |_| ControlError::Unknown("timed out waiting for a response".into());
         match answer.map_err(late)?? {
             Some(control_reply::Kind::Refused(why)) => Err(ControlError::Refused(why)),
             Some(kind) => Ok(kind),
-            None => Err(ControlError::Unknown("an empty answer".into())),
+            None => Err(ControlError::Unknown("empty response".into())),
         }
     }
 
@@ -326,7 +326,7 @@ impl Controllers {
         let reached = image.wait_for(|image| image.applied_offset() >= offset);
         let wait = Duration::from_millis(METADATA_COMMIT_WAIT_MS);
         if tokio::time::timeout(wait, reached).await.is_err() {
-            tracing::warn!(offset, "the metadata has not come this far in time");
+            tracing::warn!(offset, "timed out waiting for metadata to reach offset");
         }
     }
 
@@ -368,7 +368,11 @@ impl Controllers {
         if node == self.node_id {
             // Cut off from the others, it would wait for them as long as that lasts.
             let answer = timeout_at(deadline, self.here.handle(node, request.clone()));
-            let late = |_| Some(control_reply::Kind::Failed("no answer in time".into()));
+            let late = |_| {
+                Some(control_reply::Kind::Failed(
+                    "timed out waiting for a response".into(),
+                ))
+            };
             return answer.await.map_or_else(late, |reply| reply.kind);
         }
         match self
@@ -404,7 +408,7 @@ impl Controllers {
 }
 
 fn unexpected(kind: &control_reply::Kind) -> ControlError {
-    ControlError::Unknown(format!("an answer of another kind: {kind:?}"))
+    ControlError::Unknown(format!("unexpected response type: {kind:?}"))
 }
 
 /// Set once the node belongs to a cluster: addresses are looked up before there is metadata.

@@ -81,10 +81,12 @@ impl Registration {
                     if Instant::now() + self.interval > deadline {
                         return Err(error);
                     }
-                    tracing::warn!(%error, "not registered yet");
+                    tracing::warn!(%error, "failed to register with the controller; retrying");
                     tokio::time::sleep(self.interval).await;
                 }
-                Err(error) => tracing::warn!(%error, "not registered yet"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to register with the controller; retrying")
+                }
             }
         }
     }
@@ -111,20 +113,20 @@ impl Registration {
             Err(ControlError::Refused(why)) => {
                 tracing::error!(
                     why,
-                    "the controller does not know this broker as what it is: registering anew"
+                    "the controller rejected this broker's heartbeat; registering again"
                 );
                 if let Err(error) = self.register(controllers).await {
-                    tracing::error!(%error, "this broker is not registered");
+                    tracing::error!(%error, "failed to register with the controller");
                 }
             }
-            Err(error) => tracing::warn!(%error, "a heartbeat did not reach the controller"),
+            Err(error) => tracing::warn!(%error, "failed to send a heartbeat to the controller"),
         }
     }
 
     /// Says that this broker is about to stop: nothing new is placed on it.
     pub async fn leave(&self, controllers: &Controllers) {
         if let Err(error) = self.heartbeat(controllers, true, self.interval).await {
-            tracing::warn!(%error, "the controller does not know that this broker stops");
+            tracing::warn!(%error, "failed to notify the controller of the shutdown");
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// Nothing happened there.
-    #[error("not reached: {0}")]
+    #[error("unreachable: {0}")]
     NotTaken(String),
     /// The request was not sent.
     #[error("it runs an older release (peer version {version}; the request needs {needed})")]
@@ -62,7 +62,7 @@ impl GrpcCalls {
 
     async fn dial(&self, node: NodeId, deadline: Instant) -> Result<Client, CallError> {
         let dialled = timeout_at(deadline, self.transport.negotiate(node)).await;
-        let late = |_| CallError::NotTaken("no connection in time".into());
+        let late = |_| CallError::NotTaken("timed out connecting".into());
         let client = dialled
             .map_err(late)?
             .map_err(|error| CallError::NotTaken(error.to_string()))?;
@@ -107,7 +107,7 @@ impl Calls for GrpcCalls {
                     };
                 }
                 Ok(Err(status)) => CallError::Unknown(status.to_string()),
-                Err(_) => CallError::Unknown("no answer in time".into()),
+                Err(_) => CallError::Unknown("timed out waiting for a response".into()),
             };
             self.clients().remove(&node);
             Err(error)

@@ -174,7 +174,7 @@ fn note(partition: &str, event: &Event) {
             group_id,
             generation_id,
             reason,
-            "group rebalances"
+            "consumer group is rebalancing"
         ),
         Event::Formed {
             group_id,

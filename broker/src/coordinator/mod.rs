@@ -156,7 +156,9 @@ impl Coordinators {
             };
             tokio::spawn(async move {
                 if !matches!(answer.await, Ok(Ok(_))) {
-                    tracing::warn!("some offsets of deleted topics stay until they expire");
+                    tracing::warn!(
+                        "failed to delete some committed offsets of deleted topics; they remain until they expire"
+                    );
                 }
             });
         }

@@ -56,7 +56,7 @@ impl OffsetsTopic {
                 *failed_at_ms = Some(now_ms);
                 tracing::warn!(
                     reason,
-                    "{OFFSETS_TOPIC} could not be made: no group can be served"
+                    "failed to create {OFFSETS_TOPIC}; consumer groups are unavailable"
                 );
                 Err(CoordinatorError::NotAvailable)
             }
@@ -85,7 +85,7 @@ impl OffsetsTopic {
                 return Ok(topic);
             }
             if timeout_at(deadline, changes.changed()).await.is_err() {
-                return Err("it was made but is not served in time".into());
+                return Err("the topic was created, but did not become available in time".into());
             }
         }
     }

@@ -109,12 +109,12 @@ impl Walk<'_> {
     /// The place of a batch in the log.
     fn place(&mut self, key_offset: i64, header: &BatchHeader) {
         if header.base_offset != key_offset {
-            let detail = format!("its header says offset {}", header.base_offset);
+            let detail = format!("the batch header has offset {}", header.base_offset);
             self.wrong(Check::Batches, key_offset, detail);
         }
         match self.next {
             Some(next) if key_offset < next => {
-                let detail = format!("overlaps the batch before it, which ends at {}", next - 1);
+                let detail = format!("overlaps the previous batch, which ends at {}", next - 1);
                 self.wrong(Check::Batches, key_offset, detail);
             }
             Some(next) => self.missing(next, key_offset),
@@ -130,7 +130,8 @@ impl Walk<'_> {
             && header.partition_leader_epoch != epoch
         {
             let found = header.partition_leader_epoch;
-            let detail = format!("its header says leader epoch {found}, its group's log {epoch}");
+            let detail =
+                format!("the batch header has leader epoch {found}, but the Raft log has {epoch}");
             self.wrong(Check::Batches, key_offset, detail);
         }
     }
@@ -142,7 +143,7 @@ impl Walk<'_> {
             false => 0,
         };
         if !(least..=offsets).contains(&i64::from(records)) {
-            let detail = format!("{records} records take {offsets} offsets");
+            let detail = format!("the batch has {records} records but spans {offsets} offsets");
             self.wrong(Check::Batches, key_offset, detail);
         }
         self.row.records += records.max(0) as u64;
@@ -171,7 +172,10 @@ impl Walk<'_> {
                 .position
                 .filter(|p| self.is_dense && *p != row.position_bytes)
             {
-                let detail = format!("{} bytes before it, and not {position}", row.position_bytes);
+                let detail = format!(
+                    "the index entry has byte position {}, expected {position}",
+                    row.position_bytes
+                );
                 self.wrong(Check::Index, at, detail);
             }
             self.position = Some(row.position_bytes);
@@ -181,7 +185,7 @@ impl Walk<'_> {
                 (row.interval_timestamp_ms, latest.max(self.interval_ms)),
             ];
             for (ms, _) in told.into_iter().filter(|(told, found)| told < found) {
-                let detail = format!("its highest timestamp {ms} is too low");
+                let detail = format!("the index entry's maximum timestamp {ms} is too low");
                 self.wrong(Check::Index, at, detail);
             }
             indexed = true;
@@ -210,14 +214,18 @@ impl Walk<'_> {
         let trimmed =
             !self.is_certain || offset < self.end.log_start_offset || self.is_staged(offset);
         if self.is_dense && !trimmed {
-            self.wrong(Check::Index, offset, "leads to no batch".into());
+            self.wrong(
+                Check::Index,
+                offset,
+                "the index entry points to no batch".into(),
+            );
         }
     }
 
     fn finish(mut self, standing: Standing) -> PartitionFound {
         self.index_to(i64::MAX, None);
         if standing == Standing::Unknown && self.row.batches > 0 {
-            let detail = "data of a partition that the metadata does not know";
+            let detail = "data of a partition that is not in the metadata";
             self.find(Finding::new(Check::Metadata, detail));
         }
         if self.is_certain {
@@ -235,7 +243,7 @@ impl Walk<'_> {
         let (start, end) = (self.end.log_start_offset, self.end.log_end_offset);
         let stored = self.next.unwrap_or(start);
         if stored > end && self.next.is_some() {
-            let detail = format!("stored behind the end of its group's log, {end}");
+            let detail = format!("stored past the log end offset {end}");
             self.find(Finding::new(Check::Batches, detail).at(end, stored - 1));
         }
         // Compaction leaves the last batch of a log, too.
@@ -247,7 +255,7 @@ impl Walk<'_> {
             position.filter(|p| self.is_dense && *p != expected && stored == end)
         {
             let detail =
-                format!("{position} bytes up to the end, its group's log counts {expected}");
+                format!("the batches total {position} bytes, but the Raft log counts {expected}");
             self.find(Finding::new(Check::Index, detail));
         }
     }
@@ -295,8 +303,9 @@ impl Visitor for Walk<'_> {
             let (first, last) = (header.base_offset, header.last_offset());
             let name = &self.row.name;
             if self.notes.len() < DOCTOR_FINDINGS_PER_PARTITION {
-                let note =
-                    format!("{name}: offsets {first} to {last} were lost, and that was accepted");
+                let note = format!(
+                    "{name}: offsets {first} to {last} were lost, and the loss was accepted"
+                );
                 self.notes.push(note);
             }
         }

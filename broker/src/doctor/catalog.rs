@@ -58,12 +58,14 @@ impl Catalog {
         if is_cut && catalog.is_complete {
             catalog.is_complete = false;
             let name = catalog.name(METADATA_PARTITION);
-            let missing = "no snapshot covers what was before the first record".to_owned();
+            let missing =
+                "no snapshot covers the metadata before the first stored record".to_owned();
             report.find(Finding::new(Check::Metadata, missing).of(METADATA_PARTITION, &name));
         }
         if !catalog.is_complete {
             report.note(
-                "the metadata cannot be replayed: gaps in partitions that it does not name are not judged"
+                "the metadata cannot be replayed: partitions that it does not name are not checked for \
+                 offset gaps"
                     .into(),
             );
         }

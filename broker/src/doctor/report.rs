@@ -271,19 +271,20 @@ impl Report {
                 for log in torn {
                     let (at, of) = (log.whole_bytes, log.file_bytes);
                     self.note(format!(
-                        "{}: ends at byte {at} of {of} with a write that was not finished, nor acknowledged",
+                        "{}: ends at byte {at} of {of} with a torn write that was never acknowledged",
                         log.name
                     ));
                 }
             }
             Ok(found) => {
                 let what = format!(
-                    "acknowledged data is missing: the logs end at sync {found}, and {synced} were made"
+                    "acknowledged data is missing: the write-ahead logs end at sync {found}, but {synced} \
+                     syncs had completed"
                 );
                 match torn.first() {
                     None => self.find(Finding::new(
                         Check::Logs,
-                        format!("{what}; no log is damaged, so one is missing or was cut"),
+                        format!("{what}; no write-ahead log is corrupt, so one is missing or was truncated"),
                     )),
                     Some(log) => {
                         let why = log.broken.unwrap_or_default();
@@ -304,7 +305,7 @@ impl Report {
             if let Some(why) = log.broken {
                 let (at, of) = (log.whole_bytes, log.file_bytes);
                 self.note(format!(
-                    "{}: whole up to byte {at} of {of} ({why})",
+                    "{}: intact up to byte {at} of {of} ({why})",
                     log.name
                 ));
             }
@@ -358,7 +359,7 @@ impl Report {
                 }
                 (None, Some(_)) => {
                     self.note(format!(
-                        "{file} at byte {byte}: damaged, and not needed any more"
+                        "{file} at byte {byte}: corrupt, but no longer needed"
                     ));
                 }
                 _ => self.find(finding),

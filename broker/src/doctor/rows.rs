@@ -29,7 +29,7 @@ impl Stored {
         let mut bad = Vec::new();
         let mut cleaners: Vec<(PartitionId, String)> = Vec::new();
         let states = store.state_rows(|key, row| match key {
-            None => bad.push(format!("a row of state has an unknown key {row:02x?}")),
+            None => bad.push(format!("a state row has an unknown key {row:02x?}")),
             Some(key)
                 if matches!(
                     key.tag,
@@ -86,7 +86,7 @@ impl Stored {
     fn take(&mut self, id: GroupId, mut group: GroupEnd, report: &mut Report) {
         for (partition, end) in std::mem::take(&mut group.partitions) {
             if let Some((other, _)) = self.ends.insert(partition, (id, end)) {
-                let detail = format!("it has rows in group {other} and in group {id}");
+                let detail = format!("stored in both Raft group {other} and Raft group {id}");
                 let finding = Finding::new(Check::Groups, detail);
                 report.find(finding.of(partition, &partition.to_string()));
             }
@@ -125,10 +125,10 @@ impl Stored {
             let detail = match catalog.standing(*id) {
                 _ if end.removed => continue,
                 Standing::Placed(placed) if placed != *group => {
-                    format!("its rows are in group {group}, the metadata places it in {placed}")
+                    format!("stored in Raft group {group}, but the metadata assigns it to {placed}")
                 }
                 Standing::Unknown => {
-                    format!("group {group} has rows of it, and the metadata does not know it")
+                    format!("stored in Raft group {group}, but not in the metadata")
                 }
                 _ => continue,
             };
@@ -142,15 +142,17 @@ impl Stored {
             && cluster != identity.cluster_id
         {
             let ours = &identity.cluster_id;
-            let detail = format!("meta.properties says cluster {ours}, the metadata {cluster}");
+            let detail =
+                format!("meta.properties has cluster ID {ours}, but the metadata has {cluster}");
             report.find(Finding::new(Check::Identity, detail).file("meta.properties"));
         }
         let replica = identity.replica_id();
         for (id, group) in &self.groups {
             if !group.members.is_empty() && !group.members.contains(&replica) {
                 let members = &group.members;
-                let detail =
-                    format!("group {id} has the replicas {members:?}; this folder's is {replica}");
+                let detail = format!(
+                    "group {id} has replicas {members:?}, but this directory belongs to replica {replica}"
+                );
                 report.find(Finding::new(Check::Identity, detail));
             }
         }
@@ -159,8 +161,13 @@ impl Stored {
             let voted = self.groups.get(&group.id).and_then(|g| g.vote_term);
             let epoch = group.leader_epoch;
             if voted.is_none_or(|term| (term as i64) < i64::from(epoch)) {
-                let voted = voted.map_or("it has no vote".into(), |t| format!("its vote is {t}"));
-                let detail = format!("group {} was led in epoch {epoch}, and {voted}", group.id);
+                let voted = voted.map_or("no vote is stored".into(), |t| {
+                    format!("the stored vote has term {t}")
+                });
+                let detail = format!(
+                    "this node led group {} in epoch {epoch}, but {voted}",
+                    group.id
+                );
                 report.find(Finding::new(Check::Groups, detail));
             }
         }

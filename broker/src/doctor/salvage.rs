@@ -25,8 +25,10 @@ pub fn run(folder: &Path, to: &Path) -> ExitCode {
                 println!("LEFT OUT: {gap}");
             }
             let (rows, gaps, to) = (copied.rows, copied.gaps.len(), to.display());
-            println!("{rows} rows copied to {to}, {gaps} damaged places left out.");
-            println!("A broker with log.dirs={to} serves them, and logs which offsets are lost.");
+            println!("{rows} rows copied to {to}, {gaps} corrupt ranges left out.");
+            println!(
+                "Start a broker with log.dirs={to} to serve them; it logs which offsets are lost."
+            );
             ExitCode::SUCCESS
         }
     }

@@ -311,9 +311,9 @@ async fn data_of_a_snapshot_under_way_is_no_damage() {
     world.put(PLAIN, END, &behind);
     world.plant(Op::DeleteState { key });
     world.assert_damaged(&[
-        "metadata does not know",
-        "plain-0, offsets 40 to 41: stored behind the end of its group's log, 40",
-        "plain-0, offset 40: 1 bytes before it",
+        "not in the metadata",
+        "plain-0, offsets 40 to 41: stored past the log end offset 40",
+        "plain-0, offset 40: the index entry has byte position 1,",
     ]);
 }
 
@@ -343,11 +343,11 @@ async fn missing_and_foreign_batches_are_found() {
     let mut late = world.stored(PLAIN, 4);
     patch_head(&mut late, END, 1);
     world.put(PLAIN, END, &late);
-    world.assert_damaged(&["plain-0, offsets 40 to 41: stored behind the end"]);
+    world.assert_damaged(&["plain-0, offsets 40 to 41: stored past the log end offset"]);
 
     let world = World::new().await;
     world.put(PartitionId(999), 0, &world.stored(PLAIN, 0));
-    world.assert_damaged(&["p999: data of a partition that the metadata does not know"]);
+    world.assert_damaged(&["p999: data of a partition that is not in the metadata"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -360,7 +360,7 @@ async fn wrong_batches_are_found() {
         world.put(PLAIN, 4, &bad);
     };
     put(&|batch| patch_head(batch, 5, 1));
-    world.assert_damaged(&["plain-0, offset 4: its header says offset 5"]);
+    world.assert_damaged(&["plain-0, offset 4: the batch header has offset 5"]);
     put(&|batch| batch[3000] ^= 1);
     world.assert_damaged(&["plain-0, offset 4: record batch is corrupt"]);
     put(&|batch| batch[16] = 1);
@@ -368,7 +368,7 @@ async fn wrong_batches_are_found() {
     put(&|batch| batch[11] ^= 1);
     world.assert_damaged(&["plain-0, offset 4: "]);
     put(&|batch| patch_head(batch, 4, 77));
-    world.assert_damaged(&["plain-0, offset 4: its header says leader epoch 77"]);
+    world.assert_damaged(&["plain-0, offset 4: the batch header has leader epoch 77"]);
     // Compaction leaves fewer records in a batch; elsewhere there must be as many as offsets.
     for partition in [COMPACTED, PLAIN] {
         let whole = world.stored(partition, 6).freeze();
@@ -383,7 +383,7 @@ async fn wrong_batches_are_found() {
         "{findings:?}"
     );
     assert!(
-        findings[0].contains("offset 6: 1 records take 2 offsets"),
+        findings[0].contains("offset 6: the batch has 1 records but spans 2 offsets"),
         "{findings:?}"
     );
 }
@@ -413,14 +413,14 @@ async fn wrong_index_rows_are_found() {
         max_timestamp_ms: 1,
         ..second
     });
-    world.assert_damaged(&["its highest timestamp 1 is too low"]);
+    world.assert_damaged(&["the index entry's maximum timestamp 1 is too low"]);
     put(second);
     world.assert_whole();
     put(IndexRow {
         base_offset: 3,
         ..second
     });
-    world.assert_damaged(&["plain-0, offset 3: leads to no batch"]);
+    world.assert_damaged(&["plain-0, offset 3: the index entry points to no batch"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -444,12 +444,14 @@ async fn state_that_contradicts_the_log_is_found() {
     let mut bad = good.to_vec();
     bad[12] ^= 1;
     put(key, bad.into());
-    world.assert_damaged(&["plain-0: group g1: a partition's checkpoint is damaged: its checksum"]);
+    world.assert_damaged(&[
+        "plain-0: group g1: a partition's checkpoint is corrupt: checksum mismatch",
+    ]);
     // Log start offset behind the end.
     put(key, with_bytes(&good, 1, &(END + 7).to_be_bytes()));
     let text = world.check().text(true);
     assert!(
-        text.contains("contradicts itself: log start offset 47"),
+        text.contains("inconsistent checkpoint: log start offset 47"),
         "{text}"
     );
     put(key, good);
@@ -458,7 +460,7 @@ async fn state_that_contradicts_the_log_is_found() {
     let vote = StateKey::group(Tag::Vote, GROUP);
     let good = world.state(vote);
     put(vote, with_bytes(&good, 1, &0u64.to_be_bytes()));
-    world.assert_damaged(&["its log has term 1, its vote 0"]);
+    world.assert_damaged(&["the Raft log has term 1, but the stored vote has term 0"]);
     put(vote, good);
 
     let cleaner = StateKey::cleaner(GROUP, COMPACTED);
@@ -478,7 +480,10 @@ async fn gaps_in_a_group_s_log_are_found() {
         to: last - 1,
     });
     let text = world.check().text(true);
-    let missing = format!("group g1: rows {0} to {0} of its log are missing", last - 2);
+    let missing = format!(
+        "group g1: Raft log entries {0} to {0} are missing",
+        last - 2
+    );
     assert!(text.contains(&missing), "{text}");
 
     // The log's end is cut off, below what its checkpoint has.
@@ -489,7 +494,7 @@ async fn gaps_in_a_group_s_log_are_found() {
         to: u64::MAX,
     });
     let text = world.check().text(true);
-    assert!(text.contains("its log ends at 1"), "{text}");
+    assert!(text.contains("the Raft log ends at 1"), "{text}");
 
     let world = World::new().await;
     let mut row = world
@@ -507,7 +512,7 @@ async fn gaps_in_a_group_s_log_are_found() {
     });
     let text = world.check().text(true);
     assert!(
-        text.contains(&format!("row {last} of its log: a raft row is damaged")),
+        text.contains(&format!("Raft log entry {last}: a raft row is corrupt")),
         "{text}"
     );
 }
@@ -519,10 +524,10 @@ async fn metadata_that_does_not_fit_is_found() {
     let text = std::fs::read_to_string(&meta).unwrap();
     let cluster = Identity::read(&world.data()).unwrap().cluster_id;
     std::fs::write(&meta, text.replace(&cluster, "another")).unwrap();
-    world.assert_damaged(&["meta.properties: meta.properties says cluster another"]);
+    world.assert_damaged(&["meta.properties: meta.properties has cluster ID another"]);
     std::fs::write(&meta, text.replace("node.id=1", "node.id=2")).unwrap();
     let other = Identity::read(&world.data()).unwrap().replica_id();
-    world.assert_damaged(&[&format!("this folder's is {other}")]);
+    world.assert_damaged(&[&format!("this directory belongs to replica {other}")]);
     std::fs::write(&meta, text).unwrap();
 
     let mut bad = world.stored(METADATA_PARTITION, 0);

@@ -52,7 +52,9 @@ impl Board {
     /// What others count on and this node does not have yet.
     pub fn behind(&self) -> Option<String> {
         if self.voting.is_behind() {
-            return Some("the metadata quorum does not count on this controller yet".to_owned());
+            return Some(
+                "this controller is not yet an in-sync voter of the metadata quorum".to_owned(),
+            );
         }
         let behind = self.replicas_behind();
         (behind > 0).then(|| format!("replicas in {behind} groups have not caught up"))

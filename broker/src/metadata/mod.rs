@@ -206,7 +206,7 @@ impl Metadata {
             return;
         }
         if let Err(error) = off_reactor(move || group.reclaim(&partition)).await {
-            tracing::error!(%error, "the space of old metadata was not freed");
+            tracing::error!(%error, "failed to reclaim disk space from old metadata");
         }
     }
 
@@ -242,7 +242,7 @@ impl Metadata {
         if reached == next {
             return Err(unreadable(
                 next,
-                "no batch where the log should go on".into(),
+                "no batch at the next expected offset".into(),
             ));
         }
         Ok(reached)
@@ -302,7 +302,7 @@ impl Metadata {
             Ok(config) => *self.0.config.write().expect("never poisoned") = Arc::new(config),
             // It was validated before it was committed; an older release may know it no more.
             Err(error) => {
-                tracing::error!(%error, "a dynamic config is not understood and not in force")
+                tracing::error!(%error, "ignoring an invalid dynamic broker configuration")
             }
         }
     }

@@ -255,7 +255,7 @@ impl Topics {
     ) -> ServedTopic {
         let effective = config::topic_config(config, image.topic_configs(&topic.name)).unwrap_or_else(|error| {
             // Validated before it was committed; an older release may not know a key.
-            tracing::error!(topic = %topic.name, %error, "topic config not understood; the defaults are in force");
+            tracing::error!(topic = %topic.name, %error, "invalid topic configuration; using the defaults");
             config::topic_config(config, &Default::default()).expect("the defaults are valid")
         });
         let is_meant = |id| {

@@ -21,7 +21,7 @@ pub enum StartError {
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Store(ottla_log::StoreError),
-    #[error("{} is in use: another process has this data folder open ({detail})", path.display())]
+    #[error("{} is in use: another process has this data directory open ({detail})", path.display())]
     InUse { path: PathBuf, detail: String },
     #[error(transparent)]
     Group(#[from] ottla_raft::GroupError),
@@ -31,10 +31,10 @@ pub enum StartError {
     Formation(#[from] FormationError),
     #[error(transparent)]
     Registration(#[from] ControlError),
-    #[error("no thread for compaction: {0}")]
+    #[error("failed to start a compaction thread: {0}")]
     Threads(io::Error),
     #[error("metrics: {0}")]
     Telemetry(String),
-    #[error("the metadata could not be read; the log above says where")]
+    #[error("failed to read the metadata; see the errors above")]
     Metadata,
 }

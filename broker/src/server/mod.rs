@@ -175,7 +175,9 @@ impl Server {
             .await
             .is_err()
         {
-            tracing::warn!("some connections did not take their answers in time");
+            tracing::warn!(
+                "shutdown timed out: some connections did not take their answers in time"
+            );
         }
         if tokio::task::spawn_blocking(|| self.cleaner.stop())
             .await
@@ -346,7 +348,7 @@ fn raise_open_files() {
         }
     });
     if let Err(error) = raised {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "failed to raise the open file limit");
     }
 }
 

@@ -295,8 +295,8 @@ fn request_room(config: &ServerConfig, memory: &MemoryShares) -> RequestRoom {
     if largest_bytes < wanted {
         tracing::warn!(
             largest_bytes,
-            "socket.request.max.bytes is {wanted}, but the memory (ottla.memory.bytes, queued.max.request.bytes) \
-             has no room for such requests; larger ones than largest_bytes are refused"
+            "socket.request.max.bytes is {wanted}, which exceeds the memory quota for requests; requests \
+             above largest_bytes are refused. Raise ottla.memory.bytes or queued.max.request.bytes"
         );
     }
     room

@@ -93,7 +93,7 @@ fn refuses() {
         (topic("old", 1, 1), "already exists"),
         (topic("o_l", 1, 1), "collides with that of topic o.l"),
         (topic("a b", 1, 1), "is invalid"),
-        (topic(CLUSTER_METADATA_TOPIC, 1, 1), "the cluster's own"),
+        (topic(CLUSTER_METADATA_TOPIC, 1, 1), "is internal"),
         (topic("new", 0, 1), "at least 1"),
         (topic("new", -2, 1), "at least 1"),
         (topic("new", 60_000, 1), "more than 50000"),

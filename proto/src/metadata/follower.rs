@@ -46,7 +46,7 @@ pub fn content<'a>(
             continue;
         };
         let covers = key.try_into().map(i64::from_be_bytes);
-        let covers = covers.map_err(|_| malformed("a key is no offset"))?;
+        let covers = covers.map_err(|_| malformed("a key is not an offset"))?;
         let part = snapshot.get_or_insert(Part {
             covers,
             records: Vec::new(),

@@ -20,7 +20,7 @@ pub enum ReplayError {
     },
     #[error("metadata record names {what} {id}, which does not exist")]
     Missing { what: &'static str, id: String },
-    #[error("metadata record makes {what} {id}, which exists")]
+    #[error("metadata record creates {what} {id}, which already exists")]
     Exists { what: &'static str, id: String },
     #[error("metadata record has an impossible {field}: {value}")]
     Field { field: &'static str, value: String },

@@ -209,10 +209,10 @@ fn refuses_what_does_not_fit() {
         register(4, 5),
     ]);
     for (record, expected) in [
-        (topic("orders", 8), "makes topic orders"),
-        (topic("other", 7), "makes topic id"),
+        (topic("orders", 8), "creates topic orders"),
+        (topic("other", 7), "creates topic id"),
         (topic("other", 0), "impossible topic id"),
-        (partition(7, 1, 1, 1), "makes partition p1"),
+        (partition(7, 1, 1, 1), "creates partition p1"),
         (partition(7, 2, 2, 1), "impossible partition index"),
         (partition(7, -1, 2, 1), "impossible partition index"),
         (partition(7, 1, 2, 9), "names group g9"),

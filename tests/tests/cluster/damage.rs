@@ -177,7 +177,10 @@ async fn a_damaged_blob_heals() {
         read_everything(&places).await;
         damaged.wait_until_healed(broken, 1.0).await;
         let log = damaged.cluster.log(broken);
-        assert!(log.contains("damaged data was taken anew"), "{log}");
+        assert!(
+            log.contains("repaired corrupt data from another replica"),
+            "{log}"
+        );
         // It leads again, and has what it was given on its disk.
         damaged.cluster.node(broken).kill9();
         damaged.cluster.node(broken).spawn();
@@ -251,7 +254,7 @@ async fn a_damaged_table_is_left_to_others_until_the_folder_is_new() {
         read_everything(&places).await;
         wait_for("the broker says what it needs", async || {
             let log = damaged.cluster.log(broken);
-            let said = log.contains("needs a new data folder");
+            let said = log.contains("needs a new data directory");
             said.then_some(()).ok_or_else(|| "it does not".to_owned())
         })
         .await;

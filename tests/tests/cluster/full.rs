@@ -114,7 +114,7 @@ async fn a_full_disk_stops_its_node_only() {
         load.wait_for_acknowledged(before + BATCHES).await;
         let log = cluster.log(SMALL);
         assert!(
-            !log.contains("writes wait until there is space"),
+            !log.contains("writes are blocked until space is available"),
             "its reserve is gone"
         );
 

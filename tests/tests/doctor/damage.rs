@@ -75,7 +75,7 @@ async fn damaged_files_are_found_and_named() {
         );
         let others = ["doctor-0", "doctor-2"].map(|p| {
             let line = verdict.text.lines().find(|l| l.starts_with(p));
-            line.expect("a line").ends_with("whole")
+            line.expect("a line").ends_with("intact")
         });
         assert_eq!(others, [true, true], "{}", verdict.text);
         // Two records with one between them.

@@ -39,7 +39,7 @@ async fn a_folder_is_whole_after_a_stop_and_after_a_kill() {
         create(&broker, "empty", &[]).await;
         produce(&broker, TOPIC, 0..40).await;
         produce(&broker, "gone", 0..10).await;
-        doctor(&broker).assert(NOT_CHECKED, &["a broker has it open", "process"]);
+        doctor(&broker).assert(NOT_CHECKED, &["in use by a broker", "process"]);
         flush(&mut broker).await;
         produce(&broker, TOPIC, 40..60).await;
         delete_records(&broker, TOPIC, 25).await;
@@ -113,7 +113,7 @@ async fn a_folder_is_whole_after_many_kills() {
         }
         drop(load.stop().await);
         broker.terminate().await;
-        doctor(&broker).assert(WHOLE, &["whole, compacted"]);
+        doctor(&broker).assert(WHOLE, &["intact, compacted"]);
     })
     .await;
 }

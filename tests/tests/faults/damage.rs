@@ -21,7 +21,7 @@ const FLUSHED: u64 = 30;
 const RECORDS: u64 = 60;
 /// What names damage at a start that is refused.
 const REASONS: [&str; 6] = [
-    "damaged",
+    "corrupt",
     "missing",
     "Corruption",
     "checksum",
@@ -210,7 +210,7 @@ async fn a_damaged_record_is_told_and_the_rest_is_served_and_deleting_mends() {
             }
         }
         let log = broker.log();
-        let said = log.lines().find(|l| l.contains("damaged data"));
+        let said = log.lines().find(|l| l.contains("detected corrupt data"));
         let said = said.expect("it is in the log");
         assert!(
             said.contains("offset 7") && said.contains("CRC mismatch"),
@@ -221,7 +221,7 @@ async fn a_damaged_record_is_told_and_the_rest_is_served_and_deleting_mends() {
             let log = broker.log();
             let place = log
                 .lines()
-                .find(|l| l.contains("the damaged batch is there"));
+                .find(|l| l.contains("located the corrupt batch"));
             place.is_some_and(|place| {
                 let (_, byte) = place.split_once("\"byte\":").expect("a byte");
                 let digits: String = byte.chars().take_while(char::is_ascii_digit).collect();
@@ -267,7 +267,7 @@ async fn a_damaged_log_is_never_cut_short_in_silence() {
             let log = broker.log_tail();
             assert!(log.contains("acknowledged data is missing"), "{log}");
             assert!(
-                log.contains(&format!("{name} is whole up to byte")),
+                log.contains(&format!("{name} is intact up to byte")),
                 "{log}"
             );
             assert!(log.contains("ottla.storage.accept.loss=true"), "{log}");

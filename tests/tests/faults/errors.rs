@@ -161,7 +161,9 @@ async fn reads_that_fail_are_told_and_writes_go_on() {
             assert_all_there(&mut connection, &acknowledged).await;
         }
         let log = broker.log().split_off(before);
-        let said = log.lines().find(|line| line.contains("damaged data"));
+        let said = log
+            .lines()
+            .find(|line| line.contains("detected corrupt data"));
         let said = said.expect("it is in the log");
         assert!(said.contains(".blob: Input/output error"), "{said}");
         let all = get(&metrics, "/metrics").await;

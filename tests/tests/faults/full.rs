@@ -303,7 +303,7 @@ async fn writes_wait_for_space_and_go_on() {
         let stopped = load.stop().await;
         let log = broker.log();
         assert!(
-            log.contains("writes wait until there is space"),
+            log.contains("writes are blocked until space is available"),
             "never full"
         );
         assert!(!log.contains("storage failed"), "a full disk is not final");

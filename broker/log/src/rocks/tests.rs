@@ -339,7 +339,7 @@ fn a_damaged_manifest_stops_a_start_instead_of_letting_it_hang() {
     }
     let mut failures = Vec::new();
     assert!(Offline::open(folder.path(), &mut failures).is_none());
-    assert!(failures[0].contains("damaged at byte"), "{failures:?}");
+    assert!(failures[0].contains("corrupt at byte"), "{failures:?}");
     fs::write(&file, &good).unwrap();
     fs::write(folder.path().join("durable"), &kept).unwrap();
     let rows = open().unwrap().raft_rows(GROUP, 0, 99, 1 << 20).unwrap();

@@ -22,7 +22,7 @@ const FOOTER_BYTES: u64 = 32;
 const PIECE_BYTES: usize = 1 << 20;
 /// Longer keys are none of batches.
 const KEY_BYTES: u64 = 64;
-const CHECKSUM: &str = "the checksum is wrong";
+const CHECKSUM: &str = "checksum mismatch";
 /// Damages told of one file; more are likely one.
 const DAMAGES_PER_FILE: usize = 100;
 
@@ -97,12 +97,12 @@ fn open(path: &Path) -> io::Result<Result<(BufReader<File>, u64), String>> {
     let length = file.metadata()?.len();
     let mut file = BufReader::with_capacity(PIECE_BYTES, file);
     if length < HEADER_BYTES + FOOTER_BYTES {
-        return Ok(Err(format!("{length} bytes are no blob file")));
+        return Ok(Err(format!("{length} bytes is too short for a blob file")));
     }
     let header = bytes::<{ HEADER_BYTES as usize }>(&mut file)?;
     Ok(match number(&header, 0) as u32 == MAGIC {
         true => Ok((file, length - FOOTER_BYTES)),
-        false => Err("its first bytes are not those of a blob file".into()),
+        false => Err("invalid blob file header".into()),
     })
 }
 
@@ -166,7 +166,7 @@ fn scan(path: &Path, read: &mut impl FnMut(u64), tell: Tell) -> io::Result<()> {
             tell(
                 at,
                 None,
-                "a record's header is damaged; the rest of the file cannot be told apart".into(),
+                "a record header is corrupt; the rest of the file cannot be parsed".into(),
             );
             return Ok(());
         };
@@ -192,12 +192,12 @@ fn scan(path: &Path, read: &mut impl FnMut(u64), tell: Tell) -> io::Result<()> {
         (true, count) => tell(
             end,
             None,
-            format!("{records} records, its footer says {count}"),
+            format!("found {records} records, but the footer counts {count}"),
         ),
         (false, _) => tell(
             end,
             None,
-            "its footer is damaged, or the file was cut".into(),
+            "the footer is corrupt or the file was truncated".into(),
         ),
     }
     Ok(())

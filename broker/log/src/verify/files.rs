@@ -41,7 +41,7 @@ pub fn check_files(path: &Path, mut read: impl FnMut(u64)) -> io::Result<Files> 
     let mark = match durable::read(path)? {
         Ok(mark) => mark,
         Err(_) => {
-            let detail = "damaged: it cannot tell whether synced data is missing";
+            let detail = "the sync marker is corrupt; loss of synced data cannot be detected";
             files.damages.push(("durable".into(), detail.into()));
             None
         }
@@ -71,7 +71,7 @@ pub fn check_files(path: &Path, mut read: impl FnMut(u64)) -> io::Result<Files> 
     if path.join(open::DAMAGED).exists() {
         let kept = open::DAMAGED;
         files.notes.push(format!(
-            "{kept}: logs kept by a start that found them damaged"
+            "{kept}: write-ahead logs saved by a start that found them corrupt"
         ));
     }
     let lost = open::names(path)
@@ -79,7 +79,7 @@ pub fn check_files(path: &Path, mut read: impl FnMut(u64)) -> io::Result<Files> 
         .filter(|name| name.starts_with(open::ACCEPTED));
     for kept in lost {
         files.notes.push(format!(
-            "{kept}: logs kept by a start that accepted the loss of data; nothing needs them"
+            "{kept}: write-ahead logs saved by a start that accepted data loss; they can be deleted"
         ));
     }
     Ok(files)

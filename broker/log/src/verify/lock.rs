@@ -19,7 +19,7 @@ pub struct Held {
 
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    #[error("a broker has it open (process {0})")]
+    #[error("in use by a broker (process {0})")]
     InUse(i32),
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },

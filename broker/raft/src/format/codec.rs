@@ -77,7 +77,7 @@ impl<'a> RowReader<'a> {
             return Err(reader.damaged("too short"));
         };
         if crc32fast::hash(body) != u32::from_be_bytes(*crc) {
-            return Err(reader.damaged("its checksum does not match"));
+            return Err(reader.damaged("checksum mismatch"));
         }
         reader.rest = body;
         match reader.u8()? {
@@ -92,7 +92,7 @@ impl<'a> RowReader<'a> {
     pub fn count(&mut self, min_bytes: usize) -> Result<usize, StoreError> {
         let count = self.u32()? as usize;
         if count > self.rest.len() / min_bytes {
-            return Err(self.damaged("a count exceeds its size"));
+            return Err(self.damaged("an element count exceeds the remaining bytes"));
         }
         Ok(count)
     }
@@ -108,7 +108,7 @@ impl<'a> RowReader<'a> {
         if self.rest.is_empty() {
             Ok(())
         } else {
-            Err(self.damaged("bytes are left over"))
+            Err(self.damaged("unexpected trailing bytes"))
         }
     }
 

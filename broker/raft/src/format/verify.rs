@@ -178,17 +178,14 @@ impl GroupCheck {
 
     fn partition_row(&mut self, id: PartitionId, state: PartitionState) {
         for detail in contradictions(&state) {
-            self.problem(
-                Some(id),
-                format!("its checkpoint contradicts itself: {detail}"),
-            );
+            self.problem(Some(id), format!("inconsistent checkpoint: {detail}"));
         }
         if let (Some(last), Some(applied)) = (state.epochs.last(), self.applied)
             && !state.is_copying()
             && i64::from(last.epoch) - i64::from(state.epoch_base()) > applied.leader_id.term as i64
         {
             let detail = format!(
-                "its checkpoint has leader epoch {}, its group's checkpoint term {}",
+                "the partition checkpoint has leader epoch {}, but the Raft group checkpoint has term {}",
                 last.epoch, applied.leader_id.term
             );
             self.problem(Some(id), detail);
@@ -217,17 +214,20 @@ impl GroupCheck {
         let first = self.last.is_none();
         if index != expected {
             match first && index < expected {
-                true => self.problem(None, format!("row {index} is older than what was purged")),
+                true => self.problem(
+                    None,
+                    format!("Raft log entry {index} precedes the purge point"),
+                ),
                 false => {
                     let last = index.saturating_sub(1);
-                    self.broken(format!("rows {expected} to {last} of its log are missing"));
+                    self.broken(format!("Raft log entries {expected} to {last} are missing"));
                 }
             }
         }
         let entry = match rows::decode_entry(index, row) {
             Ok(entry) => entry,
             Err(error) => {
-                self.broken(format!("row {index} of its log: {error}"));
+                self.broken(format!("Raft log entry {index}: {error}"));
                 let term = previous.map_or(0, |id| id.leader_id.term);
                 self.last = Some(crate::model::types::log_id(term, index));
                 return;
@@ -236,7 +236,7 @@ impl GroupCheck {
         let term = entry.log_id.leader_id.term;
         if let Some(before) = previous.filter(|id| id.leader_id.term > term) {
             let detail = format!(
-                "row {index} of its log has term {term}, the one before {}",
+                "Raft log entry {index} has term {term}, but the previous entry has term {}",
                 before.leader_id.term
             );
             self.problem(None, detail);
@@ -245,7 +245,7 @@ impl GroupCheck {
             && applied.leader_id.term != term
         {
             let detail = format!(
-                "row {index} of its log has term {term}, the checkpoint {}",
+                "Raft log entry {index} has term {term}, but the checkpoint has term {}",
                 applied.leader_id.term
             );
             self.problem(None, detail);
@@ -286,7 +286,7 @@ impl GroupCheck {
                     partition.is_unclear |= !follows || meta.copied.is_some();
                     if !follows && !was_unclear {
                         let detail = format!(
-                            "row {index} of its group's log puts {} offsets at {base_offset}, after {expected}",
+                            "Raft log entry {index} appends {} offsets at {base_offset}, expected at {expected}",
                             meta.offsets
                         );
                         self.problem(Some(id), detail);
@@ -298,7 +298,8 @@ impl GroupCheck {
                     let end = partition.log_end_offset;
                     if start > end && !std::mem::replace(&mut partition.is_unclear, true) {
                         let detail = format!(
-                            "row {index} of its group's log starts it at {start}, behind its end {end}"
+                            "Raft log entry {index} sets the log start offset to {start}, past the log end \
+                             offset {end}"
                         );
                         self.problem(Some(id), detail);
                     }
@@ -331,7 +332,7 @@ impl GroupCheck {
         if let (Some(purged), true) = (self.purged, self.applied < self.purged) {
             let applied = self.applied.map_or(-1, |id| id.index as i64);
             let detail = format!(
-                "its log is purged up to {}, its checkpoint stands at {applied}",
+                "the Raft log is purged up to {}, but the checkpoint is at {applied}",
                 purged.index
             );
             self.broken(detail);
@@ -339,7 +340,7 @@ impl GroupCheck {
         if let (Some(applied), true) = (self.applied, self.applied > last) {
             let end = last.map_or(-1, |id| id.index as i64);
             let detail = format!(
-                "its checkpoint stands at {}, its log ends at {end}",
+                "the checkpoint is at {}, but the Raft log ends at {end}",
                 applied.index
             );
             self.broken(detail);
@@ -348,7 +349,10 @@ impl GroupCheck {
         let renewed = self.end.vote_term.is_none() && self.last.is_none();
         let voted = self.end.vote_term.unwrap_or(0);
         if let Some(last) = last.filter(|id| !renewed && id.leader_id.term > voted) {
-            let detail = format!("its log has term {}, its vote {voted}", last.leader_id.term);
+            let detail = format!(
+                "the Raft log has term {}, but the stored vote has term {voted}",
+                last.leader_id.term
+            );
             self.problem(None, detail);
         }
         self.end.last_index = last.map(|id| id.index);
@@ -396,26 +400,26 @@ fn contradictions(state: &PartitionState) -> Vec<String> {
         |a: &EpochStart, b: &EpochStart| a.epoch < b.epoch && a.start_offset <= b.start_offset;
     check(
         state.epochs.is_sorted_by(rise),
-        "its leader epochs do not rise".into(),
+        "leader epochs are not increasing".into(),
     );
     let last = state.epochs.last();
     check(
         last.is_none_or(|e| e.start_offset <= end),
-        format!("a leader epoch begins behind its end {end}"),
+        format!("a leader epoch starts past the log end offset {end}"),
     );
     let (position, first) = (state.position_bytes, state.start_position_bytes);
     check(
         first <= position,
-        format!("{first} bytes before its start, {position} in all"),
+        format!("the log starts at byte {first}, past its end at byte {position}"),
     );
     check(
         state.indexed_position_bytes.is_none_or(|p| p <= position),
-        format!("indexed behind its {position} bytes"),
+        format!("the index points past the end of the log at byte {position}"),
     );
     check(
         state.max_timestamp_offset() < end.max(1),
         format!(
-            "its latest timestamp at offset {}",
+            "the maximum timestamp is at offset {}, past the end of the log",
             state.max_timestamp_offset()
         ),
     );
@@ -426,7 +430,7 @@ fn contradictions(state: &PartitionState) -> Vec<String> {
         };
         check(
             producer.batches.iter().all(within),
-            format!("producer {id} wrote behind its end {end}"),
+            format!("producer {id} has a batch outside the log, which ends at offset {end}"),
         );
     }
     found

@@ -28,17 +28,19 @@ impl Directory {
     ) -> Result<Arc<Group>, String> {
         match node_of(from) == node {
             true => self.replica(id, to),
-            false => Err(format!("node {node} speaks for replica {from} of another")),
+            false => Err(format!(
+                "node {node} sent a request for replica {from}, which belongs to another node"
+            )),
         }
     }
 
     /// The group, if `replica` of it is what runs here.
     fn replica(&self, id: GroupId, replica: u64) -> Result<Arc<Group>, String> {
         match self.get(id) {
-            None => Err(format!("group {id} does not run here")),
-            Some(group) if group.replica != replica => {
-                Err(format!("replica {replica} of group {id} is no longer here"))
-            }
+            None => Err(format!("Raft group {id} is not running on this node")),
+            Some(group) if group.replica != replica => Err(format!(
+                "replica {replica} of Raft group {id} is no longer on this node"
+            )),
             Some(group) => Ok(group),
         }
     }

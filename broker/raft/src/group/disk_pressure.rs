@@ -127,11 +127,11 @@ pub(crate) async fn forget_deleted(group: Arc<Group>) {
     if deleted.is_empty() {
         return;
     }
-    tracing::info!(group = %group.id, partitions = deleted.len(), "disk full: what the group has deleted goes here, too");
+    tracing::info!(group = %group.id, partitions = deleted.len(), "disk full: applying the Raft group's record deletions to this replica");
     let freeing = group.clone();
     let freed = off_reactor(move || deleted.iter().try_for_each(|(p, _)| freeing.reclaim(p)));
     if let Err(error) = freed.await {
-        tracing::error!(%error, group = %group.id, "the space of deleted records was not freed");
+        tracing::error!(%error, group = %group.id, "failed to reclaim disk space from deleted records");
     }
 }
 

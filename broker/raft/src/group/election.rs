@@ -57,7 +57,7 @@ impl Group {
             if self.gone_leader() != Some((vote, leader)) {
                 return;
             }
-            tracing::info!(group = %self.id, leader, "the leader's process is gone; asking for votes");
+            tracing::info!(group = %self.id, leader, "the leader's process is gone; starting an election");
             let _ = self.raft.trigger().elect(true).await;
             tokio::time::sleep(self.tuning.stagger * voters.len() as u32).await;
         }
@@ -86,7 +86,7 @@ impl Group {
         tokio::time::sleep(wait).await;
         if self.heard_leader_at().await == Some((vote, heard_at)) {
             let leader = vote.leader_id().voted_for;
-            tracing::info!(group = %self.id, leader, "the leader is silent; asking for votes");
+            tracing::info!(group = %self.id, leader, "timed out waiting for the leader; starting an election");
             let _ = self.raft.trigger().elect(true).await;
         }
     }

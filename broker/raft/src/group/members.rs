@@ -24,20 +24,20 @@ const NEARLY: u64 = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    #[error("this replica does not lead the group")]
+    #[error("this replica is not the Raft group's leader")]
     NotLeader,
-    #[error("another change of the group's members is going on")]
+    #[error("another membership change of the Raft group is in progress")]
     InProgress,
-    #[error("replica {0} is no member of the group")]
+    #[error("replica {0} is not a member of the Raft group")]
     NotMember(u64),
-    #[error("the data of replica {0} is damaged")]
+    #[error("the data of replica {0} is corrupt")]
     Damaged(u64),
-    #[error("a group has 1 to {GROUP_MEMBERS} voters, not {0}")]
+    #[error("a Raft group must have 1 to {GROUP_MEMBERS} voters, not {0}")]
     Size(usize),
     /// It may or may not happen: look at the members.
-    #[error("not known to be done in time")]
+    #[error("timed out; the outcome is unknown")]
     Late,
-    #[error("the group has stopped: {0}")]
+    #[error("the Raft group has stopped: {0}")]
     Stopped(String),
 }
 

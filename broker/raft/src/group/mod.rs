@@ -182,7 +182,8 @@ impl Group {
         if self.producers.has_room() || partition.knows_producer(producer_id) {
             return Ok(());
         }
-        self.producers.refused("the share of the memory is");
+        self.producers
+            .refused("the memory quota for producer state is");
         Err(AppendError::TooManyProducers)
     }
 
@@ -224,7 +225,7 @@ impl Group {
         match self.log.write(ops).await {
             Ok(()) => self.log.checkpoint_stored(checkpoint),
             Err(error) => {
-                tracing::error!(%error, group = %self.id, "a checkpoint was not written");
+                tracing::error!(%error, group = %self.id, "failed to write a Raft checkpoint");
             }
         }
     }
@@ -233,7 +234,7 @@ impl Group {
         self.log.close();
         self.checkpoint().await;
         if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(%error, group = %self.id, "a group did not stop cleanly");
+            tracing::error!(%error, group = %self.id, "a Raft group did not stop cleanly");
         }
     }
 

@@ -167,7 +167,7 @@ impl Mend<'_> {
                         self.entry(&entry)?;
                     }
                     Err(error) => {
-                        tracing::warn!(group = %self.id, index, %error, "an entry is lost");
+                        tracing::warn!(group = %self.id, index, %error, "a Raft log entry cannot be decoded and is lost");
                     }
                 }
             }
@@ -178,7 +178,7 @@ impl Mend<'_> {
 
     fn lost_entries(&self, lost: Range<u64>) {
         let (group, first, last) = (self.id, lost.start, lost.end - 1);
-        tracing::warn!(%group, "entries {first} to {last} of the group's log are lost");
+        tracing::warn!(%group, "Raft log entries {first} to {last} are lost");
     }
 
     fn entry(&mut self, entry: &Entry) -> Result<(), StoreError> {
@@ -323,7 +323,7 @@ impl Mend<'_> {
                 Ok(found) => found,
                 // Damaged, not lost: readers are told so. The index leads behind it.
                 Err(error) => {
-                    tracing::warn!(partition = %id, offset = next, %error, "not examined");
+                    tracing::warn!(partition = %id, offset = next, %error, "failed to read batches during recovery; skipping to the next index entry");
                     retries += 1;
                     let behind = self.store.index_rows(id, next + 1, 1)?;
                     match behind.first() {
@@ -401,13 +401,13 @@ impl Mend<'_> {
         };
         if !members.iter().all(is_own) {
             return Err(StoreError::Lost(format!(
-                "group {} has other replicas ({members:?}): they have what is lost here",
+                "group {} has other replicas ({members:?}), which hold the data lost on this node",
                 self.id
             )));
         }
         if members.is_empty() && last.is_some() && !only_here {
             return Err(StoreError::Lost(format!(
-                "group {} may have had other replicas: who its members are is lost here, too",
+                "group {} may have had other replicas: its membership is also lost on this node",
                 self.id
             )));
         }

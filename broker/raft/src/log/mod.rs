@@ -200,7 +200,7 @@ impl GroupLog {
             }
             if found.is_empty() || next < found.last().map_or(0, |(i, _)| *i) {
                 let detail = format!(
-                    "entry {next} is missing, the log ends at {}. To start with what is whole: ottla \
+                    "entry {next} is missing, the log ends at {}. To start with the intact data: ottla \
                      server --override ottla.storage.accept.loss=true",
                     end - 1
                 );
@@ -315,7 +315,7 @@ impl GroupLog {
                 (outcome, index_row, leader_epoch)
             });
             if outcome == Outcome::TooManyProducers {
-                self.producers.refused("a partition is");
+                self.producers.refused("a partition's producer state is");
             }
             outcomes.push(outcome);
             if let (Command::Append { meta, body }, Outcome::Appended { base_offset }) =
@@ -346,7 +346,10 @@ impl GroupLog {
             true => Ok(()),
             false => Err(StoreError::Damaged {
                 what: format!("the log of group {}", self.id),
-                detail: format!("entry {} was decided in two ways", entry.log_id.index),
+                detail: format!(
+                    "entry {} was applied with two different outcomes",
+                    entry.log_id.index
+                ),
             }),
         }
     }

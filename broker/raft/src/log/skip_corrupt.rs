@@ -85,7 +85,8 @@ impl GroupLog {
         }
         self.store.write(ops)?;
         if let Err(error) = self.store.batches(id, lost.start, lost.end, 1) {
-            tracing::error!(partition = %id, offset = lost.start, %error, "still not readable: a table is damaged");
+            tracing::error!(partition = %id, offset = lost.start, %error, "still unreadable after skipping corrupt batches: an SST file is corrupt. Stop the broker and \
+                run `ottla doctor`");
         }
         Ok(())
     }

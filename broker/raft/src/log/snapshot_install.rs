@@ -78,11 +78,11 @@ pub(crate) struct Have {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StageError {
-    #[error("the log has grown by other means")]
+    #[error("the log grew during the snapshot transfer")]
     Superseded,
     #[error("data came out of order")]
     Order,
-    #[error("the group has stopped")]
+    #[error("the Raft group has stopped")]
     Stopped,
     #[error("data of partition {0}, which the snapshot does not have")]
     Unannounced(PartitionId),

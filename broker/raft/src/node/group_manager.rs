@@ -40,9 +40,9 @@ use crate::transport::{Channel, Connection, NoTransport, Transport};
 pub enum GroupError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("group {0} could not start: {1}")]
+    #[error("Raft group {0} failed to start: {1}")]
     Start(GroupId, String),
-    #[error("this node stops")]
+    #[error("this node is shutting down")]
     Stopping,
 }
 

@@ -169,7 +169,7 @@ impl Server {
             Ok(request) => request,
             Err(error) => {
                 self.sessions.remove(&session);
-                tracing::warn!(%error, node = self.node, group = %group.id, "refused entries from a peer");
+                tracing::warn!(%error, node = self.node, group = %group.id, "rejected Raft entries from a peer");
                 return drop(self.answers.send(Answer::Append(failed(error.to_string()))));
             }
         };
@@ -329,7 +329,7 @@ async fn answer(group: &Group, call: Call) -> call_reply::Result {
             group.note_removed(wire::log_id(&at));
             Ok(call_reply::Result::Done(String::new()))
         }
-        None => Err("a call of a kind that this release does not know".to_owned()),
+        None => Err("this release does not support the request type".to_owned()),
     };
     answered.unwrap_or_else(call_reply::Result::Failed)
 }
@@ -343,17 +343,17 @@ async fn vote(
     if !request.leadership_transfer {
         if Instant::now() < group.votes_from {
             return Err(
-                "this replica has just started, and may have promised not to vote".to_owned(),
+                "vote rejected: this replica has just started and may still be bound by a leader lease".to_owned(),
             );
         }
         if group.has_promised().await {
-            return Err("this replica hears its leader, which counts on that".to_owned());
+            return Err("vote rejected: the current leader's lease has not expired".to_owned());
         }
     }
     // It may have had a log and have acknowledged what the candidate lacks: who leaves a group deletes its rows.
     if group.log.is_empty() {
         return Err(
-            "this replica has nothing, and may have had more than the candidate".to_owned(),
+            "vote rejected: this replica's log is empty and may have held entries that the candidate lacks".to_owned(),
         );
     }
     let reply = match pre_vote {

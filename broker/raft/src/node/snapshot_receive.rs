@@ -39,9 +39,7 @@ enum ReceiveError {
     /// Earlier leaders may have committed memberships that the leader has not applied. A replica that has nothing
     /// waits for those of today, because it may have forgotten what it had. Others must not wait: the leader may
     /// need their answers before it can apply anything.
-    #[error(
-        "the leader has applied nothing of its own term yet, and this replica has nothing at all"
-    )]
+    #[error("the replica is empty and the leader has not applied an entry of its own term yet")]
     Early,
     #[error("{0}")]
     Refused(String),
@@ -65,7 +63,7 @@ pub(crate) async fn receive(directory: Arc<Directory>, node: NodeId, connection:
             let _ = put(&sender, Kind::Installed(SnapshotInstalled { vote })).await;
         }
         Err(error) => {
-            tracing::info!(%error, node, "a snapshot was not received");
+            tracing::info!(%error, node, "failed to receive a snapshot");
             let _ = put(&sender, Kind::Failed(error.to_string())).await;
         }
     }
@@ -84,7 +82,7 @@ async fn transfer(
     let group = group.map_err(ReceiveError::Refused)?;
     let Ok(_only) = group.receiving.try_lock() else {
         return Err(ReceiveError::Refused(
-            "another transfer is going on".to_owned(),
+            "another snapshot transfer is in progress".to_owned(),
         ));
     };
     let vote = wire::vote(&begin.vote)?;

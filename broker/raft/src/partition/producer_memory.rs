@@ -57,8 +57,7 @@ impl ProducerMemory {
         if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             *warned = Some(Instant::now());
             tracing::warn!(
-                "new idempotent producers are refused: {whose} full of producers that wrote within \
-                 the last minutes"
+                "new idempotent producers are refused: {whose} full of recently active producers"
             );
         }
     }

@@ -96,7 +96,8 @@ fn unreachable(why: impl ToString) -> Unreachable<TypeConfig> {
 }
 
 /// Why a replica gets no entries that could.
-const SPARED: &str = "the replica's disk is full, and it is not needed";
+const SPARED: &str =
+    "replication is paused: the replica's disk is full and the quorum does not need it";
 
 impl Client {
     /// Asks and waits for the answer, for as long as openraft gives it.
@@ -133,7 +134,7 @@ impl Client {
         match reply.result {
             Some(call_reply::Result::Failed(why)) => Err(unreachable(why).into()),
             Some(result) => Ok(result),
-            None => Err(unreachable("a call was answered without a result").into()),
+            None => Err(unreachable("the response has no result").into()),
         }
     }
 
@@ -146,7 +147,7 @@ impl Client {
             call_reply::Result::Vote(reply) => {
                 wire::vote_reply(&reply).map_err(|e| unreachable(e).into())
             }
-            _ => Err(unreachable("a vote was answered with something else").into()),
+            _ => Err(unreachable("unexpected response to a vote request").into()),
         }
     }
 
@@ -320,7 +321,7 @@ impl<S: Stream<Item = Append> + Send + Unpin> Session<S> {
     fn reply(&mut self, reply: Option<AppendReply>) -> Option<AppendItem> {
         let Some(reply) = reply else {
             self.open = None;
-            let error = NetworkError::from_string("the connection has ended");
+            let error = NetworkError::from_string("the connection was closed");
             return Some(Err(error.into()));
         };
         self.peer.note_shortage(reply.shortage);
@@ -372,7 +373,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let input = futures_util::stream::iter([rpc]);
         match self.stream_append(input, option).await?.next().await {
             Some(result) => Ok(result?.into()),
-            None => Err(unreachable("the session ended without an answer").into()),
+            None => Err(unreachable("the session ended without a response").into()),
         }
     }
 
@@ -399,7 +400,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 _ => option.hard_ttl(),
             };
             let opened = tokio::time::timeout(wait, self.session(input)).await;
-            let session = opened.map_err(|_| unreachable("no connection in time"))??;
+            let session = opened.map_err(|_| unreachable("timed out connecting"))??;
             let answers = futures_util::stream::unfold(session, |mut session| async move {
                 let item = session.next().await?;
                 Some((item, session))
@@ -451,7 +452,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                     Ok(SnapshotResponse::new(vote))
                 }
                 Err(error) => {
-                    tracing::info!(%error, group = %self.log.id, to = self.to, "a snapshot was not delivered");
+                    tracing::info!(%error, group = %self.log.id, to = self.to, "failed to send a snapshot");
                     Err(unreachable(error).into())
                 }
             },

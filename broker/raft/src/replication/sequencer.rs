@@ -25,14 +25,14 @@ use crate::replication::commit_delay::Gathering;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    #[error("this replica does not lead the group")]
+    #[error("this replica is not the Raft group's leader")]
     NotLeader,
     /// It may or may not be in the log: the client must try again, and idempotence sorts it out.
     #[error("leadership changed before the outcome was known")]
     Unknown,
-    #[error("the group has stopped")]
+    #[error("the Raft group has stopped")]
     Stopped,
-    #[error("there is no room for more idempotent producers")]
+    #[error("the limit on idempotent producers is reached")]
     TooManyProducers,
 }
 

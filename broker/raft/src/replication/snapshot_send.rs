@@ -34,13 +34,13 @@ use crate::transport::{Channel, ConnectError, Connection};
 pub(crate) enum TransferError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    #[error("the connection has ended")]
+    #[error("the connection was closed")]
     Ended,
-    #[error("the other side is silent")]
+    #[error("timed out waiting for the peer")]
     Silent,
-    #[error("the other side failed: {0}")]
+    #[error("the peer failed: {0}")]
     Refused(String),
-    #[error("the other side sent {0}")]
+    #[error("the peer sent {0}")]
     Unexpected(&'static str),
     #[error("{0} has changed since the snapshot was taken")]
     Changed(PartitionId),
@@ -239,7 +239,7 @@ async fn send_data(
     // Of what is behind it a replica with data of its own must see every tombstone.
     let mut kept_end = if replace { 0 } else { next };
     if replace {
-        tracing::warn!(group = %log.id, partition = %id, ?have, "a replica's data differs from its leader's; it is replaced");
+        tracing::warn!(group = %log.id, partition = %id, ?have, "a replica's data diverges from the leader's; replacing it");
     }
     while next < end || replace {
         let (reader, from) = (log.clone(), next);

@@ -84,7 +84,7 @@ impl State {
             false => self.lost_term = None,
             true if self.lost_term == Some(term) => {}
             true => {
-                tracing::warn!(group = %group.id, term, "no majority answers this leader");
+                tracing::warn!(group = %group.id, term, "the leader has lost contact with a majority of its Raft group");
                 self.lost_term = Some(term);
                 group.lost.send_modify(|n| *n += 1);
             }
@@ -104,7 +104,7 @@ impl State {
             .insert(known.unwrap_or((term, Instant::now())));
         if since.elapsed() > group.tuning.election_max * 2 {
             self.handing_over = None;
-            tracing::info!(group = %group.id, term, "nobody has taken over: asking for votes");
+            tracing::info!(group = %group.id, term, "leadership transfer timed out; starting an election");
             group.stand_again(term).await;
         }
     }

@@ -40,15 +40,16 @@ enum HealError {
     Transfer(#[from] TransferError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the partition was replaced meanwhile")]
+    #[error("the partition was replaced during the repair")]
     Replaced,
-    #[error("the group has stopped")]
+    #[error("the Raft group has stopped")]
     Stopped,
-    #[error("nobody else has the partition")]
+    #[error("no other replica has the partition")]
     Nobody,
     /// A damaged table stays in the way of whatever is written.
     #[error(
-        "it was written anew and still can't be read: a table is damaged. This node needs a new data folder"
+        "the data is still unreadable after it was rewritten: an SST file is corrupt. This node needs a new \
+         data directory"
     )]
     BeyondHelp,
 }
@@ -148,14 +149,14 @@ impl Healer {
                 gauge().decrement(1.0);
                 metrics::counter!("ottla_healed_batches_total").increment(batches);
                 if batches > 0 {
-                    tracing::info!(group = %group.id, partition = %id, offset, batches, "damaged data was taken anew from another replica");
+                    tracing::info!(group = %group.id, partition = %id, offset, batches, "repaired corrupt data from another replica");
                 }
             }
             Err(error) => {
                 damage.again_at = Instant::now() + Duration::from_millis(HEAL_RETRY_MS);
                 let is_final = matches!(error, HealError::BeyondHelp);
                 if is_final && !std::mem::replace(&mut damage.is_beyond_help, true) {
-                    tracing::error!(group = %group.id, partition = %id, offset, %error, "damaged data was not healed");
+                    tracing::error!(group = %group.id, partition = %id, offset, %error, "failed to repair corrupt data");
                 } else {
                     tracing::debug!(group = %group.id, partition = %id, offset, %error, "damaged data is not healed yet");
                 }
@@ -178,11 +179,11 @@ impl Healer {
         for other in others {
             match group.transfer_leader(other.replica, wait).await {
                 Ok(()) => {
-                    tracing::warn!(group = %group.id, to = other.node, "data is damaged here: another broker leads");
+                    tracing::warn!(group = %group.id, to = other.node, "transferred leadership because local data is corrupt");
                     return true;
                 }
                 Err(error) => {
-                    tracing::warn!(group = %group.id, to = other.node, %error, "data is damaged here, and leadership stays");
+                    tracing::warn!(group = %group.id, to = other.node, %error, "local data is corrupt and the leadership transfer failed");
                 }
             }
         }

@@ -39,7 +39,7 @@ pub(crate) struct Link {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the connection has ended")]
+#[error("the connection was closed")]
 pub(crate) struct Ended;
 
 impl Link {

@@ -54,7 +54,7 @@ async fn a_leader_with_damaged_data_hands_over_and_heals() {
     // In the middle of the first damaged batch.
     let error = group.read(&partition, 21, 100, 1).expect_err("damaged");
     assert!(
-        error.to_string().contains("other replicas have it"),
+        error.to_string().contains("other replicas hold this data"),
         "{error}"
     );
     cluster

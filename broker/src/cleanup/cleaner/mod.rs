@@ -147,7 +147,7 @@ impl Cleaner {
         self.shared.stop.stop();
         for thread in self.threads {
             if thread.join().is_err() {
-                tracing::error!("a compaction thread had ended by a panic");
+                tracing::error!("a compaction thread panicked");
             }
         }
     }
@@ -366,7 +366,7 @@ impl Shared {
             Row::None => CleanerState::default(),
             Row::Whole(state) => state,
             Row::Unusable(why) => {
-                tracing::warn!(%why, topic = %job.topic, partition = job.index, "compaction begins anew");
+                tracing::warn!(%why, topic = %job.topic, partition = job.index, "the saved compaction state is unusable; compacting from the start of the log");
                 CleanerState {
                     left: Left::ChangedBefore(log.end.offset),
                     ..CleanerState::default()
@@ -445,7 +445,7 @@ impl Shared {
         if tally.unreadable_batches > 0 {
             tracing::warn!(
                 topic = %ready.job.topic, partition = ready.job.index, batches = tally.unreadable_batches,
-                "batches whose records cannot be read were kept as they are"
+                "compaction kept batches unchanged because their records cannot be decoded"
             );
         }
         metrics::done(&report, took);
@@ -471,7 +471,7 @@ impl Shared {
         };
         tracing::error!(
             %error, topic = %job.topic, partition = job.index, retry_ms,
-            "not compacted; nothing that counts was deleted"
+            "compaction failed and will be retried; no live records were deleted"
         );
         let partition = &job.replica.partition;
         let again_at = Instant::now() + Duration::from_millis(retry_ms);

@@ -28,7 +28,7 @@ pub enum PassError {
     Write(StoreError),
     #[error("looking: {0}")]
     Look(#[from] StoreError),
-    #[error("a panic, which was told before")]
+    #[error("compaction panicked; see the log above")]
     Panic,
 }
 

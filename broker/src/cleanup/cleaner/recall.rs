@@ -37,7 +37,7 @@ pub fn row(store: &dyn Store, replica: &Replica, log: &Extent) -> Result<Row, St
         true => Row::Whole(state),
         // A leader has applied all that was there before it.
         false if replica.lead(-1).is_err() => Row::TooEarly,
-        false => Row::Unusable("it goes beyond the log's end".into()),
+        false => Row::Unusable("the state extends past the log end offset".into()),
     })
 }
 
@@ -108,7 +108,7 @@ pub fn measure(
     log: &Extent,
     is_stopping: &dyn Fn() -> bool,
 ) -> Result<Sizes, NotYet> {
-    tracing::info!(partition = %id, "the size of a compacted log is measured batch by batch");
+    tracing::info!(partition = %id, "scanning a compacted log to measure its size");
     let mut left = Measure::default();
     let mut next = log.log_start_offset;
     loop {

@@ -314,7 +314,10 @@ impl<S: Shard> Serving<S> {
                 return Ok(());
             }
             Ok([Outcome::UnknownPartition | Outcome::Away]) => {
-                tracing::info!(partition = self.name, "the partition is gone");
+                tracing::info!(
+                    partition = self.name,
+                    "the coordinator's partition was deleted or migrated"
+                );
                 return Err(CoordinatorError::NotCoordinator);
             }
             Ok(outcomes) => unreachable!("a plain append of one batch became {outcomes:?}"),

@@ -40,7 +40,7 @@ impl Report {
         out.push('\n');
         for check in Check::ALL {
             let verdict = match self.counts[check as usize] {
-                0 => "whole".to_owned(),
+                0 => "intact".to_owned(),
                 1 => "1 finding".to_owned(),
                 count => format!("{count} findings"),
             };
@@ -58,8 +58,8 @@ impl Report {
         }
         let rate = self.read_bytes as f64 / self.elapsed.as_secs_f64().max(0.001) / 1e6;
         let verdict = match self.is_damaged() {
-            true => "Damage was found",
-            false => "Whole",
+            true => "Corruption was found",
+            false => "Intact",
         };
         let _ = writeln!(
             out,
@@ -130,8 +130,8 @@ fn cells(row: &PartitionRow, total: bool) -> [String; 8] {
     };
     let verdict = match (total, row.findings, row.is_compacted) {
         (true, _, _) => String::new(),
-        (_, 0, false) => "whole".into(),
-        (_, 0, true) => "whole, compacted".into(),
+        (_, 0, false) => "intact".into(),
+        (_, 0, true) => "intact, compacted".into(),
         _ => "DAMAGED".into(),
     };
     [

@@ -63,7 +63,7 @@ fn response(reply: Reply, is_late: impl Fn(&str) -> bool) -> CreatePartitionsRes
             Err(error) => Some(Refusal::from(&error)),
             Ok(()) if is_late(&name) => Some(Refusal::new(
                 ResponseError::RequestTimedOut,
-                "The partitions are made, but not ready yet",
+                "The partitions were created, but are not ready yet",
             )),
             Ok(()) => None,
         };

@@ -51,7 +51,7 @@ pub(super) async fn handle(
     }
     for (name, result) in reply.iter().filter(|_| !validate_only) {
         if let Ok(topic) = result {
-            tracing::info!(topic = %name, partitions = topic.num_partitions, "made a topic");
+            tracing::info!(topic = %name, partitions = topic.num_partitions, "created a topic");
         }
     }
     response(context.version, &services.metadata.config(), reply, &late)
@@ -66,7 +66,7 @@ fn response(
 ) -> CreateTopicsResponse {
     let results = reply.into_iter().map(|(name, result)| match result {
         Ok(topic) if late.contains(&topic.topic_id) => {
-            let message = "The topic is made, but not ready yet";
+            let message = "The topic was created, but is not ready yet";
             refused(name, Refusal::new(ResponseError::RequestTimedOut, message))
         }
         Ok(topic) => created(version, server, name, topic),

@@ -47,7 +47,7 @@ pub(super) async fn handle(
         Err(error) => {
             let config = services.metadata.config();
             let dir = config.log_dir.to_string_lossy().into_owned();
-            tracing::error!(%error, dir, "the log directory cannot be looked at");
+            tracing::error!(%error, dir, "failed to read the log directory");
             response(failed(dir))
         }
     }

@@ -91,7 +91,7 @@ async fn wait_until_told(services: &Services, mut handed: Vec<HandOver>) -> Vec<
         }
     }
     let late = handed.into_iter().map(|handed| {
-        let text = "The leadership is handed over, but not known to the controller yet";
+        let text = "Leadership was transferred, but the controller has not recorded it yet";
         let refusal = Refusal::new(ResponseError::RequestTimedOut, text);
         (handed.group, refusal)
     });
@@ -104,7 +104,7 @@ fn election(election_type: i8) -> Result<Election, Refusal> {
         UNCLEAN => Ok(Election::Unclean),
         other => Err(Refusal::new(
             ResponseError::InvalidRequest,
-            format!("There is no election of type {other}"),
+            format!("Unknown election type {other}"),
         )),
     }
 }

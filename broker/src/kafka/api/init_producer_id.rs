@@ -30,7 +30,7 @@ pub(super) async fn handle(
     match services.producer_ids.next().await {
         Ok(id) => given(id),
         Err(error) => {
-            tracing::warn!(%error, "no producer id to give");
+            tracing::warn!(%error, "failed to allocate a producer ID");
             // What Kafka answers while it has no block of ids: the client asks again.
             refused(ResponseError::CoordinatorLoadInProgress)
         }

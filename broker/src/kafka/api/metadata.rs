@@ -176,7 +176,7 @@ async fn create_missing(services: &Services, asked: &[Asked]) -> HashMap<String,
     let reply = match services.controllers.create_topics(topics).await {
         Ok(reply) => reply,
         Err(error) => {
-            tracing::warn!(%error, topics = count, "topics that clients asked for were not made");
+            tracing::warn!(%error, topics = count, "failed to auto-create topics");
             return HashMap::new();
         }
     };
@@ -198,7 +198,7 @@ async fn create_missing(services: &Services, asked: &[Asked]) -> HashMap<String,
         }
     }
     if let Some(first) = first_made {
-        tracing::info!(topics = made.len(), %first, "made topics that a client asked for");
+        tracing::info!(topics = made.len(), %first, "auto-created topics");
     }
     let wait = Duration::from_millis(TOPIC_CREATION_WAIT_MS);
     brokers::wait_until_served(services, made, Instant::now() + wait).await;

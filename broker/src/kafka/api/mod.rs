@@ -282,7 +282,7 @@ async fn answer_in_room(
             Ok(frame) => return Ok(Reply::segments(vec![frame], None)),
             // The handler says it in the request's own words: NOT_CONTROLLER.
             Err(error) => {
-                tracing::warn!(api = context.api.name, %error, "a request was not forwarded")
+                tracing::warn!(api = context.api.name, %error, "failed to forward a request to the controller")
             }
         }
     } else {

@@ -100,7 +100,7 @@ impl Space {
             }
             None => otherwise(Refusal::new(
                 ResponseError::PolicyViolation,
-                "the answer would be too large: ask for less at once",
+                "the response would be too large: request fewer items at once",
             )),
         }
     }

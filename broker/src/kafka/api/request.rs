@@ -46,14 +46,14 @@ pub enum Malformed {
     Guard(#[from] ottla_wire::guard::GuardError),
     #[error("api key {0} is not served")]
     NotServed(i16),
-    #[error("the body does not decode: {0}")]
+    #[error("failed to decode the request body: {0}")]
     Decode(String),
-    #[error("the response does not encode: {0}")]
+    #[error("failed to encode the response: {0}")]
     Encode(String),
-    #[error("no memory for an answer of {0} bytes")]
+    #[error("not enough memory for a response of {0} bytes")]
     NoRoom(usize),
     /// A produce with acks=0 failed: as there is no answer, closing says so.
-    #[error("records for which no answer was asked got error {0}")]
+    #[error("a produce request with acks=0 failed with error {0}")]
     Unanswered(i16),
     #[error("{api} version {version} is not served")]
     Version { api: &'static str, version: i16 },

@@ -182,7 +182,7 @@ impl Listener {
                 }
                 Err(error) => {
                     // Out of file descriptors, mostly: those that close will let us go on.
-                    tracing::warn!(%error, listener = %self.name, "a connection could not be accepted");
+                    tracing::warn!(%error, listener = %self.name, "failed to accept a connection");
                     tokio::time::sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
                 }
             }

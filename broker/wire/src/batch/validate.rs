@@ -211,7 +211,7 @@ fn check_records(batch: &Bytes, rules: &Rules, now_ms: i64) -> Result<Option<i64
         }
         if rules.require_keys && record.key.is_none() {
             return Err(BatchError::InvalidRecord(
-                "a compacted topic takes no record without a key",
+                "a compacted topic does not accept a record without a key",
             ));
         }
         check_timestamp(record.timestamp, rules, now_ms)?;

@@ -184,22 +184,29 @@ fn what_does_not_follow_is_told() {
     check.raft_row(4, &row(4, 2, 6, 1));
     let end = check.finish();
     assert!(!end.is_certain);
-    assert!(details(&end).contains("rows 3 to 3"), "{}", details(&end));
+    assert!(
+        details(&end).contains("entries 3 to 3"),
+        "{}",
+        details(&end)
+    );
 
     let mut check = group(&[2, 2, 2], 1);
     check.raft_row(3, &row(3, 1, 6, 1));
     let end = check.finish();
-    assert!(details(&end).contains("row 3 of its log has term 1"));
+    assert!(details(&end).contains("Raft log entry 3 has term 1"));
 
     let mut check = group(&[2, 2, 2], 1);
     check.raft_row(3, &row(3, 3, 6, 1));
     let end = check.finish();
-    assert_eq!(details(&end), "its log has term 3, its vote 2");
+    assert_eq!(
+        details(&end),
+        "the Raft log has term 3, but the stored vote has term 2"
+    );
     assert_eq!(end.partitions[&PARTITION].epochs.len(), 2);
 
     let mut check = group(&[2, 2, 2], 1);
     check.raft_row(3, &row(3, 2, 7, 1));
     let end = check.finish();
-    assert!(details(&end).contains("puts 1 offsets at 7, after 6"));
+    assert!(details(&end).contains("appends 1 offsets at 7, expected at 6"));
     assert!(end.is_certain && end.partitions[&PARTITION].is_unclear);
 }
