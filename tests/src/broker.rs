@@ -1,10 +1,12 @@
 //! A broker process: started, killed, restarted, stopped.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
@@ -67,6 +69,8 @@ pub fn is_reference() -> bool {
 /// A broker on a port of its own, with a data folder that goes away with it.
 pub struct Broker {
     pub address: SocketAddr,
+    /// Another program than the one under test.
+    binary: Option<PathBuf>,
     folder: tempfile::TempDir,
     overrides: Vec<String>,
     environment: Vec<(String, String)>,
@@ -107,6 +111,7 @@ impl Broker {
             .collect();
         Broker {
             address: free_address(),
+            binary: None,
             folder,
             overrides,
             environment: Vec::new(),
@@ -120,6 +125,11 @@ impl Broker {
         self.data
             .clone()
             .unwrap_or_else(|| self.folder.path().join("data"))
+    }
+
+    /// The program of the next start, such as an earlier release.
+    pub fn set_binary(&mut self, binary: PathBuf) {
+        self.binary = Some(binary);
     }
 
     /// Keeps the data elsewhere: on a disk made for the test.
@@ -180,14 +190,15 @@ impl Broker {
 
     /// The process will be the broker itself, wherever it runs.
     fn command(&self) -> Command {
+        let binary = self.binary.clone().unwrap_or_else(binary);
         let Some(namespace) = &self.namespace else {
-            return Command::new(binary());
+            return Command::new(binary);
         };
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net=/run/netns/{namespace}"))
             .args(["setpriv", "--pdeathsig", "KILL"])
-            .arg(binary());
+            .arg(binary);
         command
     }
 
@@ -313,6 +324,12 @@ impl Broker {
         );
     }
 
+    /// Asserts that the broker closed its connections at shutdown instead of timing out on them.
+    pub fn assert_drained(&self) {
+        let warning = "some connections did not take their answers in time";
+        assert!(!self.log().contains(warning), "{}", self.log_tail());
+    }
+
     /// SIGSTOP: the process holds still, its connections stay open.
     pub fn pause(&self) {
         self.signal(Signal::SIGSTOP);
@@ -408,7 +425,13 @@ pub fn status_bytes(pid: u32, field: &str) -> u64 {
 
 /// An address that nobody listens on, below the ports that outgoing connections take: the broker is
 /// restarted on it, and must find it free again.
+///
+/// This process reserves the port by holding the UDP port of the same number, so that tests in other
+/// processes do not pick it before its server starts or while its server is down.
 pub fn free_address() -> SocketAddr {
+    static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
+    // Long runs release their oldest reservations, which belong to servers that are gone.
+    const RESERVED_MAX: usize = 256;
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST: u16 = 11_000;
     const COUNT: u16 = 8_000;
@@ -417,8 +440,13 @@ pub fn free_address() -> SocketAddr {
         let step = NEXT.fetch_add(1, Ordering::Relaxed);
         let port = FIRST + start.wrapping_add(step.wrapping_mul(7)) % COUNT;
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        match TcpListener::bind(address) {
-            Ok(_) => return address,
+        match UdpSocket::bind(address).and_then(|held| TcpListener::bind(address).map(|_| held)) {
+            Ok(reservation) => {
+                let mut reserved = RESERVED.lock().expect("no holder panics");
+                reserved.push_front(reservation);
+                reserved.truncate(RESERVED_MAX);
+                return address;
+            }
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
             Err(error) => panic!("{address}: {error}"),
         }

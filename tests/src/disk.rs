@@ -189,17 +189,22 @@ impl Drop for Disk {
     }
 }
 
-/// Compiles a C source of `tests/faults/`, once per process.
+/// Compiles a C source of `tests/faults/`. The result is cached beside the test binary, by the source's checksum.
 pub(crate) fn compiled(source: &str, output: &str, flags: &[&str]) -> PathBuf {
-    let folder = std::env::temp_dir().join(format!("ottla-faults-{}", std::process::id()));
-    fs::create_dir_all(&folder).expect("a folder for what is compiled");
-    let output = folder.join(output);
     // As cargo says when it runs the test: one target directory may serve several checkouts.
     let package = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo");
     let source = Path::new(&package).join("faults").join(source);
+    let checksum = crc32c::crc32c(&fs::read(&source).expect("the C source"));
+    let binary = std::env::current_exe().expect("a running test has a path");
+    let output = binary.with_file_name(format!("faults-{checksum:08x}-{output}"));
+    if output.exists() {
+        return output;
+    }
+    // Other processes may compile it at the same time; none may load a partial file.
+    let partial = output.with_extension(std::process::id().to_string());
     let done = Command::new("cc")
         .args(["-O1", "-Wall", "-Wextra", "-o"])
-        .arg(&output)
+        .arg(&partial)
         .args(flags)
         .arg(&source)
         .args(["-ldl", "-lpthread"])
@@ -207,6 +212,7 @@ pub(crate) fn compiled(source: &str, output: &str, flags: &[&str]) -> PathBuf {
         .expect("cc runs: the build needs it, too");
     let errors = String::from_utf8_lossy(&done.stderr);
     assert!(done.status.success(), "{}: {errors}", source.display());
+    fs::rename(partial, &output).expect("the compiled file is renamed");
     output
 }
 

@@ -155,16 +155,19 @@ impl Load {
         }))
     }
 
-    /// Sends at a steady rate until told to stop, waiting for each portion to be acknowledged.
+    /// Sends until told to stop, waiting for each portion to be acknowledged. It slows down after the
+    /// first portions, so that the broker's memtables do not grow with the length of the test.
     pub async fn keep_busy(&mut self, stop: &watch::Receiver<bool>) {
         const PORTION: u64 = 20;
-        const EVERY: Duration = Duration::from_millis(50);
-        let mut ticks = tokio::time::interval(EVERY);
-        while !*stop.borrow() {
-            ticks.tick().await;
+        const FAST_PORTIONS: usize = 160;
+        const FAST: Duration = Duration::from_millis(50);
+        const SLOW: Duration = Duration::from_secs(1);
+        let pauses = std::iter::repeat_n(FAST, FAST_PORTIONS).chain(std::iter::repeat(SLOW));
+        for pause in pauses.take_while(|_| !*stop.borrow()) {
             let before = self.acknowledged_batches();
             self.allow(PORTION as usize);
             self.wait_for_acknowledged(before + PORTION).await;
+            tokio::time::sleep(pause).await;
         }
     }
 

@@ -180,12 +180,12 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
+        // First: deleting the hub also frees this name, and another process could have taken it by then.
+        let _ = run("ip", &["link", "del", &host_port(self.number)], "");
         let nodes = self.nodes.iter().map(|id| self.namespace(*id));
         for name in nodes.chain([self.hub()]) {
             let _ = run("ip", &["netns", "del", &name], "");
         }
-        // Its other end is gone; the kernel takes a moment for this one.
-        let _ = run("ip", &["link", "del", &host_port(self.number)], "");
     }
 }
 

@@ -57,6 +57,7 @@ struct Shared {
     silence: Duration,
     random: Mutex<Random>,
     calm: AtomicBool,
+    offline: AtomicBool,
     made: Mutex<BTreeMap<Trouble, u64>>,
 }
 
@@ -76,6 +77,7 @@ impl Proxy {
             silence,
             random: Mutex::new(random),
             calm: AtomicBool::new(false),
+            offline: AtomicBool::new(false),
             made: Mutex::default(),
         });
         let for_all = shared.clone();
@@ -100,6 +102,11 @@ impl Proxy {
     /// From here on everything passes.
     pub fn calm(&self) {
         self.shared.calm.store(true, Ordering::Relaxed);
+    }
+
+    /// While offline it drops every request, as it does when the server is down.
+    pub fn set_offline(&self, offline: bool) {
+        self.shared.offline.store(offline, Ordering::Relaxed);
     }
 
     /// What was made so far, and how often.
@@ -135,6 +142,9 @@ impl Shared {
 
     async fn serve(&self, mut client: TcpStream) -> io::Result<()> {
         let request = read(&mut client).await?;
+        if self.offline.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         let trouble = self.trouble();
         if let Some(Trouble::Refused(status)) = trouble {
             let answer = format!(

@@ -140,7 +140,7 @@ async fn commit(clients: Arc<Clients>, mut random: Random) {
 /// Everything from the log start offset to what was the end; the number of records.
 async fn read_once(clients: &Clients, connection: &mut Connection) -> Result<usize, ClientError> {
     let before = clients.known.lock().unwrap().acknowledged.clone();
-    let end = connection.list_offset(TOPIC, 0, -1).await?.offset;
+    let mut end = connection.list_offset(TOPIC, 0, -1).await?.offset;
     let mut last: HashMap<u64, u64> = HashMap::new();
     let (mut offset, mut records) = (0, 0);
     while offset < end {
@@ -171,6 +171,10 @@ async fn read_once(clients: &Clients, connection: &mut Connection) -> Result<usi
                 records += 1;
             }
             offset = batch.last_offset + 1;
+        }
+        // Compaction may have replaced a key's record by one that was written after this read began.
+        if offset >= end && before.iter().any(|(key, n)| last.get(key) < Some(n)) {
+            end = connection.list_offset(TOPIC, 0, -1).await?.offset;
         }
     }
     for (key, counter) in before {

@@ -157,7 +157,7 @@ async fn a_peer_is_answered_beside_kafka_clients() {
             max_version: 9,
             ..hello(&cluster_id)
         };
-        assert_eq!(call(&channel, HELLO, newer).await.unwrap().version, 1);
+        assert_eq!(call(&channel, HELLO, newer).await.unwrap().version, 2);
         producing.finish().await;
     })
     .await;
@@ -186,12 +186,12 @@ async fn strangers_are_told_why() {
         let long = refused(hello(&"x".repeat(1 << 20))).await;
         assert!(long.len() < 1000, "{} bytes", long.len());
         let too_new = HelloRequest {
-            min_version: 2,
-            max_version: 3,
+            min_version: 3,
+            max_version: 4,
             ..hello(&cluster_id)
         };
         let why = refused(too_new).await;
-        assert!(why.contains("2 to 3") && why.contains("1 to 1"), "{why}");
+        assert!(why.contains("3 to 4") && why.contains("1 to 2"), "{why}");
         let backwards = HelloRequest {
             min_version: 5,
             max_version: 0,

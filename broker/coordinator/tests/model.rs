@@ -9,10 +9,9 @@
 //! 5. The log alone makes the same durable state.
 //! 6. In the end nothing is left: no member, no timer, no group.
 
-mod model_world;
-
-use model_world::{Action, World};
 use proptest::prelude::*;
+
+use crate::model_world::{Action, World};
 
 fn action() -> impl Strategy<Value = Action> {
     let who = 0usize..8;

@@ -4,11 +4,9 @@
 //! Member ids end in a UUID that counts up; scripts say `c-1` for `c-00000000-...-000000000001`.
 //! Requests are numbered: `#3` is the reply to the third one.
 
-mod script;
-
 use std::path::Path;
 
-use script::machine::Machine;
+use crate::script::machine::Machine;
 
 #[test]
 fn scripts_say_what_happens() {

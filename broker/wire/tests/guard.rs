@@ -1,42 +1,9 @@
 //! The guard against `kafka-protocol`: what it passes decodes, with memory in proportion to the body.
 
-mod common;
-
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
-
 use bytes::Bytes;
 use ottla_wire::guard::{self, Api, GuardError, GuardLimits, sample};
 
-/// Counts what the current thread allocates; tests run on a thread each.
-struct Counting;
-
-thread_local! {
-    static ALLOCATED: Cell<usize> = const { Cell::new(0) };
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
-
-#[allow(unsafe_code, reason = "an allocator cannot be written without")]
-// SAFETY: both calls go to the system's allocator unchanged.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATED.set(ALLOCATED.get().saturating_add(layout.size()));
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
-
-/// Bytes allocated while `work` runs.
-fn allocated<T>(work: impl FnOnce() -> T) -> (T, usize) {
-    let before = ALLOCATED.get();
-    let result = work();
-    (result, ALLOCATED.get() - before)
-}
+use crate::common::{self, allocator::allocated};
 
 /// xorshift64*: the same numbers in every run.
 struct Random(u64);

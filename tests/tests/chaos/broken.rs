@@ -10,10 +10,10 @@ use ottla_tests::lies::Lie;
 use ottla_tests::load::{Load, Stopped};
 use ottla_tests::random::Random;
 
-use crate::faults::Fault;
-use crate::hosts::{Hosts, Layout};
-use crate::liar::Liar;
-use crate::{SHAPE, TOPIC, number, with_hosts};
+use super::faults::Fault;
+use super::hosts::{Hosts, Layout};
+use super::liar::Liar;
+use super::{SHAPE, TOPIC, number, with_hosts};
 
 const BATCHES_PER_SECOND: usize = 160;
 const BATCHES: u64 = 200;

@@ -10,8 +10,8 @@ use ottla_tests::damage::{files, flip, flush_at_start};
 use ottla_tests::network::{CUT, End, Trouble};
 use ottla_tests::random::Random;
 
-use crate::hosts::Hosts;
-use crate::replicas;
+use super::hosts::Hosts;
+use super::replicas;
 
 /// Records are as old as producers' clocks say; a broker refuses those of more than an hour ahead of its own.
 const CLOCK_OFF_MS: u64 = 50 * 60 * 1000;

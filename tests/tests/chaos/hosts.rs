@@ -8,7 +8,7 @@ use ottla_tests::network::{Network, Trouble};
 use ottla_tests::places::Places;
 use ottla_tests::random::Random;
 
-use crate::replicas;
+use super::replicas;
 
 /// A broker that is cut off is fenced while a longer fault lasts; leaderships move back, and records are deleted and
 /// compacted, while faults happen.

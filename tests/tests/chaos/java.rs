@@ -11,7 +11,7 @@ use ottla_tests::installed;
 use ottla_tests::places::Places;
 use tokio::task::JoinHandle;
 
-use crate::real::{Names, Stopped, make_topic};
+use super::real::{Names, Stopped, make_topic};
 
 const NAMES: Names = Names {
     topic: "java",

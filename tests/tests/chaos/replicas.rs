@@ -17,8 +17,8 @@ use ottla_tests::cluster::wait_for;
 use ottla_tests::keyed::KeyedStopped;
 use ottla_tests::load::Stopped;
 
-use crate::hosts::Hosts;
-use crate::real;
+use super::hosts::Hosts;
+use super::real;
 
 const REASSIGN: i16 = 0;
 const LIST_MOVES: i16 = 0;

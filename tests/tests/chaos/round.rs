@@ -7,11 +7,11 @@ use ottla_tests::keyed::{Keyed, KeyedStopped};
 use ottla_tests::load::{Load, Stopped};
 use ottla_tests::random::Random;
 
-use crate::faults::{Fault, hold, one, torn};
-use crate::hosts::Hosts;
-use crate::java::Java;
-use crate::real::{self, Real};
-use crate::{SHAPE, TOPIC, replicas};
+use super::faults::{Fault, hold, one, torn};
+use super::hosts::Hosts;
+use super::java::Java;
+use super::real::{self, Real};
+use super::{SHAPE, TOPIC, replicas};
 
 const BATCHES_PER_SECOND: usize = 160;
 /// Acknowledged after everything is well again.

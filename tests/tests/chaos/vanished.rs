@@ -6,8 +6,8 @@ use ottla_tests::broker::binary;
 use ottla_tests::random::Random;
 use serde_json::Value;
 
-use crate::hosts::{Hosts, Layout};
-use crate::with_hosts;
+use super::hosts::{Hosts, Layout};
+use super::with_hosts;
 
 const RUNS: u64 = 5;
 /// Less than the brokers need, and much less than clients wait by default: the figure is to be the brokers'.

@@ -14,7 +14,7 @@ use ottla_tests::damage::{files, flip};
 use ottla_tests::history::{batch, name_of};
 use ottla_tests::places::{Places, settled};
 
-use crate::alone;
+use super::alone;
 
 const SHARED: &str = "shared";
 const ONLY_HERE: &str = "only-here";

@@ -5,7 +5,7 @@ use ottla_tests::cluster::{Cluster, NODES};
 use ottla_tests::history::batch;
 use ottla_tests::places::settled;
 
-use crate::alone;
+use super::alone;
 
 const TOPIC: &str = "everywhere";
 

@@ -17,7 +17,7 @@ use ottla_tests::http;
 use ottla_tests::places::{Places, settled};
 use ottla_tests::prometheus::Scrape;
 
-use crate::alone;
+use super::alone;
 
 const TOPIC: &str = "damaged";
 const PARTITIONS: i32 = 3;

@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_tests::client::{Connection, code};
 use ottla_tests::cluster::{Cluster, NODES, wait_for};
 
-use crate::alone;
+use super::alone;
 
 const CREATE_TOPICS: i16 = 7;
 const LATE: Duration = Duration::from_secs(2);

@@ -9,8 +9,8 @@ use ottla_tests::disk::{Disk, SmallDisk};
 use ottla_tests::load::Load;
 use ottla_tests::places::Places;
 
-use crate::restarts::{end, judge};
-use crate::{SHAPE, alone};
+use super::restarts::{end, judge};
+use super::{SHAPE, alone};
 
 const MB: u64 = 1 << 20;
 /// The node whose disk is small.

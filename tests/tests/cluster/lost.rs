@@ -8,8 +8,8 @@ use ottla_tests::history;
 use ottla_tests::load::Load;
 use ottla_tests::places::{Places, settled};
 
-use crate::restarts::{end, judge};
-use crate::{SHAPE, alone};
+use super::restarts::{end, judge};
+use super::{SHAPE, alone};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_disk_is_made_good_and_one_more_node_may_go() {

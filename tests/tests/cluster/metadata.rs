@@ -8,8 +8,8 @@ use ottla_tests::history;
 use ottla_tests::load::Load;
 use ottla_tests::places::{Places, settled};
 
-use crate::restarts::{end, judge};
-use crate::{SHAPE, alone};
+use super::restarts::{end, judge};
+use super::{SHAPE, alone};
 
 const TOPIC: &str = "steady";
 const RECORDS: u64 = 20;

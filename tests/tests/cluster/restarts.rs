@@ -7,7 +7,7 @@ use ottla_tests::cluster::{Cluster, NODES};
 use ottla_tests::load::{Load, Stopped};
 use ottla_tests::random::Random;
 
-use crate::{SHAPE, alone};
+use super::{SHAPE, alone};
 
 const TOPIC: &str = "load";
 /// Batches that producers may send from one fault to the next.

@@ -8,7 +8,7 @@ use ottla_tests::broker::binary;
 use ottla_tests::client::Topic;
 use ottla_tests::cluster::{Cluster, NODES, wait_for};
 
-use crate::alone;
+use super::alone;
 
 const ROUNDS: usize = 3;
 const TOPICS: usize = 15;

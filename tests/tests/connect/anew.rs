@@ -7,10 +7,10 @@ use ottla_tests::client::Connection;
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-use crate::receiver::Receiver;
-use crate::rest::call;
-use crate::search::{NOON_MS, topic};
-use crate::worker::Worker;
+use super::receiver::Receiver;
+use super::rest::call;
+use super::search::{NOON_MS, topic};
+use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(60);
 

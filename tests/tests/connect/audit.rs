@@ -11,8 +11,8 @@ use ottla_tests::client::{Connection, Topic};
 use ottla_tests::within;
 use serde_json::Value;
 
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed};
-use crate::worker::Worker;
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
+use super::worker::Worker;
 
 const TOPIC: &str = "ledger";
 const PARTITIONS: i32 = 2;
@@ -165,9 +165,10 @@ async fn produce_ten(broker: &Broker, first: i64) {
 }
 
 fn connector(seaweed: &Seaweed, name: &str, folder: &str, more: &str) -> String {
+    let bucket = &seaweed.bucket;
     format!(
         "name={name}\nconnector.class=io.confluent.connect.s3.S3SinkConnector\ntasks.max=1\n\
-         topics={TOPIC}\ns3.bucket.name={BUCKET}\ns3.region=us-east-1\nstore.url={}\n\
+         topics={TOPIC}\ns3.bucket.name={bucket}\ns3.region=us-east-1\nstore.url={}\n\
          aws.access.key.id={ACCESS_KEY}\naws.secret.access.key={SECRET_KEY}\n\
          format.class=io.confluent.connect.s3.format.json.JsonFormat\ntopics.dir={folder}\n\
          flush.size=4\nottla.rotate.idle.ms=300\nerrors.tolerance=all\n\
@@ -419,9 +420,10 @@ async fn aivens_sink_is_audited_too() {
         let broker = Broker::start().await;
         let seaweed = Seaweed::start();
         make_topic(&broker).await;
+        let bucket = &seaweed.bucket;
         let connector = format!(
             "name=aiven\nconnector.class=io.aiven.kafka.connect.s3.AivenKafkaConnectS3SinkConnector\n\
-             topics={TOPIC}\naws.s3.bucket.name={BUCKET}\naws.s3.region=us-east-1\naws.s3.endpoint={}\n\
+             topics={TOPIC}\naws.s3.bucket.name={bucket}\naws.s3.region=us-east-1\naws.s3.endpoint={}\n\
              aws.access.key.id={ACCESS_KEY}\naws.secret.access.key={SECRET_KEY}\n\
              value.converter=org.apache.kafka.connect.converters.ByteArrayConverter\n\
              {DROP_NULLS}ottla.audit.enable=true\n",

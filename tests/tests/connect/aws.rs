@@ -10,11 +10,12 @@ use ottla_tests::installed;
 use ottla_tests::within;
 use serde_json::Value;
 
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::{BUCKET, http};
-use crate::worker::Worker;
+use super::search::{NOON_MS, topic};
+use super::seaweed::http;
+use super::worker::Worker;
 
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/aws/server.py");
+const BUCKET: &str = "archive";
 const WAIT: Duration = Duration::from_secs(90);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const KMS_KEY: &str = "arn:aws:kms:us-east-1:123456789012:key/7e2b7f0c-5d0b-4c39-9e7e-2b1f0d7c4a11";

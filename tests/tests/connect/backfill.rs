@@ -7,10 +7,10 @@ use ottla_tests::client::Connection;
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-use crate::receiver::Receiver;
-use crate::rest::{call, wait_for};
-use crate::search::{NOON_MS, produce, topic};
-use crate::worker::Worker;
+use super::receiver::Receiver;
+use super::rest::{call, wait_for};
+use super::search::{NOON_MS, produce, topic};
+use super::worker::Worker;
 
 const TOPIC: &str = "history";
 const HOUR_MS: i64 = 3_600_000;

@@ -11,13 +11,13 @@ use ottla_tests::broker::Broker;
 use ottla_tests::within;
 use serde_json::Value;
 
-use crate::opensearch::{OpenSearch, installed};
-use crate::receiver::Receiver;
-use crate::rest::call;
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed};
-use crate::sinks::records;
-use crate::worker::Worker;
+use super::opensearch::{OpenSearch, installed};
+use super::receiver::Receiver;
+use super::rest::call;
+use super::search::{NOON_MS, topic};
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
+use super::sinks::records;
+use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(300);
 /// More than OpenSearch and the endpoint take here.
@@ -122,7 +122,7 @@ impl Servers {
             // Dead letters have the time of their records, which are old.
             broker: Broker::start_with(&[("log.retention.ms", "-1")]).await,
             seaweed: Seaweed::start(),
-            search: OpenSearch::start_with(&["http.max_content_length=100kb"]),
+            search: OpenSearch::start_private(&["http.max_content_length=100kb"]),
             receiver: Receiver::start(&["--largest", "100000"]),
         };
         for (kind, _) in KINDS {
@@ -140,10 +140,10 @@ impl Servers {
 
     fn file(&self, case: &Case) -> String {
         let (sink, setting, _) = SETTINGS[case.setting];
-        let name = &case.name;
+        let (name, bucket) = (&case.name, &self.seaweed.bucket);
         let own = match sink {
             Sink::S3 => format!(
-                "connector.class=S3Sink\ns3.bucket.name={BUCKET}\ns3.region=us-east-1\nstore.url={}\n\
+                "connector.class=S3Sink\ns3.bucket.name={bucket}\ns3.region=us-east-1\nstore.url={}\n\
                  aws.access.key.id={ACCESS_KEY}\naws.secret.access.key={SECRET_KEY}\nformat.class=JsonFormat\n\
                  flush.size=1\ntopics.dir={name}\n",
                 self.seaweed.endpoint()

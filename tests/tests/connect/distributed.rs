@@ -11,18 +11,18 @@ use ottla_tests::client::{Connection, Topic};
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-use crate::seaweed::{ACCESS_KEY, BUCKET, Seaweed, http};
-use crate::worker::Worker;
+use super::seaweed::{ACCESS_KEY, Seaweed, http};
+use super::worker::Worker;
 
 const PARTITIONS: i32 = 4;
 const BATCH: i64 = 50;
 const WAIT: Duration = Duration::from_secs(60);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-fn config(endpoint: &str) -> Value {
+fn config(seaweed: &Seaweed) -> Value {
     json!({
         "connector.class": "io.confluent.connect.s3.S3SinkConnector", "topics": "events", "tasks.max": "4",
-        "s3.bucket.name": BUCKET, "s3.region": "us-east-1", "store.url": endpoint,
+        "s3.bucket.name": seaweed.bucket, "s3.region": "us-east-1", "store.url": seaweed.endpoint(),
         "aws.access.key.id": ACCESS_KEY, "aws.secret.access.key": "${env:TEST_SECRET_KEY}",
         "format.class": "io.confluent.connect.s3.format.json.JsonFormat", "topics.dir": "shared",
         "flush.size": "70", "rotate.schedule.interval.ms": "1000", "timezone": "UTC"})
@@ -131,7 +131,7 @@ async fn tasks_move_and_every_offset_is_in_one_object() {
         let mut workers = [(); 3].map(|()| Worker::distributed(broker.address, &[]));
         workers.iter_mut().for_each(Worker::start);
         let none = Value::Null;
-        let config = config(&seaweed.endpoint());
+        let config = config(&seaweed);
         let create = json!({"name": "shared", "config": config});
         let (status, made) = call(&workers[0], "POST", "/connectors", &create);
         assert_eq!(status, 201, "{made}");
@@ -210,7 +210,7 @@ async fn tasks_move_and_every_offset_is_in_one_object() {
             assert_eq!(worker.stop(), 0, "{}", worker.log());
             let log = worker.log();
             assert!(
-                !log.contains(crate::seaweed::SECRET_KEY),
+                !log.contains(super::seaweed::SECRET_KEY),
                 "a secret is in the log"
             );
             assert!(
@@ -240,7 +240,7 @@ async fn topics_of_kafka_connect_are_taken_over() {
         .await;
         // As Kafka Connect 3.9 has written them.
         let task = json!({"properties": {"task.class": "io.confluent.connect.s3.S3SinkTask"}});
-        let mut written = config(&seaweed.endpoint());
+        let mut written = config(&seaweed);
         written["name"] = json!("shared");
         let records = [
             (

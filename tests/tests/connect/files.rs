@@ -6,11 +6,11 @@ use std::time::Duration;
 use ottla_tests::broker::{Broker, binary};
 use ottla_tests::within;
 
-use crate::opensearch::{OpenSearch, installed};
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed};
-use crate::sinks::objects;
-use crate::worker::Worker;
+use super::opensearch::{OpenSearch, installed};
+use super::search::{NOON_MS, topic};
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
+use super::sinks::objects;
+use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(60);
 
@@ -121,18 +121,19 @@ async fn published_files_run() {
         for name in ["s3_topic", "some-topic", "t", "test-elasticsearch-sink"] {
             topic(broker.address, name, &records).await;
         }
+        let bucket = &seaweed.bucket;
         let endpoint = seaweed.endpoint();
         let files = [
-            CONFLUENT_S3.replace("confluent-kafka-connect-s3-testing", BUCKET)
+            CONFLUENT_S3.replace("confluent-kafka-connect-s3-testing", bucket)
                 + &format!("store.url={endpoint}\n"),
             AIVEN_S3
-                .replace("my-bucket", BUCKET)
+                .replace("my-bucket", bucket)
                 .replace("YOUR_AWS_ACCESS_KEY", ACCESS_KEY)
                 .replace("YOUR_SECRET", SECRET_KEY)
                 + &format!("aws.s3.endpoint={endpoint}\n"),
             MSK.replace(
                 "\"bucket\"",
-                &format!("\"{BUCKET}\",\"store.url\":\"{endpoint}\""),
+                &format!("\"{bucket}\",\"store.url\":\"{endpoint}\""),
             ),
             CONFLUENT_SEARCH.replace("http://localhost:9200", &search.url()),
             AIVEN_SEARCH.replace("https://os.example.com:9200", &search.url()),

@@ -10,11 +10,11 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::Connection;
 use ottla_tests::within;
 
-use crate::opensearch::{OpenSearch, installed};
-use crate::search::connector;
-use crate::seaweed::{Seaweed, http};
-use crate::speed::{BATCH, EVENT_BYTES, event, events, fill, sink};
-use crate::worker::Worker;
+use super::opensearch::{OpenSearch, installed};
+use super::search::connector;
+use super::seaweed::{Seaweed, http};
+use super::speed::{BATCH, EVENT_BYTES, event, events, fill, sink};
+use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(120);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);

@@ -7,10 +7,10 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::Connection;
 use ottla_tests::within;
 
-use crate::receiver::Receiver;
-use crate::search::{NOON_MS, produce, topic};
-use crate::secure::java;
-use crate::worker::Worker;
+use super::receiver::Receiver;
+use super::search::{NOON_MS, produce, topic};
+use super::secure::java;
+use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(60);
 const RECORDS: [(Option<&str>, Option<&str>, i64); 5] = [(Some("k"), Some("{}"), NOON_MS); 5];

@@ -10,10 +10,10 @@ use ottla_tests::installed;
 use ottla_tests::{last_lines, within};
 use serde_json::{Value, json};
 
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed, http};
-use crate::secure::java;
-use crate::worker::Worker;
+use super::search::{NOON_MS, topic};
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed, http};
+use super::secure::java;
+use super::worker::Worker;
 
 const START_WAIT: Duration = Duration::from_secs(240);
 const WAIT: Duration = Duration::from_secs(60);
@@ -212,7 +212,7 @@ async fn the_same_requests_get_the_same_answers() {
                 rest: worker.rest,
                 config: json!({
                     "connector.class": "io.confluent.connect.s3.S3SinkConnector", "topics": "t", "tasks.max": "1",
-                    "s3.bucket.name": BUCKET, "store.url": seaweed.endpoint(), "flush.size": "1",
+                    "s3.bucket.name": seaweed.bucket, "store.url": seaweed.endpoint(), "flush.size": "1",
                     "format.class": "io.confluent.connect.s3.format.json.JsonFormat",
                     "aws.access.key.id": ACCESS_KEY, "aws.secret.access.key": SECRET_KEY}),
             },

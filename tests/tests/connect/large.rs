@@ -7,12 +7,12 @@ use ottla_tests::client::{Connection, Topic};
 use ottla_tests::within;
 use serde_json::Value;
 
-use crate::rest::wait_for;
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::Seaweed;
-use crate::sinks::records;
-use crate::speed::{event, fill, sink};
-use crate::worker::Worker;
+use super::rest::wait_for;
+use super::search::{NOON_MS, topic};
+use super::seaweed::Seaweed;
+use super::sinks::records;
+use super::speed::{event, fill, sink};
+use super::worker::Worker;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_record_has_a_dead_letter() {

@@ -6,12 +6,12 @@ use std::time::Duration;
 use ottla_tests::broker::Broker;
 use ottla_tests::within;
 
-use crate::opensearch::{OpenSearch, installed};
-use crate::receiver::Receiver;
-use crate::search::{self, NOON_MS, topic};
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed};
-use crate::sinks::objects;
-use crate::worker::Worker;
+use super::opensearch::{OpenSearch, installed};
+use super::receiver::Receiver;
+use super::search::{self, NOON_MS, topic};
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
+use super::sinks::objects;
+use super::worker::Worker;
 
 const TOPICS: &str = "payments-eu,payments-us";
 const MERGE: &str = "transforms=all\n\
@@ -32,13 +32,14 @@ async fn records_at_the_same_offset_of_merged_topics_are_all_written() {
         let credentials = format!(
             "topics={TOPICS}\naws.access.key.id={ACCESS_KEY}\naws.secret.access.key={SECRET_KEY}\n{MERGE}"
         );
+        let bucket = &seaweed.bucket;
         let endpoint = seaweed.endpoint();
         let confluent = format!(
-            "name=confluent\nconnector.class=S3SinkConnector\ns3.bucket.name={BUCKET}\ns3.region=us-east-1\n\
+            "name=confluent\nconnector.class=S3SinkConnector\ns3.bucket.name={bucket}\ns3.region=us-east-1\n\
              store.url={endpoint}\nformat.class=JsonFormat\nflush.size=1\n{credentials}"
         );
         let aiven = format!(
-            "name=aiven\nconnector.class=AivenKafkaConnectS3SinkConnector\naws.s3.bucket.name={BUCKET}\n\
+            "name=aiven\nconnector.class=AivenKafkaConnectS3SinkConnector\naws.s3.bucket.name={bucket}\n\
              aws.s3.region=us-east-1\naws.s3.endpoint={endpoint}\naws.s3.prefix=aiven/\nfile.compression.type=none\n\
              value.converter=org.apache.kafka.connect.converters.ByteArrayConverter\n{credentials}"
         );

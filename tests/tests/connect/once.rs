@@ -14,9 +14,9 @@ use ottla_tests::within;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::RowAccessor;
 
-use crate::audit::{verify, wait_for_manifests};
-use crate::seaweed::{ACCESS_KEY, BUCKET, Seaweed};
-use crate::worker::Worker;
+use super::audit::{verify, wait_for_manifests};
+use super::seaweed::{ACCESS_KEY, Seaweed};
+use super::worker::Worker;
 
 const TOPIC: &str = "payments";
 const PARTITIONS: i32 = 3;
@@ -26,10 +26,10 @@ value.converter.schema.content={"type":"struct","fields":[{"field":"n","type":"i
 "#;
 const DELIVERY_WAIT: Duration = Duration::from_secs(90);
 
-fn connector(name: &str, endpoint: &str, more: &str) -> String {
+fn connector(name: &str, endpoint: &str, bucket: &str, more: &str) -> String {
     format!(
         "name={name}\nconnector.class=io.confluent.connect.s3.S3SinkConnector\ntasks.max=2\n\
-         topics={TOPIC}\ns3.bucket.name={BUCKET}\ns3.region=us-east-1\nstore.url={endpoint}\n\
+         topics={TOPIC}\ns3.bucket.name={bucket}\ns3.region=us-east-1\nstore.url={endpoint}\n\
          aws.access.key.id={ACCESS_KEY}\naws.secret.access.key=${{env:TEST_SECRET_KEY}}\n\
          storage.class=io.confluent.connect.s3.storage.S3Storage\n\
          format.class=io.confluent.connect.s3.format.json.JsonFormat\n\
@@ -137,7 +137,7 @@ async fn every_offset_is_in_exactly_one_object() {
     within(120 + kills * 30, "exactly once", async {
         let mut random = Random::new(Random::seed());
         let mut broker = Broker::start().await;
-        let mut seaweed = Seaweed::start();
+        let mut seaweed = Seaweed::start_private();
         let topic = Topic {
             name: TOPIC,
             partitions: PARTITIONS,
@@ -152,13 +152,13 @@ async fn every_offset_is_in_exactly_one_object() {
                         partition.duration.ms=1000\npath.format='t'=HH-mm-ss\nlocale=en-US\n\
                         timestamp.extractor=Wallclock\n";
         let proxy = Proxy::start(seaweed.address(), Duration::from_secs(2), random.fork()).await;
-        let endpoint = proxy.url();
+        let (endpoint, bucket) = (proxy.url(), &seaweed.bucket);
         let connectors = [
-            connector("plain", &endpoint, ""),
-            connector("by-field", &endpoint, by_field),
-            connector("by-clock", &endpoint, by_clock),
-            connector("audited", &endpoint, &format!("{by_field}ottla.audit.enable=true\n")),
-            connector("parquet", &endpoint, "").replace("json.JsonFormat", "parquet.ParquetFormat") + PARQUET,
+            connector("plain", &endpoint, bucket, ""),
+            connector("by-field", &endpoint, bucket, by_field),
+            connector("by-clock", &endpoint, bucket, by_clock),
+            connector("audited", &endpoint, bucket, &format!("{by_field}ottla.audit.enable=true\n")),
+            connector("parquet", &endpoint, bucket, "").replace("json.JsonFormat", "parquet.ParquetFormat") + PARQUET,
         ];
         let mut worker = Worker::prepare(broker.address, &[], &connectors);
         let mut ends = [0; PARTITIONS as usize];
@@ -177,7 +177,10 @@ async fn every_offset_is_in_exactly_one_object() {
                 }
                 2 => {
                     seaweed.kill9();
+                    // SeaweedFS listens before it accepts writes, and recovers badly from early ones.
+                    proxy.set_offline(true);
                     seaweed.restart();
+                    proxy.set_offline(false);
                 }
                 _ => {
                     worker.kill9();
@@ -203,7 +206,7 @@ async fn every_offset_is_in_exactly_one_object() {
             assert_eq!((row.offsets, row.written), ((0, end - 1), *end as u64), "{verified}");
         }
         let log = worker.log();
-        assert!(!log.contains(crate::seaweed::SECRET_KEY), "a secret is in the log");
+        assert!(!log.contains(super::seaweed::SECRET_KEY), "a secret is in the log");
         assert!(!log.contains("\"message\":\"task "), "a task failed:\n{log}");
     })
     .await;

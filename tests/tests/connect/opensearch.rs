@@ -1,16 +1,14 @@
-//! OpenSearch: a server of its own for a test, from Maven Central, with a JDK from conda-forge.
+//! OpenSearch, from Maven Central, with a JDK from conda-forge.
 
-use std::fs::File;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ottla_tests::broker::free_address;
-use ottla_tests::last_lines;
 use serde_json::Value;
 
-use crate::seaweed::http;
+use super::seaweed::http;
+use super::server::Server;
 
 const LOGGING: &str = include_str!("../../opensearch/log4j2.properties");
 const START_WAIT: Duration = Duration::from_secs(300);
@@ -21,86 +19,70 @@ pub fn installed() -> PathBuf {
     ottla_tests::installed("opensearch")
 }
 
+fn command(server: &Server<2>, settings: &[&str]) -> Command {
+    let (installed, directory) = (installed(), &server.directory);
+    std::fs::create_dir_all(directory.join("config")).expect("a directory");
+    std::fs::write(directory.join("config/log4j2.properties"), LOGGING).expect("a file");
+    let classes = format!("{0}/classes:{0}/jars/*", installed.display());
+    let mut command = Command::new(installed.join("jdk/bin/java"));
+    command
+        .args(["-Xms512m", "-Xmx512m"])
+        .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
+        .args(["-cp", &classes, "OpenSearchServer"])
+        .arg(directory)
+        .args(server.addresses.map(|address| address.port().to_string()))
+        .args(settings);
+    command
+}
+
 pub struct OpenSearch {
-    folder: tempfile::TempDir,
+    server: Server<2>,
     pub address: SocketAddr,
-    transport: SocketAddr,
-    settings: Vec<String>,
-    child: Option<Child>,
+    settings: &'static [&'static str],
 }
 
 impl OpenSearch {
+    /// The server that tests share: use index names that no other test uses, and change no cluster setting.
     pub fn start() -> OpenSearch {
-        OpenSearch::start_with(&[])
+        let server = Server::shared("opensearch", |server| command(server, &[]));
+        OpenSearch::on(server, &[])
     }
 
-    /// With settings as `key=value`.
-    pub fn start_with(settings: &[&str]) -> OpenSearch {
-        let mut server = OpenSearch {
-            folder: tempfile::tempdir().expect("a temporary folder"),
-            address: free_address(),
-            transport: free_address(),
-            settings: settings.iter().map(|s| s.to_string()).collect(),
-            child: None,
+    /// A server that the test may kill, with settings as `key=value`.
+    pub fn start_private(settings: &'static [&'static str]) -> OpenSearch {
+        let server = Server::private(|server| command(server, settings));
+        OpenSearch::on(server, settings)
+    }
+
+    fn on(server: Server<2>, settings: &'static [&'static str]) -> OpenSearch {
+        let search = OpenSearch {
+            address: server.addresses[0],
+            server,
+            settings,
         };
-        server.restart();
-        server
+        search.wait_until_up();
+        search
     }
 
-    pub fn restart(&mut self) {
-        self.spawn();
+    fn wait_until_up(&self) {
         let began = Instant::now();
         let path = "/_cluster/health?wait_for_status=yellow&timeout=1s";
         while self
             .ask("GET", path, "")
             .is_none_or(|(status, _)| status != 200)
         {
-            assert!(
-                began.elapsed() < START_WAIT,
-                "OpenSearch does not start:\n{}",
-                self.log()
-            );
+            assert!(began.elapsed() < START_WAIT, "OpenSearch does not start");
             std::thread::sleep(LOOK_AGAIN);
         }
     }
 
-    fn spawn(&mut self) {
-        let installed = installed();
-        let folder = self.folder.path();
-        std::fs::create_dir_all(folder.join("config")).expect("a folder");
-        std::fs::write(folder.join("config/log4j2.properties"), LOGGING).expect("a file");
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(folder.join("log"));
-        let log = log.expect("a log");
-        let classes = format!("{0}/classes:{0}/jars/*", installed.display());
-        let child = Command::new(installed.join("jdk/bin/java"))
-            .args([
-                "-Xms512m",
-                "-Xmx512m",
-                "-XX:+UseSerialGC",
-                "-XX:TieredStopAtLevel=1",
-            ])
-            .args(["-cp", &classes, "OpenSearchServer"])
-            .arg(folder)
-            .args([self.address.port(), self.transport.port()].map(|p| p.to_string()))
-            .args(&self.settings)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a log"))
-            .stderr(log)
-            .spawn();
-        self.child = Some(child.expect("java starts"));
-    }
-
     pub fn kill9(&mut self) {
-        let mut child = self.child.take().expect("it runs");
-        child.kill().expect("our own child can be killed");
-        child.wait().expect("our own child can be waited for");
+        self.server.kill9();
     }
 
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+    pub fn restart(&mut self) {
+        self.server.spawn(command(&self.server, self.settings));
+        self.wait_until_up();
     }
 
     pub fn url(&self) -> String {
@@ -170,18 +152,6 @@ impl OpenSearch {
                 return found;
             };
             after = last["sort"].clone();
-        }
-    }
-}
-
-impl Drop for OpenSearch {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-        if std::thread::panicking() {
-            eprintln!("--- OpenSearch's log\n{}", last_lines(&self.log(), 30));
         }
     }
 }

@@ -8,19 +8,20 @@ use ottla_tests::installed;
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed};
-use crate::sinks::objects;
-use crate::worker::Worker;
+use super::search::{NOON_MS, topic};
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
+use super::sinks::objects;
+use super::worker::Worker;
 
 const SCHEMA: &str = r#"{"type":"object","required":["id"],"properties":{"id":{"type":"string"},"n":{"type":"integer"},
     "amount":{"type":"number"},"ok":{"type":"boolean"},
     "at":{"type":"integer","title":"org.apache.kafka.connect.data.Timestamp"}}}"#;
 
 fn sink(name: &str, seaweed: &Seaweed, more: &str) -> String {
+    let bucket = &seaweed.bucket;
     format!(
         "name={name}\nconnector.class=io.confluent.connect.s3.S3SinkConnector\ntopics=payments\n\
-         s3.bucket.name={BUCKET}\ns3.region=us-east-1\nstore.url={}\naws.access.key.id={ACCESS_KEY}\n\
+         s3.bucket.name={bucket}\ns3.region=us-east-1\nstore.url={}\naws.access.key.id={ACCESS_KEY}\n\
          aws.secret.access.key={SECRET_KEY}\ntopics.dir={name}\nflush.size=3\nottla.rotate.idle.ms=500\n\
          format.class=io.confluent.connect.s3.format.parquet.ParquetFormat\n\
          value.converter=org.apache.kafka.connect.json.JsonConverter\n{more}",
@@ -31,7 +32,7 @@ fn sink(name: &str, seaweed: &Seaweed, more: &str) -> String {
 /// All objects, as files.
 fn download(seaweed: &Seaweed, folder: &Path) {
     for key in seaweed.list() {
-        let path = folder.join(BUCKET).join(&key);
+        let path = folder.join(&seaweed.bucket).join(&key);
         std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
         std::fs::write(path, seaweed.read(&key)).expect("a file");
     }
@@ -68,6 +69,7 @@ async fn embedded_schemas_make_files_of_their_own() {
         ];
         let records: Vec<_> = values.iter().map(|v| (Some("k"), Some(v.as_str()), NOON_MS)).collect();
         topic(broker.address, "payments", &records).await;
+        let bucket = &seaweed.bucket;
         let codecs = ["none", "gzip", "snappy", "lz4", "zstd"];
         let mut connectors: Vec<_> = codecs
             .iter()
@@ -75,7 +77,7 @@ async fn embedded_schemas_make_files_of_their_own() {
             .collect();
         connectors.push(format!(
             "name=aiven\nconnector.class=io.aiven.kafka.connect.s3.AivenKafkaConnectS3SinkConnector\n\
-             topics=payments\naws.s3.bucket.name={BUCKET}\naws.s3.region=us-east-1\naws.s3.endpoint={}\n\
+             topics=payments\naws.s3.bucket.name={bucket}\naws.s3.region=us-east-1\naws.s3.endpoint={}\n\
              aws.access.key.id={ACCESS_KEY}\naws.secret.access.key={SECRET_KEY}\naws.s3.prefix=aiven/\n\
              value.converter=org.apache.kafka.connect.json.JsonConverter\n\
              key.converter=org.apache.kafka.connect.storage.StringConverter\n\
@@ -102,7 +104,7 @@ async fn embedded_schemas_make_files_of_their_own() {
         ] {
             let file = |first: i64| {
                 let name = format!("payments+0+{first:010}{extension}.parquet");
-                let path = format!("{BUCKET}/{codec}/payments/partition=0/{name}");
+                let path = format!("{bucket}/{codec}/payments/partition=0/{name}");
                 let found = files.iter().find(|f| f["path"] == path.as_str());
                 found.unwrap_or_else(|| panic!("{path} is not in {files:?}"))
             };
@@ -111,7 +113,7 @@ async fn embedded_schemas_make_files_of_their_own() {
             assert_eq!(new["rows"], json!([{"id": 2, "tags": ["a", "b"], "day": "2024-10-04"}]));
             assert_eq!(old["codec"], called);
         }
-        let aiven = files.iter().find(|f| f["path"] == format!("{BUCKET}/aiven/payments-0-1.zstd.parquet").as_str());
+        let aiven = files.iter().find(|f| f["path"] == format!("{bucket}/aiven/payments-0-1.zstd.parquet").as_str());
         let aiven = aiven.expect("Aiven's object");
         let expected = json!([{"key": "k", "value": {"id": 2, "tags": ["a", "b"], "day": "2024-10-04"},
             "offset": 1, "timestamp": "2026-03-01T12:00:00+00:00"}]);

@@ -9,12 +9,12 @@ use ottla_tests::broker::{Broker, binary};
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
-use crate::receiver::Receiver;
-use crate::rest;
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed};
-use crate::sinks::records;
-use crate::worker::Worker;
+use super::receiver::Receiver;
+use super::rest;
+use super::search::{NOON_MS, topic};
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
+use super::sinks::records;
+use super::worker::Worker;
 
 const LETTERS: usize = 300;
 const DEAD: &str = "errors.tolerance=all\nerrors.deadletterqueue.topic.name=dead\n\
@@ -68,8 +68,9 @@ async fn every_letter_is_sent_once_through_kills_and_second_calls() {
         let values: Vec<_> = (0..LETTERS).map(|n| format!("text {n}")).collect();
         let all = values.iter().map(|v| (Some("k"), Some(v.as_str()), NOON_MS));
         topic(broker.address, "texts", &all.collect::<Vec<_>>()).await;
+        let bucket = &seaweed.bucket;
         let file = format!(
-            "name=archive\nconnector.class=S3Sink\ntopics=texts\ns3.bucket.name={BUCKET}\ns3.region=us-east-1\n\
+            "name=archive\nconnector.class=S3Sink\ntopics=texts\ns3.bucket.name={bucket}\ns3.region=us-east-1\n\
              store.url={}\naws.access.key.id={ACCESS_KEY}\naws.secret.access.key={SECRET_KEY}\n\
              format.class=JsonFormat\nflush.size=7\n{DEAD}",
             seaweed.endpoint()

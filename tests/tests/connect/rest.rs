@@ -8,9 +8,9 @@ use ottla_tests::client::{Connection, Topic};
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::http;
-use crate::worker::Worker;
+use super::search::{NOON_MS, topic};
+use super::seaweed::http;
+use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(30);
 

@@ -7,9 +7,9 @@ use ottla_tests::client::Connection;
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-use crate::search::{NOON_MS, produce, topic};
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed, http};
-use crate::sinks::objects;
+use super::search::{NOON_MS, produce, topic};
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed, http};
+use super::sinks::objects;
 
 const WAIT: Duration = Duration::from_secs(60);
 
@@ -36,7 +36,7 @@ async fn a_broker_runs_connectors_and_outlives_them() {
         topic(broker.address, "events", &values).await;
         drop(taken);
 
-        let sink = json!({"connector.class": "S3Sink", "topics": "events", "s3.bucket.name": BUCKET,
+        let sink = json!({"connector.class": "S3Sink", "topics": "events", "s3.bucket.name": seaweed.bucket,
             "s3.region": "us-east-1", "store.url": seaweed.endpoint(), "aws.access.key.id": ACCESS_KEY,
             "aws.secret.access.key": SECRET_KEY, "format.class": "JsonFormat", "flush.size": "2"});
         let mut broken = sink.clone();

@@ -10,9 +10,9 @@ use ottla_tests::client::{Connection, Topic, code};
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-use crate::opensearch::{OpenSearch, installed};
-use crate::sinks::records;
-use crate::worker::Worker;
+use super::opensearch::{OpenSearch, installed};
+use super::sinks::records;
+use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(60);
 /// 2026-03-01T12:00:00Z

@@ -11,9 +11,9 @@ use ottla_tests::proxy::Proxy;
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
-use crate::opensearch::{OpenSearch, installed};
-use crate::search::connector;
-use crate::worker::Worker;
+use super::opensearch::{OpenSearch, installed};
+use super::search::connector;
+use super::worker::Worker;
 
 const TOPIC: &str = "payments";
 const PARTITIONS: i32 = 3;
@@ -70,7 +70,7 @@ async fn every_record_is_one_document_and_the_last_of_a_key_wins() {
     within(180 + kills * 45, "one document", async {
         let mut random = Random::new(Random::seed());
         let mut broker = Broker::start().await;
-        let mut search = OpenSearch::start();
+        let mut search = OpenSearch::start_private(&[]);
         topic(&broker).await;
         // Longer than the connector waits for an answer.
         let proxy = Proxy::start(search.address, Duration::from_secs(5), random.fork()).await;
@@ -154,7 +154,7 @@ async fn a_server_with_too_much_to_do_gets_everything_in_the_end() {
     within(300, "back-pressure", async {
         let broker = Broker::start().await;
         // Requests above a bound get 429 as a whole, those above another 413.
-        let search = OpenSearch::start_with(&[
+        let search = OpenSearch::start_private(&[
             "indexing_pressure.memory.limit=60kb",
             "http.max_content_length=40kb",
         ]);

@@ -7,10 +7,10 @@ use std::time::Duration;
 use ottla_tests::broker::{Broker, free_address};
 use ottla_tests::within;
 
-use crate::opensearch::{OpenSearch, installed};
-use crate::search::{NOON_MS, connector, topic};
-use crate::seaweed::run;
-use crate::worker::Worker;
+use super::opensearch::{OpenSearch, installed};
+use super::search::{NOON_MS, connector, topic};
+use super::seaweed::run;
+use super::worker::Worker;
 
 const GATE: &str = include_str!("../../opensearch/gate.py");
 const WAIT: Duration = Duration::from_secs(60);

@@ -6,8 +6,8 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::Connection;
 use ottla_tests::within;
 
-use crate::opensearch::{OpenSearch, installed};
-use crate::search::{DEAD, NOON_MS, connector, produce, start, topic, wait_until};
+use super::opensearch::{OpenSearch, installed};
+use super::search::{DEAD, NOON_MS, connector, produce, start, topic, wait_until};
 
 const WAIT: Duration = Duration::from_secs(60);
 
@@ -16,7 +16,7 @@ async fn a_full_cluster_and_a_closed_index_cost_no_record() {
     installed();
     within(240, "the server's trouble", async {
         let broker = Broker::start().await;
-        let search = OpenSearch::start_with(&["cluster.max_shards_per_node=1"]);
+        let search = OpenSearch::start_private(&["cluster.max_shards_per_node=1"]);
         let value = |n| (Some(n), Some(r#"{"n":1}"#), NOON_MS);
         topic(broker.address, "audit", &[value("a"), value("b")]).await;
         // Who tolerates errors and keeps no dead letters would lose all that is called bad.

@@ -1,19 +1,19 @@
-//! SeaweedFS: an S3 server of its own for a test, from PyPI, and a look into its files past the S3 API.
+//! SeaweedFS, an S3 server. Tests inspect its objects through the filer, bypassing the S3 API.
 
-use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ottla_tests::broker::free_address;
 use ottla_tests::installed;
+use uuid::Uuid;
+
+use super::server::Server;
 
 const START_WAIT: Duration = Duration::from_secs(90);
 const READ_WAIT: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-pub const BUCKET: &str = "archive";
 pub const ACCESS_KEY: &str = "ottla-test";
 pub const SECRET_KEY: &str = "ottla-test-secret";
 
@@ -31,132 +31,109 @@ pub fn run(program: &Path, arguments: &[&str]) {
     );
 }
 
+fn command(server: &Server<4>) -> Command {
+    let identities = server.directory.join("s3.json");
+    let identity = format!(
+        r#"{{"identities":[{{"name":"t","credentials":[{{"accessKey":"{ACCESS_KEY}","secretKey":"{SECRET_KEY}"}}],"actions":["Admin"]}}]}}"#
+    );
+    std::fs::write(&identities, identity).expect("a file");
+    // Each gRPC port is 10000 above its HTTP port.
+    let [s3, filer, master, volume] = server.addresses.map(|address| address.port());
+    let mut command = Command::new(installed("seaweedfs").join("bin/weed"));
+    command
+        .args(["server", "-master.telemetry=false"])
+        .args(["-ip=127.0.0.1", "-ip.bind=127.0.0.1"])
+        .args(["-filer", "-s3", "-s3.port.iceberg=0"])
+        // Each bucket takes up to seven volumes.
+        .args(["-master.volumeSizeLimitMB=64", "-volume.max=500"])
+        .arg(format!("-dir={}", server.directory.display()))
+        .arg(format!("-s3.config={}", identities.display()))
+        .arg(format!("-s3.port={s3}"))
+        .arg(format!("-master.port={master}"))
+        .arg(format!("-volume.port={volume}"))
+        .arg(format!("-filer.port={filer}"));
+    command
+}
+
+/// A new, empty bucket and its server.
 pub struct Seaweed {
-    folder: tempfile::TempDir,
-    ports: [u16; 4],
-    child: Option<Child>,
+    server: Server<4>,
+    pub bucket: String,
 }
 
 impl Seaweed {
-    /// Started, with the bucket in it.
+    /// On the server that tests share.
     pub fn start() -> Seaweed {
-        let ports = [0; 4].map(|_| free_address().port());
-        let mut seaweed = Seaweed {
-            folder: tempfile::tempdir().expect("a temporary folder"),
-            ports,
-            child: None,
-        };
-        let identity = format!(
-            r#"{{"identities":[{{"name":"t","credentials":[{{"accessKey":"{ACCESS_KEY}","secretKey":"{SECRET_KEY}"}}],"actions":["Admin"]}}]}}"#
-        );
-        std::fs::write(seaweed.folder.path().join("s3.json"), identity).expect("a file");
-        seaweed.spawn();
+        Seaweed::on(Server::shared("seaweedfs", command))
+    }
+
+    /// On a server that the test may kill.
+    pub fn start_private() -> Seaweed {
+        Seaweed::on(Server::private(command))
+    }
+
+    fn on(server: Server<4>) -> Seaweed {
+        let bucket = format!("archive-{}", Uuid::new_v4().simple());
+        let seaweed = Seaweed { server, bucket };
+        seaweed.wait_until_up();
         let began = Instant::now();
         // A bucket is a folder of the filer.
         while seaweed
-            .request("POST", &format!("/buckets/{BUCKET}/"), b"")
+            .request("POST", "", b"")
             .is_none_or(|(s, _)| s >= 300)
         {
-            assert!(
-                began.elapsed() < START_WAIT,
-                "no bucket:\n{}",
-                seaweed.log()
-            );
+            assert!(began.elapsed() < START_WAIT, "no bucket");
             std::thread::sleep(LOOK_AGAIN);
         }
         seaweed
     }
 
-    fn spawn(&mut self) {
-        let folder = self.folder.path();
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(folder.join("log"))
-            .expect("a log");
-        let [s3, master, volume, filer] = self.ports;
-        // Each gRPC port is 10000 above its HTTP port.
-        let child = Command::new(installed("seaweedfs").join("bin/weed"))
-            .args([
-                "server",
-                "-master.telemetry=false",
-                "-ip=127.0.0.1",
-                "-ip.bind=127.0.0.1",
-                "-filer",
-                "-s3",
-                "-s3.port.iceberg=0",
-                "-s3.port.lance=0",
-            ])
-            .args(["-master.volumeSizeLimitMB=64", "-volume.max=20"])
-            .arg(format!("-dir={}", folder.display()))
-            .arg(format!("-s3.config={}", folder.join("s3.json").display()))
-            .arg(format!("-s3.port={s3}"))
-            .arg(format!("-master.port={master}"))
-            .arg(format!("-volume.port={volume}"))
-            .arg(format!("-filer.port={filer}"))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a log"))
-            .stderr(log)
-            .spawn();
-        self.child = Some(child.expect("weed starts"));
-        self.wait_until_up();
-    }
-
+    /// Waits until it accepts writes. A master that has a volume assigns no space for 15 s after its start.
+    /// A new one creates its first volume for the first assignment, so it takes two to find out.
+    /// This asks the master directly, because concurrent writes that it rejects can go on failing afterwards.
     fn wait_until_up(&self) {
         let began = Instant::now();
-        let s3 = self.address();
-        let filer = SocketAddr::from(([127, 0, 0, 1], self.ports[3]));
-        while http(s3, "GET", "/", b"").is_none() || http(filer, "GET", "/", b"").is_none() {
-            assert!(
-                began.elapsed() < START_WAIT,
-                "SeaweedFS does not answer:\n{}",
-                self.log()
-            );
+        let [s3, _, master, _] = self.server.addresses;
+        let assigns = || matches!(http(master, "GET", "/dir/assign", b""), Some((200, _)));
+        while http(s3, "GET", "/", b"").is_none() || !(0..2).all(|_| assigns()) {
+            assert!(began.elapsed() < START_WAIT, "SeaweedFS accepts no writes");
             std::thread::sleep(LOOK_AGAIN);
         }
     }
 
     pub fn kill9(&mut self) {
-        let mut child = self.child.take().expect("it runs");
-        child.kill().expect("our own child can be killed");
-        child.wait().expect("our own child can be waited for");
+        self.server.kill9();
     }
 
     pub fn restart(&mut self) {
-        self.spawn();
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        self.server.spawn(command(&self.server));
+        self.wait_until_up();
     }
 
     /// A folder of the bucket, as `ottla audit verify` takes it.
     pub fn target(&self, folder: &str) -> String {
-        format!("s3://{BUCKET}/{folder}")
+        format!("s3://{}/{folder}", self.bucket)
     }
 
     pub fn address(&self) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], self.ports[0]))
+        self.server.addresses[0]
     }
 
     pub fn endpoint(&self) -> String {
         format!("http://{}", self.address())
     }
 
+    /// Asks the filer about a path in the bucket.
     fn request(&self, method: &str, path: &str, body: &[u8]) -> Option<(u16, Vec<u8>)> {
-        http(
-            SocketAddr::from(([127, 0, 0, 1], self.ports[3])),
-            method,
-            path,
-            body,
-        )
+        let path = format!("/buckets/{}/{path}", self.bucket);
+        http(self.server.addresses[1], method, &path, body)
     }
 
     pub fn read(&self, key: &str) -> Vec<u8> {
         // A server that was killed a moment ago may not have all its parts back yet.
         let began = Instant::now();
         loop {
-            let answer = self.request("GET", &format!("/buckets/{BUCKET}/{key}"), b"");
+            let answer = self.request("GET", key, b"");
             match answer {
                 Some((200, body)) => return body,
                 Some((500.., _)) | None if began.elapsed() < READ_WAIT => {
@@ -169,20 +146,20 @@ impl Seaweed {
 
     /// Puts bytes under a name past the S3 API, as somebody does who damages what is there.
     pub fn overwrite(&self, key: &str, body: &[u8]) {
-        let answer = self.request("PUT", &format!("/buckets/{BUCKET}/{key}"), body);
+        let answer = self.request("PUT", key, body);
         let status = answer.map(|(status, _)| status);
         assert!(matches!(status, Some(200..300)), "{key}: {status:?}");
     }
 
     pub fn delete(&self, key: &str) {
-        let answer = self.request("DELETE", &format!("/buckets/{BUCKET}/{key}"), b"");
+        let answer = self.request("DELETE", key, b"");
         let status = answer.map(|(status, _)| status);
         assert!(matches!(status, Some(200..300)), "{key}: {status:?}");
     }
 
     /// Bytes of the objects in a folder, which has no others in it, and at most a thousand objects.
     pub fn stored_bytes(&self, folder: &str) -> u64 {
-        let path = format!("/buckets/{BUCKET}/{folder}/?limit=1000");
+        let path = format!("{folder}/?limit=1000");
         let Some((200, body)) = self.request("GET", &path, b"") else {
             return 0;
         };
@@ -198,7 +175,7 @@ impl Seaweed {
         while let Some(folder) = folders.pop() {
             let mut last = String::new();
             loop {
-                let path = format!("/buckets/{BUCKET}/{folder}?limit=1000&lastFileName={last}");
+                let path = format!("{folder}?limit=1000&lastFileName={last}");
                 let (status, body) = self.request("GET", &path, b"").expect("an answer");
                 assert_eq!(status, 200, "{path}");
                 let listing: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
@@ -206,7 +183,7 @@ impl Seaweed {
                 for entry in &entries {
                     let full = entry["FullPath"].as_str().expect("a path");
                     let key = full
-                        .trim_start_matches(&format!("/buckets/{BUCKET}/"))
+                        .trim_start_matches(&format!("/buckets/{}/", self.bucket))
                         .to_owned();
                     // The mode of a folder has Go's highest bit.
                     if entry["Mode"].as_u64().expect("a mode") & (1 << 31) != 0 {
@@ -223,15 +200,6 @@ impl Seaweed {
         }
         found.sort();
         found
-    }
-}
-
-impl Drop for Seaweed {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }
 

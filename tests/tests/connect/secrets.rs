@@ -4,10 +4,10 @@ use ottla_tests::broker::Broker;
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-use crate::rest::{call, wait_for};
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::SECRET_KEY;
-use crate::worker::Worker;
+use super::rest::{call, wait_for};
+use super::search::{NOON_MS, topic};
+use super::seaweed::SECRET_KEY;
+use super::worker::Worker;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn callers_get_neither_secrets_nor_the_clouds_metadata() {

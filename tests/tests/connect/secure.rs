@@ -12,10 +12,10 @@ use ottla_tests::installed;
 use ottla_tests::{last_lines, within};
 use serde_json::json;
 
-use crate::search::{NOON_MS, topic};
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed, http, run};
-use crate::sinks::objects;
-use crate::worker::Worker;
+use super::search::{NOON_MS, topic};
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed, http, run};
+use super::sinks::objects;
+use super::worker::Worker;
 
 /// A busy machine takes minutes to start a JVM.
 const WAIT: Duration = Duration::from_secs(300);
@@ -231,7 +231,7 @@ async fn workers_speak_tls_and_sasl() {
             ("ssl.keystore.location", pem("client.pem")),
         ];
         let config = |name: &str| {
-            json!({"name": name, "connector.class": "S3Sink", "topics": "events", "s3.bucket.name": BUCKET,
+            json!({"name": name, "connector.class": "S3Sink", "topics": "events", "s3.bucket.name": seaweed.bucket,
                 "s3.region": "us-east-1", "store.url": seaweed.endpoint(), "aws.access.key.id": ACCESS_KEY,
                 "aws.secret.access.key": SECRET_KEY, "format.class": "JsonFormat", "flush.size": "1", "topics.dir": name})
         };

@@ -10,8 +10,8 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::{Connection, FetchAsk, Topic};
 use ottla_tests::within;
 
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed};
-use crate::worker::Worker;
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
+use super::worker::Worker;
 
 const TOPIC: &str = "events";
 const WAIT: Duration = Duration::from_secs(60);
@@ -69,9 +69,10 @@ pub async fn records(broker: SocketAddr, topic: &str, count: usize) -> Vec<Recor
 }
 
 fn connector(seaweed: &Seaweed, more: &str) -> String {
+    let bucket = &seaweed.bucket;
     format!(
         r#"{{"name":"c","config":{{"connector.class":"io.confluent.connect.s3.S3SinkConnector",
-        "topics":"{TOPIC}","s3.bucket.name":"{BUCKET}","s3.region":"us-east-1","store.url":"{}",
+        "topics":"{TOPIC}","s3.bucket.name":"{bucket}","s3.region":"us-east-1","store.url":"{}",
         "aws.access.key.id":"{ACCESS_KEY}","aws.secret.access.key":"{SECRET_KEY}",
         "format.class":"io.confluent.connect.s3.format.json.JsonFormat","flush.size":"2"{more}}}}}"#,
         seaweed.endpoint()
@@ -126,17 +127,18 @@ async fn aiven_files_and_raw_bytes() {
         let broker = Broker::start().await;
         let seaweed = Seaweed::start();
         topic_with(broker.address, &[Some("one"), Some("two"), Some("three")]).await;
+        let bucket = &seaweed.bucket;
         let endpoint = seaweed.endpoint();
         let aiven = format!(
             "name=aiven\nconnector.class=io.aiven.kafka.connect.s3.AivenKafkaConnectS3SinkConnector\n\
-             topics={TOPIC}\naws.s3.bucket.name={BUCKET}\naws.s3.region=us-east-1\naws.s3.endpoint={endpoint}\n\
+             topics={TOPIC}\naws.s3.bucket.name={bucket}\naws.s3.region=us-east-1\naws.s3.endpoint={endpoint}\n\
              aws.access.key.id={ACCESS_KEY}\naws.secret.access.key={SECRET_KEY}\n\
              key.converter=org.apache.kafka.connect.converters.ByteArrayConverter\n\
              value.converter=org.apache.kafka.connect.converters.ByteArrayConverter\n\
              aws.s3.prefix=aiven/\nfile.compression.type=none\nformat.output.fields=key,value,offset\n"
         );
         let raw = format!(
-            "name=raw\nconnector.class=S3Sink\ntopics={TOPIC}\ns3.bucket.name={BUCKET}\n\
+            "name=raw\nconnector.class=S3Sink\ntopics={TOPIC}\ns3.bucket.name={bucket}\n\
              s3.region=us-east-1\nstore.url={endpoint}\naws.access.key.id={ACCESS_KEY}\n\
              aws.secret.access.key={SECRET_KEY}\nflush.size=3\ntopics.dir=raw\ns3.compression.type=zstd\n\
              format.class=io.confluent.connect.s3.format.bytearray.ByteArrayFormat\n\

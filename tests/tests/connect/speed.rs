@@ -9,9 +9,9 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::{Connection, Topic};
 use ottla_tests::within;
 
-use crate::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed};
-use crate::sinks::objects;
-use crate::worker::Worker;
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
+use super::sinks::objects;
+use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(180);
 /// Records of one produce request.
@@ -77,8 +77,9 @@ pub async fn fill(broker: &Broker, records: usize, value: impl Fn(usize) -> Stri
 }
 
 pub fn sink(seaweed: &Seaweed, name: &str, more: &str) -> String {
+    let bucket = &seaweed.bucket;
     format!(
-        "name={name}\nconnector.class=S3Sink\ntopics=events\ns3.bucket.name={BUCKET}\ns3.region=us-east-1\n\
+        "name={name}\nconnector.class=S3Sink\ntopics=events\ns3.bucket.name={bucket}\ns3.region=us-east-1\n\
          store.url={}\naws.access.key.id={ACCESS_KEY}\naws.secret.access.key={SECRET_KEY}\ntopics.dir={name}\n\
          value.converter=org.apache.kafka.connect.json.JsonConverter\n{more}",
         seaweed.endpoint()

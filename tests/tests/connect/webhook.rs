@@ -7,11 +7,11 @@ use ottla_tests::broker::Broker;
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-use crate::receiver::{Receiver, SECRET};
-use crate::rest;
-use crate::search::{NOON_MS, topic};
-use crate::sinks::records;
-use crate::worker::Worker;
+use super::receiver::{Receiver, SECRET};
+use super::rest;
+use super::search::{NOON_MS, topic};
+use super::sinks::records;
+use super::worker::Worker;
 
 const TOPIC: &str = "alerts";
 

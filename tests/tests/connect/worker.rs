@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use ottla_tests::broker::{binary, free_address, status_bytes};
 use ottla_tests::last_lines;
 
-use crate::seaweed::http;
+use super::seaweed::http;
 
 const START_WAIT: Duration = Duration::from_secs(30);
 

@@ -9,7 +9,7 @@ use ottla_tests::damage::{files, find, flip, flush};
 use ottla_tests::history::{Id, batch, name_of, value};
 use ottla_tests::within;
 
-use crate::{connect, create, doctor, doctor_with};
+use super::{connect, create, doctor, doctor_with};
 
 const TOPIC: &str = "salvaged";
 const RECORDS: u64 = 600;

@@ -13,7 +13,7 @@ use ottla_tests::damage::{copy, cut, files, find, flip, flush};
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
-use crate::support::{TOPIC, batch, connect, get, read, until};
+use super::support::{TOPIC, batch, connect, get, read, until};
 
 const PARTITIONS: i32 = 3;
 /// So many records of each partition are in files of their own; the rest in the write-ahead log.

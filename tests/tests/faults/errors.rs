@@ -8,7 +8,7 @@ use ottla_tests::damage::flush;
 use ottla_tests::disk::{Disk, kind};
 use ottla_tests::within;
 
-use crate::support::{
+use super::support::{
     TOPIC, assert_all_there, broker_on, connect, get, is_storage_error, log_dir_error, produce,
     read,
 };

@@ -15,7 +15,7 @@ use ottla_tests::load::{Load, Shape};
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
-use crate::support::{
+use super::support::{
     TOPIC, assert_all_there, broker_on, connect, get, is_storage_error, produce, read, until,
 };
 

@@ -10,7 +10,7 @@ use ottla_tests::client::{ClientError, Connection, Topic, code};
 use ottla_tests::damage::{files, find, flip, flush};
 use ottla_tests::within;
 
-use crate::support::{TOPIC, connect, text, until};
+use super::support::{TOPIC, connect, text, until};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// So many that one commit of all of them goes into a blob file.
@@ -76,7 +76,7 @@ async fn groups_are_served_again_without_what_a_damaged_batch_held() {
 
         broker.restart().await;
         until("the damage is met", || async {
-            broker.log().contains("groups could not be loaded")
+            broker.log().contains("failed to load coordinator state")
         })
         .await;
         let mut connection = connect(&broker).await;

@@ -13,7 +13,7 @@ use ottla_tests::damage::{files, flip};
 use ottla_tests::history::name_of;
 use ottla_tests::within;
 
-use crate::support::{TOPIC, batch, connect};
+use super::support::{TOPIC, batch, connect};
 
 const PARTITIONS: i32 = 3;
 /// Records of a partition, and bytes of each.

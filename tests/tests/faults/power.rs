@@ -12,7 +12,7 @@ use ottla_tests::load::{Load, Shape};
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
-use crate::support::broker_on;
+use super::support::broker_on;
 
 const SHAPE: Shape = Shape {
     producers: 4,

@@ -9,7 +9,7 @@ use ottla_tests::client::{Connection, Topic, produce_request};
 use ottla_tests::disk::SmallDisk;
 use ottla_tests::within;
 
-use crate::support::{broker_on, connect, is_storage_error, until};
+use super::support::{broker_on, connect, is_storage_error, until};
 
 const MB: u64 = 1 << 20;
 const DISK_BYTES: u64 = 1024 * MB;

@@ -15,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_tests::broker::Broker;
 use ottla_tests::client::{Connection, Topic, frame};
 
-use crate::attack;
+use super::attack;
 
 /// What answers may hold, and sockets' buffers.
 const ANSWERS_BYTES: u64 = 150 << 20;

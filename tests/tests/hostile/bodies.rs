@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 use ottla_tests::client::Connection;
 
-use crate::attack;
+use super::attack;
 
 /// A request of some hundred bytes is read, refused, and forgotten.
 const BOMB_BYTES: u64 = 48 << 20;

@@ -6,7 +6,7 @@ use ottla_tests::batch::{gzip_bomb, now_ms};
 use ottla_tests::client::{Connection, Topic};
 use tokio::task::JoinSet;
 
-use crate::attack;
+use super::attack;
 
 const INFLATED_BYTES: usize = 500 << 20;
 const AT_A_TIME: usize = 8;

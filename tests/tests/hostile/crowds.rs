@@ -6,7 +6,7 @@ use ottla_tests::broker::{Broker, raise_open_files};
 use ottla_tests::client::{Connection, frame};
 use tokio::time::timeout;
 
-use crate::attack;
+use super::attack;
 
 const IDLE_CONNECTIONS: usize = 5_000;
 /// What one idle connection that has once asked something may cost the broker.

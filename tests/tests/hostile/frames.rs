@@ -5,7 +5,7 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::{Connection, frame};
 use ottla_tests::random::Random;
 
-use crate::attack;
+use super::attack;
 
 /// Nothing of what is sent here needs to be kept.
 const NOISE_BYTES: u64 = 32 << 20;

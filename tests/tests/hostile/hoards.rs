@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::attack;
+use super::{assert_large_batches_pass, attack};
 
 /// One large request at a time, of each connection.
 const WAITING_BYTES: u64 = 96 << 20;
@@ -123,7 +123,7 @@ async fn half_sent_requests() {
                     stalled.push(connection);
                 }
             }
-            tokio::time::sleep(crate::NEIGHBOUR_WAIT + Duration::from_secs(2)).await;
+            assert_large_batches_pass(&broker).await;
             broker
         },
     )

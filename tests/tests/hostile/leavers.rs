@@ -6,9 +6,9 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::{Connection, FetchAsk, PRODUCE, Topic, frame, produce_request};
 use ottla_tests::within;
 
-use crate::attack;
-use crate::crowds::{open_files, wait_until_closed};
-use crate::hoards::endless_fetch;
+use super::attack;
+use super::crowds::{open_files, wait_until_closed};
+use super::hoards::endless_fetch;
 
 const LEAVERS: usize = 400;
 const LEAVERS_BYTES: u64 = 64 << 20;

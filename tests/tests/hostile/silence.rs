@@ -1,6 +1,6 @@
 //! Clients that are slow, or that do not listen.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kafka_protocol::messages::ApiVersionsRequest;
 use ottla_tests::batch::Batch;
@@ -9,7 +9,7 @@ use ottla_tests::client::{Connection, FETCH, FetchAsk, Topic, fetch_request, fra
 use ottla_tests::within;
 use tokio::time::timeout;
 
-use crate::attack;
+use super::{assert_large_batches_pass, attack};
 
 /// Frames that were announced and did not come hold no memory.
 const ANNOUNCED_BYTES: u64 = 48 << 20;
@@ -28,8 +28,7 @@ async fn announced_and_never_sent() {
         &[],
         |broker, _| async move {
             let liars = announce(&broker, 100).await;
-            // The attack is to do nothing, for longer than a neighbour may have to wait.
-            tokio::time::sleep(crate::NEIGHBOUR_WAIT + Duration::from_secs(2)).await;
+            assert_large_batches_pass(&broker).await;
             drop(liars);
             broker
         },
@@ -83,13 +82,8 @@ async fn sigterm_among_silent_clients() {
         peer.write(&opening.concat())
             .await
             .expect("a peer may begin");
-        let began = Instant::now();
         broker.terminate().await;
-        assert!(
-            began.elapsed() < Duration::from_secs(5),
-            "SIGTERM took {:?}",
-            began.elapsed()
-        );
+        broker.assert_drained();
     })
     .await;
 }

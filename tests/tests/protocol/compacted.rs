@@ -7,7 +7,7 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::{FetchAsk, code};
 use ottla_tests::within;
 
-use crate::{Bench, TEST_SECONDS};
+use super::{Bench, TEST_SECONDS};
 
 /// A broker that looks for something to delete or to compact all the time.
 const EAGER: &[(&str, &str)] = &[

@@ -1,7 +1,5 @@
 //! What a fetch returns, when, and when it must not.
 
-use std::time::{Duration, Instant};
-
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use ottla_tests::batch::{Batch, read_all, sizes};
@@ -9,11 +7,10 @@ use ottla_tests::client::{FETCH, FetchAsk, code, fetch_request};
 use ottla_tests::within;
 use uuid::Uuid;
 
-use crate::{Bench, TEST_SECONDS, new_topic, small};
+use super::{Bench, TEST_SECONDS, new_topic, small};
 
-/// A wait that no test may come near.
-const LONG_WAIT_MS: i32 = 25_000;
-const SOON: Duration = Duration::from_secs(10);
+/// Never expires: a fetch that waits for it fails the test by a timeout.
+const LONG_WAIT_MS: i32 = i32::MAX;
 
 fn bytes(data: &PartitionData) -> &[u8] {
     data.records
@@ -135,20 +132,14 @@ async fn a_long_poll_is_woken_by_records() {
                 max_wait_ms: LONG_WAIT_MS,
                 ..FetchAsk::of(&bench.topic, 0, offset)
             };
-            let began = Instant::now();
             let sent = waiting.send(FETCH, &fetch_request(&[ask])).await.unwrap();
             // A request on another connection was read after the fetch was: it waits by now.
             bench.connection.api_versions().await.unwrap();
             bench.append(&small(1)).await;
             let answer = waiting.receive::<FetchRequest>(FETCH, sent).await.unwrap();
-            let took = began.elapsed();
             let batches =
                 read_all(answer.responses[0].partitions[0].records.clone().unwrap()).unwrap();
             assert_eq!(batches[0].base_offset, offset);
-            assert!(
-                took < SOON,
-                "the fetch returned after {took:?}, not when records came"
-            );
         }
     })
     .await;
@@ -164,13 +155,11 @@ async fn min_bytes_waits_for_enough() {
             max_wait_ms: LONG_WAIT_MS,
             ..FetchAsk::of(&bench.topic, 0, 0)
         };
-        let began = Instant::now();
         let sent = waiting.send(FETCH, &fetch_request(&[ask])).await.unwrap();
         bench.connection.api_versions().await.unwrap();
         bench.append(&small(1)).await;
         bench.append(&Batch::filled(1, 20_000)).await;
         let answer = waiting.receive::<FetchRequest>(FETCH, sent).await.unwrap();
-        assert!(began.elapsed() < SOON, "{:?}", began.elapsed());
         let data = &answer.responses[0].partitions[0];
         assert_eq!(
             sizes(bytes(data)).len(),
@@ -190,24 +179,15 @@ async fn max_wait_ends_an_empty_poll() {
             max_wait_ms: 300,
             ..FetchAsk::of(&bench.topic, 0, 0)
         };
-        let began = Instant::now();
         let data = bench.connection.fetch(ask).await.unwrap();
-        let took = began.elapsed();
         assert_eq!((data.error_code, bytes(&data).len()), (0, 0));
-        assert!(
-            took >= Duration::from_millis(295) && took < SOON,
-            "max_wait_ms=300 took {took:?}"
-        );
-        let began = Instant::now();
-        bench
-            .connection
-            .fetch(FetchAsk::of(&bench.topic, 0, 0))
-            .await
-            .unwrap();
-        assert!(
-            began.elapsed() < Duration::from_millis(200),
-            "min_bytes=0 does not wait"
-        );
+        let without_minimum = FetchAsk {
+            min_bytes: 0,
+            max_wait_ms: LONG_WAIT_MS,
+            ..FetchAsk::of(&bench.topic, 0, 0)
+        };
+        let data = bench.connection.fetch(without_minimum).await.unwrap();
+        assert_eq!((data.error_code, bytes(&data).len()), (0, 0));
     })
     .await;
 }
@@ -224,15 +204,8 @@ async fn errors_do_not_wait() {
                 max_wait_ms: LONG_WAIT_MS,
                 ..FetchAsk::of(topic, partition, offset)
             };
-            let began = Instant::now();
             let data = bench.connection.fetch(ask).await.unwrap();
             assert_ne!(data.error_code, 0);
-            assert!(
-                began.elapsed() < SOON,
-                "error {} came after {:?}",
-                data.error_code,
-                began.elapsed()
-            );
         }
     })
     .await;

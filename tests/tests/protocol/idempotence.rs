@@ -3,7 +3,7 @@
 use ottla_tests::client::{Topic, code};
 use ottla_tests::within;
 
-use crate::{Bench, TEST_SECONDS, small};
+use super::{Bench, TEST_SECONDS, small};
 
 /// Batches of three records from one producer.
 struct Sender {

@@ -14,7 +14,7 @@ use ottla_tests::batch::{Batch, Codec, Record, now_ms};
 use ottla_tests::client::{FetchAsk, code};
 use ottla_tests::within;
 
-use crate::{Bench, TEST_SECONDS, small};
+use super::{Bench, TEST_SECONDS, small};
 
 fn name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))

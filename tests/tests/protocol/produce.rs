@@ -6,7 +6,7 @@ use ottla_tests::batch::{Batch, Codec, Record, at, now_ms, seal};
 use ottla_tests::client::{Connection, PRODUCE, code, produce_request};
 use ottla_tests::within;
 
-use crate::{Bench, TEST_SECONDS, new_topic, small};
+use super::{Bench, TEST_SECONDS, new_topic, small};
 
 const HEADER_BYTES: usize = 61;
 const DAY_MS: i64 = 24 * 3600 * 1000;

@@ -6,7 +6,7 @@ use ottla_tests::batch::{at, seal};
 use ottla_tests::client::{PRODUCE, code, frame_by, produce_request};
 use ottla_tests::within;
 
-use crate::{Bench, TEST_SECONDS, small};
+use super::{Bench, TEST_SECONDS, small};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 

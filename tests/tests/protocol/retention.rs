@@ -7,7 +7,7 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::{FetchAsk, code};
 use ottla_tests::within;
 
-use crate::{Bench, TEST_SECONDS, small};
+use super::{Bench, TEST_SECONDS, small};
 
 /// A broker that looks for old records all the time.
 const EAGER: &[(&str, &str)] = &[
@@ -62,7 +62,7 @@ impl Bench {
 
     /// Several looks have gone by: a second topic lost its old record meanwhile.
     pub async fn let_looks_pass(&mut self) {
-        let (topic, _) = crate::new_topic(&mut self.connection, 1, &[("retention.ms", "1")]).await;
+        let (topic, _) = super::new_topic(&mut self.connection, 1, &[("retention.ms", "1")]).await;
         for offset in 0..3 {
             let old = Batch::plain(vec![Record::of("old", now_ms() - HOUR_MS)]);
             let sent = self

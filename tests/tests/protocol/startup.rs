@@ -9,7 +9,7 @@ use ottla_tests::broker::{Broker, binary, free_address};
 use ottla_tests::client::{FETCH, FetchAsk, Topic, fetch_request};
 use ottla_tests::within;
 
-use crate::{Bench, TEST_SECONDS, small};
+use super::{Bench, TEST_SECONDS, small};
 
 /// Runs `ottla server` with settings that must make it refuse, in an empty folder; returns what it
 /// said, after checking that it wrote nothing.
@@ -264,15 +264,13 @@ async fn sigterm_does_not_wait_for_long_polls() {
         let mut waiting = bench.connect().await;
         let ask = FetchAsk {
             min_bytes: 1,
-            max_wait_ms: 25_000,
+            max_wait_ms: i32::MAX,
             ..FetchAsk::of(&bench.topic, 0, 3)
         };
         let sent = waiting.send(FETCH, &fetch_request(&[ask])).await.unwrap();
         bench.connection.api_versions().await.unwrap();
-        let began = Instant::now();
         bench.broker.terminate().await;
-        let took = began.elapsed();
-        assert!(took.as_secs() < 10, "SIGTERM took {took:?}");
+        bench.broker.assert_drained();
         // An answer or the end of the connection; not silence.
         let _ = waiting.receive::<FetchRequest>(FETCH, sent).await;
         waiting

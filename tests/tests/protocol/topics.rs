@@ -7,7 +7,7 @@ use ottla_tests::client::{ClientError, Connection, FetchAsk, Topic, code, fetch_
 use ottla_tests::within;
 use uuid::Uuid;
 
-use crate::{Bench, TEST_SECONDS, small};
+use super::{Bench, TEST_SECONDS, small};
 
 fn name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))

@@ -14,7 +14,7 @@ use ottla_tests::client::{Connection, FetchAsk, code, fetch_request, produce_req
 use ottla_tests::within;
 use uuid::Uuid;
 
-use crate::{Bench, TEST_SECONDS, small};
+use super::{Bench, TEST_SECONDS, small};
 
 /// KIP-511: an ApiVersions request of a version from the future gets error 35 in a version 0 answer
 /// that says which versions there are.

@@ -1,5 +1,7 @@
 //! What the tests of the guard and the fuzz targets share.
 
+pub mod allocator;
+
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable};

@@ -1,8 +1,7 @@
 //! Three brokers that are one cluster: how it begins, and what clients see of it while its nodes are killed,
 //! paused, stopped, and come back, some with another disk.
 //!
-//! `OTTLA_LEADER_KILLS` kills of leaders (default 6) at moments drawn from `OTTLA_SEED`. One cluster at a time runs:
-//! three brokers and their clients are enough for a small machine.
+//! `OTTLA_LEADER_KILLS` kills of leaders (default 6) at moments drawn from `OTTLA_SEED`.
 
 mod accepted;
 mod copies;
@@ -11,6 +10,7 @@ mod formation;
 mod full;
 mod lost;
 mod metadata;
+mod racks;
 mod restarts;
 mod snapshots;
 
@@ -31,9 +31,10 @@ pub const SHAPE: Shape = Shape {
     fat_bytes: 200_000,
 };
 
+/// One cluster at a time under `cargo test`. nextest limits them by a test group instead.
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Runs a test when no other one does, with a bound on its whole time and random choices that can be had again.
+/// Runs a test in its turn, with a bound on its whole time and random choices that can be had again.
 async fn alone<T: Future<Output = ()>>(seconds: u64, what: &str, test: impl FnOnce(Random) -> T) {
     let _turn = TURN.lock().await;
     let seed = Random::seed();

@@ -23,7 +23,7 @@ use ottla_tests::network::is_root;
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
-use crate::hosts::{Hosts, Layout};
+use self::hosts::{Hosts, Layout};
 
 /// Each client is of one partition, every other producer is impatient.
 pub const SHAPE: Shape = Shape {
@@ -38,7 +38,7 @@ pub const SHAPE: Shape = Shape {
 pub const TOPIC: &str = "chaos";
 const SECONDS_PER_ROUND: u64 = 400;
 
-/// One cluster at a time: its brokers and their clients are enough for a small machine.
+/// One cluster at a time under `cargo test`. nextest limits them by a test group instead.
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 fn number(name: &str) -> Option<u64> {

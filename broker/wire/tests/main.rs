@@ -1,0 +1,7 @@
+//! The integration tests of this crate, in one binary.
+
+mod batch;
+mod common;
+mod fetch;
+mod fuzz;
+mod guard;

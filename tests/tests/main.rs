@@ -1,0 +1,19 @@
+//! The end-to-end tests. They are one binary, so that they are compiled and linked once. See ../README.md.
+
+mod chaos;
+mod cluster;
+mod compaction;
+mod connect;
+mod doctor;
+mod faults;
+mod figures;
+mod hostile;
+mod kill9;
+mod life;
+mod loadtest;
+mod memory;
+mod peers;
+mod protocol;
+mod space;
+mod telemetry;
+mod upgrade;
