@@ -1,14 +1,35 @@
 # Ottla. `make run` and `make test` are all a fresh Debian machine needs; see README.md.
 
 SHELL := /bin/bash
-# One target directory for every build on this machine: RocksDB compiles once.
+# One target directory for every checkout on this machine.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/ottla/target
 export OTTLA_TEST_CACHE ?= $(HOME)/.cache/ottla
 export PATH := $(HOME)/.cargo/bin:$(PATH)
 CARGO_FLAGS := --release --workspace
 OTTLA := $(CARGO_TARGET_DIR)/release/ottla
-# kill -9s, losses of power, damages, fuzzing seconds per target: small in `make test`, any size by hand.
+
+# `make test` uses small repetition counts and leaves out the slow scenarios (.config/nextest.toml).
+# With OTTLA_TEST_FULL=1, which `make test-full` sets, all scenarios run, with the counts that the tests default to.
+ifeq ($(OTTLA_TEST_FULL),1)
+NEXTEST_PROFILE ?= full
 KILLS ?= 100
+else
+NEXTEST_PROFILE ?= default
+KILLS ?= 10
+unit: export OTTLA_CHAOS_ROUNDS ?= 1
+unit: export OTTLA_COMPACTION_KILLS ?= 4
+unit: export OTTLA_CONNECT_KILLS ?= 3
+unit: export OTTLA_DAMAGES ?= 8
+unit: export OTTLA_LEADER_KILLS ?= 2
+unit: export OTTLA_LIFE_STEPS ?= 60
+unit: export OTTLA_MEMORY_SECONDS ?= 15
+unit: export OTTLA_POWER_LOSSES ?= 5
+unit: export OTTLA_SIM_SEEDS ?= 20
+unit: export PROPTEST_CASES ?= 32
+endif
+# Arguments of nextest for `make unit`, such as a part of a test's name.
+TESTS ?=
+# Repetition counts of `make soak`.
 SOAK_KILLS ?= 5000
 SOAK_LIFE_STEPS ?= 20000
 SOAK_COMPACTION_KILLS ?= 300
@@ -24,22 +45,27 @@ FIRST ?= 0
 SEED ?=
 # The example of `make example`.
 NAME ?= audit
+# Seconds per target of `make fuzz`.
 FUZZ_SECONDS ?= 600
 # Options of `ottla-loadtest compare` for `make bench`: the first comparison to take, twenty minutes.
 BENCH ?= --scenario produce --brokers 1,3 --kafka-fsync
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
+E2E := OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --test e2e -- --nocapture
 
-.PHONY: run cluster test test-deploy test-kubernetes test-cluster unit clients deploy deb verify fix build setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect example
+.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster unit clients deploy deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect example
 
-run: build ## builds, starts Ottla, shows its main job on real input, stays up
+run: build-broker ## builds, starts Ottla, shows its main job on real input, stays up
 	@deploy/demo $(OTTLA)
 
-cluster: build ## three brokers on this machine, with replication, for a look
+cluster: build-broker ## three brokers on this machine, with replication, for a look
 	@deploy/cluster $(OTTLA)
 
-build: setup
+build: setup ## the broker and the load harness
 	cargo build $(CARGO_FLAGS)
+
+build-broker: setup
+	cargo build $(CARGO_FLAGS) --bin ottla
 
 setup: ## what the build needs from Debian, and a Rust compiler
 	@.ci/setup
@@ -47,10 +73,17 @@ setup: ## what the build needs from Debian, and a Rust compiler
 setup-tests: ## and what the tests need
 	@.ci/setup --tests
 
-test: verify build unit fuzz-short clients test-cluster deploy ## everything CI runs
+test: build verify unit clients test-cluster deploy ## every kind of test, with small counts: what CI runs
 
-unit: setup-tests
-	OTTLA_BIN=$(OTTLA) OTTLA_KILLS=$(KILLS) cargo test $(CARGO_FLAGS) --no-fail-fast
+test-full: ## every scenario, with full counts, and a short run of the fuzzer
+	$(MAKE) build
+	tests/fixtures/build-release ca1dd58
+	$(MAKE) OTTLA_TEST_FULL=1 test fuzz-short
+
+unit: setup-tests build ## the Rust tests; some of them: make unit TESTS=protocol::fetch
+	nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n 1) && \
+		OTTLA_BIN=$(OTTLA) OTTLA_KILLS=$(KILLS) \
+		"$$nextest/bin/cargo-nextest" nextest run $(CARGO_FLAGS) --tests --profile $(NEXTEST_PROFILE) $(TESTS)
 
 clients: setup-tests build ## the daily Kafka clients, against a broker of their own
 	OTTLA_BIN=$(OTTLA) tests/clients/run
@@ -63,10 +96,10 @@ deploy: setup-tests build ## the chart, dashboards, alerts, image and unit; no c
 
 test-deploy: deb ## that, a real Kubernetes, the image, the Debian package, backups, the move from Kafka; needs root
 	@.ci/setup --test-deploy
-	OTTLA_BIN=$(OTTLA) OTTLA_DEB=$(DEB) tests/deploy/run
+	OTTLA_TEST_FULL=1 OTTLA_BIN=$(OTTLA) OTTLA_DEB=$(DEB) tests/deploy/run
 
-test-kubernetes: setup-tests build ## the chart in a real API server, which is compiled once; needs root
-	OTTLA_BIN=$(OTTLA) tests/deploy/run -m kubernetes
+test-kubernetes: setup-tests build ## the chart in a real API server; needs root
+	OTTLA_TEST_FULL=1 OTTLA_BIN=$(OTTLA) tests/deploy/run -m kubernetes
 
 deb: build ## a Debian package, at $(DEB)
 	@command -v $(TOOLS)/bin/cargo-deb > /dev/null || \
@@ -77,11 +110,13 @@ deb: build ## a Debian package, at $(DEB)
 verify: setup-tests ## never writes
 	cargo fmt --all --check
 	cargo clippy $(CARGO_FLAGS) --all-targets -- -D warnings
+	@.ci/lint-python
 	@.ci/generated --check
 
-fix: setup
+fix: setup-tests
 	cargo fmt --all
 	cargo clippy $(CARGO_FLAGS) --all-targets --fix --allow-dirty --allow-staged
+	@.ci/lint-python --fix
 	@.ci/generated
 
 fuzz: FUZZ = $(FUZZ_SECONDS)
@@ -95,29 +130,27 @@ fuzz fuzz-short: setup-tests
 	done
 
 soak: setup-tests build ## kill -9, loss of power, damage, topic life, compaction, memory, for as long as you like: SOAK_KILLS=20000 make soak
-	OTTLA_BIN=$(OTTLA) OTTLA_KILLS=$(SOAK_KILLS) cargo test $(CARGO_FLAGS) --test kill9 -- --nocapture
-	OTTLA_BIN=$(OTTLA) OTTLA_POWER_LOSSES=$(SOAK_POWER_LOSSES) OTTLA_DAMAGES=$(SOAK_DAMAGES) \
-		cargo test $(CARGO_FLAGS) --test faults --test doctor -- --nocapture --test-threads=1
-	OTTLA_BIN=$(OTTLA) OTTLA_CONNECT_KILLS=$(SOAK_CONNECT_KILLS) cargo test $(CARGO_FLAGS) --test connect once -- --nocapture
-	OTTLA_BIN=$(OTTLA) OTTLA_LIFE_STEPS=$(SOAK_LIFE_STEPS) cargo test $(CARGO_FLAGS) --test life -- --nocapture
-	OTTLA_BIN=$(OTTLA) OTTLA_COMPACTION_KILLS=$(SOAK_COMPACTION_KILLS) \
-		cargo test $(CARGO_FLAGS) --test compaction -- --nocapture
-	OTTLA_BIN=$(OTTLA) OTTLA_MEMORY_SECONDS=$(SOAK_MEMORY_SECONDS) cargo test $(CARGO_FLAGS) --test memory -- --nocapture
+	OTTLA_KILLS=$(SOAK_KILLS) $(E2E) kill9::
+	OTTLA_POWER_LOSSES=$(SOAK_POWER_LOSSES) OTTLA_DAMAGES=$(SOAK_DAMAGES) $(E2E) --test-threads=1 faults:: doctor::
+	OTTLA_CONNECT_KILLS=$(SOAK_CONNECT_KILLS) $(E2E) connect::once:: connect::search_once:: connect::replay::every_letter
+	OTTLA_LIFE_STEPS=$(SOAK_LIFE_STEPS) $(E2E) life::
+	OTTLA_COMPACTION_KILLS=$(SOAK_COMPACTION_KILLS) $(E2E) compaction::
+	OTTLA_MEMORY_SECONDS=$(SOAK_MEMORY_SECONDS) $(E2E) memory::
 
 chaos: setup-tests build ## three brokers on hosts of their own, and faults drawn from a seed; needs root: make chaos ROUNDS=1000
-	OTTLA_BIN=$(OTTLA) OTTLA_CHAOS_ROUNDS=$(ROUNDS) cargo test $(CARGO_FLAGS) --test chaos rounds -- --nocapture
+	OTTLA_CHAOS_ROUNDS=$(ROUNDS) $(E2E) chaos::rounds
 
 sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=10000, or make sim SEED=72 for one history
 	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(CARGO_FLAGS) --test cluster --bin ottla simulation:: -- --nocapture
 
 bench-connect: setup-tests build ## what a task of the S3 sink costs, how late records are, OpenSearch beside a script; see docs/performance.md
-	OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --test connect -- --ignored --nocapture --test-threads=1
+	$(E2E) --ignored --test-threads=1 --skip write_fixtures connect::
 
-example: build setup-tests ## a complete example, on servers of its own: make example NAME=audit, or fraud
+example: build-broker setup-tests ## a complete example, on servers of its own: make example NAME=audit, or fraud
 	deploy/examples/run $(NAME) $(OTTLA)
 
 bench: setup-tests build ## real Apache Kafka and Ottla in one run, one broker and three; make bench BENCH=--all takes hours, BENCH=--list shows the rows
 	$(CARGO_TARGET_DIR)/release/ottla-loadtest compare --ottla-bin $(OTTLA) $(BENCH)
 
 figures: setup-tests build ## p99 while compaction works, a start after ten million commits, what deletion writes, a host that vanishes
-	OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --test figures --test chaos -- --ignored --nocapture --test-threads=1
+	$(E2E) --ignored --test-threads=1 figures:: chaos::
