@@ -1,5 +1,6 @@
 """The chart renders objects that Kubernetes takes, and that fit together, over a matrix of values."""
 
+import functools
 import itertools
 import json
 import subprocess
@@ -7,14 +8,17 @@ import subprocess
 import kubernetes_validate
 import pytest
 
-from harness import chart, tools
+from harness import FULL, chart, tools
+
+# One process, so that the tests share the cache of `validate`.
+pytestmark = pytest.mark.xdist_group("chart")
 
 EXTERNAL = {"enabled": True, "host": "kafka-{index}.example.com", "sourceRanges": ["10.0.0.0/8"]}
 MONITORING = {"serviceMonitor": {"enabled": True}, "rules": {"enabled": True}, "dashboards": {"enabled": True}}
 # Of Kubernetes' own schemas there are none for these: test_operators_take_their_objects.
 OPERATOR_KINDS = {"ServiceMonitor", "PrometheusRule", "ScaledObject"}
 
-# Each is tried alone and with each other.
+# Each is tried alone and with the next one; in a full run, with every other one.
 VALUES = {
     "external-nodeport": {"externalAccess": EXTERNAL},
     "external-loadbalancer": {
@@ -76,7 +80,7 @@ VALUES = {
     },
 }
 ALONE = [{}] + [{a: VALUES[a]} for a in VALUES]
-PAIRS = [{a: VALUES[a], b: VALUES[b]} for a, b in itertools.combinations(VALUES, 2)]
+PAIRS = [{a: VALUES[a], b: VALUES[b]} for a, b in (itertools.combinations(VALUES, 2) if FULL else itertools.pairwise(VALUES))]
 
 
 def merged(parts):
@@ -101,10 +105,16 @@ def test_kubernetes_takes_seven_brokers(parts):
     check(chart.render(merged(parts) | {"replicas": 7}))
 
 
+@functools.cache
+def validate(text):
+    """Cached, because most objects are the same for most values."""
+    kubernetes_validate.validate(json.loads(text), "1.37", strict=True)
+
+
 def check(objects):
     for (kind, name), found in objects.items():
         if kind not in OPERATOR_KINDS:
-            kubernetes_validate.validate(found, "1.37", strict=True)
+            validate(json.dumps(found))
         assert len(name) <= 63
     workers = {key: found for key, found in objects.items() if is_of_workers(found)}
     check_fit({key: found for key, found in objects.items() if key not in workers})

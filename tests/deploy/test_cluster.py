@@ -62,7 +62,7 @@ def assert_nothing_shown_or_lost(seen):
     assert seen["errors"] == []
     assert seen["left"] == 0 and seen["acknowledged"] == seen["sent"]
     assert seen["missing"] == [], "acknowledged, and not read by the group"
-    assert seen["stored_as_acknowledged"], "once each, where its producer was told"
+    assert seen["stored_as_acknowledged"], f"once each, where its producer was told: {seen['differences']}"
 
 
 def test_an_upgrade_shows_no_error_and_loses_nothing(cluster, load):
@@ -294,4 +294,4 @@ def test_metrics_tell_of_partitions_without_a_leader(cluster):
     *others, lost = cluster.pods
     lost.kill()
     wait_for("clients that are told", lambda: [p["leader"] for p in cluster.partitions("scratch")].count(-1) == 2)
-    wait_for("metrics that say so", lambda: told(others, OFFLINE) == [2 * len(others)], 10)
+    wait_for("metrics that say so", lambda: told(others, OFFLINE) == [2 * len(others)])

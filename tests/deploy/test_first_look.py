@@ -9,6 +9,9 @@ import pytest
 
 from harness import tools
 
+# Both scripts listen on port 9092.
+pytestmark = pytest.mark.xdist_group("default-ports")
+
 
 @pytest.mark.parametrize("script, last, shown", [
     ("demo", "Ctrl-C stops it.", ["partition ", "bookshop", "bakery"]),

@@ -19,7 +19,11 @@ from harness.kubernetes import Kubernetes
 from harness.pod import isolated
 from harness.ports import running, wait_for
 
-pytestmark = [pytest.mark.kubernetes, pytest.mark.skipif(not isolated(), reason="hosts of their own need root")]
+pytestmark = [
+    pytest.mark.kubernetes,
+    pytest.mark.xdist_group("kubernetes"),
+    pytest.mark.skipif(not isolated(), reason="hosts of their own need root"),
+]
 
 SETS = f"/apis/apps/v1/namespaces/{chart.NAMESPACE}/statefulsets"
 WAIT_S = 300

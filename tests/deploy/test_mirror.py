@@ -4,10 +4,11 @@ import re
 import subprocess
 
 import pytest
+from ports import free_ports
 
 from harness import tools
 from harness.java import groups, java, with_jars
-from harness.ports import free_ports, wait_for
+from harness.ports import wait_for
 from harness.prometheus import Broker
 
 RECORDS, MORE = 20_000, 3_000

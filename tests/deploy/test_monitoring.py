@@ -11,6 +11,9 @@ from harness import chart, tools
 from harness.ports import running, wait_for
 from harness.prometheus import CLUSTER, Load, Prometheus, Worker, exported, rules, three_brokers
 
+# These tests run in one process, so that they share the brokers and Prometheus.
+shares_servers = pytest.mark.xdist_group("monitoring")
+
 DASHBOARDS = sorted((chart.CHART / "files" / "dashboards").glob("*.json"))
 RUNBOOKS = tools.ROOT / "docs" / "runbooks"
 ALERTS = chart.CHART / "files" / "alerts.yaml"
@@ -39,7 +42,7 @@ def metrics_of(expression):
     return set(METRIC.findall(re.sub(r'"[^"]*"', '""', expression))) - LABELS
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def brokers(tmp_path_factory):
     brokers = three_brokers(tmp_path_factory.mktemp("brokers"))
     try:
@@ -55,19 +58,19 @@ def brokers(tmp_path_factory):
             broker.process.wait(60)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def worker(brokers, tmp_path_factory):
     with running(Worker(tmp_path_factory.mktemp("worker"), brokers[0])) as worker:
         yield worker
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def known(brokers, worker):
     """Names of the metrics that brokers and worker export, and `up`."""
     return lambda: set().union(*[exported(broker.metrics) for broker in brokers], exported(worker.metrics))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def prometheus(brokers, worker, tmp_path_factory):
     jobs = {"ottla": [broker.metrics for broker in brokers], "ottla-connect": [worker.metrics]}
     with running(Prometheus(tmp_path_factory.mktemp("prometheus"), jobs)) as prometheus:
@@ -82,6 +85,7 @@ def as_grafana_sends(expression):
     return expression
 
 
+@shares_servers
 @pytest.mark.parametrize("title, expression", list(panels()))
 def test_panel(prometheus, known, title, expression):
     unknown = metrics_of(expression) - known()
@@ -90,12 +94,14 @@ def test_panel(prometheus, known, title, expression):
     assert found or title in SILENT
 
 
+@shares_servers
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
 def test_alert_asks_for_what_there_is(prometheus, known, rule):
     assert not metrics_of(rule["expr"]) - known()
     prometheus.query(rule["expr"])
 
 
+@shares_servers
 def test_a_healthy_cluster_raises_no_alert(prometheus):
     rules = rules_of(prometheus.get("rules")["groups"])
     assert {rule["name"] for rule in rules} == {rule["alert"] for rule in RULES}
@@ -105,6 +111,7 @@ def test_a_healthy_cluster_raises_no_alert(prometheus):
     assert [rule["name"] for rule in rules if rule["state"] == "firing"] == []
 
 
+@shares_servers
 def test_variables_of_dashboards_find_something(prometheus):
     for file in DASHBOARDS:
         for variable in json.loads(file.read_text())["templating"]["list"]:
@@ -147,6 +154,7 @@ def test_pages_speak_of_metrics_that_exist():
         assert not named - known, page.name
 
 
+@shares_servers
 def test_a_workers_metrics_are_as_documented(prometheus, worker):
     told = set(METRIC.findall((tools.ROOT / "docs" / "connect.md").read_text().split("## Metrics")[1].split("\n## ")[0]))
     assert told == exported(worker.metrics)

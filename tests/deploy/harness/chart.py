@@ -30,7 +30,7 @@ def helm(*arguments, values=None, limit_s=60):
 def render(values=None, *, chart=CHART, release="ottla"):
     """All objects, by (kind, name)."""
     text = helm("template", release, str(chart), "--namespace", NAMESPACE, values=values)
-    objects = [found for found in yaml.safe_load_all(text) if found]
+    objects = [found for found in yaml.load_all(text, yaml.CSafeLoader) if found]
     by_name = {(found["kind"], found["metadata"]["name"]): found for found in objects}
     assert len(by_name) == len(objects), "two objects share a name"
     return by_name

@@ -1,4 +1,4 @@
-"""Clients with their defaults: client.py BOOTSTRAP TOPIC. Produces and consumes until a line comes on standard
+"""Clients with their defaults: client.py BOOTSTRAP TOPIC PAUSE_S. Produces and consumes until a line comes on standard
 input, then says as JSON what an application was shown: errors, what was acknowledged, what was read.
 """
 
@@ -9,13 +9,12 @@ import time
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-PAUSE_S = 0.002
 PATIENCE_S = 60
 FIRST = 100
 
 
 def main():
-    bootstrap, topic = sys.argv[1:]
+    bootstrap, topic, pause_s = sys.argv[1:]
     ended = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.readline(), ended.set()), daemon=True).start()
     errors, acknowledged, read = [], {}, set()
@@ -44,7 +43,7 @@ def main():
         sent += 1
         producer.poll(0)
         take(0)
-        time.sleep(PAUSE_S)
+        time.sleep(float(pause_s))
         if not said and len(read) > FIRST:
             said = True
             print("both work", flush=True)
@@ -53,6 +52,7 @@ def main():
     while len(read) < len(acknowledged) and time.monotonic() < deadline:
         take(0.1)
     consumer.close()
+    in_log = stored(bootstrap, topic)
     print(json.dumps({
         "errors": errors,
         "sent": sent,
@@ -60,7 +60,8 @@ def main():
         "acknowledged": len(acknowledged),
         "read": len(read),
         "missing": sorted(set(acknowledged) - read)[:10],
-        "stored_as_acknowledged": stored(bootstrap, topic) == acknowledged,
+        "stored_as_acknowledged": in_log == acknowledged,
+        "differences": sorted(map(str, in_log.items() ^ acknowledged.items()))[:10],
     }))
 
 

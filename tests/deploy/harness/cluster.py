@@ -10,7 +10,7 @@ import subprocess
 import sys
 import time
 
-from harness import chart, tools
+from harness import FULL, chart, tools
 from harness.pod import Network, config_maps, node
 from harness.ports import wait_for
 
@@ -19,6 +19,8 @@ DOMAIN = f"{chart.NAMESPACE}.svc.cluster.local"
 # RFC 2544's block for benchmarks, which no route leads to.
 ADDRESS = "198.19.0.{}"
 CLIENTS = 254
+# Between two records of the load.
+PAUSE_S = 0.002 if FULL else 0.025
 
 
 SET = """
@@ -172,7 +174,7 @@ class Load:
     """A producer and a consumer group of confluent-kafka, in a process on the clients' host."""
 
     def __init__(self, hosts, bootstrap, topic):
-        command = hosts.clients.within(sys.executable, "-B", str(CLIENT), bootstrap, topic)
+        command = hosts.clients.within(sys.executable, "-B", str(CLIENT), bootstrap, topic, str(PAUSE_S))
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
         self.process = subprocess.Popen(command, **pipes)
         assert self.process.stdout.readline() == "both work\n", self.process.communicate()
@@ -181,6 +183,8 @@ class Load:
         """What it has seen, once all that was sent is read."""
         out, errors = self.process.communicate(input="stop\n", timeout=120)
         assert self.process.returncode == 0, errors
+        # librdkafka's log, which pytest shows if the test fails.
+        print(errors)
         return json.loads(out)
 
     def close(self):

@@ -15,23 +15,13 @@ import subprocess
 import sys
 import time
 
+from ports import free_ports
+
 from harness import machine, tools
-from harness.ports import free_ports
 
 CONTAINER = pathlib.Path(__file__).with_name("container.py")
 CONFIG, DATA = "/etc/ottla", "/var/lib/ottla"
 PROBE_TIMEOUT_S = 60
-GET = """
-import sys, urllib.request, urllib.error
-try:
-    answer = urllib.request.urlopen(sys.argv[1], timeout=float(sys.argv[2]))
-except urllib.error.HTTPError as error:
-    answer = error
-except OSError as error:
-    sys.exit(f"{error}")
-print(answer.status)
-print(answer.read().decode())
-"""
 
 
 class PodError(Exception):
@@ -210,11 +200,11 @@ class Pod:
     def get(self, path, port="metrics", timeout_s=5, host="127.0.0.1"):
         """(status, body); raises OSError if nobody answers."""
         url = f"http://{host}:{self.ports[port]}{path}"
-        command = self.within(sys.executable, "-c", GET, url, str(timeout_s))
-        done = subprocess.run(command, capture_output=True, text=True)
+        options = ["--silent", "--show-error", "--globoff", "--noproxy", "*", "--max-time", str(timeout_s)]
+        done = subprocess.run(self.within("curl", *options, "--write-out", "\n%{http_code}", url), capture_output=True, text=True)
         if done.returncode:
             raise OSError(done.stderr)
-        status, body = done.stdout.split("\n", 1)
+        body, status = done.stdout.rsplit("\n", 1)
         return int(status), body
 
     def probe(self, which):
@@ -234,7 +224,7 @@ class Pod:
                 raise PodError(f"ended with {self.process.returncode}:\n{self.tail()}")
             if time.monotonic() > deadline:
                 raise PodError(f"{which} still fails after {PROBE_TIMEOUT_S} s:\n{self.tail()}")
-            time.sleep(0.05)
+            time.sleep(0.1)
 
     def terminate(self, grace_s=None):
         """What the kubelet does: preStop, SIGTERM, and SIGKILL when the grace period is over: the pod's, or a probe's."""

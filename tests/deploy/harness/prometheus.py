@@ -9,9 +9,10 @@ import urllib.parse
 import urllib.request
 
 import yaml
+from ports import free_ports
 
 from harness import chart, tools
-from harness.ports import free_ports, wait_for
+from harness.ports import wait_for
 
 CLUSTER = "events/ottla"
 SCRAPES = 4
