@@ -75,6 +75,7 @@ impl Server {
             listener: "PLAINTEXT".into(),
             gone: is_gone,
             first_batches: Default::default(),
+            sequence_gaps: Default::default(),
         });
         while let Some((frame, reply)) = incoming.recv().await {
             let carried = self.world.network.carry(self.client, self.broker).await;

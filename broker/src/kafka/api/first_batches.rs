@@ -23,9 +23,9 @@ use ottla_wire::batch::BatchHeader;
 #[derive(Clone, Copy, Debug)]
 pub struct Way {
     /// Of all of that: names are as long as clients want them.
-    hash: u64,
+    pub(super) hash: u64,
     pub producer_id: i64,
-    sequence: i32,
+    pub(super) sequence: i32,
 }
 
 impl Way {

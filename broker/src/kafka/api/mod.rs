@@ -109,6 +109,7 @@ mod fetch;
 mod fetch_role;
 mod first_batches;
 mod produce;
+mod sequence_gaps;
 
 apis! {
     ListOffsets = list_offsets, ListOffsetsRequest, 1..=10;
@@ -209,6 +210,7 @@ async fn answer_forwarded(
             listener: listener.into(),
             gone,
             first_batches: Default::default(),
+            sequence_gaps: Default::default(),
         }),
         place: OnceCell::new(),
     };

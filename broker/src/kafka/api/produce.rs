@@ -117,8 +117,8 @@ pub(super) async fn start(
     let refuse_all = (!matches!(acks, -1..=1)).then_some(ResponseError::InvalidRequiredAcks);
     let mut shares: HashMap<GroupId, Share> = HashMap::new();
     let mut topics = Vec::with_capacity(request.topic_data.len());
-    // Where they stand in the answer.
-    let mut first_batches = Vec::new();
+    // Batches of idempotent producers: their places in the response, and whether they were staged.
+    let mut idempotent = Vec::new();
     for mut data in request.topic_data {
         let topic = match context.version {
             13.. => services.topics.by_id(data.topic_id),
@@ -145,16 +145,15 @@ pub(super) async fn start(
                 .await
                 .unwrap_or_else(Answer::Refused),
             };
-            if let Some(way) = way.filter(Way::is_first) {
-                match &answer {
-                    // Now: the next request may come before this one is answered.
-                    Answer::Refused(refusal) => {
-                        context.peer.first_batches.answer(way, refusal.code)
-                    }
-                    Answer::Appended { .. } => {
-                        first_batches.push((way, topics.len(), answers.len()))
-                    }
+            if let Some(way) = way {
+                // Now: the next request may come before this one is answered.
+                if let Answer::Refused(refusal) = &answer
+                    && way.is_first()
+                {
+                    context.peer.first_batches.answer(way, refusal.code);
                 }
+                let is_staged = matches!(answer, Answer::Appended { .. });
+                idempotent.push((way, topics.len(), answers.len(), is_staged));
             }
             answers.push((index, answer));
         }
@@ -185,10 +184,16 @@ pub(super) async fn start(
     let api = context.api;
     let topics = services.topics.clone();
     let answer = async move {
-        let response = staged.finish(&topics.counts).await;
-        for (way, topic, partition) in first_batches {
-            let answer = &response.responses[topic].partition_responses[partition];
-            context.peer.first_batches.answer(way, answer.error_code);
+        let mut response = staged.finish(&topics.counts).await;
+        for (way, topic, partition, is_staged) in idempotent {
+            let answer = &mut response.responses[topic].partition_responses[partition];
+            if is_staged && way.is_first() {
+                context.peer.first_batches.answer(way, answer.error_code);
+            }
+            answer.error_code = context
+                .peer
+                .sequence_gaps
+                .error_code(way, answer.error_code);
         }
         error_codes(&response).for_each(|code| context.api.counts.outcome(code));
         match (acks, first_error(&response)) {

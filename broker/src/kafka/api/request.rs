@@ -7,6 +7,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, watch};
 
 use super::Api;
 use super::first_batches::FirstBatches;
+use super::sequence_gaps::SequenceGaps;
 use crate::kafka::services::Services;
 
 /// Who is at the other end of a connection.
@@ -18,6 +19,7 @@ pub struct Peer {
     /// True once it sends nothing more: nobody waits for new records or members any longer.
     pub gone: watch::Receiver<bool>,
     pub first_batches: FirstBatches,
+    pub sequence_gaps: SequenceGaps,
 }
 
 pub struct RequestContext {

@@ -38,6 +38,7 @@ pub(super) fn context(api: &'static Api, version: i16) -> RequestContext {
         listener: "PLAINTEXT".into(),
         gone: tokio::sync::watch::channel(false).1,
         first_batches: Default::default(),
+        sequence_gaps: Default::default(),
     };
     RequestContext {
         api,

@@ -52,6 +52,7 @@ pub(super) async fn serve(
             listener,
             gone: is_gone.clone(),
             first_batches: Default::default(),
+            sequence_gaps: Default::default(),
         }),
         gone,
         unanswered: Arc::new(Semaphore::new(READ_BUFFER_BYTES)),
