@@ -319,7 +319,9 @@ pub async fn give(
             metadata.node_id()
         )
     })?;
-    let partition = group.partition(from);
+    let partition = group
+        .try_partition(from)
+        .map_err(|error| format!("the partition is offline: {error}"))?;
     let piece = group.piece(&partition, copy, asked.offset).await;
     let piece = piece.map_err(|error| error.to_string())?;
     let is_released = partition.with_state(|state| state.released_to()) == Some(copy);

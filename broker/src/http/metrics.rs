@@ -19,7 +19,7 @@ use crate::coordinator::lag::Lags;
 use crate::kafka::api::APIS;
 use crate::metadata::Metadata;
 use crate::metadata::replicas::is_behind;
-use crate::partitions::topics::Topics;
+use crate::partitions::topics::{Topics, Unavailable};
 
 /// As Kafka's exporters name them.
 const QUANTILES: [(&str, f64); 4] = [
@@ -117,6 +117,11 @@ impl Board {
             let is_led = |index, group| {
                 let led = || topic.replica(index).is_ok_and(|r| r.lead(-1).is_ok());
                 let leader = image.group(group).and_then(|g| g.leader);
+                // This broker may lead the Raft group and still be unable to serve the partition.
+                let is_offline = topic
+                    .replica(index)
+                    .is_err_and(|why| why == Unavailable::Offline);
+                let leader = leader.filter(|id| !is_offline || *id != self.metadata.node_id());
                 leader.is_some_and(|id| lives(&id)) || led()
             };
             let partitions = (0..).zip(&topic.topic.partitions);

@@ -385,6 +385,9 @@ impl Group {
         replica: u64,
         timeout: Duration,
     ) -> Result<LogId, MembershipError> {
+        if self.log.has_offline_partition() {
+            return Err(MembershipError::Damaged(self.replica));
+        }
         let added = self.raft.add_learner(replica, EmptyNode {}, false);
         let added = tokio::time::timeout(timeout, added).await;
         let done = added.map_err(|_| MembershipError::Late)?.map_err(error)?;

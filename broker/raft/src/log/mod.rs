@@ -11,7 +11,7 @@ pub mod snapshot_install;
 pub mod storage;
 pub mod truncate;
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
@@ -66,6 +66,8 @@ pub(crate) struct Partitions {
     pub(crate) live: HashMap<PartitionId, Arc<Partition>>,
     /// Removed at the high watermark. Their ids are never given again, and nothing is appended to them.
     pub(crate) removed: IdSet,
+    /// Their state could not be rebuilt. They stay offline until they are removed or the process restarts.
+    pub(crate) offline: BTreeMap<PartitionId, StoreError>,
 }
 
 pub(crate) struct GroupLog {
@@ -138,7 +140,11 @@ impl GroupLog {
             replica,
             store,
             tail_cache,
-            partitions: RwLock::new(Partitions { live, removed }),
+            partitions: RwLock::new(Partitions {
+                live,
+                removed,
+                offline: BTreeMap::new(),
+            }),
             producers,
             is_alone: AtomicBool::new(only_here || is_one(checkpoint.membership.membership())),
             tail: Mutex::new(Tail {
@@ -304,7 +310,7 @@ impl GroupLog {
         let mut outcomes = Vec::with_capacity(group_entry.commands.len());
         for command in &group_entry.commands {
             let id = partition_of(command);
-            let partition = self.try_partition(id)?;
+            let partition = self.partition_for(command)?;
             let (outcome, index_row, leader_epoch) = partition.stage(|state| {
                 let outcome = decide(state, command, &context);
                 let leader_epoch = match command {

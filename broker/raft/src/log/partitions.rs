@@ -7,7 +7,9 @@ use ottla_log::{StoreError, Write};
 use ottla_proto::ids::PartitionId;
 
 use crate::log::{GroupLog, loss_recovery};
+use crate::model::command::Command;
 use crate::model::state::PartitionState;
+use crate::model::step::partition_of;
 use crate::partition::Partition;
 
 impl GroupLog {
@@ -23,6 +25,31 @@ impl GroupLog {
     pub(crate) fn partition(&self, id: PartitionId) -> Arc<Partition> {
         let found = self.try_partition(id);
         found.unwrap_or_else(|_| self.detached(id, PartitionState::gone()))
+    }
+
+    /// The partition that a command acts on. An offline partition accepts only its removal.
+    pub(super) fn partition_for(&self, command: &Command) -> Result<Arc<Partition>, StoreError> {
+        let id = partition_of(command);
+        match self.try_partition(id) {
+            Err(_) if matches!(command, Command::Remove { .. }) => {
+                let partition = self.detached(id, PartitionState::new());
+                let mut partitions = self.partitions.write().expect("never poisoned");
+                partitions.offline.remove(&id);
+                partitions.live.insert(id, partition.clone());
+                Ok(partition)
+            }
+            found => found,
+        }
+    }
+
+    /// A snapshot would omit such a partition, and its receiver would start it empty.
+    pub(crate) fn has_offline_partition(&self) -> bool {
+        !self
+            .partitions
+            .read()
+            .expect("never poisoned")
+            .offline
+            .is_empty()
     }
 
     fn detached(&self, id: PartitionId, state: PartitionState) -> Arc<Partition> {
@@ -46,7 +73,11 @@ impl GroupLog {
         if partitions.removed.contains(id.0) {
             return Ok(self.detached(id, PartitionState::gone()));
         }
-        let partition = self.detached(id, state()?);
+        if let Some(error) = partitions.offline.get(&id) {
+            return Err(error.clone());
+        }
+        let state = state().inspect_err(|error| drop(partitions.offline.insert(id, error.clone())));
+        let partition = self.detached(id, state?);
         partitions.live.insert(id, partition.clone());
         Ok(partition)
     }
@@ -76,7 +107,12 @@ impl GroupLog {
 
     pub(crate) fn partition_ids(&self) -> Vec<PartitionId> {
         let partitions = self.partitions.read().expect("never poisoned");
-        partitions.live.keys().copied().collect()
+        partitions
+            .live
+            .keys()
+            .chain(partitions.offline.keys())
+            .copied()
+            .collect()
     }
 
     /// Every partition that is not removed.

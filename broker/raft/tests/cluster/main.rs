@@ -5,6 +5,7 @@ mod harness;
 mod heal;
 mod leadership;
 mod membership;
+mod offline;
 mod reconnect;
 mod replication;
 mod simulation;

@@ -200,7 +200,12 @@ fn an_unreadable_partition_that_no_row_knows_stays_offline() {
         body: batches[0].slice(16..),
     };
     store.write(vec![repair]).unwrap();
-    assert_eq!(log.try_partition(id).unwrap().bounds().high_watermark, 15);
+    assert!(log.try_partition(id).is_err(), "not before a restart");
+    let restarted = open(&store).unwrap();
+    assert_eq!(
+        restarted.try_partition(id).unwrap().bounds().high_watermark,
+        15
+    );
 }
 
 #[test]
