@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::errors::Refusal;
-use super::fetch_role::{Role, nearest, range_error};
+use super::fetch_role::{Role, nearest, other_leader, range_error};
 use super::{Malformed, Reply, RequestContext};
 use crate::kafka::services::Services;
 use crate::partitions::topics::{Replica, ServedTopic, Unavailable};
@@ -384,6 +384,17 @@ impl Asked {
         answer.log_start_offset = bounds.log_start_offset;
         let log_end_offset = || replica.partition.log_end_offset();
         if let Some(error) = range_error(role, self.offset, bounds, log_end_offset) {
+            // Older librdkafka clients leave their preferred replica only when they are given another one.
+            if error == ResponseError::NotLeaderOrFollower
+                && let Some(leader) = other_leader(replica)
+            {
+                let redirect = fetch::Partition {
+                    index: self.index,
+                    preferred_read_replica: leader,
+                    ..Default::default()
+                };
+                return (redirect, None);
+            }
             answer.error_code = match replica.partition.with_state(|s| s.removed) {
                 true => ResponseError::UnknownTopicOrPartition.code(),
                 false => error.code(),

@@ -3,7 +3,7 @@
 use kafka_protocol::error::ResponseError;
 use ottla_proto::ids::NodeId;
 use ottla_proto::metadata::Image;
-use ottla_raft::Bounds;
+use ottla_raft::{Bounds, node_of};
 
 use crate::partitions::topics::{Replica, Unavailable};
 
@@ -44,6 +44,12 @@ pub(super) fn nearest(
         true => None,
         false => Some(*there[partition as usize % there.len()]),
     }
+}
+
+/// The leader that a follower has heard from, unless its process is known to be gone.
+pub(super) fn other_leader(replica: &Replica) -> Option<NodeId> {
+    let (leader, _) = replica.group.heard_leader()?;
+    Some(node_of(leader)).filter(|node| *node != replica.group.node())
 }
 
 /// The error for a fetch at `offset`, if any. OFFSET_OUT_OF_RANGE makes a consumer reset its position, so it is
