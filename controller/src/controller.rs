@@ -41,11 +41,6 @@ pub enum ControllerError {
         "the request needs {0} bytes of metadata records, more than {METADATA_BATCH_BYTES}: split it"
     )]
     TooLarge(usize),
-    /// UNSUPPORTED_VERSION
-    #[error(
-        "the request needs {OTTLA_VERSION} {0}: upgrade all nodes, then raise the level with kafka-features"
-    )]
-    FeatureLevel(i16),
 }
 
 pub struct Controller<L> {
@@ -325,7 +320,9 @@ impl<L: MetadataLog> Controller<L> {
 fn check_level(image: &Image, levels: impl Iterator<Item = i16>) -> Result<(), ControllerError> {
     match levels.max() {
         Some(level) if level > image.feature(OTTLA_VERSION) => {
-            Err(ControllerError::FeatureLevel(level))
+            let why =
+                format!("the request needs {OTTLA_VERSION} {level}; raise it with kafka-features");
+            Err(AppendError::Storage(why).into())
         }
         _ => Ok(()),
     }

@@ -251,9 +251,7 @@ fn records_above_the_feature_level_are_not_written() {
         ottla_proto::metadata::restore(0, &records).unwrap()
     };
     assert_eq!(check_level(&at(0), [0, 0].into_iter()), Ok(()));
-    assert_eq!(
-        check_level(&at(0), [0, 1].into_iter()),
-        Err(ControllerError::FeatureLevel(1))
-    );
+    let refused = check_level(&at(0), [0, 1].into_iter()).unwrap_err();
+    assert!(refused.to_string().contains("ottla.version 1"), "{refused}");
     assert_eq!(check_level(&at(1), [0, 1].into_iter()), Ok(()));
 }

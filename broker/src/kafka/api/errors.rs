@@ -200,7 +200,6 @@ impl From<&ControllerError> for Refusal {
             ControllerError::Append(AppendError::Timeout) => ResponseError::RequestTimedOut,
             ControllerError::Append(AppendError::Storage(_)) => ResponseError::KafkaStorageError,
             ControllerError::TooLarge(_) => ResponseError::PolicyViolation,
-            ControllerError::FeatureLevel(_) => ResponseError::UnsupportedVersion,
         };
         Refusal::new(code, error.to_string())
     }
