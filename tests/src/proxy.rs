@@ -57,7 +57,6 @@ struct Shared {
     silence: Duration,
     random: Mutex<Random>,
     calm: AtomicBool,
-    offline: AtomicBool,
     made: Mutex<BTreeMap<Trouble, u64>>,
 }
 
@@ -77,7 +76,6 @@ impl Proxy {
             silence,
             random: Mutex::new(random),
             calm: AtomicBool::new(false),
-            offline: AtomicBool::new(false),
             made: Mutex::default(),
         });
         let for_all = shared.clone();
@@ -102,11 +100,6 @@ impl Proxy {
     /// From here on everything passes.
     pub fn calm(&self) {
         self.shared.calm.store(true, Ordering::Relaxed);
-    }
-
-    /// While offline it drops every request, as it does when the server is down.
-    pub fn set_offline(&self, offline: bool) {
-        self.shared.offline.store(offline, Ordering::Relaxed);
     }
 
     /// What was made so far, and how often.
@@ -142,9 +135,6 @@ impl Shared {
 
     async fn serve(&self, mut client: TcpStream) -> io::Result<()> {
         let request = read(&mut client).await?;
-        if self.offline.load(Ordering::Relaxed) {
-            return Ok(());
-        }
         let trouble = self.trouble();
         if let Some(Trouble::Refused(status)) = trouble {
             let answer = format!(
@@ -161,6 +151,9 @@ impl Shared {
         }
         server.write_all(&request.body).await?;
         let mut answer = Vec::new();
+        let has_body = !request.head.starts_with("HEAD ");
+        while is_incomplete(&answer, has_body) && server.read_buf(&mut answer).await? > 0 {}
+        let _ = server.shutdown().await;
         server.read_to_end(&mut answer).await?;
         match trouble {
             Some(Trouble::AnswerLost) => return Ok(()),
@@ -173,6 +166,19 @@ impl Shared {
         }
         client.write_all(&answer).await
     }
+}
+
+/// Whether a response lacks a part of its head, or of the body that its `Content-Length` announces.
+///
+/// A client that reads to the end of the connection should close its own side once this is false:
+/// SeaweedFS 4.18 often delays closing until it has, or until an idle timeout.
+pub fn is_incomplete(response: &[u8], has_body: bool) -> bool {
+    let Some(end) = response.windows(4).position(|w| w == b"\r\n\r\n") else {
+        return true;
+    };
+    let head = String::from_utf8_lossy(&response[..end]).to_lowercase();
+    let length = |line: &str| line.strip_prefix("content-length:")?.trim().parse().ok();
+    has_body && response.len() - (end + 4) < head.lines().find_map(length).unwrap_or(0)
 }
 
 /// One request, which asks for the end of the connection after its answer.

@@ -177,10 +177,7 @@ async fn every_offset_is_in_exactly_one_object() {
                 }
                 2 => {
                     seaweed.kill9();
-                    // SeaweedFS listens before it accepts writes, and recovers badly from early ones.
-                    proxy.set_offline(true);
                     seaweed.restart();
-                    proxy.set_offline(false);
                 }
                 _ => {
                     worker.kill9();

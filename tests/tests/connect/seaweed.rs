@@ -1,12 +1,13 @@
 //! SeaweedFS, an S3 server. Tests inspect its objects through the filer, bypassing the S3 API.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use ottla_tests::installed;
+use ottla_tests::proxy::is_incomplete;
 use uuid::Uuid;
 
 use super::server::Server;
@@ -90,7 +91,6 @@ impl Seaweed {
 
     /// Waits until it accepts writes. A master that has a volume assigns no space for 15 s after its start.
     /// A new one creates its first volume for the first assignment, so it takes two to find out.
-    /// This asks the master directly, because concurrent writes that it rejects can go on failing afterwards.
     fn wait_until_up(&self) {
         let began = Instant::now();
         let [s3, _, master, _] = self.server.addresses;
@@ -222,6 +222,14 @@ pub fn http(address: SocketAddr, method: &str, path: &str, body: &[u8]) -> Optio
     stream.write_all(head.as_bytes()).ok()?;
     stream.write_all(body).ok()?;
     let mut answer = Vec::new();
+    let mut buffer = [0; 1 << 16];
+    while is_incomplete(&answer, true) {
+        match stream.read(&mut buffer).ok()? {
+            0 => break,
+            length => answer.extend_from_slice(&buffer[..length]),
+        }
+    }
+    let _ = stream.shutdown(Shutdown::Write);
     stream.read_to_end(&mut answer).ok()?;
     let end = answer.windows(4).position(|w| w == b"\r\n\r\n")?;
     let head = String::from_utf8_lossy(&answer[..end]).into_owned();
