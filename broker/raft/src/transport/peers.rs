@@ -16,7 +16,7 @@ use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{PEER_DIAL_MS, SNAPSHOT_TRANSFERS};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::transport::link::Link;
 use crate::transport::reconnect::Reconnect;
@@ -239,7 +239,11 @@ impl Peer {
     pub async fn connect(&self, channel: Channel) -> Result<Connection, ConnectError> {
         let turn = timeout(Duration::from_millis(PEER_DIAL_MS), self.reconnect.turn()).await;
         turn.map_err(|_| ConnectError::Unreachable("the peer is not reachable".to_owned()))?;
-        self.dial(channel).await
+        let connection = self.dial(channel).await?;
+        if self.presence() == Presence::Connected {
+            self.reconnect.reset();
+        }
+        Ok(connection)
     }
 
     /// One connection attempt.
@@ -249,7 +253,6 @@ impl Peer {
         let timed_out = || ConnectError::Unreachable("the connection attempt timed out".to_owned());
         let result = result.unwrap_or_else(|_| Err(timed_out()));
         let Err(error) = &result else {
-            self.reconnect.connected();
             return result;
         };
         self.reconnect.failed();
@@ -278,16 +281,15 @@ impl Peer {
             let Ok(connection) = self.dial(channel).await else {
                 continue;
             };
-            let (link, opened) = (Link::start(connection), Instant::now());
+            let link = Link::start(connection);
             slot.link.send_replace(Some(link.clone()));
             if is_control {
                 self.set_presence(Presence::Connected);
             }
-            link.closed().await;
+            self.reconnect.watch(&link).await;
             if is_control {
                 self.set_presence(Presence::Unknown);
             }
-            self.reconnect.disconnected(opened.elapsed());
         }
     }
 }

@@ -7,7 +7,9 @@ use ottla_proto::limits::{PEER_REDIAL_MAX_MS, PEER_REDIAL_MIN_MS};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::transport::link::Link;
 
 const MIN_DELAY: Duration = Duration::from_millis(PEER_REDIAL_MIN_MS);
 const MAX_DELAY: Duration = Duration::from_millis(PEER_REDIAL_MAX_MS);
@@ -79,19 +81,14 @@ impl Reconnect {
         state.schedule();
     }
 
-    /// An attempt succeeded, so the next caller need not wait. The delay stays until a link has proved stable:
-    /// the peer may accept connections only to close them.
-    pub fn connected(&self) {
-        self.state().next_attempt = Instant::now();
-        self.advanced.notify_one();
-    }
-
-    /// A link ended after it had been open for `lifetime`.
-    pub fn disconnected(&self, lifetime: Duration) {
-        match lifetime < MAX_DELAY {
-            true => self.failed(),
-            false => self.reset(),
+    /// Waits for the end of a new link. Only a link that stays open ends the backoff: the peer may accept connections
+    /// just to close them.
+    pub async fn watch(&self, link: &Link) {
+        if timeout(MAX_DELAY, link.closed()).await.is_ok() {
+            return self.failed();
         }
+        self.reset();
+        link.closed().await;
     }
 
     /// There is evidence that the peer runs: ends the backoff. The minimum delay after a failure still applies, so
