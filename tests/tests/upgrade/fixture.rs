@@ -1,0 +1,101 @@
+//! Archives of what a release stored, in tests/fixtures/RELEASE/.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use ottla_tests::batch::now_ms;
+use ottla_tests::broker::Broker;
+use ottla_tests::clock::Clock;
+use ottla_tests::damage::copy;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+const DESCRIPTION: &str = "fixture.json";
+
+pub fn root() -> PathBuf {
+    Path::new(&std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo")).join("fixtures")
+}
+
+fn tar(arguments: &[&dyn AsRef<OsStr>]) {
+    let status = Command::new("tar").args(arguments).status();
+    assert!(status.expect("tar runs").success());
+}
+
+/// An unpacked archive.
+pub struct Fixture {
+    pub release: String,
+    /// What the release itself reported about the stored data.
+    pub expected: Value,
+    directory: TempDir,
+    /// Shows the time at which the archive was written, so that offsets and producers do not expire as it ages.
+    clock: Clock,
+}
+
+impl Fixture {
+    /// The archive with this name of every release.
+    pub fn all(name: &str) -> Vec<Fixture> {
+        let entries = fs::read_dir(root()).expect("tests/fixtures exists");
+        let paths = entries.map(|entry| entry.expect("an entry").path());
+        let releases = paths.filter(|path| path.is_dir());
+        let fixtures: Vec<_> = releases.map(|path| Fixture::open(&path, name)).collect();
+        assert!(!fixtures.is_empty(), "no release has fixtures");
+        fixtures
+    }
+
+    fn open(release: &Path, name: &str) -> Fixture {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let archive = release.join(format!("{name}.tar.gz"));
+        tar(&[&"-xzf", &archive, &"-C", &directory.path()]);
+        let text = fs::read(directory.path().join(DESCRIPTION)).expect("a description");
+        let description: Value = serde_json::from_slice(&text).expect("JSON");
+        let clock = Clock::new();
+        clock.set_off_ms(description["written_ms"].as_i64().expect("a time") - now_ms());
+        Fixture {
+            release: release.file_name().expect("a name").display().to_string(),
+            expected: description["expected"].clone(),
+            directory,
+            clock,
+        }
+    }
+
+    /// Gives a broker that is not running the data directory of a node.
+    pub fn restore(&self, node: i32, broker: &mut Broker) {
+        copy(
+            &self.directory.path().join(node.to_string()),
+            &broker.data(),
+        );
+        for (key, value) in self.clock.environment() {
+            broker.set_environment(key, &value);
+        }
+    }
+}
+
+/// Archives the data directories of nodes 1, 2 and so on, for the release that `OTTLA_FIXTURE_RELEASE` names.
+pub fn save(name: &str, data_directories: &[PathBuf], expected: Value) {
+    let release = std::env::var("OTTLA_FIXTURE_RELEASE").expect("OTTLA_FIXTURE_RELEASE is set");
+    let archive = root().join(release).join(format!("{name}.tar.gz"));
+    assert!(!archive.exists(), "a release's fixtures are written once");
+    fs::create_dir_all(archive.parent().expect("a parent")).expect("a directory");
+
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    for (node, data) in (1..).zip(data_directories) {
+        copy(data, &directory.path().join(format!("{node}")));
+    }
+    let description = json!({"written_ms": now_ms(), "expected": expected});
+    fs::write(
+        directory.path().join(DESCRIPTION),
+        format!("{description:#}"),
+    )
+    .expect("a file");
+    // RocksDB's diagnostic logs describe the machine and are never read back.
+    tar(&[
+        &"-czf",
+        &archive,
+        &"--exclude=LOG*",
+        &"-C",
+        &directory.path(),
+        &".",
+    ]);
+}

@@ -1,0 +1,7 @@
+//! Upgrades from released versions: their stored data, feature levels, and a rolling upgrade. See
+//! ../../fixtures/README.md.
+
+mod data_directories;
+mod features;
+pub mod fixture;
+mod rolling;
