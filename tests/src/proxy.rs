@@ -149,12 +149,13 @@ impl Shared {
                 .write_all(&request.body[..request.body.len() / 2])
                 .await;
         }
-        server.write_all(&request.body).await?;
+        // A server may respond without reading the body, and then resets the connection. Its response counts.
+        let _ = server.write_all(&request.body).await;
         let mut answer = Vec::new();
         let has_body = !request.head.starts_with("HEAD ");
         while is_incomplete(&answer, has_body) && server.read_buf(&mut answer).await? > 0 {}
         let _ = server.shutdown().await;
-        server.read_to_end(&mut answer).await?;
+        let _ = server.read_to_end(&mut answer).await;
         match trouble {
             Some(Trouble::AnswerLost) => return Ok(()),
             Some(Trouble::AnswerSilent) => {
