@@ -1,6 +1,7 @@
 //! Groups of several members: replication, catching up, leadership, membership, and a simulation.
 
 mod full;
+mod group;
 mod harness;
 mod heal;
 mod leadership;
