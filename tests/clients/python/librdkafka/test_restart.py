@@ -12,6 +12,19 @@ pytestmark = pytest.mark.control
 BOTH = pytest.mark.parametrize("how", ["restart", "crash"])
 
 
+def committed(consumer, topic, partition):
+    """The group's commit. After a restart the coordinator may move, and librdkafka reports that instead of retrying."""
+
+    def fetch():
+        try:
+            return consumer.committed([TopicPartition(topic, partition)], 20)[0]
+        except KafkaException as error:
+            assert error.args[0].code() == KafkaError.NOT_COORDINATOR
+            return None
+
+    return wait_for(fetch, "the commit")
+
+
 @BOTH
 def test_consumer_goes_on_and_commits_are_kept(how, broker, make_topic, producer, consumer):
     topic = make_topic()
@@ -25,11 +38,7 @@ def test_consumer_goes_on_and_commits_are_kept(how, broker, make_topic, producer
     fill(sender, topic, 5)
     assert [m.offset() for m in poll_until(reader, 5, 40)] == [10, 11, 12, 13, 14]
     other = consumer()
-
-    def committed():
-        return other.committed([TopicPartition(topic, 0)], 10)[0].offset
-
-    assert wait_for(committed, "the commit") == 7
+    assert committed(other, topic, 0).offset == 7
     reader.commit(messages[6], asynchronous=False)  # it has its coordinator back: without, close() would not tell it
     reader.close()
     other.subscribe([topic])
@@ -85,13 +94,5 @@ def test_topics_configs_and_groups_are_kept(how, broker, admin, make_topic, name
         return name in [g.group_id for g in admin.list_consumer_groups().result(20).valid]
 
     wait_for(listed, "the group")
-
-    def committed():
-        try:
-            return reader.committed([TopicPartition(topic, 2)], 20)[0]
-        except KafkaException as error:  # it asked its former coordinator, and looks for the new one
-            assert error.args[0].code() == KafkaError.NOT_COORDINATOR
-            return None
-
-    commit = wait_for(committed, "the commit")
+    commit = committed(reader, topic, 2)
     assert (commit.offset, commit.metadata) == (0, "kept")
