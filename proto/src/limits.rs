@@ -73,9 +73,11 @@ pub const VOTER_SILENT_MS: u64 = 10_000;
 pub const ADMIN_CALL_WAIT_MS: u64 = 30_000;
 pub const ADMIN_ANSWER_BYTES: usize = 256 << 20;
 pub const ADMIN_LOOK_MS: u64 = 500;
-/// While no broker is reachable: its longest delay between retries, and the sum of delays after which it fails.
+/// While no broker is reachable, it fails after waiting for this many intervals of [`ADMIN_LOOK_MS`].
+pub const ADMIN_SILENT_LOOKS: usize = 120;
+/// Its longest delay between retries meanwhile, and that wait in total.
 pub const ADMIN_BACKOFF_MAX_MS: u64 = 2_000;
-pub const ADMIN_BACKOFF_TOTAL_MS: u64 = 60_000;
+pub const ADMIN_BACKOFF_TOTAL_MS: u64 = ADMIN_SILENT_LOOKS as u64 * ADMIN_LOOK_MS;
 /// Groups that move at a time where the controller moves them by itself.
 pub const GROUP_MOVES: usize = 4;
 /// Replication groups that a broker may be a member of; each costs about 1.3 MB and 8 tasks.
