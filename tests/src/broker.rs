@@ -326,7 +326,7 @@ impl Broker {
 
     /// Asserts that the broker closed its connections at shutdown instead of timing out on them.
     pub fn assert_drained(&self) {
-        let warning = "some connections did not take their answers in time";
+        let warning = "shutdown timed out while sending responses";
         assert!(!self.log().contains(warning), "{}", self.log_tail());
     }
 

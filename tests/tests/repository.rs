@@ -200,8 +200,12 @@ fn every_crate_has_its_arrows() {
 }
 
 /// The paths from the crate's root that a source file names by `crate::` or `super::`, as far as they are spelt out
-/// before any braces. `module` is the file's own path. An inline module's `super::` is taken for the file's.
+/// before any braces. `module` is the file's own path.
 fn imports(module: &[&str], source: &str) -> Vec<Vec<String>> {
+    if let Some((code, tests)) = source.split_once("mod tests {") {
+        let inner = [module, &["tests"]].concat();
+        return [imports(module, code), imports(&inner, tests)].concat();
+    }
     let code = source.lines().filter_map(|line| line.split("//").next());
     let is_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
     let words = code.flat_map(|line| line.split(|c| !is_path(c)));
@@ -211,8 +215,6 @@ fn imports(module: &[&str], source: &str) -> Vec<Vec<String>> {
             _ if parts.len() < 2 => return None,
             0 if parts[0] == "crate" => drop(parts.remove(0)),
             0 => return None,
-            // `use super::*` in the inline tests of a layer's mod.rs.
-            1 if module.len() == 1 && parts[1].is_empty() => return None,
             up => drop(parts.splice(
                 ..up,
                 module[..module.len().saturating_sub(up)].iter().copied(),
@@ -244,6 +246,7 @@ fn upward_imports_are_found() {
         ("use crate::sinks::context::{key, text};", true),
         ("let x = crate::cli::run();", false),
         ("use super::super::super::cli;", false),
+        ("mod tests { use super::super::build; }", true),
         ("use crate::{base, cli};", false),
         ("use crate::ReExported;", false),
         ("use super::super::webhook::keys;", false),

@@ -176,7 +176,7 @@ impl Server {
             .is_err()
         {
             tracing::warn!(
-                "shutdown timed out: some connections did not take their answers in time"
+                "shutdown timed out while sending responses; closing the remaining connections"
             );
         }
         if tokio::task::spawn_blocking(|| self.cleaner.stop())

@@ -22,7 +22,7 @@ const PREFIX: &str = "archive";
 const KEY: &str = "an audit key of more than 32 bytes, for tests";
 /// Offsets before this one are uploaded and in manifests.
 const UPLOADED: i64 = 10;
-/// The plan ends here, although `flush.size` allows one more record.
+/// The planned object ends before this offset.
 const PLANNED: i64 = 13;
 
 /// The stored configuration takes the server's address from the environment.
@@ -109,8 +109,8 @@ async fn a_plan_is_completed_and_the_audit_chain_continues() {
             assert_eq!(planned, "{\"n\":10}\n{\"n\":11}\n{\"n\":12}\n");
             let key = tempfile::NamedTempFile::new().expect("a file");
             std::fs::write(&key, KEY).expect("a file");
-            let key = key.path().to_str().expect("text");
-            let verified = verify(&seaweed.target(PREFIX), &seaweed, &["--key", key]);
+            let argument = format!("1={}", key.path().display());
+            let verified = verify(&seaweed.target(PREFIX), &seaweed, &["--key", &argument]);
             let row = verified.row(TOPIC, 0);
             let expected = (0, (0, end - 1), end as u64);
             assert_eq!(
