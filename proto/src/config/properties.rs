@@ -32,6 +32,8 @@ pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
     if text.len() > MAX_FILE_BYTES {
         return Err(PropertiesError::TooLarge(text.len()));
     }
+    // Windows editors write a byte order mark. Java takes it as a part of the first key, which is then not recognised.
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut properties = Vec::new();
     let mut lines = natural_lines(text).enumerate();
     while let Some((index, line)) = lines.next() {
@@ -146,6 +148,17 @@ mod tests {
     fn pairs(text: &str) -> Vec<(String, String)> {
         let entries = parse(text).unwrap();
         entries.into_iter().map(|p| (p.key, p.value)).collect()
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_ignored() {
+        for text in [
+            "security.protocol=SSL",
+            "# comment\r\nsecurity.protocol=SSL",
+        ] {
+            let expected = [("security.protocol".to_owned(), "SSL".to_owned())];
+            assert_eq!(pairs(&format!("\u{feff}{text}")), expected);
+        }
     }
 
     /// Expected values are what `java.util.Properties` makes of the same texts.
