@@ -10,15 +10,22 @@ layout, magic 2 (KIP-98).
 import dataclasses
 import socket
 import struct
+import time
 
 API_FETCH, API_METADATA, API_VERSIONS = 1, 3, 18
 CODECS = {0: "none", 1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd"}
 BATCH_HEADER = struct.Struct(">qiibIhiqqqhii")
 FETCH_BYTES_MAX = 64 * 1024 * 1024
+NOT_LEADER_OR_FOLLOWER = 6
+LEADER_WAIT_S = 20.0
 
 
 class WireError(Exception):
     """The broker did not answer, or answered with an error code."""
+
+
+class NoLeader(WireError):
+    """Leadership is moving; a client would try again."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -104,12 +111,26 @@ def leader_of(bootstrap, topic, partition):
         for _ in range(2):  # replicas, in-sync replicas
             at += 4 + 4 * struct.unpack_from(">i", body, at)[0]
         if index == partition:
+            if leader not in brokers:
+                raise NoLeader(f"{topic}-{partition} has no leader")
             return brokers[leader]
     raise WireError(f"{topic} has no partition {partition}")
 
 
 def batches(bootstrap, topic, partition=0, offset=0):
     """The headers of all batches that one Fetch v4 from `offset` returns."""
+    deadline, pause_s = time.monotonic() + LEADER_WAIT_S, 0.05
+    while True:
+        try:
+            return _fetch(bootstrap, topic, partition, offset)
+        except NoLeader:
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(pause_s)
+        pause_s = min(2 * pause_s, 1.0)
+
+
+def _fetch(bootstrap, topic, partition, offset):
     body = struct.pack(">iiiib", -1, 0, 0, FETCH_BYTES_MAX, 0)
     body += struct.pack(">i", 1) + _string(topic)
     body += struct.pack(">iiqi", 1, partition, offset, FETCH_BYTES_MAX)
@@ -118,7 +139,8 @@ def batches(bootstrap, topic, partition=0, offset=0):
     at += 2 + struct.unpack_from(">h", answer, at)[0] + 4  # name, partition count (one)
     _, error, _, _, aborted = struct.unpack_from(">ihqqi", answer, at)
     if error:
-        raise WireError(f"Fetch answered error {error} for {topic}-{partition}")
+        kind = NoLeader if error == NOT_LEADER_OR_FOLLOWER else WireError
+        raise kind(f"Fetch answered error {error} for {topic}-{partition}")
     at += 26 + 16 * max(aborted, 0)
     (size,) = struct.unpack_from(">i", answer, at)
     return list(_headers(answer[at + 4 : at + 4 + max(size, 0)]))

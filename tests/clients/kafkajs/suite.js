@@ -1,5 +1,6 @@
 'use strict'
 // All test files in one process, one test after the other: node suite.js
 
-for (const file of ['admin', 'consume', 'groups', 'produce']) require(`./${file}.test`)
+// groups comes last: it ends with broker restarts, after which leadership moves back for some seconds.
+for (const file of ['admin', 'consume', 'produce', 'groups']) require(`./${file}.test`)
 require('./support').closeWhenDone()
