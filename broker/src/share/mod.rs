@@ -16,6 +16,7 @@ pub mod store;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use ottla_coordinator::share::Rules;
 use ottla_proto::config::{ShareSettings, share_settings};
@@ -32,6 +33,9 @@ use partition::SharePartition;
 use sessions::Session;
 use store::StateStore;
 
+/// Any client can fetch a partition without stored state, so the warning is limited for the whole broker.
+const MISSING_STATE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
 pub struct ShareGroups {
     pub store: StateStore,
     metadata: Arc<Metadata>,
@@ -43,6 +47,7 @@ pub struct ShareGroups {
     partitions: Mutex<BTreeMap<partition::Key, Arc<SharePartition>>>,
     /// The origin of lock deadlines.
     started: Instant,
+    missing_state_logged_at: Mutex<Option<Instant>>,
     stopping: watch::Receiver<bool>,
 }
 
@@ -65,6 +70,7 @@ impl ShareGroups {
             sessions: Mutex::default(),
             partitions: Mutex::default(),
             started: Instant::now(),
+            missing_state_logged_at: Mutex::default(),
             stopping,
         })
     }
@@ -86,6 +92,20 @@ impl ShareGroups {
                 false => 1,
             },
             may_renew: settings.may_renew,
+        }
+    }
+
+    fn warn_of_missing_state(&self, (group_id, (topic_id, index)): &partition::Key) {
+        let mut logged_at = self.missing_state_logged_at.lock().expect("never poisoned");
+        if logged_at.is_none_or(|at| at.elapsed() >= MISSING_STATE_LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(
+                group_id = &**group_id,
+                %topic_id,
+                index,
+                "a share group has no stored state for a partition that it fetches, and gets no records from it. \
+                 If __share_group_state was deleted, restart the group's members"
+            );
         }
     }
 

@@ -424,6 +424,9 @@ impl SharePartition {
                     inner.wake_holders();
                     return Some(lease);
                 }
+                if opened == Err(Failure::Uninitialized) {
+                    self.groups.warn_of_missing_state(&self.key);
+                }
                 inner.phase = Phase::Opening(opened.err());
             }
             sleep(backoff.next_delay()).await;

@@ -197,7 +197,11 @@ impl StateStore {
     async fn send(&self, node: NodeId, call: ShareCall) -> Option<ShareAnswer> {
         let start = || {
             let (outbox, queued) = mpsc::channel(SHARE_CALL_QUEUE);
-            tokio::spawn(deliver(self.controllers.clone(), node, queued));
+            let controllers = self.controllers.clone();
+            tokio::spawn(deliver(queued, move |calls| {
+                let controllers = controllers.clone();
+                async move { controllers.share_calls(node, calls).await.ok() }
+            }));
             outbox
         };
         let outbox = self
@@ -214,7 +218,11 @@ impl StateStore {
 }
 
 /// Sends the calls for one broker in batches. The callers of a batch that fails get no answer.
-async fn deliver(controllers: Arc<Controllers>, node: NodeId, mut queued: mpsc::Receiver<Queued>) {
+async fn deliver<F>(mut queued: mpsc::Receiver<Queued>, send: impl Fn(ShareCalls) -> F)
+where
+    F: Future<Output = Option<ShareAnswers>> + Send + 'static,
+{
+    let backoff = Arc::new(Mutex::new(backoff()));
     let in_flight = Arc::new(Semaphore::new(SHARE_BATCHES_IN_FLIGHT));
     while let Some(first) = queued.recv().await {
         let permit = in_flight.clone().acquire_owned().await;
@@ -231,19 +239,61 @@ async fn deliver(controllers: Arc<Controllers>, node: NodeId, mut queued: mpsc::
                 break;
             }
         }
-        let controllers = controllers.clone();
+        let (sent, backoff) = (send(ShareCalls { calls }), backoff.clone());
         tokio::spawn(async move {
-            let reply = controllers.share_calls(node, ShareCalls { calls }).await;
-            let Ok(ShareAnswers { answers }) = reply else {
+            let Some(ShareAnswers { answers }) = sent.await else {
                 drop(replies);
                 // Holding the permit backs off from a broker that is down.
-                return sleep(Duration::from_millis(SHARE_RETRY_MAX_MS)).await;
+                let delay = backoff.lock().expect("never poisoned").next_delay();
+                return sleep(delay).await;
             };
+            backoff.lock().expect("never poisoned").reset();
             drop(permit);
             for (reply, answer) in replies.into_iter().zip(answers) {
                 // The caller may have timed out.
                 let _ = reply.send(answer);
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_backoff_after_failed_batches_grows_with_jitter_until_a_success() {
+        let (outbox, queued) = mpsc::channel(1);
+        tokio::spawn(deliver(queued, |batch: ShareCalls| async move {
+            let answers = vec![ShareAnswer::default()];
+            (batch.calls[0].group_id == "up").then_some(ShareAnswers { answers })
+        }));
+        // How many milliseconds a call takes.
+        let call = async |broker: &str| {
+            let (started, (reply, answer)) = (Instant::now(), oneshot::channel());
+            let (group_id, kind) = (broker.to_owned(), None);
+            let sent = outbox.send((ShareCall { group_id, kind }, reply)).await;
+            sent.expect("the task runs");
+            assert_eq!(answer.await.is_ok(), broker == "up");
+            started.elapsed().as_millis() as u64
+        };
+        for _ in 0..2 {
+            let mut waits = Vec::new();
+            for _ in 0..20 * SHARE_BATCHES_IN_FLIGHT {
+                waits.push(call("down").await);
+            }
+            let first = waits[SHARE_BATCHES_IN_FLIGHT];
+            assert!((1..=SHARE_RETRY_FIRST_MS + 1).contains(&first), "{waits:?}");
+            // Each slot is used once per backoff.
+            let late = waits.chunks(SHARE_BATCHES_IN_FLIGHT).skip(5);
+            let cycles: Vec<u64> = late.map(|cycle| cycle.iter().sum()).collect();
+            let mean = cycles.iter().sum::<u64>() / cycles.len() as u64;
+            assert!(mean > SHARE_RETRY_MAX_MS / 2, "{waits:?}");
+            assert!(BTreeSet::from_iter(cycles).len() > 2, "{waits:?}");
+            sleep(Duration::from_millis(2 * SHARE_RETRY_MAX_MS)).await;
+            call("up").await;
+        }
     }
 }

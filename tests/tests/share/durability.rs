@@ -51,6 +51,34 @@ async fn the_session_limit_is_reported() {
     assert_eq!(b.call(&request).await.error_code, 0);
 }
 
+#[tokio::test]
+async fn the_loss_of_the_state_topic_is_logged_once_and_a_new_member_continues() {
+    const WARNING: &str = "share group has no stored state";
+    let broker = Broker::start_with(SETTINGS).await;
+    let queue = Queue::new(broker.address, &[EARLIEST]).await;
+    queue.fill(&[2]).await;
+    let mut a = queue.join().await;
+    assert_eq!(a.receive(10).await, [(0, 1, 1)]);
+    assert!(!broker.log().contains(WARNING));
+    let deleted = queue
+        .leader()
+        .await
+        .delete_topic("__share_group_state")
+        .await;
+    deleted.expect("a deletion");
+    assert_ne!(a.acknowledge(&[(0, 1, ACCEPT)]).await, 0);
+    within(60, "the warning", async {
+        while !broker.log().contains(WARNING) {
+            assert_eq!(a.poll(10).await, []);
+        }
+    })
+    .await;
+    assert_eq!(a.poll(10).await, []);
+    a.leave().await;
+    assert_eq!(queue.join().await.receive(10).await, [(0, 1, 1)]);
+    assert_eq!(broker.log().matches(WARNING).count(), 1);
+}
+
 #[derive(Default)]
 struct History {
     /// Offsets for which an acceptance was sent, whatever the response.
