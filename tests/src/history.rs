@@ -102,6 +102,66 @@ pub enum Event {
         confirmed_at: Nanos,
     },
     Transaction(TxnEvent),
+    Share(ShareEvent),
+}
+
+/// What the members of the share group in `workload` did and saw. They read the transactional topic.
+#[derive(Debug, Clone, PartialEq)]
+pub enum ShareEvent {
+    Configured {
+        delivery_limit: i16,
+    },
+    Delivered(Delivered),
+    /// A fetch got no response, and may have acquired records.
+    FetchLost {
+        partition: i32,
+        asked_at: Nanos,
+    },
+    Acknowledged(Acknowledged),
+    /// The group's start offset after a last member had had time to accept all records.
+    Drained {
+        partition: i32,
+        start_offset: i64,
+        end_offset: i64,
+    },
+}
+
+/// The records that one fetch acquired in one partition.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Delivered {
+    pub member: u32,
+    pub partition: i32,
+    pub asked_at: Nanos,
+    pub answered_at: Nanos,
+    /// With their delivery counts.
+    pub records: Vec<(Seen, i16)>,
+}
+
+/// A member's verdicts on the delivery that it received at `received_at`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Acknowledged {
+    pub member: u32,
+    pub partition: i32,
+    pub received_at: Nanos,
+    pub sent_at: Nanos,
+    pub answered_at: Nanos,
+    /// NETWORK_EXCEPTION stands for a missing response.
+    pub code: i16,
+    pub offsets: Vec<(i64, Verdict)>,
+}
+
+/// An acknowledge type of the protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Accept = 1,
+    Release = 2,
+    Reject = 3,
+}
+
+impl Verdict {
+    pub fn finishes(self) -> bool {
+        self != Verdict::Release
+    }
 }
 
 /// A transaction's name. Its records and its offset carry it.

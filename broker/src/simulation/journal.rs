@@ -37,6 +37,8 @@ pub struct Counts {
     pub transactions: u64,
     /// Partitions that members of the KIP-848 group were given.
     pub assignments: u64,
+    /// Records that the share group accepted or rejected.
+    pub shared: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -49,6 +51,7 @@ impl std::ops::AddAssign for Counts {
         self.operations += other.operations;
         self.transactions += other.transactions;
         self.assignments += other.assignments;
+        self.shared += other.shared;
     }
 }
 
@@ -157,6 +160,7 @@ impl Journal {
         counts.generations = summary.generations;
         counts.transactions = summary.transactions_committed;
         counts.assignments = summary.assignments;
+        counts.shared = summary.shared_records;
         (violations, counts, std::mem::take(&mut written.lines))
     }
 }

@@ -42,7 +42,7 @@ use std::time::Duration;
 
 use ottla_proto::ids::NodeId;
 use ottla_tests::lies::Lie;
-use ottla_tests::workload::{self, Plan, Workload};
+use ottla_tests::workload::{self, Plan, ShareGroup, Workload};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -171,8 +171,9 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         let done = in_time(&world, recovered, &name, task).await;
         done.transpose().expect("a client does not panic");
     }
-    if let Some(running) = &mut workload {
-        let stopped = in_time(&world, recovered, "a transactional client", running.stop()).await;
+    if let Some((running, share_group)) = &mut workload {
+        let stop = futures_util::future::join(running.stop(), share_group.stop());
+        let stopped = in_time(&world, recovered, "a client of the workload", stop).await;
         workload = stopped.and(workload);
     }
     let mut producers = Vec::new();
@@ -193,7 +194,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     };
     if judge::settle(&world, deadline + SETTLE).await.is_ok() {
         expect_progress(&world, producers, positions).await;
-        if let Some(workload) = workload {
+        if let Some((workload, share_group)) = workload {
             let (name, deadline) = (
                 "a new member of the KIP-848 group",
                 Instant::now() + RECOVERY,
@@ -201,6 +202,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
             in_time(&world, deadline, name, workload.take_over_group()).await;
             // The transactions that were left open must time out, also on a clock that has jumped.
             workload.read_back(SETTLE).await;
+            share_group.drain(RECOVERY).await;
         }
     }
     finish(&world, Instant::now() + SETTLE).await;
@@ -210,12 +212,11 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     end(&world)
 }
 
-async fn start_workload(client: &mut Client, deadline: Instant) -> Option<Workload<Simulated>> {
+async fn start_workload(
+    client: &mut Client,
+    deadline: Instant,
+) -> Option<(Workload<Simulated>, ShareGroup<Simulated>)> {
     let world = client.world.clone();
-    if !clients::create_topic(client, TRANSACTIONAL_TOPIC, workload::PARTITIONS, deadline).await {
-        stuck(&world, "the transactional topic could not be created");
-        return None;
-    }
     let plan = Plan {
         topic: TRANSACTIONAL_TOPIC.to_owned(),
         seed: world.seed,
@@ -224,7 +225,12 @@ async fn start_workload(client: &mut Client, deadline: Instant) -> Option<Worklo
         leaves_open: true,
     };
     let connect = |name| Simulated::new(&world, name as NodeId);
-    Some(Workload::start(plan, connect))
+    let share_group = ShareGroup::start(&plan, connect).await;
+    if !clients::create_topic(client, TRANSACTIONAL_TOPIC, workload::PARTITIONS, deadline).await {
+        stuck(&world, "the transactional topic could not be created");
+        return None;
+    }
+    Some((Workload::start(plan, connect), share_group))
 }
 
 /// `None`, and a violation, if the client has not finished by the deadline.

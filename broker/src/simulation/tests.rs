@@ -32,6 +32,10 @@ const FAILED_ONCE: &[(u64, &str)] = &[
         "after a snapshot, a read of the aborted index waited for the group's next append",
     ),
     (
+        47,
+        "a coordinator with an overdue transaction reloaded in a busy loop after its Raft group had stopped",
+    ),
+    (
         65,
         "a replica that had left stayed for good: it knew of a change of members that was never committed",
     ),
@@ -171,6 +175,7 @@ fn written(outcome: &Outcome) -> String {
         operations,
         transactions,
         assignments,
+        shared,
     } = outcome.counts;
     let violations: Vec<_> = outcome
         .violations
@@ -178,7 +183,7 @@ fn written(outcome: &Outcome) -> String {
         .map(|v| v.to_string().replace('\n', "\t"))
         .collect();
     format!(
-        "{acknowledged} {commits} {elections} {crashes} {generations} {operations} {transactions} {assignments}\n{}\n{}\n{}",
+        "{acknowledged} {commits} {elections} {crashes} {generations} {operations} {transactions} {assignments} {shared}\n{}\n{}\n{}",
         violations.len(),
         violations.join("\n"),
         outcome.history
@@ -206,6 +211,7 @@ fn read(whole: String) -> Answer {
         operations: next(),
         transactions: next(),
         assignments: next(),
+        shared: next(),
     };
     let violations = lines.next().and_then(|n| n.parse().ok());
     let violations = lines.take(violations.expect("a number")).map(str::to_owned);
@@ -289,6 +295,7 @@ fn promises_are_kept() {
         all.operations,
         all.transactions / 5,
         all.assignments / 4,
+        all.shared / 10,
     ];
     for count in seen.into_iter().chain(done) {
         assert!(count >= seeds, "too little happened: {all:?}");

@@ -330,6 +330,17 @@ impl World {
                 "group.consumer.assignment.interval.ms={}",
                 self.seed % 3 * 200
             ),
+            "group.share.min.session.timeout.ms=2000".to_owned(),
+            "group.share.session.timeout.ms=2000".to_owned(),
+            "group.share.min.heartbeat.interval.ms=200".to_owned(),
+            "group.share.heartbeat.interval.ms=200".to_owned(),
+            "group.share.min.record.lock.duration.ms=1000".to_owned(),
+            format!("group.share.assignment.interval.ms={}", self.seed % 3 * 200),
+            "share.coordinator.state.topic.num.partitions=1".to_owned(),
+            format!(
+                "share.coordinator.state.topic.replication.factor={}",
+                self.voters
+            ),
             "transaction.state.log.num.partitions=1".to_owned(),
             format!("transaction.state.log.replication.factor={}", self.voters),
             "transaction.state.log.min.isr=1".to_owned(),

@@ -17,18 +17,24 @@
 //! | came-back | the last record of a key is what was last written to it: what was deleted or replaced does not come back |
 //! | failed-send | no producer is told what must not happen: a lost sequence, an unknown error |
 //! | failed-read | no reader is told what must not happen: an offset that was there is out of range |
-//! | aborted-read | a `read_committed` consumer gets no record of a transaction that its producer never asked to commit |
+//! | aborted-read | a `read_committed` consumer or share group gets no record of a transaction that its producer never asked to commit |
 //! | uncommitted-read | nor does it get a record before that request, or at or beyond the last stable offset |
 //! | torn-transaction | if any record or the offset of a transaction is visible, no read skips a record of it |
 //! | not-fenced | a request of a replaced epoch is refused: a delayed EndTxn cannot end the next transaction |
 //! | hanging-transaction | in the end, no partition has an open transaction and no group a pending offset |
 //! | offset-not-atomic | a stable offset is that of the last committed transaction that sent one |
 //! | double-ownership | two members of a KIP-848 group never own one partition at the same time |
+//! | lost-record | a share group accepts or rejects every committed record, or delivers it up to the limit |
+//! | redelivered | it gets no record again whose accept or reject was confirmed |
+//! | double-lock | it gets no record while a member holds its lock, as a later successful acknowledgement proves |
+//! | over-limit | no delivery count exceeds the limit |
+//! | stuck-share-group | in the end, its start offsets are at the ends of the partitions |
 //! | unexpected-error | the clients in `workload` get only errors that they can retry or that fencing explains |
 
 mod groups;
 mod keys;
 mod records;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -66,6 +72,11 @@ pub enum Rule {
     HangingTransaction,
     OffsetNotAtomic,
     DoubleOwnership,
+    LostRecord,
+    Redelivered,
+    DoubleLock,
+    OverLimit,
+    StuckShareGroup,
     UnexpectedError,
 }
 
@@ -96,6 +107,8 @@ pub struct Summary {
     pub transactions_aborted: u64,
     /// Partitions that members of KIP-848 groups were given.
     pub assignments: u64,
+    /// Confirmed accepts and rejects of the share group.
+    pub shared_records: u64,
 }
 
 /// Every broken promise, at most `MAX_VIOLATIONS` for each rule.
@@ -104,7 +117,8 @@ pub fn check(history: &History) -> (Summary, Vec<Violation>) {
     let mut summary = records::check(history, &mut found);
     groups::check(history, &mut summary, &mut found);
     groups::check_ownership(history, &mut summary, &mut found);
-    transactions::check(history, &mut summary, &mut found);
+    let transactions = transactions::check(history, &mut summary, &mut found);
+    shares::check(history, &transactions, &mut summary, &mut found);
     (summary, found.list)
 }
 

@@ -97,7 +97,8 @@ fn gather<'a>(
             | Event::CommitRead { .. }
             | Event::Owns { .. }
             | Event::Held { .. }
-            | Event::Transaction(_) => {}
+            | Event::Transaction(_)
+            | Event::Share(_) => {}
         }
     }
     partitions

@@ -5,9 +5,11 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
+use kafka_protocol::messages::share_fetch_response::PartitionData as SharedPartition;
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, EndTxnRequest, FetchRequest,
-    FetchResponse, OffsetFetchRequest, OffsetFetchResponse, ProduceRequest, RequestHeader,
+    FetchResponse, IncrementalAlterConfigsRequest, OffsetFetchRequest, OffsetFetchResponse,
+    ProduceRequest, RequestHeader, ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse,
     TxnOffsetCommitRequest,
 };
 use kafka_protocol::protocol::{Decodable, Request};
@@ -15,10 +17,11 @@ use kafka_protocol::protocol::{Decodable, Request};
 use super::member::HEARTBEAT;
 use super::reader::{FETCH, OFFSET_FETCH};
 use super::session::{Node, Transport};
+use super::share;
 use crate::batch::read_all;
 use crate::client::frame;
 use crate::frames::{decoded, encoded};
-use crate::history::{Event, Nanos};
+use crate::history::{Event, Nanos, Verdict};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
@@ -36,6 +39,18 @@ pub enum Bug {
     CommitsOffsetsAtOnce,
     /// Every member with an assignment also gets partition 0.
     AssignsTwice,
+    /// An accepted record of a share group becomes available again.
+    ForgetsAccepts,
+    /// A released record is finished.
+    DropsReleased,
+    /// A share fetch also gets the records that the previous one acquired.
+    IgnoresLocks,
+    /// Delivery counts are ten too high.
+    CountsTooHigh,
+    /// The share group's isolation level has no effect.
+    SharesUncommitted,
+    /// Share fetches acquire nothing in partition 0.
+    NeverShares,
 }
 
 #[derive(Default)]
@@ -44,6 +59,8 @@ struct Memory {
     epochs: BTreeMap<i64, i16>,
     /// The last offset sent for each group.
     offsets: BTreeMap<String, i64>,
+    /// What the last share fetch acquired.
+    acquired: Option<SharedPartition>,
 }
 
 #[derive(Clone)]
@@ -62,6 +79,18 @@ fn request<R: Request>(frame: &Bytes) -> Option<(i16, R)> {
     }
     RequestHeader::decode(&mut rest, R::header_version(version)).ok()?;
     Some((version, R::decode(&mut rest, version).ok()?))
+}
+
+/// Replaces an acknowledge type in a ShareAcknowledge request.
+fn change_verdicts(sent: &Bytes, from: Verdict, to: Verdict) -> Option<Bytes> {
+    let (version, mut acknowledge) = request::<ShareAcknowledgeRequest>(sent)?;
+    let partitions = acknowledge.topics.first_mut()?.partitions.iter_mut();
+    let batches = partitions.flat_map(|partition| &mut partition.acknowledgement_batches);
+    let types = batches.flat_map(|batch| &mut batch.acknowledge_types);
+    for one in types.filter(|one| **one == from as i8) {
+        *one = to as i8;
+    }
+    frame(version, 0, &acknowledge).ok()
 }
 
 impl<T> Faulty<T> {
@@ -98,6 +127,20 @@ impl<T> Faulty<T> {
                 memory.offsets.insert(commit.group_id.to_string(), offset);
                 None
             }
+            Bug::ForgetsAccepts => change_verdicts(sent, Verdict::Accept, Verdict::Release),
+            Bug::DropsReleased => change_verdicts(sent, Verdict::Release, Verdict::Accept),
+            Bug::SharesUncommitted => {
+                let (version, mut alter) = request::<IncrementalAlterConfigsRequest>(sent)?;
+                let configs = &mut alter.resources[0].configs;
+                configs.retain(|config| &*config.name != "share.isolation.level");
+                frame(version, 0, &alter).ok()
+            }
+            Bug::NeverShares => {
+                let (version, mut fetch) = request::<ShareFetchRequest>(sent)?;
+                let partitions = &mut fetch.topics.first_mut()?.partitions;
+                partitions.retain(|partition| partition.partition_index != 0);
+                frame(version, 0, &fetch).ok()
+            }
             _ => None,
         }
     }
@@ -122,6 +165,12 @@ impl<T> Faulty<T> {
                 topic.partitions.push(0);
                 encoded(id, &response, HEARTBEAT)
             }
+            Bug::IgnoresLocks | Bug::CountsTooHigh => {
+                request::<ShareFetchRequest>(sent).filter(|(_, fetch)| fetch.max_records > 0)?;
+                let (id, mut response) = decoded::<ShareFetchResponse>(received, share::VERSION)?;
+                self.change_acquired(&mut response.responses.first_mut()?.partitions);
+                encoded(id, &response, share::VERSION)
+            }
             _ => {
                 request::<FetchRequest>(sent)?;
                 let (id, mut response) = decoded::<FetchResponse>(received, FETCH)?;
@@ -129,6 +178,19 @@ impl<T> Faulty<T> {
                 encoded(id, &response, FETCH)
             }
         }
+    }
+
+    fn change_acquired(&self, partitions: &mut Vec<SharedPartition>) {
+        if self.bug == Bug::CountsTooHigh {
+            let ranges = partitions.iter_mut().flat_map(|p| &mut p.acquired_records);
+            return ranges.for_each(|range| range.delivery_count += 10);
+        }
+        let mut memory = self.memory.lock().expect("no holder panics");
+        let acquired = partitions.iter().find(|p| !p.acquired_records.is_empty());
+        let earlier = std::mem::replace(&mut memory.acquired, acquired.cloned());
+        let is_named = |index| partitions.iter().any(|p| p.partition_index == index);
+        let earlier = earlier.filter(|earlier| !is_named(earlier.partition_index));
+        partitions.extend(earlier);
     }
 
     fn change_fetched(&self, data: &mut PartitionData) -> Option<()> {

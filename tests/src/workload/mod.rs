@@ -1,11 +1,14 @@
-//! Transactional producers, `read_committed` consumers and members of a KIP-848 group. The same clients run over TCP,
-//! against Ottla or Apache Kafka, and in the broker's simulation, so they use only tokio's clock and seeded choices.
+//! Transactional producers, `read_committed` consumers, and members of a KIP-848 group and of a share group. The same
+//! clients run over TCP, against Ottla or Apache Kafka, and in the broker's simulation, so they use only tokio's clock
+//! and seeded choices.
 
 mod bugs;
+mod fetch_session;
 mod member;
 mod producer;
 mod reader;
 mod session;
+mod share;
 mod writer;
 
 use std::time::Duration;
@@ -15,9 +18,11 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use bugs::{Bug, Faulty};
+pub use fetch_session::FetchSession;
 pub use producer::{Producer, Versions};
 pub use reader::{READ_COMMITTED, delivered};
 pub use session::{Node, Session, Target, Tcp, Transport};
+pub use share::{SHARE_LOCK_MS, ShareGroup};
 
 use self::member::Member;
 use self::writer::Writer;

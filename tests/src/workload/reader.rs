@@ -8,6 +8,7 @@ use kafka_protocol::messages::{ApiKey, OffsetFetchRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::FetchSession;
 use super::session::{Session, Target, Transport};
 use crate::batch::{BatchError, Record, read_all};
 use crate::client::{FetchAsk, code, fetch_request, text};
@@ -45,6 +46,18 @@ impl<T: Transport> Session<T> {
     pub async fn fetch(&mut self, ask: FetchAsk<'_>, isolation: i8) -> (i16, PartitionData) {
         let target = Target::Leader(ask.topic.to_owned(), ask.partition);
         let request = fetch_request(&[ask]).with_isolation_level(isolation);
+        while let Some(mut session) = self.fetch_session.take() {
+            let request = session.request(request.clone());
+            let (code, response) = self.call(&target, FETCH, &request).await;
+            let data = match code {
+                0 => session.receive(request.session_epoch, response),
+                code => Some(PartitionData::default().with_error_code(code)),
+            };
+            self.fetch_session = Some(session);
+            if let Some(data) = data {
+                return (data.error_code, data);
+            }
+        }
         let (code, response) = self.call(&target, FETCH, &request).await;
         let mut partitions = response.responses.into_iter().flat_map(|t| t.partitions);
         (code, partitions.next().unwrap_or_default())
@@ -103,12 +116,14 @@ impl<T: Transport> Session<T> {
     }
 
     /// Follows a partition. Small fetches and backward seeks make responses begin and end inside transactions.
+    /// All partitions but the first are read in a fetch session.
     pub(super) async fn follow(
         mut self,
         topic: String,
         partition: i32,
         stop: watch::Receiver<bool>,
     ) {
+        self.fetch_session = (partition > 0).then(FetchSession::default);
         let mut offset = 0;
         while !*stop.borrow() {
             let mut ask = FetchAsk::of(&topic, partition, offset);

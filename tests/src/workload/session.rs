@@ -10,6 +10,7 @@ use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest, MetadataRequest, 
 use kafka_protocol::protocol::Request;
 use tokio::time::Instant;
 
+use super::FetchSession;
 use crate::batch::now_ms;
 use crate::client::{Connection, code, frame, text};
 use crate::error_table::{ErrorCodes, is_retried};
@@ -119,6 +120,8 @@ pub struct Session<T> {
     pub uncertain: u64,
     /// The client's name in the history.
     pub name: u32,
+    /// `None` sends full fetch requests.
+    pub(super) fetch_session: Option<FetchSession>,
     routes: BTreeMap<Target, Node>,
 }
 
@@ -129,6 +132,7 @@ impl<T: Transport> Session<T> {
             random: Random::new(seed ^ u64::from(name) << 32),
             uncertain: 0,
             name,
+            fetch_session: None,
             routes: BTreeMap::new(),
         }
     }
@@ -186,7 +190,7 @@ impl<T: Transport> Session<T> {
         Some(response)
     }
 
-    async fn exchange<R: Request>(
+    pub(super) async fn exchange<R: Request>(
         &mut self,
         node: &Node,
         version: i16,

@@ -16,6 +16,10 @@ const SETTINGS: &[(&str, &str)] = &[
     ("broker.session.timeout.ms", "6000"),
     ("group.consumer.min.session.timeout.ms", "6000"),
     ("group.consumer.session.timeout.ms", "6000"),
+    ("group.share.min.session.timeout.ms", "6000"),
+    ("group.share.session.timeout.ms", "6000"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    ("share.coordinator.state.topic.num.partitions", "2"),
     ("transaction.state.log.num.partitions", "2"),
     ("leader.imbalance.check.interval.seconds", "5"),
     ("log.cleaner.backoff.ms", "200"),
@@ -63,6 +67,10 @@ impl Hosts {
             ("default.replication.factor", &*replicas),
             ("offsets.topic.replication.factor", &*replicas),
             ("transaction.state.log.replication.factor", &*replicas),
+            (
+                "share.coordinator.state.topic.replication.factor",
+                &*replicas,
+            ),
         ];
         let mut cluster = Cluster::prepare_on(&network, &[SETTINGS, &factors].concat(), apart);
         let mut hosts = (Vec::new(), Vec::new());

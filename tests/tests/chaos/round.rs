@@ -10,7 +10,7 @@ use ottla_tests::keyed::{Keyed, KeyedStopped};
 use ottla_tests::load::{Load, Stopped};
 use ottla_tests::places::Places;
 use ottla_tests::random::Random;
-use ottla_tests::workload::{PARTITIONS, Plan, Tcp, Workload};
+use ottla_tests::workload::{PARTITIONS, Plan, ShareGroup, Tcp, Workload};
 
 use super::faults::{Fault, hold, one, torn};
 use super::hosts::Hosts;
@@ -26,6 +26,8 @@ const QUIET: Duration = Duration::from_secs(10);
 const TRANSACTIONAL_TOPIC: &str = "transactional";
 /// Shorter than many faults, so that requests are repeated while the first attempt is still under way.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the share group may take to finish its records at the end.
+const DRAIN: Duration = Duration::from_secs(60);
 const STEPS_MIN: u64 = 3;
 const STEPS_MAX: u64 = 6;
 
@@ -89,7 +91,7 @@ pub async fn run(mut hosts: Hosts, mut random: Random) {
     let compacted = Keyed::start(&places, "compacted", COMPACTED, &mut random).await;
     let expiring = Keyed::start(&places, "expiring", EXPIRING, &mut random).await;
     let recorder = Recorder::default();
-    let mut workload = start_workload(&places, &recorder, random.number()).await;
+    let (mut workload, mut share_group) = start_workload(&places, &recorder, random.number()).await;
     let began = Instant::now();
     progress(&mut load).await;
     if plan.is_empty() {
@@ -103,8 +105,13 @@ pub async fn run(mut hosts: Hosts, mut random: Random) {
     say(began, "every replica is in sync");
     progress(&mut load).await;
     drop(pace);
-    let (stopped, real, java, ()) =
-        tokio::join!(load.stop(), real.stop(), java.stop(), workload.stop());
+    let (stopped, real, java, (), ()) = tokio::join!(
+        load.stop(),
+        real.stop(),
+        java.stop(),
+        workload.stop(),
+        share_group.stop()
+    );
     workload.take_over_group().await;
     let keyed = [compacted.stop().await, expiring.stop().await];
     hosts.make_whole().await;
@@ -115,19 +122,17 @@ pub async fn run(mut hosts: Hosts, mut random: Random) {
         &[real, java],
         &keyed,
         &workload,
+        &share_group,
     )
     .await;
     println!("{:?}", checker::assert_kept(&recorder, TRANSACTIONAL_TOPIC));
 }
 
-async fn start_workload(places: &Places, recorder: &Recorder, seed: u64) -> Workload<Tcp> {
-    let topic = Topic {
-        name: TRANSACTIONAL_TOPIC,
-        partitions: PARTITIONS,
-        configs: &[],
-    };
-    let mut connection = places.any().await.expect("the broker is up");
-    connection.create_topic(topic).await.expect("a topic");
+async fn start_workload(
+    places: &Places,
+    recorder: &Recorder,
+    seed: u64,
+) -> (Workload<Tcp>, ShareGroup<Tcp>) {
     let plan = Plan {
         topic: TRANSACTIONAL_TOPIC.to_owned(),
         seed,
@@ -136,9 +141,16 @@ async fn start_workload(places: &Places, recorder: &Recorder, seed: u64) -> Work
         // One that began while a clock was ahead would outlast the round.
         leaves_open: false,
     };
-    Workload::start(plan, |_| {
-        Tcp::new(places.brokers(), REQUEST_TIMEOUT, recorder)
-    })
+    let connect = |_| Tcp::new(places.brokers(), REQUEST_TIMEOUT, recorder);
+    let share_group = ShareGroup::start(&plan, connect).await;
+    let topic = Topic {
+        name: TRANSACTIONAL_TOPIC,
+        partitions: PARTITIONS,
+        configs: &[],
+    };
+    let mut connection = places.any().await.expect("the broker is up");
+    connection.create_topic(topic).await.expect("a topic");
+    (Workload::start(plan, connect), share_group)
 }
 
 async fn apply(step: &Step, hosts: &mut Hosts, began: Instant) {
@@ -190,6 +202,7 @@ async fn judge(
     real: &[real::Stopped],
     keyed: &[KeyedStopped],
     workload: &Workload<Tcp>,
+    share_group: &ShareGroup<Tcp>,
 ) {
     match random.below(3) {
         0 => hosts.lose_power(&hosts.ids(), torn(random)).await,
@@ -201,6 +214,7 @@ async fn judge(
     stopped.assert_sequences_known().await;
     stopped.read_back().await;
     replicas::read_each(hosts, stopped, keyed, real, workload).await;
+    share_group.drain(DRAIN).await;
     for keyed in keyed {
         let (writes, starts) = keyed.assert_kept();
         println!("{writes} writes of keys, of which each log's start has passed {starts:?}");

@@ -6,6 +6,7 @@
 mod delivery;
 mod durability;
 mod groups;
+mod histories;
 mod member;
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;

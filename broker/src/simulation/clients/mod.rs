@@ -22,6 +22,7 @@ use ottla_proto::ids::NodeId;
 use ottla_tests::client::{self, text};
 use ottla_tests::error_table::{ErrorCodes, is_listed};
 use ottla_tests::random::Random;
+use ottla_tests::workload::FetchSession;
 use tokio::sync::oneshot;
 
 pub use member::{Member, read_commits};
@@ -38,6 +39,7 @@ pub const TOPIC: &str = "simulated";
 /// The topic of `ottla_tests::workload`.
 pub const TRANSACTIONAL_TOPIC: &str = "transactional";
 pub const STATE_TOPIC: &str = "__transaction_state";
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 pub const PARTITIONS: i32 = 3;
 const METADATA: i16 = 12;
 const FIND_COORDINATOR: i16 = 3;
@@ -54,6 +56,8 @@ pub struct Client {
     pub random: Random,
     connections: BTreeMap<NodeId, Connection>,
     correlation_id: i32,
+    /// By broker. `None` sends full fetch requests.
+    fetch_sessions: Option<BTreeMap<NodeId, FetchSession>>,
 }
 
 /// An answer that is waited for.
@@ -71,6 +75,7 @@ impl Client {
             random: Random::new(world.seed ^ (id as u64) << 32),
             connections: BTreeMap::new(),
             correlation_id: 0,
+            fetch_sessions: None,
         }
     }
 

@@ -16,7 +16,9 @@ use ottla_proto::ids::NodeId;
 use ottla_tests::client::code;
 use tokio::time::Instant;
 
-use super::{Client, PARTITIONS, STATE_TOPIC, TOPIC, TRANSACTIONAL_TOPIC, topic};
+use super::{
+    Client, PARTITIONS, SHARE_STATE_TOPIC, STATE_TOPIC, TOPIC, TRANSACTIONAL_TOPIC, topic,
+};
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::simulation::world::World;
 
@@ -134,10 +136,11 @@ impl Operator {
     /// Moves a partition, alone or with its group: to other replicas if there are any, else to another order. Now
     /// and then it is that of a coordinator, and now and then the move is cancelled.
     async fn reassign(&mut self) -> bool {
-        let (name, partition) = match self.client.random.below(8) {
+        let (name, partition) = match self.client.random.below(9) {
             0 | 1 => (OFFSETS_TOPIC, 0),
             2 => (STATE_TOPIC, 0),
             3 | 4 => (TRANSACTIONAL_TOPIC, self.any_partition()),
+            5 => (SHARE_STATE_TOPIC, 0),
             _ => (TOPIC, self.any_partition()),
         };
         let world = &self.client.world;

@@ -8,14 +8,39 @@ use ottla_proto::ids::NodeId;
 use ottla_tests::client::{FETCH, FetchAsk, code, fetch_request};
 use ottla_tests::history::{Event, Read};
 use ottla_tests::reader::decode;
+use ottla_tests::workload::FetchSession;
 use tokio::time::Instant;
 
-use super::{Client, TOPIC};
+use super::{Client, PARTITIONS, TOPIC};
 use crate::simulation::world::World;
 
 const MAX_WAIT_MS: i32 = 200;
 
 impl Client {
+    fn fetch_session(&mut self, broker: NodeId) -> Option<&mut FetchSession> {
+        Some(self.fetch_sessions.as_mut()?.entry(broker).or_default())
+    }
+
+    async fn fetch_partition(
+        &mut self,
+        broker: NodeId,
+        full: FetchRequest,
+    ) -> Option<PartitionData> {
+        let request = match self.fetch_session(broker) {
+            Some(session) => session.request(full),
+            None => full,
+        };
+        let response = self.ask(broker, FETCH, &request).await?;
+        match self.fetch_session(broker) {
+            Some(session) => session.receive(request.session_epoch, response),
+            None => response
+                .responses
+                .into_iter()
+                .flat_map(|t| t.partitions)
+                .next(),
+        }
+    }
+
     /// Fetches once, and tells the journal. `None`: nothing came of it, and whoever leads may be another.
     pub async fn fetch(&mut self, broker: NodeId, partition: i32, offset: i64) -> Option<Read> {
         let ask = FetchAsk {
@@ -24,12 +49,8 @@ impl Client {
             ..FetchAsk::of(TOPIC, partition, offset)
         };
         let asked_at = self.world.journal.now();
-        let answer = self
-            .ask::<FetchRequest>(broker, FETCH, &fetch_request(&[ask]))
-            .await?;
+        let data = self.fetch_partition(broker, fetch_request(&[ask])).await?;
         let answered_at = self.world.journal.now();
-        let mut partitions = answer.responses.into_iter().flat_map(|t| t.partitions);
-        let data: PartitionData = partitions.next()?;
         let reader = self.id as u32;
         match data.error_code {
             0 => {}
@@ -69,11 +90,11 @@ pub struct Reader {
 }
 
 impl Reader {
+    /// The reader of the last partition uses fetch sessions.
     pub fn new(world: &Arc<World>, id: NodeId, partition: i32) -> Reader {
-        Reader {
-            client: Client::new(world, id),
-            partition,
-        }
+        let mut client = Client::new(world, id);
+        client.fetch_sessions = (partition == PARTITIONS - 1).then(Default::default);
+        Reader { client, partition }
     }
 
     /// Follows the partition from its start. Now and then it asks whichever broker: one that does not lead must not

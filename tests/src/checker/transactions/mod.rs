@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Findings, Rule, Summary};
-use crate::history::{CommittedRead, Event, History, Id, Nanos, TxnEvent, TxnId};
+use crate::history::{CommittedRead, Event, History, Id, Nanos, Seen, ShareEvent, TxnEvent, TxnId};
 
 #[derive(Default)]
-struct Facts<'a> {
+pub(super) struct Facts<'a> {
     sent: BTreeSet<(i32, Id)>,
     /// The acknowledged record at each partition and offset.
     written: BTreeMap<(i32, i64), Id>,
@@ -23,7 +23,11 @@ struct Facts<'a> {
     reads: Vec<&'a CommittedRead>,
 }
 
-pub(super) fn check(history: &History, summary: &mut Summary, found: &mut Findings) {
+pub(super) fn check<'a>(
+    history: &'a History,
+    summary: &mut Summary,
+    found: &mut Findings,
+) -> Facts<'a> {
     let events = history.events.iter().filter_map(|event| match event {
         Event::Transaction(event) => Some(event),
         _ => None,
@@ -31,6 +35,13 @@ pub(super) fn check(history: &History, summary: &mut Summary, found: &mut Findin
     let mut facts = Facts::default();
     for event in events.clone() {
         facts.gather(event, summary, found);
+    }
+    for event in &history.events {
+        if let Event::Share(ShareEvent::Delivered(delivered)) = event {
+            for record in delivered.records.iter().filter_map(|(seen, _)| seen.id) {
+                facts.see(TxnId::of_record(record), delivered.answered_at);
+            }
+        }
     }
     let mut drained = BTreeSet::new();
     for event in events {
@@ -67,6 +78,7 @@ pub(super) fn check(history: &History, summary: &mut Summary, found: &mut Findin
         });
     }
     facts.check_last_stable_offsets(found);
+    facts
 }
 
 impl<'a> Facts<'a> {
@@ -139,30 +151,44 @@ impl<'a> Facts<'a> {
         }
     }
 
-    fn check_read(&self, read: &CommittedRead, found: &mut Findings) {
-        let partition = read.partition;
-        for seen in &read.records {
-            let what = || {
-                format!(
-                    "reader {} got {seen:?} from partition {partition}",
-                    read.reader
-                )
-            };
-            let Some(record) = seen.id.filter(|id| self.sent.contains(&(partition, *id))) else {
-                found.add(Rule::Foreign, what);
-                continue;
-            };
-            match self.commit_sent_at.get(&TxnId::of_record(record)) {
-                None => found.add(Rule::AbortedRead, what),
-                Some(at) if *at > read.answered_at || seen.offset >= read.last_stable_offset => {
-                    found.add(Rule::UncommittedRead, what);
-                }
-                // A producer commits only after every record is acknowledged.
-                Some(_) if self.written.get(&(partition, seen.offset)) != Some(&record) => {
-                    found.add(Rule::Duplicate, what);
-                }
-                Some(_) => {}
+    /// The partition and offset of each record of a committed transaction.
+    pub fn committed_offsets(&self) -> impl Iterator<Item = (i32, i64)> {
+        let is_committed = |record| self.committed_at.contains_key(&TxnId::of_record(record));
+        let written = self.written.iter();
+        written.filter_map(move |(at, record)| is_committed(*record).then_some(*at))
+    }
+
+    /// Checks a record that a `read_committed` client got. `response` is when it arrived, and its last stable offset.
+    pub fn check_record(
+        &self,
+        reader: u32,
+        partition: i32,
+        seen: &Seen,
+        response: (Nanos, i64),
+        found: &mut Findings,
+    ) {
+        let (answered_at, last_stable_offset) = response;
+        let what = || format!("reader {reader} got {seen:?} from partition {partition}");
+        let Some(record) = seen.id.filter(|id| self.sent.contains(&(partition, *id))) else {
+            return found.add(Rule::Foreign, what);
+        };
+        match self.commit_sent_at.get(&TxnId::of_record(record)) {
+            None => found.add(Rule::AbortedRead, what),
+            Some(at) if *at > answered_at || seen.offset >= last_stable_offset => {
+                found.add(Rule::UncommittedRead, what);
             }
+            // A producer commits only after every record is acknowledged.
+            Some(_) if self.written.get(&(partition, seen.offset)) != Some(&record) => {
+                found.add(Rule::Duplicate, what);
+            }
+            Some(_) => {}
+        }
+    }
+
+    fn check_read(&self, read: &CommittedRead, found: &mut Findings) {
+        let (partition, response) = (read.partition, (read.answered_at, read.last_stable_offset));
+        for seen in &read.records {
+            self.check_record(read.reader, partition, seen, response, found);
         }
         let seen: BTreeSet<i64> = read.records.iter().map(|seen| seen.offset).collect();
         let range = read.fetch_offset..read.next_offset;
