@@ -238,8 +238,11 @@ impl<S: Shard> Serving<S> {
                     }
                 }
                 Some(outcome) = self.appends.next() => {
+                    let has_stopped = matches!(outcome, Err(AppendError::Stopped));
                     if let Err(error) = self.appended(outcome) {
-                        return self.fail(error).await;
+                        let end = self.fail(error).await;
+                        // A stopped group can still lead. An overdue timer would fail again right after the reload.
+                        return if has_stopped { End::Later } else { end };
                     }
                 }
                 request = requests.recv(), if room && self.queued.is_empty() => match request {
