@@ -14,6 +14,7 @@ mod metadata;
 mod migrate;
 mod partitions;
 mod recover;
+mod security;
 mod server;
 mod share;
 #[cfg(test)]

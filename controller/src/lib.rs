@@ -18,11 +18,13 @@
 //! [`Image`]: ottla_proto::metadata::Image
 use ottla_proto::metadata::MetadataRecord;
 
+pub mod acls;
 pub mod alter_configs;
 mod assignment;
 pub mod balance;
 pub mod bootstrap;
 pub mod brokers;
+pub mod client_quotas;
 mod controller;
 pub mod create_partitions;
 pub mod create_topics;
@@ -40,6 +42,7 @@ mod racks;
 pub mod reassignments;
 mod refusal_log;
 mod refusals;
+pub mod scram;
 mod sessions;
 pub mod topic_name;
 

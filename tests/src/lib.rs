@@ -24,6 +24,7 @@ pub mod prometheus;
 pub mod proxy;
 pub mod random;
 pub mod reader;
+pub mod security;
 pub mod workload;
 
 use std::future::Future;

@@ -19,6 +19,7 @@ mod migrate;
 mod peers;
 mod protocol;
 mod recovery;
+mod security;
 mod share;
 mod space;
 mod telemetry;

@@ -12,7 +12,8 @@ const LINES_PER_FILE: usize = 600;
 const ARROWS: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("broker/wire", &[]),
-    ("broker/client", &["ottla-wire"]),
+    ("broker/security", &[]),
+    ("broker/client", &["ottla-wire", "ottla-security"]),
     ("broker/coordinator", &[]),
     ("broker/log", &["ottla-proto"]),
     (
@@ -26,7 +27,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("broker/connect", &["ottla-proto"]),
     (
         "broker/connect/worker",
-        &["ottla-client", "ottla-connect", "ottla-proto"],
+        &[
+            "ottla-client",
+            "ottla-connect",
+            "ottla-proto",
+            "ottla-security",
+        ],
     ),
     (
         "broker",
@@ -39,6 +45,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-coordinator",
             "ottla-wire",
             "ottla-client",
+            "ottla-security",
             "ottla-connect-worker",
             "ottla-simulation",
             "ottla-tests",
@@ -80,8 +87,8 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 const LAYERS: &[(&str, &str)] = &[
     (
         "broker/src",
-        "base metadata partitions cleanup controller_client coordinator transactions share bootstrap cluster kafka http \
-         server doctor recover migrate cli simulation",
+        "base metadata partitions cleanup controller_client coordinator transactions share security bootstrap cluster \
+         kafka http server doctor recover migrate cli simulation",
     ),
     (
         "broker/raft/src",

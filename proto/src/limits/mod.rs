@@ -9,6 +9,7 @@ mod placement;
 mod producers;
 mod reached;
 mod replication;
+mod security;
 mod share;
 mod storage;
 mod transactions;
@@ -20,6 +21,7 @@ pub use placement::*;
 pub use producers::*;
 pub use reached::{LIMIT_REACHED_METRIC, Limit};
 pub use replication::*;
+pub use security::*;
 pub use share::*;
 pub use storage::*;
 pub use transactions::*;
@@ -32,6 +34,7 @@ pub fn reachable() -> impl Iterator<Item = &'static Limit> {
         placement::REACHABLE,
         producers::REACHABLE,
         replication::REACHABLE,
+        security::REACHABLE,
         share::REACHABLE,
         storage::REACHABLE,
         transactions::REACHABLE,

@@ -1,0 +1,7 @@
+//! Applies the cluster's ACLs, credentials and quotas to connections, and records security events.
+
+pub mod audit;
+pub mod authorizer;
+pub mod credentials;
+pub mod listeners;
+pub mod quotas;

@@ -1,0 +1,12 @@
+//! TLS, logins, ACLs, quotas and the security audit log.
+
+mod acls;
+mod audit;
+mod http;
+mod listeners;
+mod logins;
+mod matrix;
+mod peers;
+mod quotas;
+mod rules;
+mod tls;
