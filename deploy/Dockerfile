@@ -19,7 +19,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
 
 FROM ${DEBIAN_IMAGE}
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates libssl3 libstdc++6 zlib1g \
+    && apt-get install -y --no-install-recommends ca-certificates libssl3 libstdc++6 openssl zlib1g \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 10001 ottla \
     && useradd --uid 10001 --gid 10001 --home-dir /var/lib/ottla --no-create-home --shell /usr/sbin/nologin ottla \

@@ -46,6 +46,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-wire",
             "ottla-client",
             "ottla-security",
+            "ottla-connect",
             "ottla-connect-worker",
             "ottla-simulation",
             "ottla-tests",

@@ -82,8 +82,40 @@ ports:
   external: 9094
   metrics: 9644
 
-# Brokers replicate over the client port by default (shared), so any client can act as a broker. With `dedicated`
-# they use a port of their own, which the NetworkPolicy opens to the nodes only. A new release can start with `dedicated`.
+# TLS, SCRAM logins and ACLs on all Kafka ports, and HTTPS with logins for the Connect REST API. See docs/security.md.
+security:
+  enabled: false
+  # A release that already runs in plaintext needs three upgrades: to prepare, to switch, and to done, where it stays.
+  migration: ""
+  # By default the chart creates a CA and certificates. That and generated passwords need `helm install` or `helm upgrade`;
+  # `helm template` and Argo CD would generate new ones each time.
+  tls:
+    # A cert-manager issuer that provides ca.crt, such as { name: my-ca, kind: ClusterIssuer }.
+    issuerRef: {}
+    # Or a Secret with tls.crt, tls.key and ca.crt.
+    existingSecret: ""
+    # More host names and IP addresses for the certificates.
+    extraHosts: []
+  # A Secret in place of the generated one, with node-password, node-alternate-password, admin-password, connect-password
+  # and rest-users.
+  existingSecret: ""
+  # SCRAM users and their ACLs. The password is generated into the Secret RELEASE-user-NAME, unless passwordSecret names one.
+  #   users:
+  #     payments:
+  #       passwordSecret: { name: my-secret, key: its-entry }
+  #       acls:
+  #         - { topic: payments, operations: [Read, Write] }
+  #         - { group: payments-, prefixed: true, operations: [Read] }
+  #     former: { deleted: true }
+  users: {}
+  # The topics that connectors may use. Workers also get their own topics and groups.
+  connectAcls:
+    - { topic: "*", operations: [Read, Write, Create, DescribeConfigs] }
+  # How long the job that applies the users waits for the brokers.
+  applyTimeoutSeconds: 1800
+
+# Brokers replicate over the client port by default (shared), so without `security` any client can act as a broker. With
+# `dedicated` they use a port of their own, which the NetworkPolicy opens to the nodes only. A new release can start with it.
 # An installed one needs three upgrades: to `add`, to `switch`, and to `dedicated`.
 interBroker:
   listener: shared
@@ -94,7 +126,7 @@ service:
   labels: {}
   annotations: {}
 
-# Access from outside Kubernetes, through one Service per broker. There is no TLS or authentication: anyone who can
+# Access from outside Kubernetes, through one Service per broker. Without `security`, anyone who can
 # reach these Services can read and write all data.
 externalAccess:
   enabled: false

@@ -22,7 +22,7 @@ import time
 
 from ports import free_ports
 
-from . import wire
+from . import security, wire
 
 READY_TIMEOUT_S = 90
 STOP_TIMEOUT_S = 60
@@ -92,13 +92,15 @@ def kafka_spec(state, jars, ports):
         "broker.heartbeat.interval.ms": "300",  # after kill -9, KRaft fences until the session ends
         "broker.session.timeout.ms": "1500",
     }
+    settings |= security.broker()
+    users = [word for user in security.SCRAM_USERS for word in ("--add-scram", user)] if security.folder() else []
     config = state / "server.properties"
     config.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
     java = ["java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
     cluster_id = "4L6g3nShT-eMCtK--X86sw"
     return {
         "serve": [*java, "kafka.Kafka", str(config)],
-        "format": [*java, "kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", str(config)],
+        "format": [*java, "kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", str(config), *users],
         "env": {"CLASSPATH": f"{jars}/*"},
     }
 

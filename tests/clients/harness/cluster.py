@@ -7,6 +7,7 @@ import shutil
 
 from ports import free_ports
 
+from . import security
 from .broker import SETTINGS, Broker
 
 NODES = (1, 2, 3)
@@ -38,7 +39,7 @@ class Cluster:
         """Fresh brokers with empty data folders, not yet started. They are the controllers, if no others are named."""
         shutil.rmtree(state, ignore_errors=True)
         cluster = cls(state)
-        cluster.binary, cluster.settings, cluster.racks = binary, CLUSTER_SETTINGS | (settings or {}), racks or {}
+        cluster.binary, cluster.settings, cluster.racks = binary, CLUSTER_SETTINGS | security.ottla() | (settings or {}), racks or {}
         ports = dict(zip(controllers or NODES, free_ports(len(controllers or NODES))))
         cluster.voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in ports.items())
         for node, port in ports.items():

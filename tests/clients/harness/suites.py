@@ -25,6 +25,9 @@ class Suite:
     shards: int = 1
     # Runs only when it is named, or with OTTLA_TEST_FULL=1.
     full: bool = False
+    # Whether it runs without --secure, and with it.
+    plaintext: bool = True
+    secure: bool = True
     # The jars of the Apache Kafka that --kafka starts.
     kafka_jars: Callable = cache.jars
 
@@ -110,15 +113,16 @@ def _kafka_3_9():
 
 # The longest start first.
 SUITES = [
-    Suite("cluster", 2400, _with_java_tools("cluster", limit_s=240), count_pytest, brokers=3, shards=4),
-    Suite("exactly-once", 1800, _exactly_once, count_pytest, full=True),
+    Suite("cluster", 2400, _with_java_tools("cluster", limit_s=240), count_pytest, brokers=3, shards=4, secure=False),
+    Suite("exactly-once", 1800, _exactly_once, count_pytest, full=True, secure=False),
     Suite("java", 480, _java, count_closing_line),
     Suite("librdkafka", 240, _pytest("librdkafka"), count_pytest, shards=2),
-    Suite("old-clients", 600, _old_clients, count_pytest, full=True, kafka_jars=_kafka_3_9),
+    Suite("old-clients", 600, _old_clients, count_pytest, full=True, secure=False, kafka_jars=_kafka_3_9),
     Suite("java-tools", 240, _with_java_tools("test_java_tools.py"), count_pytest),
     Suite("kafka-python", 240, _pytest("kafka_python"), count_pytest),
     Suite("kafkajs", 240, _kafkajs, count_closing_line),
     Suite("aiokafka", 240, _pytest("aiokafka_client"), count_pytest),
-    Suite("upstream-kafka-python", 300, _upstream_kafka_python, count_closing_line),
+    Suite("upstream-kafka-python", 300, _upstream_kafka_python, count_closing_line, secure=False),
+    Suite("security", 240, _with_java_tools("test_security.py"), count_pytest, plaintext=False),
     Suite("kcat", 60, _kcat, count_pytest),
 ]

@@ -12,7 +12,10 @@ import socket
 import struct
 import time
 
+from . import security
+
 API_FETCH, API_METADATA, API_VERSIONS = 1, 3, 18
+API_SASL_HANDSHAKE, API_SASL_AUTHENTICATE = 17, 36
 CODECS = {0: "none", 1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd"}
 BATCH_HEADER = struct.Struct(">qiibIhiqqqhii")
 FETCH_BYTES_MAX = 64 * 1024 * 1024
@@ -66,10 +69,27 @@ def call(bootstrap, api_key, version, body, timeout_s=10.0):
     """Sends one request with a v1 header and returns the response body after the correlation id."""
     host, port = bootstrap.rsplit(":", 1)
     with socket.create_connection((host, int(port)), timeout=timeout_s) as sock:
-        frame = struct.pack(">hhi", api_key, version, 7) + _string("client-suites") + body
-        sock.sendall(struct.pack(">i", len(frame)) + frame)
-        (length,) = struct.unpack(">i", _read_exactly(sock, 4))
-        payload = _read_exactly(sock, length)
+        if not (context := security.context()):
+            return _exchange(sock, api_key, version, body)
+        with context.wrap_socket(sock, server_hostname=host) as tls:
+            _exchange(tls, API_SASL_HANDSHAKE, 1, _string("SCRAM-SHA-256"))
+            security.log_in(lambda message: _authenticate(tls, message))
+            return _exchange(tls, api_key, version, body)
+
+
+def _authenticate(sock, message):
+    body = _exchange(sock, API_SASL_AUTHENTICATE, 0, struct.pack(">i", len(message)) + message)
+    error, text_bytes = struct.unpack_from(">hh", body)
+    if error:
+        raise WireError(f"SaslAuthenticate answered error {error}")
+    return body[8 + max(text_bytes, 0) :]
+
+
+def _exchange(sock, api_key, version, body):
+    frame = struct.pack(">hhi", api_key, version, 7) + _string("client-suites") + body
+    sock.sendall(struct.pack(">i", len(frame)) + frame)
+    (length,) = struct.unpack(">i", _read_exactly(sock, 4))
+    payload = _read_exactly(sock, length)
     (correlation,) = struct.unpack_from(">i", payload)
     if correlation != 7:
         raise WireError(f"correlation id {correlation}, sent 7")

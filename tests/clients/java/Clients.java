@@ -1,3 +1,5 @@
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -15,23 +17,35 @@ import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
+import org.apache.kafka.common.utils.Utils;
 
 /** Short forms for making and using Java clients. `settings` are pairs of key and value. */
 final class Clients {
     /** All brokers: after a restart of all of them a client may know but one, and from one address it would not find the others without it. */
     private static final String BOOTSTRAP = String.join(",", Suite.BROKERS);
 
-    static final Admin ADMIN = Admin.create(Map.of("bootstrap.servers", BOOTSTRAP));
+    static final Admin ADMIN = Admin.create(settings(Map.of()));
 
     private Clients() {}
 
     static Map<String, Object> settings(Map<String, Object> defaults, String... settings) {
         Map<String, Object> all = new HashMap<>(defaults);
         all.put("bootstrap.servers", BOOTSTRAP);
+        all.putAll(security());
         for (int i = 0; i < settings.length; i += 2) {
             all.put(settings[i], settings[i + 1]);
         }
         return all;
+    }
+
+    /** The TLS and SASL settings of `run --secure`. */
+    private static Map<String, String> security() {
+        String folder = System.getenv("OTTLA_SECURITY");
+        try {
+            return folder == null ? Map.of() : Utils.propsToStringMap(Utils.loadProps(folder + "/client.properties"));
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        }
     }
 
     static KafkaProducer<String, String> producer(String... settings) {

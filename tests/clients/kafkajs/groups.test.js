@@ -1,7 +1,7 @@
 'use strict'
 const assert = require('node:assert/strict')
 const { spawn } = require('node:child_process')
-const { bootstrap, broker, collect, makeTopic, scenario, waitFor } = require('./support')
+const { bootstrap, broker, collect, makeTopic, scenario, waitFor, security } = require('./support')
 
 // A member that notes its current assignment.
 async function join(make, groupId, topic, options = {}) {
@@ -35,7 +35,7 @@ scenario('a killed member is replaced after its session timeout', async ({ consu
   const topic = await makeTopic('killed', 2)
   const script = `
     const { Kafka } = require('kafkajs')
-    const consumer = new Kafka({ brokers: ['${bootstrap}'], logLevel: 0 }).consumer({ groupId: '${topic}', sessionTimeout: 2000, heartbeatInterval: 300 })
+    const consumer = new Kafka({ ...${JSON.stringify(security)}, brokers: ['${bootstrap}'], logLevel: 0 }).consumer({ groupId: '${topic}', sessionTimeout: 2000, heartbeatInterval: 300 })
     consumer.on(consumer.events.GROUP_JOIN, () => console.log('joined'))
     consumer.subscribe({ topics: ['${topic}'] }).then(() => consumer.run({ eachMessage: async () => {} }))`
   const child = spawn(process.execPath, ['-e', script], { stdio: ['ignore', 'pipe', 'ignore'] })

@@ -4,6 +4,7 @@
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
 const { randomBytes } = require('node:crypto')
+const { readFileSync } = require('node:fs')
 const path = require('node:path')
 const { test } = require('node:test')
 const { CompressionCodecs, CompressionTypes, Kafka, logLevel } = require('kafkajs')
@@ -46,14 +47,21 @@ const codecs = {
   zstd: CompressionTypes.ZSTD,
 }
 
+// See harness/security.py.
+const security = process.env.OTTLA_SECURITY && {
+  ssl: { ca: readFileSync(path.join(process.env.OTTLA_SECURITY, 'ca.pem'), 'utf8') },
+  sasl: { mechanism: 'scram-sha-512', username: 'suite', password: 'suite-secret' },
+}
+
 const kafka = new Kafka({
+  ...security,
   clientId: 'kafkajs-suite',
   brokers: [bootstrap],
   logLevel: logLevel.NOTHING,
   retry: { initialRetryTime: 50, maxRetryTime: 1000, retries: 20 },
 })
 // For what must fail: no retries, so that the first answer is the error.
-const impatient = new Kafka({ clientId: 'impatient', brokers: [bootstrap], logLevel: logLevel.NOTHING, retry: { retries: 0 } })
+const impatient = new Kafka({ ...security, clientId: 'impatient', brokers: [bootstrap], logLevel: logLevel.NOTHING, retry: { retries: 0 } })
 
 function unique(word) {
   return `kafkajs.${word}-${randomBytes(4).toString('hex')}`
@@ -165,6 +173,7 @@ function compressible(index) {
 }
 
 module.exports = {
+  security,
   bootstrap, broker, brokers, closeWhenDone, codecs, collect, compressible, impatient, kafka, makeTopic, rejected, replicationFactor, scenario,
   storedBatches, unique, waitFor,
 }

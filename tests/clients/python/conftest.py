@@ -12,9 +12,12 @@ import pytest
 
 sys.path.insert(0, os.environ["OTTLA_CLIENTS"])
 
-from harness import FULL, wire  # noqa: E402
+from harness import FULL, security, wire  # noqa: E402
 
 BOOTSTRAP = os.environ["OTTLA_BOOTSTRAP"]
+# How librdkafka connects, and kafka-python and aiokafka.
+LIBRDKAFKA = {"bootstrap.servers": BOOTSTRAP} | security.librdkafka()
+PYTHON = {"bootstrap_servers": BOOTSTRAP} | security.python()
 BROKERS = sorted(os.environ["OTTLA_BROKERS"].split(","))  # HOST:PORT of every broker
 REPLICAS = len(BROKERS)  # of the topics that tests make
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]

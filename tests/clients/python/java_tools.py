@@ -6,10 +6,11 @@ import os
 import subprocess
 
 import pytest
-from conftest import BOOTSTRAP
+from conftest import BOOTSTRAP, security
 
 TOOLS = "org.apache.kafka.tools."
 CLASSES = {
+    "acls": TOOLS + "AclCommand",
     "topics": TOOLS + "TopicCommand",
     "console-producer": TOOLS + "ConsoleProducer",
     "console-consumer": TOOLS + "consumer.ConsoleConsumer",
@@ -32,7 +33,7 @@ CLASSES = {
     "leader-election": TOOLS + "LeaderElectionCommand",
     "reassign-partitions": TOOLS + "reassign.ReassignPartitionsCommand",
 }
-SERVER = ("--bootstrap-server", BOOTSTRAP)
+SERVER = ("--bootstrap-server", BOOTSTRAP, *security.java_options())
 
 
 @pytest.fixture(scope="module")

@@ -3,15 +3,21 @@
 Prints "assigned" with its partitions at every assignment, and one line per message.
 """
 
+import os
 import sys
 
 from confluent_kafka import Consumer
+
+sys.path.insert(0, os.environ["OTTLA_CLIENTS"])
+
+from harness import security  # noqa: E402
 
 
 def main():
     bootstrap, group, topic = sys.argv[1:]
     consumer = Consumer(
         {
+            **security.librdkafka(),
             "bootstrap.servers": bootstrap,
             "group.id": group,
             "session.timeout.ms": 2000,

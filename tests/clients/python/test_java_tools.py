@@ -6,7 +6,7 @@ import re
 
 import pytest
 from confluent_kafka import Consumer, Producer
-from conftest import BOOTSTRAP, BROKERS, REPLICAS, wait_for
+from conftest import BROKERS, LIBRDKAFKA, REPLICAS, wait_for
 from java_tools import SERVER, in_its_own_jvm, kafka
 
 FIXTURES = (kafka,)
@@ -150,7 +150,7 @@ def test_consumer_groups_with_the_consumer_protocol(kafka, filled):
         return kafka("consumer-groups", *SERVER, *arguments)
 
     settings = {"group.id": filled, "group.protocol": "consumer", "auto.offset.reset": "earliest", "log_level": 0}
-    with contextlib.closing(Consumer(settings | {"bootstrap.servers": BOOTSTRAP, "enable.auto.commit": False})) as member:
+    with contextlib.closing(Consumer(settings | {**LIBRDKAFKA, "enable.auto.commit": False})) as member:
         member.subscribe([filled])
         member.commit(wait_for(lambda: member.poll(0.1), "a record"), asynchronous=False)
         assert group_rows(kafka, filled) == {0: ("1", "10", "9")}
@@ -174,7 +174,7 @@ def test_features(kafka):
 def open_transaction(make_topic):
     """A topic with a committed record at offset 0 and an open transaction at offset 2. Its name is the transactional id."""
     topic = make_topic()
-    producer = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": topic, "retry.backoff.ms": 20, "log_level": 0})
+    producer = Producer({**LIBRDKAFKA, "transactional.id": topic, "retry.backoff.ms": 20, "log_level": 0})
     producer.init_transactions(40)
     producer.list_topics(topic, 20)
     for value, end in (("committed", producer.commit_transaction), ("open", producer.flush)):

@@ -1,4 +1,4 @@
-"""Clients with their defaults: client.py BOOTSTRAP TOPIC PAUSE_S. Produces and consumes until a line comes on standard
+"""Clients with their defaults: client.py BOOTSTRAP TOPIC PAUSE_S SECURITY_JSON. Produces and consumes until a line comes on standard
 input, then says as JSON what an application was shown: errors, what was acknowledged, what was read.
 """
 
@@ -14,7 +14,8 @@ FIRST = 100
 
 
 def main():
-    bootstrap, topic, pause_s = sys.argv[1:]
+    bootstrap, topic, pause_s, security = sys.argv[1:]
+    access = {"bootstrap.servers": bootstrap} | json.loads(security)
     ended = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.readline(), ended.set()), daemon=True).start()
     errors, acknowledged, read = [], {}, set()
@@ -25,8 +26,8 @@ def main():
         else:
             acknowledged[message.value().decode()] = (message.partition(), message.offset())
 
-    producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "linger.ms": 0})
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "fraud", "auto.offset.reset": "earliest"})
+    producer = Producer({**access, "enable.idempotence": True, "linger.ms": 0})
+    consumer = Consumer({**access, "group.id": "fraud", "auto.offset.reset": "earliest"})
     consumer.subscribe([topic])
 
     def take(wait_s):
@@ -52,7 +53,7 @@ def main():
     while len(read) < len(acknowledged) and time.monotonic() < deadline:
         take(0.1)
     consumer.close()
-    in_log = stored(bootstrap, topic)
+    in_log = stored(access, topic)
     print(json.dumps({
         "errors": errors,
         "sent": sent,
@@ -65,9 +66,9 @@ def main():
     }))
 
 
-def stored(bootstrap, topic):
+def stored(access, topic):
     """Every record of the topic, once: where it is. A record that is there twice has a second name."""
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "audit", "enable.partition.eof": True})
+    consumer = Consumer({**access, "group.id": "audit", "enable.partition.eof": True})
     partitions = consumer.list_topics(topic).topics[topic].partitions
     consumer.assign([TopicPartition(topic, partition, 0) for partition in partitions])
     found, ends = {}, set()

@@ -173,8 +173,8 @@ class Cluster:
 class Load:
     """A producer and a consumer group of confluent-kafka, in a process on the clients' host."""
 
-    def __init__(self, hosts, bootstrap, topic):
-        command = hosts.clients.within(sys.executable, "-B", str(CLIENT), bootstrap, topic, str(PAUSE_S))
+    def __init__(self, hosts, bootstrap, topic, security=None):
+        command = hosts.clients.within(sys.executable, "-B", str(CLIENT), bootstrap, topic, str(PAUSE_S), json.dumps(security or {}))
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
         self.process = subprocess.Popen(command, **pipes)
         assert self.process.stdout.readline() == "both work\n", self.process.communicate()

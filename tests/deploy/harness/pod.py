@@ -22,8 +22,8 @@ from harness import machine, tools
 CONTAINER = pathlib.Path(__file__).with_name("container.py")
 CONFIG, DATA = "/etc/ottla", "/var/lib/ottla"
 PROBE_TIMEOUT_S = 60
-# What the hooks' scripts may use besides `ottla`. Every Debian image has them.
-SCRIPT_TOOLS = ("bash", "cat", "sleep", "timeout")
+# What the hooks' scripts may use besides `ottla`. The image has them.
+SCRIPT_TOOLS = ("bash", "cat", "openssl", "sleep", "timeout")
 
 
 class PodError(Exception):
@@ -147,7 +147,8 @@ class Pod:
             texts = self.config_maps[config_map["name"]]
             return {item["path"]: texts[item["key"]] for item in config_map["items"]} if "items" in config_map else texts
         if secret := source.get("secret"):
-            return {key: text for (name, key), text in self.secrets.items() if name == secret["secretName"]}
+            texts = {key: text for (name, key), text in self.secrets.items() if name == secret["secretName"]}
+            return {item["path"]: texts[item["key"]] for item in secret["items"]} if "items" in secret else texts
         return None
 
     def update(self, config_maps):
@@ -214,10 +215,11 @@ class Pod:
         """A command line that runs in the pod's network."""
         return self.network.within(*command) if self.network else [*command]
 
-    def get(self, path, port="metrics", timeout_s=5, host="127.0.0.1"):
+    def get(self, path, port="metrics", timeout_s=5, host="127.0.0.1", scheme="http"):
         """(status, body); raises OSError if nobody answers."""
-        url = f"http://{host}:{self.ports[port]}{path}"
-        options = ["--silent", "--show-error", "--globoff", "--noproxy", "*", "--max-time", str(timeout_s)]
+        url = f"{scheme}://{host}:{self.ports[port]}{path}"
+        # The kubelet does not verify certificates either.
+        options = ["--insecure", "--silent", "--show-error", "--globoff", "--noproxy", "*", "--max-time", str(timeout_s)]
         done = subprocess.run(self.within("curl", *options, "--write-out", "\n%{http_code}", url), capture_output=True, text=True)
         if done.returncode:
             raise OSError(done.stderr)
@@ -229,7 +231,7 @@ class Pod:
         probe = self.container[which]
         http = probe["httpGet"]
         try:
-            status, _ = self.get(http["path"], http["port"], probe["timeoutSeconds"])
+            status, _ = self.get(http["path"], http["port"], probe["timeoutSeconds"], scheme=http.get("scheme", "http"))
         except OSError:
             return False
         return 200 <= status < 400

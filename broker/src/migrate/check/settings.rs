@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_proto::config::definitions::broker::{self, Recognised};
 use ottla_proto::config::definitions::{Effect, topic};
 use ottla_proto::config::{ConfigProblem, ServerConfig, Support, topic_setting_support};
+use ottla_security::sasl::Mechanism;
 
 use crate::migrate::report::Finding;
 use crate::migrate::topics::{AFTER_THE_COPY, Origin, Settings, must_follow_the_copy, value};
@@ -172,6 +173,12 @@ fn of_broker(key: &str, value: &str) -> Verdict {
             "Leave it out of Ottla's configuration, and check what depends on it.",
         );
     }
+    if let Some(missing) = missing_mechanisms(key, value) {
+        return differs(
+            format!("{key}={value}, but Ottla does not support {missing}"),
+            "Move these clients to SCRAM, OAUTHBEARER or client certificates; see docs/migration.md.",
+        );
+    }
     let late = after_the_copy(key, value);
     if let (TIMESTAMP_DIFFERENCE, Some(action)) = (key, &late) {
         return differs(format!("{key}={value} has no effect on Ottla"), action);
@@ -207,11 +214,22 @@ fn protocols(settings: &Settings) -> Vec<String> {
 }
 
 fn listener(protocol: &str) -> Option<Finding> {
-    refusal("listeners", &format!("{protocol}://127.0.0.1:9092"))?;
-    let message = format!("the source has a {protocol} listener, which Ottla does not support");
-    Some(Finding::difference("listener", message).with("protocol", protocol).action(
-        "Give clients security.protocol=PLAINTEXT, and restrict access to Ottla at the network level.",
-    ))
+    let message = format!("the source has a {protocol} listener, but Ottla's default is PLAINTEXT");
+    let finding = Finding::difference("listener", message).with("protocol", protocol);
+    (protocol != "PLAINTEXT").then(|| {
+        finding.action(
+            "Configure one with a certificate that the clients trust; see docs/security.md.",
+        )
+    })
+}
+
+/// The enabled SASL mechanisms that Ottla lacks, if `key` lists any.
+fn missing_mechanisms(key: &str, value: &str) -> Option<String> {
+    let names = value.split(',').map(str::trim);
+    let missing: Vec<_> = names
+        .filter(|name| !name.is_empty() && Mechanism::from_name(name).is_none())
+        .collect();
+    (key.ends_with("sasl.enabled.mechanisms") && !missing.is_empty()).then(|| missing.join(", "))
 }
 
 #[cfg(test)]
@@ -254,6 +272,11 @@ mod tests {
                 ("num.io.threads", "64", Origin::Broker),
                 ("num.partitions", "12", Origin::Broker),
                 ("authorizer.class.name", "Authorizer", Origin::Broker),
+                (
+                    "sasl.enabled.mechanisms",
+                    "PLAIN, AWS_MSK_IAM",
+                    Origin::Broker,
+                ),
                 ("ssl.key.password", "hunter2", Origin::Broker),
                 ("listeners", "A://:1,B://:2", Origin::Broker),
                 (
@@ -268,8 +291,9 @@ mod tests {
             "flush.ms=5 is stored but has no effect",
             "vendor.key=1 is refused",
             "topics inherit retention.ms=-1",
-            "authorizer.class.name=Authorizer: not supported",
+            "authorizer.class.name=Authorizer",
             "num.partitions=12, but Ottla's default is 1",
+            "does not support AWS_MSK_IAM",
             "ssl.key.password=[hidden]",
             "(keys: num.io.threads)",
             "a SASL_SSL listener",

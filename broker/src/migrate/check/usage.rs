@@ -1,10 +1,10 @@
-//! Finds the Kafka features that a cluster uses and whose APIs are missing from Ottla's API table.
+//! Finds the Kafka features that a cluster uses and that Ottla lacks, and the state that MirrorMaker does not copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
+    ApiVersionsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
     DescribeUserScramCredentialsRequest,
 };
 
@@ -109,11 +109,11 @@ async fn acls(source: &Cluster) -> Found {
     let resources = response.await?.resources;
     let acls = || resources.iter().flat_map(|resource| &resource.acls);
     let message = format!(
-        "the source has {}, but Ottla has no authorization: every client may do everything",
+        "the source has {}, which Ottla needs too",
         counted(acls().count() as u64, "ACL")
     );
     let finding = Finding::difference("acls", message)
-        .action("Restrict access at the network level, and set sync.topic.acls.enabled=false in MirrorMaker.");
+        .action("Turn on the authorizer, and create them with kafka-acls.sh or `ottla access apply`; see docs/migration.md.");
     if_any(
         finding,
         "principals",
@@ -122,23 +122,17 @@ async fn acls(source: &Cluster) -> Found {
 }
 
 async fn scram_users(source: &Cluster) -> Found {
-    if is_served(ApiKey::AlterUserScramCredentials as i16) {
-        return Ok(None);
-    }
     // Both an empty list and null mean all users. With null, a user without permission gets no response from Kafka.
     let request = DescribeUserScramCredentialsRequest::default().with_users(Some(Vec::new()));
     let response = source.ask(0..=0, &request, |r| r.error_code).await?;
     let users = response.results.iter().map(|each| each.user.to_string());
-    let finding = Finding::difference("scram_users", "Ottla does not authenticate clients").action(
-        "Remove the SASL settings from these clients, and restrict access at the network level.",
+    let finding = Finding::difference("scram_users", "SCRAM passwords cannot be read from the source").action(
+        "Create these users on Ottla with the same passwords, with kafka-configs.sh or `ottla access apply`.",
     );
     if_any(finding, "users", users.collect())
 }
 
 async fn quotas(source: &Cluster) -> Found {
-    if is_served(ApiKey::AlterClientQuotas as i16) {
-        return Ok(None);
-    }
     let request = DescribeClientQuotasRequest::default();
     let response = source.ask(0..=0, &request, |r| r.error_code).await?;
     let mut entities = BTreeSet::new();
@@ -149,8 +143,8 @@ async fn quotas(source: &Cluster) -> Found {
         });
         entities.insert(parts.collect::<Vec<_>>().join("/"));
     }
-    let finding = Finding::difference("quotas", "Ottla does not throttle clients")
-        .action("Limit the rate in these clients if others depend on it.");
+    let finding = Finding::difference("quotas", "client quotas are not copied")
+        .action("Set them on Ottla with kafka-configs.sh.");
     if_any(finding, "entities", entities)
 }
 

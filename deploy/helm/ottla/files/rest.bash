@@ -3,10 +3,27 @@ set -euo pipefail
 # Content-Length counts bytes.
 export LC_ALL=C
 
+# A secured release mounts the REST API's users. The first one is used, over HTTPS.
+users=/etc/ottla-rest/users
+
+request() {
+  printf '%s %s HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: %d\r\n' "$1" "$2" "${#3}"
+  printf '%s\r\n%s' "${4-}" "$3"
+}
+
 exchange() {
-  exec 3<> "/dev/tcp/$REST_HOST/$REST_PORT" || return
-  printf '%s %s HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s' "$1" "$2" "${#3}" "$3" >&3
-  timeout 30 cat <&3
+  if [[ -f $users ]]; then
+    local user password login
+    IFS='=' read -r user password < "$users" || true
+    login=$(printf '%s:%s' "$user" "${password%$'\r'}" | openssl base64 -A)
+    request "$@" "Authorization: Basic $login"$'\r\n' |
+      timeout 30 openssl s_client -quiet -verify_quiet -connect "$REST_HOST:$REST_PORT" \
+        -CAfile /etc/ottla-tls/ca.crt -verify_hostname "$REST_HOST" -verify_return_error
+  else
+    exec 3<> "/dev/tcp/$REST_HOST/$REST_PORT" || return
+    request "$@" >&3
+    timeout 30 cat <&3
+  fi
 }
 
 # rest METHOD PATH [BODY]: sets $status and $body, and succeeds if the status is 2xx.

@@ -47,6 +47,7 @@
 {{- range concat (.Values.extraVolumes | default list) (.Values.controllers.extraVolumes | default list) }}
 {{- if eq .name "data" }}{{ fail "extraVolumes: the chart already uses the name \"data\"" }}{{ end }}
 {{- end }}
+{{- include "ottla.check.security" . }}
 {{- include "ottla.check.installed" . }}
 {{- end -}}
 

@@ -15,6 +15,7 @@ log.dirs: persistence
 broker.rack: rack.podLabel
 ottla.metrics.listener: listenAddress and ports.metrics
 ottla.shutdown.wait.ms: shutdown.waitSeconds
+ottla.security.migration: security.migration
 ottla.memory.bytes: resources.limits.memory and memory.budgetPercent
 {{- end -}}
 
@@ -94,13 +95,16 @@ interBroker unset. */}}
 {{- if and (include "ottla.ephemeral" $root) (not (hasKey $config "ottla.storage.accept.loss")) -}}
 {{- $_ := set $config "ottla.storage.accept.loss" true -}}
 {{- end -}}
+{{- include "ottla.security.config" (dict "root" $root "config" $config) -}}
+{{- $client := include "ottla.clientListener" $root -}}
+{{- $protocol := ternary "PLAINTEXT" "SASL_SSL" (eq (include "ottla.security.stage" $root) "off") -}}
 {{- $isBroker := ne .part "controller" -}}
 {{- $isController := or (not $isBroker) (lt (int .index) (include "ottla.combined" $root | int)) -}}
 {{- $listeners := list -}}
 {{- $advertised := list -}}
 {{- if $isBroker -}}
-{{- $listeners = append $listeners (printf "PLAINTEXT://%s:%d" $values.listenAddress (int $values.ports.kafka)) -}}
-{{- $advertised = append $advertised (printf "PLAINTEXT://%s:%d" (include "ottla.host" .) (int $values.ports.kafka)) -}}
+{{- $listeners = append $listeners (printf "%s://%s:%d" $client $values.listenAddress (int $values.ports.kafka)) -}}
+{{- $advertised = append $advertised (printf "%s://%s:%d" $client (include "ottla.host" .) (int $values.ports.kafka)) -}}
 {{- end -}}
 {{- $stage := include "ottla.interBroker.stage" $root | int -}}
 {{- if and $isBroker $stage -}}
@@ -123,14 +127,14 @@ listeners={{ join "," $listeners }}
 {{- with $advertised }}
 advertised.listeners={{ join "," . }}
 {{- end }}
-listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT{{ if $values.externalAccess.enabled }},EXTERNAL:PLAINTEXT{{ end }}{{ if $stage }},INTERNAL:PLAINTEXT{{ end }}
+listener.security.protocol.map={{ $client }}:{{ $protocol }},CONTROLLER:{{ $protocol }}{{ if $values.externalAccess.enabled }},EXTERNAL:{{ $protocol }}{{ end }}{{ if $stage }},INTERNAL:{{ $protocol }}{{ end }}
 {{- if ge $stage 2 }}
 inter.broker.listener.name=INTERNAL
-{{- else if $isBroker }}
-inter.broker.listener.name=PLAINTEXT
+{{- else if or $isBroker (ne $protocol "PLAINTEXT") }}
+inter.broker.listener.name={{ $client }}
 {{- end }}
 {{- if and $isBroker (has $stage (list 1 2)) }}
-ottla.peer.extra.listeners=PLAINTEXT,INTERNAL
+ottla.peer.extra.listeners={{ $client }},INTERNAL
 {{- end }}
 ottla.shutdown.wait.ms={{ mul $values.shutdown.waitSeconds 1000 }}
 log.dirs=/var/lib/ottla

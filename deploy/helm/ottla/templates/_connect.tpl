@@ -36,11 +36,31 @@ config.providers.{{ . }}.param.allowed.paths: /etc/ottla-connect/secrets
 {{- end }}
 {{- end -}}
 
+{{- define "ottla.connect.scheme" -}}
+{{- if (include "ottla.security" . | fromJson).logsIn }}https{{ else }}http{{ end -}}
+{{- end -}}
+
+{{/* The settings of a secured worker that connect.config can override. */}}
+{{- define "ottla.connect.security" -}}
+{{ include "ottla.security.client" "ottla-connect" }}
+{{ include "ottla.security.stores" "listeners.https." }}
+{{- /* Workers forward requests to pod addresses, which no certificate lists. */}}
+listeners.https.ssl.endpoint.identification.algorithm: ""
+ottla.rest.password.file: /etc/ottla-rest/users
+{{- end -}}
+
+{{/* The volume with the users of the REST API, as JSON. */}}
+{{- define "ottla.connect.restUsers" -}}
+{{- $secret := dict "secretName" (include "ottla.security" . | fromJson).passwords "items" (list (dict "key" "rest-users" "path" "users")) -}}
+{{- dict "name" "rest-users" "secret" $secret | toJson -}}
+{{- end -}}
+
 {{- define "ottla.connect.worker" -}}
 {{- $limit := dig "limits" "memory" "" .Values.connect.resources | required "connect.resources.limits.memory: half of it is for open objects" -}}
 {{- $config := dict -}}
+{{- $security := include "ottla.security" . | fromJson -}}
 bootstrap.servers={{ include "ottla.bootstrap" . }}
-listeners=http://{{ .Values.listenAddress }}:{{ int .Values.connect.port }}
+listeners={{ include "ottla.connect.scheme" . }}://{{ .Values.listenAddress }}:{{ int .Values.connect.port }}
 ottla.metrics.listener={{ .Values.listenAddress }}:{{ int .Values.ports.metrics }}
 {{- if include "ottla.connect.distributed" . }}
 {{- $config = include "ottla.connect.defaults" . | fromYaml }}
@@ -51,6 +71,7 @@ ottla.connect.spool.dir=/var/lib/ottla-connect/spool
 {{- /* A pod whose volume is larger than its limit is evicted. */}}
 ottla.connect.spool.bytes={{ include "ottla.share" (dict "of" .Values.connect.spoolSize "percent" 90) }}
 ottla.connect.memory.bytes={{ include "ottla.share" (dict "of" $limit "percent" 50) }}
+{{- if $security.logsIn }}{{ $_ := merge $config (include "ottla.connect.security" . | fromYaml) }}{{ end }}
 {{- $owned := fromYaml (include "ottla.connect.owned" .) -}}
 {{- range $key, $value := .Values.connect.config }}
 {{- if hasKey $owned $key }}{{ fail (printf "connect.config.%s: the chart sets it, from %s" $key (get $owned $key)) }}{{ end }}
@@ -77,6 +98,8 @@ The marker includes the name, so that a copy made through the REST API does not 
 {{- $connect := .Values.connect -}}
 {{- $isDistributed := include "ottla.connect.distributed" . -}}
 {{- $files := $connect.connectorFiles | default list | uniq -}}
+{{- $security := include "ottla.security" . | fromJson -}}
+{{- $probe := printf "{ path: /health, port: rest%s }" (ternary ", scheme: HTTPS" "" (not (not $security.logsIn))) -}}
 metadata:
   {{- if $isDistributed }}
   labels: { ottla/connect-mode: distributed }
@@ -115,6 +138,9 @@ spec:
         - name: {{ . }}
           valueFrom: { fieldRef: { fieldPath: status.podIP } }
         {{- end }}
+        {{- if $security.logsIn }}
+        - {{ include "ottla.security.variable" (dict "name" "CONNECT_SASL_PASSWORD" "secret" $security.passwords "key" "connect-password") }}
+        {{- end }}
         {{- range $name, $from := $connect.secretVariables }}
         - name: {{ $name | quote }}
           valueFrom: { secretKeyRef: {{ toJson $from }} }
@@ -128,19 +154,19 @@ spec:
         - { name: metrics, containerPort: {{ int .Values.ports.metrics }} }
       # Answered once a standalone worker has started its connectors, or a distributed one has read its topics.
       startupProbe:
-        httpGet: { path: /health, port: rest }
+        httpGet: {{ $probe }}
         periodSeconds: 5
         timeoutSeconds: 3
         failureThreshold: 24
       livenessProbe:
-        httpGet: { path: /health, port: rest }
+        httpGet: {{ $probe }}
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 6
         # What hangs does not end by itself.
         terminationGracePeriodSeconds: 10
       readinessProbe:
-        httpGet: { path: /health, port: rest }
+        httpGet: {{ $probe }}
         periodSeconds: 5
         timeoutSeconds: 3
         failureThreshold: 2
@@ -154,7 +180,16 @@ spec:
         - { name: secret-{{ . | sha256sum | trunc 16 }}, mountPath: {{ printf "/etc/ottla-connect/secrets/%s" . | quote }}, readOnly: true }
         {{- end }}
         - { name: spool, mountPath: /var/lib/ottla-connect }
+        {{- if $security.logsIn }}
+        - { name: tls, mountPath: /etc/ottla-tls, readOnly: true }
+        - { name: rest-users, mountPath: /etc/ottla-rest, readOnly: true }
+        {{- end }}
   volumes:
+    {{- if $security.logsIn }}
+    - name: tls
+      secret: { secretName: {{ $security.connectTls | quote }} }
+    - {{ include "ottla.connect.restUsers" . }}
+    {{- end }}
     - name: release
       configMap: { name: {{ include "ottla.connect.fullname" . }} }
     {{- range $files }}

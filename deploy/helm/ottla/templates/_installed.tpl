@@ -1,5 +1,5 @@
 {{/* What runs already, as YAML: brokers, voters, the first broker's address, and the StatefulSets with their replicas, ready pods, template and
-volumes. Nothing at a first install, and nothing where helm can't ask (`helm template`). The only file that asks: tests put another one in
+volumes; the security stage, users and generated Secrets. Nothing at a first install, and nothing where helm can't ask (`helm template`). The only file that asks: tests put another one in
 its place. */}}
 {{- define "ottla.installed" -}}
 {{- $full := include "ottla.fullname" . -}}
@@ -18,8 +18,22 @@ its place. */}}
 hasService: {{ not (empty (lookup "v1" "Service" .Release.Namespace $full)) }}
 replicas: {{ dig $full "replicas" 0 $sets }}
 voters: {{ regexFind "controller.quorum.voters=.*" $file | trimPrefix "controller.quorum.voters=" | quote }}
-address: {{ regexFind "advertised.listeners=PLAINTEXT://[^,\n]*" $file | trimPrefix "advertised.listeners=PLAINTEXT://" | quote }}
-{{- $extra := contains "ottla.peer.extra.listeners=PLAINTEXT,INTERNAL" $file }}
+address: {{ regexFind "advertised.listeners=[A-Z]+://[^,\n]*" $file | splitList "://" | last | quote }}
+{{- $extra := regexMatch "ottla.peer.extra.listeners=(PLAINTEXT|CLIENT),INTERNAL" $file }}
 interBroker: {{ ternary (ternary 2 3 $extra) (ternary 1 0 $extra) (contains "inter.broker.listener.name=INTERNAL" $file) }}
 sets: {{ toJson $sets }}
+{{- $secured := ternary "installed" (ternary "done" "off" (contains "PLAINTEXT:SASL_SSL" $file)) (contains "CLIENT:SASL_SSL" $file) }}
+security: {{ regexFind "ottla.security.migration=.*" $file | splitList "=" | last | default $secured | quote }}
+{{- if (.Values.security).enabled }}
+users: {{ lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-access" $full) | dig "data" "users.json" "{}" | fromJson | dig "users" dict | toJson }}
+{{- $names := list (printf "%s-passwords" $full) (printf "%s-ca" $full) (printf "%s-tls" $full) (printf "%s-connect-tls" $full) }}
+{{- range $name, $_ := .Values.security.users }}{{ $names = append $names (include "ottla.security.userSecret" (list $ $name)) }}{{ end }}
+{{- $secrets := dict }}
+{{- range $name := $names }}
+{{- with lookup "v1" "Secret" $.Release.Namespace $name }}
+{{- $_ := set $secrets $name (dict "data" (.data | default dict) "issued" (dig "metadata" "annotations" "checksum/issued" "" .)) }}
+{{- end }}
+{{- end }}
+secrets: {{ toJson $secrets }}
+{{- end }}
 {{- end -}}

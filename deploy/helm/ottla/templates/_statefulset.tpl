@@ -43,6 +43,7 @@ spec:
 {{- define "ottla.nodePod" -}}
 {{- $part := . -}}
 {{- $isBroker := eq .part "" -}}
+{{- $security := include "ottla.security" .root | fromJson -}}
 {{- with .root -}}
 metadata:
   annotations:
@@ -64,6 +65,10 @@ spec:
         {{- if and $isBroker .Values.rack.podLabel }}
         - name: KAFKA_BROKER_RACK
           valueFrom: { fieldRef: { fieldPath: {{ printf "metadata.labels['%s']" .Values.rack.podLabel | quote }} } }
+        {{- end }}
+        {{- with $security }}
+        - {{ include "ottla.security.variable" (dict "name" "NODE_PASSWORD" "secret" .passwords "key" "node-password") }}
+        - {{ include "ottla.security.variable" (dict "name" "NODE_ALTERNATE_PASSWORD" "secret" .passwords "key" "node-alternate-password") }}
         {{- end }}
         {{- range $key, $from := .Values.configFromSecrets }}
         - name: {{ include "ottla.variable" $key }}
@@ -114,7 +119,14 @@ spec:
       volumeMounts:
         - { name: config, mountPath: /etc/ottla, readOnly: true }
         - { name: data, mountPath: /var/lib/ottla }
+        {{- if $security }}
+        - { name: tls, mountPath: /etc/ottla-tls, readOnly: true }
+        {{- end }}
   volumes:
+    {{- with $security }}
+    - name: tls
+      secret: { secretName: {{ .tls | quote }} }
+    {{- end }}
     - name: config
       configMap: { name: {{ include "ottla.fullname" . | quote }} }
     {{- if include "ottla.ephemeral" . }}

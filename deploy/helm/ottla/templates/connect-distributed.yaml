@@ -11,7 +11,7 @@ spec:
     {{- include "ottla.connect.selector" . | nindent 4 }}
     ottla/connect-mode: distributed
   ports:
-    - { name: rest, port: {{ int $connect.port }}, targetPort: rest, appProtocol: http }
+    - { name: rest, port: {{ int $connect.port }}, targetPort: rest, appProtocol: {{ include "ottla.connect.scheme" . }} }
 {{- $env := list }}
 {{- $host := printf "%s-distributed.%s.svc.%s" $full .Release.Namespace .Values.clusterDomain }}
 {{- range $name, $value := dict "REST_HOST" $host "REST_PORT" (int $connect.port) "TIMEOUT_SECONDS" ($connect.applyTimeoutSeconds | default 240 | int) }}
@@ -22,6 +22,12 @@ spec:
 {{- /* Without connectors, a first install has nothing to apply or delete. */}}
 {{- $hooks := print (ternary "post-install," "" (not (empty $connect.connectors))) "post-upgrade,post-rollback" }}
 {{- /* Helm stops at a failed hook. The weight lets the forget job run first, because a repeated upgrade would not run it. */}}
+{{- $job := dict "root" . "name" "connectors" "hooks" $hooks "weight" 1 "container" $container "volumes" (list (dict "name" "release" "configMap" (dict "name" $full))) }}
+{{- $security := include "ottla.security" . | fromJson }}
+{{- if $security.logsIn }}
+{{- include "ottla.security.trust" (dict "hook" $job "secret" $security.connectTls) }}
+{{- include "ottla.hook.mount" (dict "hook" $job "path" "/etc/ottla-rest" "volume" (include "ottla.connect.restUsers" . | fromJson)) }}
+{{- end }}
 ---
-{{ include "ottla.hookJob" (dict "root" . "name" "connectors" "hooks" $hooks "weight" 1 "container" $container "volumes" (list (dict "name" "release" "configMap" (dict "name" $full)))) }}
+{{ include "ottla.hookJob" $job }}
 {{- end }}

@@ -1,5 +1,6 @@
 {{- if .Values.connect.enabled }}
 {{- $connect := .Values.connect }}
+{{- $security := include "ottla.security" . | fromJson }}
 {{- $isDistributed := not (empty (include "ottla.connect.distributed" .)) }}
 {{- if not (or $isDistributed $connect.connectors $connect.connectorFiles) }}
 {{- fail "connect.connectors: no connectors are configured; set this or connect.connectorFiles, or set connect.mode to distributed" }}
@@ -58,7 +59,28 @@ spec:
         consumerGroup: {{ . | quote }}
         lagThreshold: {{ int64 $connect.autoscaling.lagRecords | toString | quote }}
         offsetResetPolicy: earliest
+        {{- if $security.logsIn }}
+        tls: enable
+        sasl: scram_sha512
+      authenticationRef: { name: {{ include "ottla.connect.fullname" $ }} }
+        {{- end }}
     {{- end }}
+{{- if $security.logsIn }}
+---
+apiVersion: v1
+kind: Secret
+{{ include "ottla.metadata" (dict "root" $ "part" "connect" "suffix" "-keda") }}
+data: { username: {{ b64enc "ottla-connect" }} }
+---
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+{{ include "ottla.metadata" (dict "root" $ "part" "connect") }}
+spec:
+  secretTargetRef:
+    - { parameter: username, name: {{ include "ottla.connect.fullname" $ }}-keda, key: username }
+    - { parameter: password, name: {{ $security.passwords | quote }}, key: connect-password }
+    - { parameter: ca, name: {{ $security.tls | quote }}, key: ca.crt }
+{{- end }}
 {{- end }}
 {{- end }}
 {{- if and .Values.podDisruptionBudget.enabled (or $connect.autoscaling.enabled (gt (int $connect.replicas) 1)) }}
@@ -73,7 +95,7 @@ kind: Service
 spec:
   selector: {{- include "ottla.connect.selector" . | nindent 4 }}
   ports:
-    - { name: rest, port: {{ int $connect.port }}, targetPort: rest, appProtocol: http }
+    - { name: rest, port: {{ int $connect.port }}, targetPort: rest, appProtocol: {{ include "ottla.connect.scheme" . }} }
     - { name: metrics, port: {{ int .Values.ports.metrics }}, targetPort: metrics }
 {{- if $connect.serviceAccount.create }}
 ---

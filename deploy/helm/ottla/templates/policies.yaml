@@ -31,6 +31,11 @@ spec:
         {{- range $part := list "connect" "admin" }}
         - podSelector: { matchLabels: {{ include "ottla.part.selector" (dict "root" $ "part" $part) | fromYaml | toJson }} }
         {{- end }}
+    {{- if and (include "ottla.security" . | fromJson) (include "ottla.interBroker.port" .) }}
+    # The jobs that create users and drain brokers log in as a node.
+    - ports: [{ port: internal }]
+      from: [{ podSelector: { matchLabels: {{ include "ottla.part.selector" (dict "root" . "part" "admin") | fromYaml | toJson }} } }]
+    {{- end }}
     {{- if .Values.externalAccess.enabled }}
     - ports: [{ port: external }]
       from:

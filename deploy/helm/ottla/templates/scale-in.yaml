@@ -3,8 +3,15 @@ are none: docs/operations.md#scale has the commands. */}}
 {{- $leaving := untilStep (int .Values.replicas) (include "ottla.installed" . | fromYaml | dig "replicas" 0 | int) 1 }}
 {{- if $leaving }}
 {{- range $hook, $words := dict "pre-upgrade" (list "drain" "--all-or-nothing") "post-upgrade" (list "forget") }}
-{{- $args := concat (list "broker") $words (list "--bootstrap-server" (include "ottla.bootstrap" $)) $leaving | toStrings }}
+{{- $command := concat (list "broker") $words -}}
+{{- $job := dict "root" $ "name" (first $words) "hooks" $hook "container" (dict "command" (list "/usr/bin/ottla") "args" $command) }}
+{{- if (include "ottla.security" $ | fromJson).logsIn }}
+{{- include "ottla.security.asNode" $job }}
+{{- else }}
+{{- $_ := set $job.container "args" (concat $command (list "--bootstrap-server" (include "ottla.bootstrap" $))) }}
+{{- end }}
+{{- $_ := set $job.container "args" (concat $job.container.args $leaving | toStrings) }}
 ---
-{{ include "ottla.hookJob" (dict "root" $ "name" (first $words) "hooks" $hook "container" (dict "command" (list "/usr/bin/ottla") "args" $args)) }}
+{{ include "ottla.hookJob" $job }}
 {{- end }}
 {{- end }}

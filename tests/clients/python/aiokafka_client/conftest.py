@@ -8,7 +8,7 @@ import pytest_asyncio
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.errors import for_code
-from conftest import BOOTSTRAP, REPLICAS
+from conftest import PYTHON, REPLICAS
 
 
 async def eventually(condition, what, timeout_s=20.0):
@@ -24,7 +24,7 @@ async def eventually(condition, what, timeout_s=20.0):
 
 @pytest_asyncio.fixture
 async def admin():
-    client = AIOKafkaAdminClient(bootstrap_servers=BOOTSTRAP)
+    client = AIOKafkaAdminClient(**PYTHON)
     await client.start()
     yield client
     await client.close()
@@ -66,7 +66,7 @@ async def producer():
     made = []
 
     async def make(**config):
-        made.append(AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, **config))
+        made.append(AIOKafkaProducer(**PYTHON, **config))
         await made[-1].start()
         return made[-1]
 
@@ -81,7 +81,7 @@ async def consumer(name):
 
     async def make(*topics, **config):
         settings = {
-            "bootstrap_servers": BOOTSTRAP,
+            **PYTHON,
             "group_id": name,
             "auto_offset_reset": "earliest",
             "enable_auto_commit": False,

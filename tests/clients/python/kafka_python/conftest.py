@@ -1,13 +1,13 @@
 """Fixtures and short forms for kafka-python."""
 
 import pytest
-from conftest import BOOTSTRAP, REPLICAS, wait_for
+from conftest import PYTHON, REPLICAS, wait_for
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 
 
 @pytest.fixture
 def admin():
-    with KafkaAdminClient(bootstrap_servers=BOOTSTRAP) as client:
+    with KafkaAdminClient(**PYTHON) as client:
         yield client
 
 
@@ -32,7 +32,7 @@ def producer():
     made = []
 
     def make(**config):
-        made.append(KafkaProducer(bootstrap_servers=BOOTSTRAP, **config))
+        made.append(KafkaProducer(**PYTHON, **config))
         return made[-1]
 
     yield make
@@ -46,7 +46,7 @@ def consumer(name):
 
     def make(*topics, **config):
         settings = {
-            "bootstrap_servers": BOOTSTRAP,
+            **PYTHON,
             "group_id": name,
             "auto_offset_reset": "earliest",
             "enable_auto_commit": False,

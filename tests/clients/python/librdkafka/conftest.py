@@ -4,12 +4,12 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from conftest import BOOTSTRAP, REPLICAS, wait_for  # noqa: F401  (the conftest of the folder above)
+from conftest import BOOTSTRAP, LIBRDKAFKA, REPLICAS, wait_for  # noqa: F401  (the conftest of the folder above)
 
 
 @pytest.fixture(scope="session")
 def admin():
-    return AdminClient({"bootstrap.servers": BOOTSTRAP, "log_level": 0})
+    return AdminClient({**LIBRDKAFKA, "log_level": 0})
 
 
 @pytest.fixture
@@ -35,7 +35,7 @@ def producer():
     made = []
 
     def make(**config):
-        settings = {"bootstrap.servers": BOOTSTRAP, "linger.ms": 5, "log_level": 0}
+        settings = {**LIBRDKAFKA, "linger.ms": 5, "log_level": 0}
         made.append(Producer(settings | {key.replace("_", "."): value for key, value in config.items()}))
         return made[-1]
 
@@ -50,7 +50,7 @@ def consumer(name):
 
     def make(**config):
         settings = {
-            "bootstrap.servers": BOOTSTRAP,
+            **LIBRDKAFKA,
             "group.id": name,
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,

@@ -2,7 +2,7 @@
 
 import kafka
 import pytest
-from conftest import BOOTSTRAP, CODECS, compressible, wait_for
+from conftest import CODECS, PYTHON, compressible, wait_for
 from confluent_kafka import TopicPartition
 
 from .conftest import poll_until, send, send_one
@@ -30,7 +30,7 @@ def read_all(consumer, topic):
 
 def read_with_kafka_python(topic):
     partition = kafka.TopicPartition(topic, 0)
-    reader = kafka.KafkaConsumer(bootstrap_servers=BOOTSTRAP, enable_auto_commit=False)
+    reader = kafka.KafkaConsumer(**PYTHON, enable_auto_commit=False)
     try:
         reader.assign([partition])
         reader.seek_to_beginning(partition)

@@ -2,7 +2,7 @@ import time
 
 import pytest
 from confluent_kafka import TIMESTAMP_CREATE_TIME, TIMESTAMP_LOG_APPEND_TIME, Consumer, KafkaError, KafkaException
-from conftest import BOOTSTRAP, BROKERS, CODECS, assert_one_producer, compressible, stored_codecs, wait_for, wire
+from conftest import BROKERS, CODECS, LIBRDKAFKA, assert_one_producer, compressible, stored_codecs, wait_for, wire
 
 from .conftest import fill, poll_until, read, send, send_one
 
@@ -163,7 +163,7 @@ def test_min_insync_replicas_counts_no_more_than_the_replicas(make_topic, produc
 
 
 def test_library_hears_of_every_broker_from_the_bootstrap_address():
-    reader = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "x"})
+    reader = Consumer({**LIBRDKAFKA, "group.id": "x"})
     found = reader.list_topics(timeout=10).brokers.values()
     reader.close()
     assert sorted(f"{broker.host}:{broker.port}" for broker in found) == BROKERS

@@ -3,7 +3,7 @@
 import pytest
 from confluent_kafka import IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import OffsetSpec
-from conftest import BOOTSTRAP, CODECS, compressible, wait_for
+from conftest import BOOTSTRAP, CODECS, LIBRDKAFKA, compressible, wait_for
 
 from harness import wire
 
@@ -19,7 +19,7 @@ def transactional(name):
     def make(**config):
         settings = {"transactional_id": name, "transaction_timeout_ms": 600_000, "retry_backoff_ms": 20} | config
         dotted = {key.replace("_", "."): value for key, value in settings.items()}
-        made = Producer(dotted | {"bootstrap.servers": BOOTSTRAP, "log_level": 0})
+        made = Producer(dotted | {**LIBRDKAFKA, "log_level": 0})
         made.init_transactions(WAIT_S)
         return made
 

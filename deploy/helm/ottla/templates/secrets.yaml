@@ -1,0 +1,72 @@
+{{- /* Generated passwords and certificates. An upgrade keeps those that are installed. */}}
+{{- with $security := include "ottla.security" . | fromJson }}
+{{- $full := include "ottla.fullname" $ }}
+{{- $given := $.Values.security }}
+{{- $installed := include "ottla.installed" $ | fromYaml | dig "secrets" dict }}
+{{- $secrets := dict }}
+
+{{- if not $given.existingSecret }}
+{{- $data := dig .passwords "data" dict $installed }}
+{{- range list "node" "admin" "connect" }}
+{{- $_ := merge $data (dict (printf "%s-password" .) (randAlphaNum 32 | b64enc)) }}
+{{- end }}
+{{- $_ := merge $data (dict "node-alternate-password" (get $data "node-password") "rest-users" (printf "admin=%s\n" (randAlphaNum 32) | b64enc)) }}
+{{- $_ := set $secrets .passwords (dict "data" $data) }}
+{{- end }}
+
+{{- range $name, $user := $given.users }}
+{{- if not (or ($user).passwordSecret ($user).deleted) }}
+{{- $secret := include "ottla.security.userSecret" (list $ $name) }}
+{{- $password := dig $secret "data" "password" (randAlphaNum 32 | b64enc) $installed }}
+{{- $_ := set $secrets $secret (dict "data" (dict "username" (b64enc $name) "password" $password)) }}
+{{- end }}
+{{- end }}
+
+{{- $certificates := include "ottla.security.certificates" $ | fromJson }}
+{{- if .issuerRef }}
+{{- range $name, $hosts := $certificates }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+{{ include "ottla.metadata" (dict "root" $ "part" "" "name" $name) }}
+spec:
+  secretName: {{ $name }}
+  issuerRef: {{ toJson $security.issuerRef }}
+  dnsNames: {{ toJson $hosts.dns }}
+  {{- with $hosts.ips }}
+  ipAddresses: {{ toJson . }}
+  {{- end }}
+  usages: [digital signature, key encipherment, server auth, client auth]
+{{- end }}
+{{- else if not ($given.tls).existingSecret }}
+{{- $caName := printf "%s-ca" $full }}
+{{- $ca := dig $caName "data" dict $installed }}
+{{- if not $ca }}
+{{- $new := genCA (printf "%s CA" $full) 7300 }}
+{{- $ca = dict "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) }}
+{{- end }}
+{{- $_ := set $secrets $caName (dict "type" "kubernetes.io/tls" "data" $ca) }}
+{{- range $name, $hosts := $certificates }}
+{{- /* A certificate lasts 825 days, the most that macOS accepts. The first upgrade of each calendar year renews it. */}}
+{{- $issued := list $hosts (get $ca "tls.crt") (now | date "2006") | toJson | sha256sum }}
+{{- $data := dig $name "data" dict $installed }}
+{{- if ne $issued (dig $name "issued" "" $installed) }}
+{{- $new := genSignedCert (trimSuffix "-tls" $name) $hosts.ips $hosts.dns 825 (buildCustomCert (get $ca "tls.crt") (get $ca "tls.key")) }}
+{{- $data = dict "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) "ca.crt" (get $ca "tls.crt") }}
+{{- end }}
+{{- $_ := set $secrets $name (dict "type" "kubernetes.io/tls" "data" $data "annotations" (dict "checksum/issued" $issued)) }}
+{{- end }}
+{{- end }}
+
+{{- range $name, $secret := $secrets }}
+{{- /* Retained volumes are still protected by the same passwords and CA after a reinstall. */}}
+{{- $isKept := has $name (list $security.passwords (printf "%s-ca" $full)) }}
+{{- $annotations := ternary (dict "helm.sh/resource-policy" "keep") $secret.annotations $isKept }}
+---
+apiVersion: v1
+kind: Secret
+{{ include "ottla.metadata" (dict "root" $ "part" "" "name" $name "annotations" $annotations) }}
+type: {{ $secret.type | default "Opaque" }}
+data: {{ toJson $secret.data }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,224 @@
+"""The chart's `security` value: what it renders, and its pods and jobs against each other."""
+
+import base64
+import json
+import subprocess
+
+import pytest
+from harness import chart
+from harness.cluster import ADDRESS, DOMAIN, Cluster, Hosts, Load
+from harness.pod import Pod, config_maps, isolated, node
+
+needs_root = pytest.mark.skipif(not isolated(), reason="a container of its own needs root")
+
+SHOP_ACLS = [
+    {"topic": "payments", "operations": ["Read", "Write", "Create"]},
+    {"group": "*", "operations": ["Read"]},
+]
+SECURITY = {"enabled": True, "users": {"shop": {"acls": SHOP_ACLS}}}
+SINK = {"connector.class": "WebhookSinkConnector", "topics": "payments", "http.url": "http://127.0.0.1:1/"}
+
+
+def secret_data(objects):
+    return {name: found for (kind, name), found in objects.items() if kind == "Secret"}
+
+
+def secrets(objects):
+    entries = ((name, found["data"]) for name, found in secret_data(objects).items())
+    return {(name, key): base64.b64decode(text).decode() for name, data in entries for key, text in data.items()}
+
+
+def installed(objects, stage, **more):
+    """What the API server would tell the chart of a release with these objects."""
+    kept = {
+        name: {"data": found["data"], "issued": found["metadata"].get("annotations", {}).get("checksum/issued", "")}
+        for name, found in secret_data(objects).items()
+    }
+    return chart.installed(3) | {"security": stage, "secrets": kept} | more
+
+
+def access_job(objects):
+    (name,) = [name for kind, name in objects if kind == "Job" and name.startswith("ottla-access-")]
+    return name
+
+
+def login(objects, folder, user="shop"):
+    texts = secrets(objects)
+    (folder / "ca.crt").write_text(texts["ottla-tls", "ca.crt"])
+    return {
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.location": str(folder / "ca.crt"),
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": user,
+        "sasl.password": texts[f"ottla-user-{user}", "password"],
+    }
+
+
+def kcat_options(settings):
+    return [word for key, value in settings.items() for word in ("-X", f"{key}={value}")]
+
+
+def test_an_upgrade_keeps_secrets_and_reissues_a_certificate_for_new_hosts(tmp_path):
+    first = chart.render({"security": SECURITY})
+    release = installed(first, "installed")
+    assert secrets(chart.render_upgrade(tmp_path, release, {"security": SECURITY})) == secrets(first)
+
+    external = {"enabled": True, "host": "kafka-{index}.example.com", "sourceRanges": ["10.0.0.0/8"]}
+    second = secrets(chart.render_upgrade(tmp_path, release, {"security": SECURITY, "externalAccess": external}))
+    changed = {key for key, text in second.items() if text != secrets(first)[key]}
+    assert changed == {("ottla-tls", "tls.crt"), ("ottla-tls", "tls.key")}
+    (tmp_path / "ca.crt").write_text(second["ottla-tls", "ca.crt"])
+    for host in ("kafka-2.example.com", f"ottla.{DOMAIN}", f"ottla-1.ottla-headless.{DOMAIN}"):
+        command = ["openssl", "verify", "-CAfile", tmp_path / "ca.crt", "-verify_hostname", host]
+        subprocess.run(command, input=second["ottla-tls", "tls.crt"], text=True, check=True)
+
+
+def test_with_cert_manager_and_own_passwords_nothing_is_generated():
+    users = {"shop": {"passwordSecret": {"name": "mine", "key": "shop"}}}
+    tls = {"issuerRef": {"name": "ca", "kind": "ClusterIssuer"}, "extraHosts": ["10.1.2.3"]}
+    values = {"security": {"enabled": True, "existingSecret": "mine", "users": users, "tls": tls}}
+    objects = chart.render(values)
+    assert objects == chart.render(values) and not secret_data(objects)
+    certificate = objects["Certificate", "ottla-tls"]["spec"]
+    assert (certificate["issuerRef"], certificate["ipAddresses"]) == (tls["issuerRef"], ["10.1.2.3"])
+    assert {"name": "tls", "secret": {"secretName": certificate["secretName"]}} in (
+        chart.pod_template(objects, "ottla")["spec"]["volumes"]
+    )
+
+
+def test_no_password_is_in_a_config_map_or_a_pod_spec():
+    objects = chart.render({"security": SECURITY, "connect": {"enabled": True, "mode": "distributed"}})
+    public = json.dumps([found for (kind, _), found in objects.items() if kind != "Secret"])
+    passwords = [text for (_, key), text in secrets(objects).items() if "password" in key]
+    assert len(passwords) == 5 and not any(password in public for password in passwords)
+
+
+@pytest.mark.parametrize(
+    ("stage", "security", "expected"),
+    [
+        ("off", {"enabled": True}, 'the release is at "off"'),
+        ("prepare", {"enabled": True, "migration": "done"}, 'the release is at "prepare"'),
+        ("done", {"enabled": True}, 'the release is at "done"'),
+        ("installed", {}, "cannot be turned off"),
+        ("installed", {"enabled": True}, "security.users.shop: the user would keep its access"),
+    ],
+)
+def test_an_upgrade_that_would_split_the_cluster_or_leave_a_user_is_refused(tmp_path, stage, security, expected):
+    release = installed({}, stage, users={"admin": {}, "former": {"deleted": True}, "shop": {}})
+    with pytest.raises(chart.Refused, match=expected):
+        chart.render_upgrade(tmp_path, release, {"security": security})
+
+
+class Pods:
+    """Starts pods on hosts of their own, and ends them."""
+
+    def __init__(self, hosts, folder, first_address):
+        self.hosts, self.folder, self.first_address, self.all = hosts, folder, first_address, []
+
+    def add(self, objects, name):
+        host, address = f"pod-{len(self.all)}", ADDRESS.format(self.first_address + len(self.all))
+        options = {"config_maps": config_maps(objects), "secrets": secrets(objects), "address": address}
+        spec = chart.pod_template(objects, name)["spec"]
+        self.all.append(Pod(host, spec, self.folder / host, network=self.hosts.add(host, address), **options))
+        return self.all[-1]
+
+    def run(self, objects, name):
+        pod = self.add(objects, name)
+        assert pod.run() == 0, pod.tail()
+        return pod.tail()
+
+    def close(self):
+        for pod in self.all:
+            pod.kill()
+
+
+@needs_root
+@pytest.mark.parametrize("listener", ["shared", pytest.param("dedicated", marks=pytest.mark.full)])
+def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, listener):
+    tmp_path.chmod(0o755)
+    connect = {"enabled": True, "mode": "distributed", "connectors": {"alerts": SINK}}
+    values = {"replicas": 1, "config": {"group.initial.rebalance.delay.ms": 0}, "interBroker": {"listener": listener}}
+    objects = chart.render(values | {"security": SECURITY, "connect": connect})
+    names = dict.fromkeys(["ottla", "ottla-headless", "ottla-0.ottla-headless"], 1) | {"ottla-connect-distributed": 3}
+    hosts = Hosts(tmp_path, {f"{name}.{DOMAIN}": ADDRESS.format(host) for name, host in names.items()})
+    network = hosts.add("broker", ADDRESS.format(1))
+    broker = node(objects, tmp_path / "broker", network=network, secrets=secrets(objects))
+    pods = Pods(hosts, tmp_path, first_address=2)
+    bootstrap, shop = f"ottla.{DOMAIN}:9092", kcat_options(login(objects, tmp_path))
+    try:
+        broker.start()
+        assert "Users: 3 set" in pods.run(objects, access_job(objects))
+        worker = pods.add(objects, "ottla-connect")
+        worker.start()
+        hosts.kcat(bootstrap, *shop, "-P", "-t", "payments", data="one\n")
+        assert hosts.kcat(bootstrap, *shop, "-C", "-t", "payments", "-e", "-q") == "one\n"
+        with pytest.raises(AssertionError, match="authorization failed"):
+            hosts.kcat(bootstrap, *shop, "-P", "-t", "salaries", data="two\n")
+        with pytest.raises(AssertionError, match="Failed to acquire metadata"):
+            hosts.kcat(bootstrap, "-L", "-m", "1")
+
+        worker.wait()
+        assert "Applied alerts." in pods.run(objects, "ottla-connectors")
+        assert worker.get("/connectors", "rest", scheme="https")[0] == 401
+        assert "Produced and consumed" in pods.run(objects, "ottla-test")
+
+        release = installed(objects, "installed") | {"voters": "", "address": ""}
+        security = SECURITY | {"users": {"shop": {"deleted": True}}}
+        without = chart.render_upgrade(tmp_path, release, values | {"security": security})
+        assert "1 deleted. ACLs: 0 created, 4 deleted" in pods.run(without, access_job(without))
+        with pytest.raises(AssertionError, match="Authentication failed"):
+            hosts.kcat(bootstrap, *shop, "-L", "-m", "1")
+        logs = "".join(pod.log.read_text() for pod in [broker, *pods.all])
+        assert not any(text in logs for (_, key), text in secrets(objects).items() if "password" in key)
+    finally:
+        pods.close()
+        broker.kill()
+        hosts.close()
+
+
+def assert_undisturbed(seen):
+    assert seen["errors"] == [] and seen["missing"] == [] and seen["stored_as_acknowledged"], seen
+    assert seen["acknowledged"] == seen["sent"]
+
+
+@needs_root
+@pytest.mark.full
+@pytest.mark.parametrize("separate", [False, True], ids=["combined", "separate"])
+def test_a_plaintext_release_is_secured_by_rolling_upgrades(tmp_path, separate):
+    tmp_path.chmod(0o755)
+    values = {"controllers": {"separate": separate}, "shutdown": {"sleepSeconds": 0}}
+    objects = chart.render(values)
+    cluster = Cluster(objects, tmp_path)
+    cluster.ready_seconds = 0
+    cluster.hosts.names[f"ottla.{DOMAIN}"] = ADDRESS.format(1)
+    pods, loads = Pods(cluster.hosts, tmp_path, first_address=10), []
+
+    def upgrade(objects, before, stage):
+        release = installed(objects, before) | {"voters": "", "sets": {}}
+        objects = chart.render_upgrade(tmp_path, release, values | {"security": SECURITY | {"migration": stage}})
+        for pod in cluster.controllers + cluster.pods:
+            pod.spec = chart.pod_template(objects, pod.name.rsplit("-", 1)[0])["spec"]
+            (pod.container,) = pod.spec["containers"]
+            pod.secrets = secrets(objects)
+        cluster.roll(cluster.controllers + cluster.pods, objects)
+        pods.run(objects, access_job(objects))
+        return objects
+
+    try:
+        cluster.start()
+        cluster.kcat("-L", "-t", "payments")
+        cluster.kcat("-L", "-t", "refunds")
+        loads.append(Load(cluster.hosts, cluster.bootstrap, "refunds"))
+        objects = upgrade(objects, "off", "prepare")
+        loads.append(Load(cluster.hosts, cluster.bootstrap, "payments", login(objects, tmp_path)))
+        objects = upgrade(objects, "prepare", "switch")
+        assert_undisturbed(loads[0].finish())
+        objects = upgrade(objects, "switch", "done")
+        assert_undisturbed(loads[1].finish())
+        with pytest.raises(AssertionError, match="Failed to acquire metadata"):
+            cluster.kcat("-L", "-m", "1")
+    finally:
+        for load in loads:
+            load.close()
+        pods.close()
+        cluster.close()
