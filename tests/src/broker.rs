@@ -6,8 +6,8 @@ use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -15,6 +15,7 @@ use nix::unistd::Pid;
 
 use crate::client::Connection;
 use crate::last_lines;
+use crate::security::{ADMIN, Login, Security, set_default_login};
 
 /// A broker that does not answer by then has failed to start.
 const START_WAIT: Duration = Duration::from_secs(90);
@@ -89,6 +90,9 @@ pub struct Broker {
     data: Option<PathBuf>,
     /// The network namespace that it runs in, if not the test's.
     namespace: Option<String>,
+    /// How [`Connection::open`] connects to this broker.
+    login: Arc<Login>,
+    security: Option<Box<Security>>,
     child: Option<Child>,
 }
 
@@ -110,6 +114,38 @@ impl Broker {
         broker
     }
 
+    /// Starts a broker as [`Broker::secure`] configures it. `overrides` take precedence.
+    pub async fn start_secured(overrides: &[(&str, &str)]) -> (Broker, Security) {
+        let (mut broker, security) = (Broker::prepare(&[]), Security::generate());
+        broker.secure(&security);
+        broker.set_all(overrides.iter().copied());
+        broker.restart().await;
+        (broker, security)
+    }
+
+    /// From the next start, uses SASL_SSL and ACLs. [`Connection::open`] then logs in as the super user.
+    pub fn secure(&mut self, security: &Security) {
+        for setting in &mut self.overrides {
+            *setting = setting.replace("PLAINTEXT://", "SASL_SSL://");
+        }
+        self.set_all(security.broker_settings(self.address.ip()));
+        self.set_login(security.user(ADMIN));
+        self.security = Some(Box::new(security.clone()));
+    }
+
+    /// How [`Connection::open`], and so every readiness check, connects from the next start.
+    pub fn set_login(&mut self, login: Login) {
+        self.login = Arc::new(login);
+    }
+
+    /// The entry of `listeners` for [`Broker::address`].
+    pub fn listener(&self) -> String {
+        match self.security {
+            Some(_) => format!("SASL_SSL://{}", self.address),
+            None => format!("PLAINTEXT://{}", self.address),
+        }
+    }
+
     /// A folder and a port, and no process yet.
     pub fn prepare(overrides: &[(&str, &str)]) -> Broker {
         let folder = tempfile::Builder::new()
@@ -129,6 +165,8 @@ impl Broker {
             environment: Vec::new(),
             data: None,
             namespace: None,
+            login: Arc::default(),
+            security: None,
             child: None,
         }
     }
@@ -139,6 +177,8 @@ impl Broker {
         twin.address = self.address;
         twin.overrides.clone_from(&self.overrides);
         twin.namespace.clone_from(&self.namespace);
+        twin.login.clone_from(&self.login);
+        twin.security.clone_from(&self.security);
         twin
     }
 
@@ -173,6 +213,12 @@ impl Broker {
         self.overrides.push(format!("{key}={value}"));
     }
 
+    pub fn set_all<S: AsRef<str>>(&mut self, settings: impl IntoIterator<Item = (S, S)>) {
+        for (key, value) in settings {
+            self.set(key.as_ref(), value.as_ref());
+        }
+    }
+
     /// One more environment variable for the next start.
     pub fn set_environment(&mut self, key: &str, value: &str) {
         self.environment.push((key.to_owned(), value.to_owned()));
@@ -187,6 +233,7 @@ impl Broker {
     /// Starts the process and returns at once.
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "the broker runs");
+        set_default_login(self.address, &self.login);
         let log = File::options()
             .create(true)
             .append(true)
@@ -200,7 +247,7 @@ impl Broker {
             .envs(self.environment.iter().map(|(k, v)| (k, v)))
             .current_dir(self.folder.path());
         let own = [
-            format!("listeners=PLAINTEXT://{}", self.address),
+            format!("listeners={}", self.listener()),
             format!("log.dirs={}", self.data().display()),
         ];
         for setting in own.iter().chain(&self.overrides) {

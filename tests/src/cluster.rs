@@ -12,6 +12,7 @@ use crate::broker::{Broker, free_address};
 use crate::client::{ClientError, Connection};
 use crate::network::Network;
 use crate::places::Places;
+use crate::security::Security;
 
 /// Broken, or just slow? What has not come about by then does not.
 const STATE_WAIT: Duration = Duration::from_secs(90);
@@ -69,7 +70,7 @@ impl Cluster {
         let id = self.nodes.len() as i32 + 1;
         let mut node = self.nodes[0].twin();
         node.address = free_address();
-        let own = format!("PLAINTEXT://{}", node.address);
+        let own = node.listener();
         node.set("process.roles", "broker");
         node.set("node.id", &id.to_string());
         node.set("listeners", &own);
@@ -153,6 +154,25 @@ impl Cluster {
         cluster.spawn_all();
         cluster.wait_until_whole().await;
         cluster
+    }
+
+    /// Starts a cluster as [`Cluster::secure`] configures it. `overrides` take precedence.
+    pub async fn start_secured(overrides: &[(&str, &str)]) -> (Cluster, Security) {
+        let (mut cluster, security) = (Cluster::prepare(&[]), Security::generate());
+        cluster.secure(&security);
+        for process in cluster.processes() {
+            process.set_all(overrides.iter().copied());
+        }
+        cluster.spawn_all();
+        cluster.wait_until_whole().await;
+        (cluster, security)
+    }
+
+    /// Applies [`Broker::secure`] to every process.
+    pub fn secure(&mut self, security: &Security) {
+        for process in self.processes() {
+            process.secure(security);
+        }
     }
 
     pub fn ids(&self) -> Vec<i32> {

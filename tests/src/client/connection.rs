@@ -7,10 +7,15 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use openssl::ssl::SslRef;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_openssl::SslStream;
 
+use crate::security::{Login, default_login};
+
+const CLIENT_ID: &str = "ottla-tests";
 /// An answer that takes longer than this is a failure, not a wait.
 pub const CALL_WAIT: Duration = Duration::from_secs(30);
 /// The largest answer a test asks for is far below this.
@@ -32,6 +37,8 @@ pub enum ClientError {
     Left { what: String, left: usize },
     #[error("{what}: error {code}")]
     Kafka { what: &'static str, code: i16 },
+    #[error("login failed with error {code}: {message}")]
+    Login { code: i16, message: String },
 }
 
 impl ClientError {
@@ -41,24 +48,81 @@ impl ClientError {
     }
 }
 
+/// A TCP stream, with or without TLS.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Duplex for S {}
+
+enum Stream {
+    Plain(TcpStream),
+    Tls(SslStream<TcpStream>),
+}
+
+impl Stream {
+    fn io(&mut self) -> &mut dyn Duplex {
+        match self {
+            Stream::Plain(stream) => stream,
+            Stream::Tls(stream) => stream,
+        }
+    }
+
+    fn socket(&self) -> &TcpStream {
+        match self {
+            Stream::Plain(stream) => stream,
+            Stream::Tls(stream) => stream.get_ref(),
+        }
+    }
+}
+
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
+    client_id: &'static str,
     next_correlation_id: i32,
     /// How long to wait for an answer before the broker is taken for gone.
     patience: Option<Duration>,
 }
 
 impl Connection {
+    /// Connects as the super user if the address is a secured broker's, otherwise in plaintext.
     pub async fn open(address: SocketAddr) -> Result<Connection, ClientError> {
+        Connection::open_as(address, &default_login(address)).await
+    }
+
+    pub async fn open_as(address: SocketAddr, login: &Login) -> Result<Connection, ClientError> {
         let stream = timeout(CALL_WAIT, TcpStream::connect(address))
             .await
             .map_err(|_| ClientError::NoAnswer)??;
         stream.set_nodelay(true)?;
-        Ok(Connection {
+        let stream = match &login.tls {
+            None => Stream::Plain(stream),
+            Some(tls) => {
+                let connected = timeout(CALL_WAIT, tls.connect(stream)).await;
+                Stream::Tls(connected.map_err(|_| ClientError::NoAnswer)??)
+            }
+        };
+        let mut connection = Connection {
             stream,
+            client_id: CLIENT_ID,
             next_correlation_id: 0,
             patience: None,
-        })
+        };
+        if let Some(sasl) = &login.sasl {
+            connection.log_in(sasl).await?;
+        }
+        Ok(connection)
+    }
+
+    /// The client id of later requests.
+    pub fn set_client_id(&mut self, client_id: &'static str) {
+        self.client_id = client_id;
+    }
+
+    /// The TLS session: its version, its cipher and the server's certificate.
+    pub fn tls(&self) -> Option<&SslRef> {
+        match &self.stream {
+            Stream::Plain(_) => None,
+            Stream::Tls(stream) => Some(stream.ssl()),
+        }
     }
 
     /// As [`Connection::open`], by a client that soon goes to another broker: see [`Connection::give_up_after`].
@@ -81,6 +145,7 @@ impl Connection {
 
     pub fn peer_address(&self) -> SocketAddr {
         self.stream
+            .socket()
             .peer_addr()
             .expect("an open socket has an address")
     }
@@ -93,14 +158,14 @@ impl Connection {
     ) -> Result<i32, ClientError> {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id += 1;
-        let frame = frame(version, correlation_id, request)?;
+        let frame = frame_by(self.client_id, version, correlation_id, request)?;
         self.write(&frame).await?;
         Ok(correlation_id)
     }
 
     /// Waits until an answer begins to arrive, and leaves it there.
     pub async fn begins_to_answer(&self) -> io::Result<()> {
-        self.stream.peek(&mut [0]).await.map(drop)
+        self.stream.socket().peek(&mut [0]).await.map(drop)
     }
 
     /// Reads the answer to the request that was sent as `correlation_id`. It must decode to its last byte.
@@ -143,7 +208,7 @@ impl Connection {
     /// Writes bytes as they are; for what no client should send.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
         let (wait, late) = self.wait();
-        timeout(wait, self.stream.write_all(bytes))
+        timeout(wait, self.stream.io().write_all(bytes))
             .await
             .map_err(|_| late)??;
         Ok(())
@@ -166,12 +231,12 @@ impl Connection {
     }
 
     async fn read_frame_unbounded(&mut self) -> Result<Bytes, ClientError> {
-        let length = self.stream.read_i32().await?;
+        let length = self.stream.io().read_i32().await?;
         let size = usize::try_from(length)
             .ok()
             .filter(|size| *size <= MAX_ANSWER_BYTES);
         let mut body = BytesMut::zeroed(size.ok_or(ClientError::Size(length))?);
-        self.stream.read_exact(&mut body).await?;
+        self.stream.io().read_exact(&mut body).await?;
         Ok(body.freeze())
     }
 
@@ -180,7 +245,7 @@ impl Connection {
         let drain = async {
             let mut sink = vec![0; 64 << 10];
             loop {
-                match self.stream.read(&mut sink).await {
+                match self.stream.io().read(&mut sink).await {
                     Ok(0) => return,
                     Ok(_) => {}
                     Err(_) => return, // reset: closed as well
@@ -196,17 +261,29 @@ impl Connection {
     /// request that may wait long (a fetch, a join) is left behind.
     pub async fn finish(mut self) {
         const FINISH_WAIT: Duration = Duration::from_secs(1);
-        let _ = self.stream.shutdown().await;
+        let _ = self.stream.io().shutdown().await;
         let _ = timeout(FINISH_WAIT, self.wait_until_closed()).await;
     }
 
     /// Says that nothing more comes, and goes on reading.
     pub async fn close_half(&mut self) -> Result<(), ClientError> {
-        Ok(self.stream.shutdown().await?)
+        Ok(self.stream.io().shutdown().await?)
     }
 
+    /// The socket of a connection without TLS.
     pub fn into_stream(self) -> TcpStream {
-        self.stream
+        match self.stream {
+            Stream::Plain(stream) => stream,
+            Stream::Tls(_) => panic!("the connection uses TLS"),
+        }
+    }
+
+    /// The byte stream, for another protocol after the login.
+    pub fn into_duplex(self) -> Box<dyn Duplex> {
+        match self.stream {
+            Stream::Plain(stream) => Box::new(stream),
+            Stream::Tls(stream) => Box::new(stream),
+        }
     }
 }
 
@@ -216,7 +293,7 @@ pub fn frame<R: Request>(
     correlation_id: i32,
     request: &R,
 ) -> Result<Bytes, ClientError> {
-    frame_by("ottla-tests", version, correlation_id, request)
+    frame_by(CLIENT_ID, version, correlation_id, request)
 }
 
 /// As [`frame`], by another client id.

@@ -24,23 +24,29 @@ use ottla_wire::fetch;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use super::authorization::Permit;
+use super::errors::Refusal;
 use super::fetch_leader::{LeaderHint, leader_hint};
 use super::fetch_role::Roles;
 use super::fetch_sessions::{FetchSet, TopicKey};
+use super::throttle::{self, FetchQuota};
 use super::{Malformed, Reply, RequestContext};
 use crate::kafka::services::Services;
-use crate::partitions::topics::{Replica, ServedTopic, Unavailable};
+use crate::partitions::topics::{Replica, ServedTopic};
 use read::Answer;
 
 /// The first version with the endpoints that a leader hint needs.
 const HINTS_SINCE: i16 = 16;
+
+/// A topic that exists and that the client may read.
+type Readable = Result<Arc<ServedTopic>, Refusal>;
 
 /// A fetch whose topics have been looked up.
 struct Fetch<'a> {
     services: &'a Services,
     set: &'a FetchSet,
     /// In the order of the topics in `set`.
-    topics: &'a [Result<Arc<ServedTopic>, Unavailable>],
+    topics: &'a [Readable],
     /// The consumer's rack, if consumers may fetch from followers.
     rack: Option<&'a str>,
     read_committed: bool,
@@ -52,9 +58,9 @@ impl<'a> Fetch<'a> {
         Roles::new(&self.services.metadata, self.rack)
     }
 
-    fn replica(&self, topic: usize, index: i32) -> Result<&'a Replica, Unavailable> {
-        let topic = self.topics[topic].as_ref().map_err(|error| *error)?;
-        topic.replica(index)
+    fn replica(&self, topic: usize, index: i32) -> Result<&'a Replica, Refusal> {
+        let topic = self.topics[topic].as_ref().map_err(Refusal::clone)?;
+        Ok(topic.replica(index)?)
     }
 }
 
@@ -62,21 +68,24 @@ pub(super) async fn handle(
     services: Arc<Services>,
     context: RequestContext,
     mut request: FetchRequest,
+    permit: Permit,
 ) -> Result<Reply, Malformed> {
     let (version, now) = (context.version, Instant::now());
-    let mut session = match services.fetch_sessions.begin(&mut request, version, now) {
+    let (sessions, principal) = (&services.fetch_sessions, &context.peer.principal);
+    let mut session = match sessions.begin(&mut request, version, principal, now) {
         Ok(session) => session,
         Err(error) => {
             context.api.counts.outcome(error.code());
             let response = fetch::FetchResponse {
                 error_code: error.code(),
+                throttle_time_ms: throttle::time_ms(&services, &context, 0),
                 ..Default::default()
             };
             return Ok(reply(&context, response, None));
         }
     };
     let config = services.metadata.config();
-    let topics = look_up(&services, &session.set);
+    let topics = look_up(&services, &context, &permit, &session.set);
     let fetch = Fetch {
         services: &services,
         set: &session.set,
@@ -86,38 +95,70 @@ pub(super) async fn handle(
         read_committed: request.isolation_level != 0,
         deadline: now + Duration::from_millis(request.max_wait_ms.max(0) as u64),
     };
-    let min_bytes = request.min_bytes.max(0) as usize;
+    let quota = FetchQuota::of(&services, &context);
+    let min_bytes = quota.limit(request.min_bytes.max(0) as usize);
     let max_bytes = (request.max_bytes.max(0) as usize).min(config.fetch.max_bytes as usize);
     let mut gone = context.peer.gone.clone();
-    tokio::select! {
+    let has_waited = tokio::select! {
         biased;
-        () = fetch.wait_for_bytes(min_bytes) => {}
-        _ = gone.wait_for(|gone| *gone) => {}
-        () = session.lease.revoked() => {}
+        has_waited = fetch.wait_for_bytes(min_bytes) => has_waited,
+        _ = gone.wait_for(|gone| *gone) => true,
+        () = session.lease.revoked() => true,
+    };
+    if let Some(throttle_time_ms) = quota.throttled_ms() {
+        let response = fetch::FetchResponse {
+            session_id: sessions.finish_throttled(session, Instant::now()),
+            throttle_time_ms,
+            ..Default::default()
+        };
+        return Ok(reply(&context, response, None));
     }
-    let (mut answers, permit) = fetch.read(max_bytes).await;
+    // A permission may have been revoked during the wait.
+    let rechecked = (has_waited && !context.access(&services).is_open())
+        .then(|| look_up(&services, &context, &permit, &session.set));
+    let topics = rechecked.as_ref().unwrap_or(&topics);
+    let fetch = Fetch { topics, ..fetch };
+    let (mut answers, memory) = fetch.read(quota.limit(max_bytes)).await;
     answers.retain(|answer| session.record(answer.at, &answer.partition));
     // Each topic appears once in the response.
     answers.sort_unstable_by_key(|answer| answer.at);
-    count(&services, &context, &topics, &answers);
+    count(&services, &context, topics, &answers);
     let leaders = match version {
-        HINTS_SINCE.. => add_hints(&services, &context, &topics, &mut answers),
+        HINTS_SINCE.. => add_hints(&services, &context, topics, &mut answers),
         _ => BTreeMap::new(),
     };
     let keys = topic_keys(&session.set, &answers);
     let response = fetch::FetchResponse {
-        session_id: services.fetch_sessions.finish(session, Instant::now()),
+        session_id: sessions.finish(session, Instant::now()),
         topics: by_topic(version, &keys, answers),
         node_endpoints: leaders.values().map(endpoint).collect(),
         ..Default::default()
     };
-    Ok(reply(&context, response, permit))
+    Ok(quota.charge(reply(&context, response, memory)))
 }
 
-fn look_up(services: &Services, set: &FetchSet) -> Vec<Result<Arc<ServedTopic>, Unavailable>> {
-    let topic = |key: &TopicKey| match key {
-        TopicKey::Name(name) => services.topics.by_name(name),
-        TopicKey::Id(id) => services.topics.by_id(*id),
+/// Authorizes every topic, including those that only the session names. A client without permission cannot tell whether
+/// a name exists. As in Kafka, it can tell whether an id does.
+fn look_up(
+    services: &Services,
+    context: &RequestContext,
+    permit: &Permit,
+    set: &FetchSet,
+) -> Vec<Readable> {
+    let allowed = permit.request(services, context);
+    let topic = |key: &TopicKey| -> Readable {
+        allowed.clone()?;
+        match key {
+            TopicKey::Name(name) => {
+                permit.topic(services, context, name)?;
+                Ok(services.topics.by_name(name)?)
+            }
+            TopicKey::Id(id) => {
+                let served = services.topics.by_id(*id)?;
+                permit.topic(services, context, &served.topic.name)?;
+                Ok(served)
+            }
+        }
     };
     set.topics().map(topic).collect()
 }
@@ -126,7 +167,7 @@ fn look_up(services: &Services, set: &FetchSet) -> Vec<Result<Arc<ServedTopic>, 
 fn add_hints(
     services: &Services,
     context: &RequestContext,
-    topics: &[Result<Arc<ServedTopic>, Unavailable>],
+    topics: &[Readable],
     answers: &mut [Answer],
 ) -> BTreeMap<NodeId, LeaderHint> {
     use ResponseError::{FencedLeaderEpoch, NotLeaderOrFollower};
@@ -210,12 +251,7 @@ fn reply(
     Reply::segments(encoded.segments, permit)
 }
 
-fn count(
-    services: &Services,
-    context: &RequestContext,
-    topics: &[Result<Arc<ServedTopic>, Unavailable>],
-    answers: &[Answer],
-) {
+fn count(services: &Services, context: &RequestContext, topics: &[Readable], answers: &[Answer]) {
     for answer in answers {
         context.api.counts.outcome(answer.partition.error_code);
         let bytes = read::size(&answer.partition.records);

@@ -2,7 +2,8 @@
 //!
 //! A session remembers the partitions of a consumer, so that requests and responses carry only changes. A fetch takes
 //! the partitions out of the cache and returns them with its response, so it holds no lock while it works on them.
-//! A client for which the cache has no room gets session id 0 and keeps sending full requests.
+//! A client for which the cache has no room gets session id 0 and keeps sending full requests. For any principal but
+//! the one that created it, a session does not exist.
 
 mod cache;
 mod set;
@@ -18,6 +19,7 @@ use metrics::{counter, gauge};
 use ottla_proto::config::ServerConfig;
 use ottla_proto::limits::{FETCH_SESSION_MEMORY_DIVISOR, FETCH_SESSION_MEMORY_LIMIT};
 use ottla_proto::memory::MemoryShares;
+use ottla_security::Principal;
 use ottla_wire::fetch;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::Instant;
@@ -48,6 +50,7 @@ pub(super) enum Lease {
     Sessionless,
     /// They become a session, if there is room.
     New {
+        owner: Principal,
         uses_topic_ids: bool,
     },
     /// They return to their session.
@@ -98,25 +101,30 @@ impl FetchSessions {
         &self,
         request: &mut FetchRequest,
         version: i16,
+        principal: &Principal,
         now: Instant,
     ) -> Result<Fetching, ResponseError> {
         let (id, uses_topic_ids) = (request.session_id, version >= TOPIC_IDS_SINCE);
         let requested = mem::take(&mut request.topics);
         let forgotten = mem::take(&mut request.forgotten_topics_data);
         if let INITIAL_EPOCH | FINAL_EPOCH = request.session_epoch {
-            self.close(id);
+            self.close(id, principal);
             let mut set = FetchSet::default();
             set.update(requested, Vec::new(), uses_topic_ids);
             let lease = match request.session_epoch {
-                INITIAL_EPOCH => Lease::New { uses_topic_ids },
+                INITIAL_EPOCH => Lease::New {
+                    owner: principal.clone(),
+                    uses_topic_ids,
+                },
                 _ => Lease::Sessionless,
             };
             return Ok(Fetching { set, lease });
         }
-        let (mut set, mut revoked) = self.lease(id, request.session_epoch, uses_topic_ids, now)?;
+        let (mut set, mut revoked) =
+            self.lease(id, principal, request.session_epoch, uses_topic_ids, now)?;
         let is_resized = set.update(requested, forgotten, uses_topic_ids);
         if set.is_empty() {
-            self.close(id);
+            self.close(id, principal);
             let lease = Lease::Sessionless;
             return Ok(Fetching { set, lease });
         }
@@ -132,7 +140,10 @@ impl FetchSessions {
         let Fetching { mut set, lease } = fetching;
         match lease {
             Lease::Sessionless => NO_SESSION,
-            Lease::New { uses_topic_ids } => {
+            Lease::New {
+                owner,
+                uses_topic_ids,
+            } => {
                 let size = set.shrink();
                 let mut cache = self.cache();
                 if !make_room(&mut cache, size, now) {
@@ -140,6 +151,7 @@ impl FetchSessions {
                 }
                 let id = cache.unused_id();
                 let session = Session {
+                    owner,
                     epoch: next_epoch(INITIAL_EPOCH),
                     uses_topic_ids,
                     created: now,
@@ -162,11 +174,22 @@ impl FetchSessions {
         }
     }
 
-    fn close(&self, id: i32) {
+    /// Ends a fetch whose response is empty. A session continues, but none begins: clients expect the first response of
+    /// a session to have all its partitions.
+    pub(super) fn finish_throttled(&self, fetching: Fetching, now: Instant) -> i32 {
+        match fetching.lease {
+            Lease::Incremental { .. } => self.finish(fetching, now),
+            _ => NO_SESSION,
+        }
+    }
+
+    fn close(&self, id: i32, principal: &Principal) {
         if id != NO_SESSION {
             let mut cache = self.cache();
-            cache.remove(id);
-            publish(&cache);
+            if cache.get(id, principal).is_some() {
+                cache.remove(id);
+                publish(&cache);
+            }
         }
     }
 
@@ -174,12 +197,14 @@ impl FetchSessions {
     fn lease(
         &self,
         id: i32,
+        principal: &Principal,
         epoch: i32,
         uses_topic_ids: bool,
         now: Instant,
     ) -> Result<(FetchSet, oneshot::Receiver<()>), ResponseError> {
         let mut cache = self.cache();
-        let session = cache.get(id).ok_or(ResponseError::FetchSessionIdNotFound)?;
+        let session = cache.get(id, principal);
+        let session = session.ok_or(ResponseError::FetchSessionIdNotFound)?;
         // A client that has not received the previous response cannot continue the session.
         if session.epoch != epoch || matches!(session.state, State::Leased { .. }) {
             return Err(ResponseError::InvalidFetchSessionEpoch);

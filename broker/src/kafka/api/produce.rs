@@ -10,24 +10,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::produce_request::PartitionProduceData;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::TopicProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_proto::ids::GroupId;
 use ottla_proto::limits::{BATCH_OVERHEAD_BYTES, PRODUCE_WAIT_MS_MIN, RECORD_ERRORS_PER_RESPONSE};
-use ottla_proto::metadata::{OTTLA_VERSION, is_internal_topic};
+use ottla_proto::metadata::{AUDIT_TOPIC, OTTLA_VERSION, is_internal_topic};
 use ottla_raft::{AppendError, Command, Group, Outcome, Partition, Ticket};
 use ottla_wire::batch::{RecordFault, Rejection};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
+use super::authorization::Permit;
 use super::brokers;
 use super::errors::{NONE, Refusal, offset_of, stream_is_busy};
 use super::fetch_leader::leader_hint;
 use super::first_batches::Way;
-use super::{Malformed, Pending, Reply, RequestContext};
+use super::{Malformed, Pending, Reply, RequestContext, throttle};
 use crate::base::counters::TopicCounts;
 use crate::kafka::services::Services;
 use crate::partitions::inspection::{Accepted, ReadError};
@@ -41,7 +42,7 @@ use transaction::Verdict;
 /// What a client asks for that wants all in-sync replicas to have its records.
 const ACKS_ALL: i16 = -1;
 
-/// The one client id that may write to internal topics, as in Kafka.
+/// The one client id that may write to internal topics, as in Kafka. Only brokers write the audit log.
 const ADMIN_CLIENT: &str = "__admin_client";
 
 /// The first version whose producers know zstd (KIP-110).
@@ -219,7 +220,12 @@ pub(super) async fn start(
     context: RequestContext,
     request: ProduceRequest,
     frame_bytes: usize,
+    permit: Permit,
 ) -> Pending {
+    // In the first stage, so that the connection is muted before its next request is read.
+    if let Some(client) = throttle::client(services, &context) {
+        client.charge_produce(frame_bytes);
+    }
     let acks = request.acks;
     // As in Kafka, the time-out is for acks=all, and is not meant for the leader's own disk.
     let timeout_ms = (request.timeout_ms.max(0) as u64).max(PRODUCE_WAIT_MS_MIN);
@@ -227,7 +233,7 @@ pub(super) async fn start(
     let deadline = (acks == ACKS_ALL).then(|| Instant::now() + timeout);
     // In the first stage, so that later requests of the connection cannot overtake this one.
     let mut verdicts = match acks {
-        -1..=1 => transaction::verify(services, context.version, &request).await,
+        -1..=1 => transaction::verify(services, &context, &permit, &request).await,
         _ => Err(ResponseError::InvalidRequiredAcks.into()),
     };
     let mut shares = Shares {
@@ -238,7 +244,7 @@ pub(super) async fn start(
     // Batches of idempotent producers: their places in the response, and whether they were staged.
     let mut idempotent = Vec::new();
     for mut data in request.topic_data {
-        let topic = served_topic(services, context.version, &data.name, data.topic_id);
+        let topic = writable_topic(services, &context, &permit, &data);
         let response = TopicProduceResponse::default()
             .with_name(StrBytes::from_string(data.name.to_string()).into())
             .with_topic_id(data.topic_id);
@@ -247,6 +253,10 @@ pub(super) async fn start(
             let index = partition.index;
             let way = context.peer.first_batches.way(&data, &partition);
             let answer = match &mut verdicts {
+                // As in Kafka, a topic's own error takes precedence over invalid acks.
+                Err(refusal) if refusal.code == ResponseError::InvalidRequiredAcks.code() => {
+                    Err(topic.as_ref().err().unwrap_or(refusal).clone())
+                }
                 Err(refusal) => Err(refusal.clone()),
                 Ok(verdicts) => {
                     let verdict = verdicts.remove(&(topics.len(), answers.len()));
@@ -299,6 +309,13 @@ pub(super) async fn start(
             leader_hint(&services, &context.peer.listener, &served.topic, index)
         });
         error_codes(&response).for_each(|code| context.api.counts.outcome(code));
+        if let Some(client) = throttle::client(&services, &context) {
+            match acks {
+                0 => client.exempt_time(),
+                _ => client.charge_time(),
+            }
+            response.throttle_time_ms = context.peer.throttle.time_ms();
+        }
         match (acks, first_error(&response)) {
             (0, None) => Ok(Reply::none()),
             (0, Some(error_code)) => Err(Malformed::Unanswered(error_code)),
@@ -341,6 +358,22 @@ fn served_topic(
     }
 }
 
+/// A client without permission cannot tell whether a name exists. As in Kafka, it can tell whether an id does.
+fn writable_topic(
+    services: &Services,
+    context: &RequestContext,
+    permit: &Permit,
+    data: &TopicProduceData,
+) -> Result<Arc<ServedTopic>, Refusal> {
+    let topic = served_topic(services, context.version, &data.name, data.topic_id);
+    match &topic {
+        Ok(served) => permit.topic(services, context, &served.topic.name)?,
+        Err(Unavailable::UnknownTopicId) => {}
+        Err(_) => permit.topic(services, context, &data.name)?,
+    }
+    Ok(topic?)
+}
+
 /// One partition's part of a request.
 struct Batch {
     data: PartitionProduceData,
@@ -351,15 +384,16 @@ struct Batch {
 
 async fn stage(
     services: &Services,
-    topic: &Result<Arc<ServedTopic>, Unavailable>,
+    topic: &Result<Arc<ServedTopic>, Refusal>,
     Batch { data, way, verdict }: Batch,
     acks: i16,
     shares: &mut Shares,
     context: &RequestContext,
 ) -> Result<Answer, Refusal> {
     let (version, client_id) = (context.version, context.client_id.as_deref());
-    let topic = topic.as_ref().map_err(|e| *e)?;
-    if is_internal_topic(&topic.topic.name) && client_id != Some(ADMIN_CLIENT) {
+    let topic = topic.as_ref().map_err(Refusal::clone)?;
+    let name = &*topic.topic.name;
+    if is_internal_topic(name) && (client_id != Some(ADMIN_CLIENT) || name == AUDIT_TOPIC) {
         return Err(ResponseError::InvalidTopicException.into());
     }
     let replica = topic.replica(data.index)?;

@@ -5,6 +5,7 @@
 
 mod read;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,15 +25,17 @@ use ottla_wire::share::fetch_response;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
+use super::authorization::Permit;
 use super::errors::{NONE, Refusal};
 use super::fetch_leader::LeaderHint;
 use super::share_acknowledge::{
     Acknowledgements, Hints, acknowledgements, apply, by_topic, identify,
 };
+use super::throttle::{self, FetchQuota};
 use super::{Malformed, Reply, RequestContext};
 use crate::kafka::services::Services;
 use crate::share::sessions::{FINAL_EPOCH, INITIAL_EPOCH, Session};
-use read::{Delivery, Fetch};
+use read::{Delivery, Fetch, Rights};
 
 /// Values of `ShareAcquireMode`.
 const BATCH_OPTIMIZED: i8 = 0;
@@ -59,6 +62,7 @@ pub(super) async fn handle(
     context: RequestContext,
     request: ShareFetchRequest,
     options: ShareFetchOptions,
+    permit: Permit,
 ) -> Result<Reply, Malformed> {
     let services = &*services;
     let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64);
@@ -68,6 +72,7 @@ pub(super) async fn handle(
     let (session, partitions) = match begin(
         services,
         &context,
+        &permit,
         &request,
         options,
         &named,
@@ -84,12 +89,21 @@ pub(super) async fn handle(
                 let _ = timeout_at(deadline, abandoned(services, &context)).await;
             }
             context.api.counts.outcome(refusal.code);
-            let frame = fetch_response(context.correlation_id, &refused(refusal), Vec::new());
+            let response =
+                refused(refusal).with_throttle_time_ms(throttle::time_ms(services, &context, 0));
+            let frame = fetch_response(context.correlation_id, &response, Vec::new());
             return Ok(Reply::segments(frame, None));
         }
     };
     let settings = services.share_groups.settings(&session.group_id);
     let rules = services.share_groups.rules(&settings);
+    let rights = Rights {
+        services,
+        context: &context,
+        permit: &permit,
+    };
+    let denied = rights.denied(acknowledgements.keys());
+    acknowledgements.retain(|partition, _| !denied.contains_key(partition));
     let durable = apply(services, &session, &rules, acknowledgements, options.renews);
     let epoch = request.share_session_epoch;
     if epoch == FINAL_EPOCH {
@@ -97,8 +111,11 @@ pub(super) async fn handle(
     }
     let max_bytes = (request.max_bytes.max(0) as usize)
         .min(services.metadata.config().fetch.max_bytes as usize);
+    let quota = FetchQuota::of(services, &context);
+    let max_bytes = quota.limit(max_bytes);
     let mut fetch = Fetch {
         services,
+        rights,
         session: &session,
         settings,
         rules,
@@ -114,12 +131,18 @@ pub(super) async fn handle(
         deliveries: BTreeMap::new(),
         permit: None,
     };
-    if request.max_records > 0 && !partitions.is_empty() {
+    // Decided before records are acquired: an empty response must not leave them locked.
+    let wants_records = request.max_records > 0 && !partitions.is_empty();
+    let throttle_time_ms = match wants_records {
+        true => quota.throttled_ms().unwrap_or(0),
+        false => throttle::time_ms(services, &context, 0),
+    };
+    if wants_records && throttle_time_ms == 0 {
         fetch.run(&partitions, abandoned(services, &context)).await;
     }
     let Fetch {
         mut deliveries,
-        permit,
+        permit: memory,
         ..
     } = fetch;
     for partition in named {
@@ -127,12 +150,32 @@ pub(super) async fn handle(
             .entry(partition)
             .or_insert(Ok(Delivery::default()));
     }
-    let (response, records) = respond(services, &context, deliveries, durable.await);
-    let response = response.with_acquisition_lock_timeout_ms(settings.lock_duration_ms);
-    Ok(Reply::segments(
-        fetch_response(context.correlation_id, &response, records),
-        permit,
-    ))
+    let mut acknowledged = durable.await;
+    acknowledged.extend(
+        denied
+            .into_iter()
+            .map(|(partition, refusal)| (partition, Err(refusal))),
+    );
+    let (response, records) = respond(services, &context, deliveries, acknowledged);
+    let response = response
+        .with_acquisition_lock_timeout_ms(settings.lock_duration_ms)
+        .with_throttle_time_ms(throttle_time_ms);
+    let frame = fetch_response(context.correlation_id, &response, records);
+    Ok(quota.charge(Reply::segments(frame, memory)))
+}
+
+/// The name under which a member holds its session and its locks. With an authorizer it includes the principal, so that
+/// another principal that knows the member id can neither use nor replace them.
+pub(super) fn member_key<'a>(
+    services: &Services,
+    context: &RequestContext,
+    member_id: &'a str,
+) -> Cow<'a, str> {
+    if context.access(services).is_open() {
+        return member_id.into();
+    }
+    let user = context.peer.principal.name();
+    format!("{}:{user}{member_id}", user.len()).into()
 }
 
 /// Returns when the client is gone or the broker stops.
@@ -148,12 +191,15 @@ async fn abandoned(services: &Services, context: &RequestContext) {
 fn begin(
     services: &Services,
     context: &RequestContext,
+    permit: &Permit,
     request: &ShareFetchRequest,
     options: ShareFetchOptions,
     named: &[Partition],
     acknowledgements: &Acknowledgements<'_>,
 ) -> Result<(Arc<Session>, Vec<Partition>), Refusal> {
     let (group_id, member_id) = identify(services, &request.group_id, &request.member_id)?;
+    permit.request(services, context)?;
+    let member_id = &member_key(services, context, member_id);
     let invalid = |message: &str| Err(Refusal::new(ResponseError::InvalidRequest, message));
     if options.renews
         && [

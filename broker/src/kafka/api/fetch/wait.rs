@@ -12,10 +12,11 @@ use crate::kafka::api::fetch_sessions::Wanted;
 use crate::partitions::topics::Replica;
 
 impl Fetch<'_> {
-    /// Returns when `min_bytes` can be read, a partition has an error, or the deadline has passed.
-    pub(super) async fn wait_for_bytes(&self, min_bytes: usize) {
+    /// Returns when `min_bytes` can be read, a partition has an error, or the deadline has passed. False if that is
+    /// at once.
+    pub(super) async fn wait_for_bytes(&self, min_bytes: usize) -> bool {
         if min_bytes == 0 || self.set.is_empty() || self.has_bytes(min_bytes) {
-            return;
+            return false;
         }
         let watching = Watching::new(self);
         // A change of leader reaches the metadata, but wakes no partition.
@@ -26,10 +27,11 @@ impl Fetch<'_> {
             tokio::select! {
                 _ = watching.waiter.changed() => {}
                 Ok(()) = images.changed() => {}
-                _ = tokio::time::sleep_until(self.deadline) => return,
-                _ = stopping.wait_for(|s| *s) => return,
+                _ = tokio::time::sleep_until(self.deadline) => break,
+                _ = stopping.wait_for(|s| *s) => break,
             }
         }
+        true
     }
 
     fn has_bytes(&self, min_bytes: usize) -> bool {

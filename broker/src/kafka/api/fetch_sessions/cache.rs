@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_proto::limits::FETCH_SESSION_EVICTION_MS;
+use ottla_security::Principal;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
@@ -22,6 +23,7 @@ const EVICTION_TIME: Duration = Duration::from_millis(FETCH_SESSION_EVICTION_MS)
 pub(super) const SESSION_BYTES: usize = 512;
 
 pub(super) struct Session {
+    pub owner: Principal,
     /// The epoch of the next request.
     pub epoch: i32,
     pub uses_topic_ids: bool,
@@ -78,8 +80,8 @@ impl Cache {
         self.total
     }
 
-    pub fn get(&self, id: i32) -> Option<&Session> {
-        self.sessions.get(&id)
+    pub fn get(&self, id: i32, owner: &Principal) -> Option<&Session> {
+        self.sessions.get(&id).filter(|found| found.owner == *owner)
     }
 
     pub fn state_mut(&mut self, id: i32) -> Option<&mut State> {

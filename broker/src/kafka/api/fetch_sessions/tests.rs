@@ -176,6 +176,7 @@ impl Model {
         let begun = sessions.begin(
             &mut request(id, epoch, &requested, &forgotten),
             VERSION,
+            &Principal::anonymous(),
             now,
         );
         if epoch > 0 && expected != Some(epoch) {
@@ -234,7 +235,10 @@ fn the_cache_matches_a_model() {
                 "seed {seed}"
             );
             assert!(
-                model.sessions.keys().all(|id| cache.get(*id).is_some()),
+                model
+                    .sessions
+                    .keys()
+                    .all(|id| cache.get(*id, &Principal::anonymous()).is_some()),
                 "seed {seed}"
             );
         }
@@ -251,8 +255,10 @@ fn the_cache_matches_a_model() {
 fn a_leased_session_rejects_other_fetches_and_can_be_closed() {
     let sessions = FetchSessions(Mutex::new(Cache::new(SLOTS, MAX_BYTES, 1)));
     let now = Instant::now();
-    let begin =
-        |id, epoch| sessions.begin(&mut request(id, epoch, &[((1, 0), 0)], &[]), VERSION, now);
+    let begin = |id, epoch| {
+        let mut request = request(id, epoch, &[((1, 0), 0)], &[]);
+        sessions.begin(&mut request, VERSION, &Principal::anonymous(), now)
+    };
     let id = sessions.finish(begin(NO_SESSION, INITIAL_EPOCH).unwrap(), now);
     let mut waiting = begin(id, 1).unwrap();
     assert_eq!(

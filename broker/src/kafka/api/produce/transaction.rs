@@ -12,7 +12,9 @@ use ottla_proto::ids::PartitionId;
 use ottla_proto::metadata::is_internal_topic;
 use ottla_wire::batch::BatchHeader;
 
-use super::served_topic;
+use super::writable_topic;
+use crate::kafka::api::RequestContext;
+use crate::kafka::api::authorization::Permit;
 use crate::kafka::api::errors::Refusal;
 use crate::kafka::services::Services;
 use crate::partitions::topics::ServedTopic;
@@ -43,9 +45,11 @@ fn producer_of(data: &PartitionProduceData) -> Option<(i64, i16)> {
 /// waits nor allocates without such batches.
 pub(super) async fn verify(
     services: &Services,
-    version: i16,
+    context: &RequestContext,
+    permit: &Permit,
     request: &ProduceRequest,
 ) -> Result<Verdicts, Refusal> {
+    let version = context.version;
     let mut verdicts = Verdicts::new();
     let mut producer = None;
     for topic in &request.topic_data {
@@ -62,6 +66,7 @@ pub(super) async fn verify(
     let Some((producer_id, epoch)) = producer else {
         return Ok(verdicts);
     };
+    permit.request(services, context)?;
     let transactions = &services.transactions;
     if !transactions.is_enabled() {
         return Err(Refusal::new(DISABLED, DISABLED_MESSAGE));
@@ -74,14 +79,14 @@ pub(super) async fn verify(
     let adds = version >= FIRST_THAT_ADDS;
     let (mut positions, mut partitions) = (Vec::new(), Vec::new());
     for (t, data) in request.topic_data.iter().enumerate() {
-        let topic = served_topic(services, version, &data.name, data.topic_id);
+        let topic = writable_topic(services, context, permit, data);
         for (p, batch) in data.partition_data.iter().enumerate() {
             if producer_of(batch).is_none() {
                 continue;
             }
             let mut verdict = match &topic {
                 Ok(topic) => guard(topic, batch.index, producer_id, epoch).await,
-                Err(why) => Err((*why).into()),
+                Err(refusal) => Err(refusal.clone()),
             };
             if let (Ok(topic), Ok((_, guard))) = (&topic, &mut verdict) {
                 guard.is_v2 = adds;

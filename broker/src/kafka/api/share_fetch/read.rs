@@ -15,6 +15,8 @@ use ottla_wire::batch::BatchHeader;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 
+use crate::kafka::api::RequestContext;
+use crate::kafka::api::authorization::Permit;
 use crate::kafka::api::errors::{Refusal, share_state_unread};
 use crate::kafka::api::fetch::committed::{Extent, Lookup, batches};
 use crate::kafka::api::list_offsets::first_at_or_after;
@@ -31,8 +33,42 @@ pub(super) struct Delivery {
     pub records: Vec<Bytes>,
 }
 
+/// What the client of a request may read and acknowledge.
+pub(super) struct Rights<'a> {
+    pub services: &'a Services,
+    pub context: &'a RequestContext,
+    pub permit: &'a Permit,
+}
+
+impl Rights<'_> {
+    /// The partitions that the client has no permission for now, with their errors. Those of unknown topics are among
+    /// them, so that a topic that appears a moment later is not served unchecked.
+    pub fn denied<'p>(
+        &self,
+        partitions: impl IntoIterator<Item = &'p Partition>,
+    ) -> BTreeMap<Partition, Refusal> {
+        let (services, context) = (self.services, self.context);
+        if context.access(services).is_open() {
+            return BTreeMap::new();
+        }
+        let check = |topic_id| {
+            let served = services.topics.by_id(topic_id)?;
+            self.permit.topic(services, context, &served.topic.name)
+        };
+        let mut topics = BTreeMap::new();
+        let denial = |partition: &Partition| {
+            let checked = topics
+                .entry(partition.0)
+                .or_insert_with(|| check(partition.0));
+            Some((*partition, checked.clone().err()?))
+        };
+        partitions.into_iter().filter_map(denial).collect()
+    }
+}
+
 pub(super) struct Fetch<'a> {
     pub services: &'a Services,
+    pub rights: Rights<'a>,
     pub session: &'a Session,
     pub settings: ShareSettings,
     pub rules: Rules,
@@ -76,6 +112,13 @@ impl Fetch<'_> {
         let mut images = self.services.metadata.watch();
         let mut watching = None::<Watching>;
         loop {
+            // The permission for the group was revoked during the wait. The next request gets the error.
+            let Rights {
+                context, permit, ..
+            } = self.rights;
+            if watching.is_some() && permit.request(self.services, context).is_err() {
+                return;
+            }
             let survey = self.survey(partitions, watching.as_mut()).await;
             let is_due = Instant::now() >= self.deadline || !self.deliveries.is_empty();
             let mut has_advanced = false;
@@ -120,8 +163,12 @@ impl Fetch<'_> {
         mut watching: Option<&mut Watching>,
     ) -> Survey {
         let mut survey = Survey::default();
+        let mut denied = self.rights.denied(partitions);
         for &partition in partitions {
-            let (replica, leader_epoch) = match led(self.services, partition) {
+            let led = denied
+                .remove(&partition)
+                .map_or_else(|| led(self.services, partition), Err);
+            let (replica, leader_epoch) = match led {
                 Ok(led) => led,
                 Err(refusal) => {
                     self.deliveries.insert(partition, Err(refusal));

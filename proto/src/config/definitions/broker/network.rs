@@ -1,7 +1,7 @@
 //! Listeners, connections and requests.
 
 use super::super::{ConfigDef, OWN_PACE, Valid, int, list, long, text, text_unset};
-use super::{BOUNDED_WAITS, NO_AUTHENTICATION, THREADS};
+use super::{BOUNDED_WAITS, THREADS};
 
 pub(super) static DEFS: &[ConfigDef] = &[
     list(
@@ -20,8 +20,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     text(
         "listener.security.protocol.map",
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",
-        "The security protocol of each listener name, as `name:protocol`. A listener in use must \
-         map to PLAINTEXT.",
+        "The security protocol of each listener name, as `name:protocol`.",
     )
     .high(),
     text_unset(
@@ -40,8 +39,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "PLAINTEXT",
         "The security protocol between brokers, if `inter.broker.listener.name` is unset.",
     )
-    .valid(Valid::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]))
-    .only(&["PLAINTEXT"], "not supported: TLS and SASL"),
+    .valid(Valid::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),
     list(
         "controller.listener.names",
         "",
@@ -128,11 +126,10 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "connection.failed.authentication.delay.ms",
         "100",
-        "How long a connection whose authentication failed is kept open.",
+        "How long the broker delays the response to a failed login, and the closing of its connection.",
     )
     .at_least(0)
-    .low()
-    .no_effect(NO_AUTHENTICATION),
+    .low(),
     int(
         "num.network.threads",
         "3",
