@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-pub use self::compare::{CompareArgs, Who};
+pub use self::compare::{CompareArgs, Protocol, Who};
 pub use self::failover::{FailoverArgs, failover_plan};
 pub use self::load::LoadArgs;
 use crate::client::access::{Access, parse_properties};

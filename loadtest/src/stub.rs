@@ -24,9 +24,9 @@ use kafka_protocol::messages::offset_fetch_response::*;
 use kafka_protocol::messages::produce_response::*;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes, decode_request_header_from_buffer};
+use ottla_security::tls::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio_native_tls::TlsAcceptor;
 
 use self::logs::Logs;
 use crate::client::connection::read_frame;
@@ -75,7 +75,7 @@ pub struct Stub {
     ports: [i32; 2],
     logs: Mutex<Logs>,
     /// For who wants to come in by TLS: user and password of SASL PLAIN.
-    secure: Option<(TlsAcceptor, &'static str)>,
+    secure: Option<(Acceptor, &'static str)>,
 }
 
 impl Stub {
@@ -84,7 +84,7 @@ impl Stub {
         Stub::start_with(fault, None).await
     }
 
-    async fn start_with(fault: Fault, secure: Option<(TlsAcceptor, &'static str)>) -> String {
+    async fn start_with(fault: Fault, secure: Option<(Acceptor, &'static str)>) -> String {
         let first = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let second = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = first.local_addr().unwrap();
@@ -111,7 +111,7 @@ impl Stub {
                     return stub.serve(stream, node).await;
                 };
                 // Who does not trust the certificate goes away here.
-                if let Ok(mut stream) = tls.accept(stream).await
+                if let Ok((mut stream, _)) = tls.accept(stream).await
                     && log_in(&mut stream, login).await.is_some()
                 {
                     stub.serve(stream, node).await;
@@ -156,7 +156,7 @@ impl Stub {
             }
             let length = (out.len() - 4) as u32;
             out[..4].copy_from_slice(&length.to_be_bytes());
-            if stream.write_all(&out).await.is_err() {
+            if stream.write_all(&out).await.is_err() || stream.flush().await.is_err() {
                 return;
             }
         }

@@ -319,6 +319,18 @@ async fn brokers_are_compared_across_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn secured_brokers_are_compared() {
+    compare("--only=ottla --security=sasl-ssl --acls=50 --scenario=consume").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn real_kafka_is_secured_and_throttled() {
+    let options = "--security=sasl-ssl --acls=50 --quota-bytes=1000000";
+    let report = compare(&format!("{options} -- --warmup-seconds=0 --seconds=1")).await;
+    assert!(report["parts"][1]["share_of_quota"].is_object(), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn real_kafka_is_started_and_measured() {
     let report =
         compare("--scenario=produce -- --records=20000 --seconds=120 --warmup-seconds=0").await;

@@ -6,8 +6,11 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::protocol::{Request, StrBytes};
+use ottla_security::{sasl, tls};
 use ottla_wire::guard;
 use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 use crate::error::{Error, ErrorKind};
 use crate::frame;
@@ -16,6 +19,12 @@ use crate::stream::{Stream, within};
 
 /// Every broker accepts this version, so it needs no negotiation itself.
 const API_VERSIONS_VERSION: i16 = 0;
+/// A connection re-authenticates after this share of its session's lifetime.
+const SESSION_SHARE: f64 = 0.8;
+/// Brokers refuse to re-authenticate a connection more often.
+const SESSION_MIN: Duration = Duration::from_secs(1);
+const PEER_CLIENT_ID: &str = "ottla-peer";
+const LOGIN_RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// Settings shared by a client's connections.
 #[derive(Clone)]
@@ -35,6 +44,35 @@ pub struct Connection {
     correlation_id: i32,
     /// Fetched by the first call.
     broker_versions: Option<Vec<ApiVersion>>,
+    /// When to re-authenticate, and as whom.
+    renewal: Option<(Instant, sasl::Client)>,
+}
+
+/// Runs the TLS and SASL handshakes on a connected socket and sends nothing else, so that another protocol can follow.
+/// `host` is the name that the certificate must have. The caller sets the timeout.
+pub async fn log_in_on(
+    socket: TcpStream,
+    host: &str,
+    tls: Option<&tls::Connector>,
+    sasl: Option<&sasl::Client>,
+) -> Result<Stream, Error> {
+    let config = Config {
+        client_id: PEER_CLIENT_ID.to_owned(),
+        security: Security::default(),
+        max_response_bytes: LOGIN_RESPONSE_BYTES_MAX,
+    };
+    let logged_in = async {
+        let mut connection =
+            Connection::over(Stream::over(socket, host, tls).await?, host, &config);
+        if let Some(client) = sasl {
+            connection.log_in(client, Duration::MAX).await?;
+        }
+        Ok(connection.stream)
+    };
+    logged_in.await.map_err(|kind| Error {
+        address: host.to_owned(),
+        kind,
+    })
 }
 
 impl Connection {
@@ -45,16 +83,10 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Connection, Error> {
         let opened = async {
-            let mut connection = Connection {
-                address: address.to_owned(),
-                stream: Stream::connect(address, config.security.tls.as_ref(), timeout).await?,
-                client_id: StrBytes::from_string(config.client_id.clone()),
-                max_response_bytes: config.max_response_bytes,
-                correlation_id: 0,
-                broker_versions: None,
-            };
-            if let Some(sasl) = &config.security.sasl {
-                sasl.authenticate(&mut connection, timeout).await?;
+            let stream = Stream::connect(address, config.security.tls.as_ref(), timeout).await?;
+            let mut connection = Connection::over(stream, address, config);
+            if let Some(client) = &config.security.sasl {
+                connection.log_in(client, timeout).await?;
             }
             Ok(connection)
         };
@@ -71,11 +103,14 @@ impl Connection {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, Error> {
-        let response = match self.negotiate(R::KEY, versions, timeout).await {
-            Ok(version) => self.exchange(version, request, timeout).await,
-            Err(kind) => Err(kind),
+        let response = async {
+            if let Some((_, client)) = self.renewal.take_if(|(due, _)| *due <= Instant::now()) {
+                self.log_in(&client, timeout).await?;
+            }
+            let version = self.negotiate(R::KEY, versions, timeout).await?;
+            self.exchange(version, request, timeout).await
         };
-        response.map_err(|kind| Error {
+        response.await.map_err(|kind| Error {
             address: self.address.clone(),
             kind,
         })
@@ -84,6 +119,26 @@ impl Connection {
     /// The authenticated stream, for callers that write their own frames.
     pub fn into_stream(self) -> Stream {
         self.stream
+    }
+
+    fn over(stream: Stream, address: &str, config: &Config) -> Connection {
+        Connection {
+            address: address.to_owned(),
+            stream,
+            client_id: StrBytes::from_string(config.client_id.clone()),
+            max_response_bytes: config.max_response_bytes,
+            correlation_id: 0,
+            broker_versions: None,
+            renewal: None,
+        }
+    }
+
+    async fn log_in(&mut self, client: &sasl::Client, timeout: Duration) -> Result<(), ErrorKind> {
+        let lifetime = crate::sasl::authenticate(client, self, timeout).await?;
+        let valid = lifetime.map(|lifetime| lifetime.mul_f64(SESSION_SHARE).max(SESSION_MIN));
+        let due = valid.and_then(|valid| Instant::now().checked_add(valid));
+        self.renewal = due.map(|due| (due, client.clone()));
+        Ok(())
     }
 
     async fn negotiate(

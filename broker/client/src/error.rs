@@ -4,11 +4,18 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use kafka_protocol::ResponseError;
+use ottla_security::SettingsError;
 
 /// Invalid TLS or SASL settings. The text never contains a password or a key.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub(crate) String);
+
+impl From<SettingsError> for ConfigError {
+    fn from(error: SettingsError) -> ConfigError {
+        ConfigError(error.0)
+    }
+}
 
 /// A failure to connect to a broker or to complete a request.
 #[derive(Debug, thiserror::Error)]

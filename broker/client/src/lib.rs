@@ -5,6 +5,8 @@
 //! response before decoding it. To use another API, add its response schema to
 //! `broker/wire/src/guard/schema/responses.rs`.
 //!
+//! A connection re-authenticates before the broker's SASL session expires.
+//!
 //! The crate does not retry. Callers that do should wait for [`Backoff::next_delay`].
 
 mod backoff;
@@ -12,16 +14,14 @@ mod connection;
 mod error;
 mod frame;
 mod sasl;
-mod scram;
 mod security;
 mod settings;
 mod stream;
 #[cfg(test)]
 mod tests;
-mod tls;
 
 pub use backoff::Backoff;
-pub use connection::{Config, Connection};
+pub use connection::{Config, Connection, log_in_on};
 pub use error::{ConfigError, Error, ErrorKind};
 pub use security::Security;
 pub use settings::librdkafka_settings;

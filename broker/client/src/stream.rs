@@ -1,15 +1,17 @@
 //! The byte stream to a broker: TCP, optionally with TLS.
 
-use std::io;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite};
+use ottla_security::tls::Connector;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
-use tokio_native_tls::TlsConnector;
 
 use crate::error::ErrorKind;
 
-/// The two halves of a connection, which can be used concurrently.
+/// The two halves of a connection, which can be used concurrently. Flush after writing.
 pub struct Stream {
     pub read: Box<dyn AsyncRead + Send + Sync + Unpin>,
     pub write: Box<dyn AsyncWrite + Send + Sync + Unpin>,
@@ -18,11 +20,21 @@ pub struct Stream {
 impl Stream {
     pub(crate) async fn connect(
         address: &str,
-        tls: Option<&TlsConnector>,
+        tls: Option<&Connector>,
         timeout: Duration,
     ) -> Result<Stream, ErrorKind> {
         let tcp = connect_tcp(address, timeout).await;
         let tcp = tcp.map_err(ErrorKind::Connect)?;
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let stream = within(timeout, Stream::over(tcp, host, tls)).await;
+        stream.map_err(ErrorKind::Lost)?
+    }
+
+    pub(crate) async fn over(
+        tcp: TcpStream,
+        host: &str,
+        tls: Option<&Connector>,
+    ) -> Result<Stream, ErrorKind> {
         let Some(tls) = tls else {
             // Unlike `tokio::io::split`, these halves share no lock.
             let (read, write) = tcp.into_split();
@@ -31,15 +43,53 @@ impl Stream {
                 write: Box::new(write),
             });
         };
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let handshake = within(timeout, tls.connect(host.trim_matches(['[', ']']), tcp)).await;
-        let stream = handshake.map_err(ErrorKind::Lost)?;
+        let stream = tls.connect(host, tcp).await;
         let stream = stream.map_err(|error| ErrorKind::Tls(error.to_string()))?;
         let (read, write) = tokio::io::split(stream);
         Ok(Stream {
             read: Box::new(read),
             write: Box::new(write),
         })
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.read).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.write).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.write).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.write.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.write).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.write).poll_shutdown(cx)
     }
 }
 

@@ -17,6 +17,27 @@ pub enum Who {
     Ottla,
 }
 
+/// The security protocol of all listeners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Protocol {
+    /// No login, no encryption
+    Plaintext,
+    /// SASL/PLAIN
+    SaslPlaintext,
+    /// SASL/PLAIN over TLS 1.3, with a generated certificate
+    SaslSsl,
+}
+
+impl Protocol {
+    pub fn name(self) -> &'static str {
+        match self {
+            Protocol::Plaintext => "PLAINTEXT",
+            Protocol::SaslPlaintext => "SASL_PLAINTEXT",
+            Protocol::SaslSsl => "SASL_SSL",
+        }
+    }
+}
+
 #[derive(Args)]
 pub struct CompareArgs {
     /// What is measured, one or several with commas between; see --list
@@ -45,6 +66,20 @@ pub struct CompareArgs {
     /// A client's properties for it: security.protocol, sasl.*, ssl.*
     #[arg(long, value_name = "FILE", requires = "bootstrap")]
     pub command_config: Option<PathBuf>,
+    /// The protocol of every listener, including those between brokers and controllers
+    #[arg(
+        long,
+        value_enum,
+        default_value = "plaintext",
+        conflicts_with = "bootstrap"
+    )]
+    pub security: Protocol,
+    /// Turn on the authorizer with N ACLs, and measure as a user who is not a super user; needs a login
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(3..=1_000_000))]
+    pub acls: Option<u32>,
+    /// Set a producer quota per broker, in bytes per second, and report the rate that librdkafka gets
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(10_000..), conflicts_with = "bootstrap")]
+    pub quota_bytes: Option<u64>,
     /// Leave the others out
     #[arg(long, value_enum, value_delimiter = ',')]
     pub only: Vec<Who>,

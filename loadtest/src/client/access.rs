@@ -8,6 +8,9 @@ use ottla_client::{ConfigError, Security, librdkafka_settings};
 
 use crate::error::{LoadError, Result};
 
+/// Limits the send queue of librdkafka's producers.
+pub const QUEUE_KBYTES: &str = "queue.buffering.max.kbytes";
+
 /// Shared by all connections of a run. The default is plain and anonymous.
 #[derive(Clone, Default)]
 pub struct Access {
@@ -25,9 +28,12 @@ impl Access {
             properties.get(key).map(String::as_str).or(default)
         };
         let usage = |error: ConfigError| LoadError::Usage(error.to_string());
+        let security = Security::from_properties(get).map_err(usage)?;
+        let mut librdkafka = librdkafka_settings(get).map_err(usage)?;
+        librdkafka.extend(get(QUEUE_KBYTES).map(|size| (QUEUE_KBYTES, size.to_owned())));
         Ok(Access {
-            security: Security::from_properties(get).map_err(usage)?,
-            librdkafka: librdkafka_settings(get).map_err(usage)?,
+            security,
+            librdkafka,
         })
     }
 }

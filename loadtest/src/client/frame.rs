@@ -13,9 +13,6 @@ use super::{CLIENT_ID, version};
 use crate::batch::{Batch, ProducerFields};
 use crate::stamp::Identity;
 
-/// No TLS record carries more.
-const TLS_RECORD_BYTES: usize = 16 << 10;
-
 /// One Produce request (version 7) for one topic, built in buffers that are used again.
 pub struct ProduceFrame {
     topic: String,
@@ -81,33 +78,6 @@ impl ProduceFrame {
     }
 
     pub async fn write(&self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        match stream.is_write_vectored() {
-            true => self.write_slices(stream).await?,
-            false => self.write_records(stream).await?,
-        }
-        stream.flush().await
-    }
-
-    /// For TLS, where every write is a record and a system call of its own: in as few as can be.
-    async fn write_records(&self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        let mut record = Vec::with_capacity(TLS_RECORD_BYTES);
-        for slice in self.slices() {
-            let mut rest = &slice[..];
-            while !rest.is_empty() {
-                let free = TLS_RECORD_BYTES - record.len();
-                let (piece, after) = rest.split_at(free.min(rest.len()));
-                record.extend_from_slice(piece);
-                rest = after;
-                if record.len() == TLS_RECORD_BYTES {
-                    stream.write_all(&record).await?;
-                    record.clear();
-                }
-            }
-        }
-        stream.write_all(&record).await
-    }
-
-    async fn write_slices(&self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let mut slices = self.slices();
         let mut rest = &mut slices[..];
         while !rest.is_empty() {
@@ -116,7 +86,7 @@ impl ProduceFrame {
                 written => IoSlice::advance_slices(&mut rest, written),
             }
         }
-        Ok(())
+        stream.flush().await
     }
 
     fn slices(&self) -> Vec<IoSlice<'_>> {
@@ -199,17 +169,13 @@ mod tests {
     struct Wire {
         bytes: Vec<u8>,
         step: usize,
-        vectored: bool,
-        writes: usize,
     }
 
     impl Wire {
-        fn new(step: usize, vectored: bool) -> Wire {
+        fn new(step: usize) -> Wire {
             Wire {
                 bytes: Vec::new(),
                 step,
-                vectored,
-                writes: 0,
             }
         }
     }
@@ -222,11 +188,7 @@ mod tests {
         ) -> std::task::Poll<io::Result<usize>> {
             let taken = bytes.len().min(self.step);
             self.bytes.extend_from_slice(&bytes[..taken]);
-            self.writes += 1;
             std::task::Poll::Ready(Ok(taken))
-        }
-        fn is_write_vectored(&self) -> bool {
-            self.vectored
         }
         fn poll_flush(
             self: std::pin::Pin<&mut Self>,
@@ -264,23 +226,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tls_gets_full_records() {
-        for (records, batches) in [(9, 1), (180, 1), (600, 3)] {
-            let mut wire = Wire::new(usize::MAX, false);
-            frame(records, batches).write(&mut wire).await.unwrap();
-            assert_eq!(wire.writes, wire.bytes.len().div_ceil(TLS_RECORD_BYTES));
-        }
-    }
-
-    #[tokio::test]
     async fn the_crate_decodes_what_is_written() {
-        for (records, batches, step, vectored) in [
-            (9, 1, 7, true),
-            (180, 3, 999, true),
-            (1, 200, 64, true),
-            (180, 3, 999, false),
-        ] {
-            let mut wire = Wire::new(step, vectored);
+        for (records, batches, step) in [(9, 1, 7), (180, 3, 999), (1, 200, 64)] {
+            let mut wire = Wire::new(step);
             frame(records, batches).write(&mut wire).await.unwrap();
 
             let mut bytes = Bytes::from(wire.bytes);

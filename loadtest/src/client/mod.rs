@@ -23,6 +23,10 @@ pub mod version {
     pub const CREATE_PARTITIONS: i16 = 1;
     pub const DELETE_TOPICS: i16 = 3;
     pub const INIT_PRODUCER_ID: i16 = 1;
+    pub const CREATE_ACLS: i16 = 1;
+    pub const DESCRIBE_ACLS: i16 = 1;
+    /// Since Kafka 2.6.
+    pub const ALTER_CLIENT_QUOTAS: i16 = 0;
 }
 
 /// The client id of every request: shows in the broker's logs and metrics.

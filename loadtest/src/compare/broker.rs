@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use super::cluster::Node;
 use super::kafka::{KAFKA_VERSION, class_path};
 use super::process::Process;
-use crate::args::{CompareArgs, Who};
+use super::security::Security;
+use crate::args::{CompareArgs, Protocol, Who};
 use crate::error::{LoadError, Result};
 
 pub const START_TIMEOUT_MS: u64 = 120_000;
@@ -150,8 +151,15 @@ impl Contender {
     }
 
     /// Writes a node's properties into `folder`, which is empty, and formats it where that is needed.
-    pub async fn prepare(&self, nodes: &[Node], node: &Node, folder: &Path) -> Result<()> {
-        let text = server_properties(nodes, node, folder, self.own_properties());
+    pub async fn prepare(
+        &self,
+        nodes: &[Node],
+        node: &Node,
+        folder: &Path,
+        security: &Security,
+    ) -> Result<()> {
+        let extra = [security.broker_properties.clone(), self.own_properties()].concat();
+        let text = server_properties(nodes, node, folder, security.protocol, extra);
         let properties = folder.join(PROPERTIES);
         fs::write(&properties, text)
             .map_err(|cause| LoadError::system("cannot write server.properties", cause))?;
@@ -218,7 +226,14 @@ fn words(properties: &[String]) -> String {
 
 /// Combined brokers and controllers, and Kafka's defaults for everything else. The replication factors
 /// of internal topics are what so many brokers can have.
-fn server_properties(nodes: &[Node], node: &Node, folder: &Path, extra: Vec<String>) -> String {
+fn server_properties(
+    nodes: &[Node],
+    node: &Node,
+    folder: &Path,
+    protocol: Protocol,
+    extra: Vec<String>,
+) -> String {
+    let protocol = protocol.name();
     let voters: Vec<String> = nodes
         .iter()
         .map(|node| format!("{}@{}", node.id, node.controller))
@@ -229,10 +244,10 @@ fn server_properties(nodes: &[Node], node: &Node, folder: &Path, extra: Vec<Stri
         "process.roles=broker,controller".to_string(),
         format!("node.id={}", node.id),
         format!("controller.quorum.voters={}", voters.join(",")),
-        format!("listeners=PLAINTEXT://{client},CONTROLLER://{controller}"),
-        format!("advertised.listeners=PLAINTEXT://{client}"),
+        format!("listeners={protocol}://{client},CONTROLLER://{controller}"),
+        format!("advertised.listeners={protocol}://{client}"),
         "controller.listener.names=CONTROLLER".to_string(),
-        "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT".to_string(),
+        format!("listener.security.protocol.map=CONTROLLER:{protocol},{protocol}:{protocol}"),
         format!("offsets.topic.replication.factor={factor}"),
         format!("transaction.state.log.replication.factor={factor}"),
         format!("transaction.state.log.min.isr={}", factor.min(2)),
@@ -300,7 +315,13 @@ mod tests {
             node(1, "127.0.0.1:1", "127.0.0.1:2"),
             node(2, "127.0.0.1:3", "127.0.0.1:4"),
         ];
-        let text = server_properties(&nodes, &nodes[0], Path::new("/x"), extra);
+        let text = server_properties(
+            &nodes,
+            &nodes[0],
+            Path::new("/x"),
+            Protocol::Plaintext,
+            extra,
+        );
         assert!(
             text.contains("\nlog.dirs=/x/data\nlog.flush.interval.messages=1\n"),
             "{text}"

@@ -8,6 +8,8 @@ use tokio::task::JoinSet;
 
 use super::broker::{Contender, START_TIMEOUT_MS};
 use super::process::Process;
+use super::security::Security;
+use crate::args::CompareArgs;
 use crate::client::access::Access;
 use crate::client::cluster::wait_for_brokers;
 use crate::client::connection::Connection;
@@ -26,6 +28,8 @@ pub struct Node {
 /// Brokers that answer.
 pub struct Cluster<'a> {
     contender: &'a Contender,
+    /// `None`: somebody else has started them.
+    security: Option<Security>,
     nodes: Vec<Node>,
     folders: Vec<PathBuf>,
     /// `None`: killed.
@@ -37,10 +41,16 @@ pub struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// Starts so many brokers in `folder`, which is new, or takes those that run.
-    pub async fn start(contender: &'a Contender, brokers: usize, folder: &Path) -> Result<Self> {
+    pub async fn start(
+        contender: &'a Contender,
+        args: &CompareArgs,
+        brokers: usize,
+        folder: &Path,
+    ) -> Result<Self> {
         if let Some(running) = contender.running() {
             return Ok(Cluster {
                 contender,
+                security: None,
                 nodes: vec![Node {
                     id: 1,
                     client: running.bootstrap.clone(),
@@ -59,13 +69,18 @@ impl<'a> Cluster<'a> {
             })
         });
         let nodes = nodes.collect::<Result<Vec<Node>>>()?;
+        let make = |folder: &Path| {
+            fs::create_dir_all(folder).map_err(|cause| {
+                LoadError::system(format!("cannot make {}", folder.display()), cause)
+            })
+        };
+        make(folder)?;
+        let security = Security::generate(args, folder)?;
         let mut folders = Vec::new();
         for node in &nodes {
             let folder = folder.join(node.id.to_string());
-            fs::create_dir_all(&folder).map_err(|cause| {
-                LoadError::system(format!("cannot make {}", folder.display()), cause)
-            })?;
-            contender.prepare(&nodes, node, &folder).await?;
+            make(&folder)?;
+            contender.prepare(&nodes, node, &folder, &security).await?;
             folders.push(folder);
         }
         let begin = Instant::now();
@@ -75,6 +90,7 @@ impl<'a> Cluster<'a> {
             .collect();
         let mut cluster = Cluster {
             contender,
+            security: Some(security),
             nodes,
             folders,
             processes: processes?,
@@ -82,17 +98,26 @@ impl<'a> Cluster<'a> {
         };
         cluster.wait_for_all(begin).await?;
         cluster.start_ms = Some(begin.elapsed().as_secs_f64() * 1000.0);
+        if let Some(security) = &cluster.security {
+            security.apply(&cluster.nodes).await?;
+        }
         Ok(cluster)
+    }
+
+    fn admin(&self) -> Access {
+        let security = self.security.as_ref();
+        security.map_or_else(Access::default, |security| security.admin.clone())
     }
 
     async fn wait_for_all(&mut self, begin: Instant) -> Result<()> {
         let deadline = begin + Duration::from_millis(START_TIMEOUT_MS);
+        let admin = self.admin();
         for (node, process) in self.nodes.iter().zip(&mut self.processes) {
             if let Some(process) = process {
-                first_answer(&node.client, process, deadline).await?;
+                first_answer(&admin, &node.client, process, deadline).await?;
             }
         }
-        let mut connection = Connection::open(&Access::default(), &self.nodes[0].client).await?;
+        let mut connection = Connection::open(&admin, &self.nodes[0].client).await?;
         wait_for_brokers(&mut connection, self.nodes.len()).await
     }
 
@@ -109,7 +134,10 @@ impl<'a> Cluster<'a> {
 
     /// How clients log in, if not everybody may.
     pub fn command_config(&self) -> Option<&Path> {
-        self.contender.running()?.command_config.as_deref()
+        match &self.security {
+            Some(security) => Some(&security.client_config),
+            None => self.contender.running()?.command_config.as_deref(),
+        }
     }
 
     /// Another broker than the one that is asked, if there are several.
@@ -195,7 +223,7 @@ impl<'a> Cluster<'a> {
             .for_each(|process| drop(process.take()));
         let begin = Instant::now();
         let first_ms = self.start_again().await?;
-        many_partitions::reach_all(&Access::default(), self.bootstrap(), topic).await?;
+        many_partitions::reach_all(&self.admin(), self.bootstrap(), topic).await?;
         Ok((first_ms, begin.elapsed().as_secs_f64() * 1000.0))
     }
 }

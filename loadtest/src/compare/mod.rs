@@ -8,6 +8,7 @@ pub mod kafka;
 pub mod process;
 mod round;
 mod rows;
+mod security;
 mod table;
 
 use std::fs;
@@ -19,7 +20,7 @@ use self::floor::Floor;
 use self::round::{Measured, Round};
 use self::rows::{ROWS, Row};
 use self::table::{Account, Failure};
-use crate::args::{CompareArgs, bounded};
+use crate::args::{CompareArgs, Protocol, bounded};
 use crate::error::{LoadError, Result};
 use crate::report::Report;
 use crate::scenario::Interrupt;
@@ -30,6 +31,7 @@ pub async fn run(args: &CompareArgs, interrupt: &Interrupt) -> Result<Report> {
     }
     bounded("--runs", args.runs, 1, 1_000)?;
     let wanted = wanted(args)?;
+    check_security(args, &wanted)?;
     let contenders = Contender::all(args).await?;
     let work_dir = make_work_dir(args)?;
     let mut report = Report::new("compare");
@@ -101,6 +103,8 @@ fn wanted(args: &CompareArgs) -> Result<Vec<(usize, &'static Row)>> {
         let all = counts
             .iter()
             .flat_map(|count| ROWS.iter().map(move |row| (*count, row)));
+        let all =
+            all.filter(|(_, row)| row.name != "share" || args.security == Protocol::Plaintext);
         return Ok(all.filter(|(count, row)| *count >= row.least).collect());
     }
     let mut rows = Vec::new();
@@ -125,6 +129,20 @@ fn wanted(args: &CompareArgs) -> Result<Vec<(usize, &'static Row)>> {
         rows.extend(counts.iter().map(|count| (*count, row)));
     }
     Ok(rows)
+}
+
+fn check_security(args: &CompareArgs, wanted: &[(usize, &Row)]) -> Result<()> {
+    let has_login = args.security != Protocol::Plaintext;
+    let problem = if args.acls.is_some() && !has_login {
+        "--acls needs a login: add --security sasl-plaintext or --security sasl-ssl"
+    } else if args.quota_bytes.is_some() && !wanted.iter().all(|(_, row)| row.only_produces()) {
+        "--quota-bytes works only with the produce scenarios"
+    } else if has_login && wanted.iter().any(|(_, row)| row.name == "share") {
+        "--scenario share does not support --security"
+    } else {
+        return Ok(());
+    };
+    Err(LoadError::Usage(problem.into()))
 }
 
 /// A folder of this process's own.

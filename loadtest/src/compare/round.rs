@@ -1,5 +1,6 @@
 //! One contender, measured once: started, warmed, measured and ended.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ use crate::client::topics::delete_topic;
 use crate::error::{LoadError, Result};
 use crate::report::Report;
 use crate::scenario::audience::Written;
-use crate::scenario::{self, Interrupt, Target, consume, failover, load};
+use crate::scenario::{self, BYTES_PER_MB, Interrupt, Target, consume, failover, load};
 use crate::verify::Check;
 
 /// What goes on while a broker comes back, and before it left.
@@ -25,6 +26,11 @@ const STEADY: &str = "produce --rate 10 --linger-ms 5 --no-verify";
 /// Until the others say that a stopped broker is missing; Kafka's `replica.lag.time.max.ms` is 30 s.
 const MISSED_TIMEOUT: Duration = Duration::from_secs(120);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A real client. The warm-up outlasts the burst that a quota's window of 11 s allows at first.
+const THROTTLED: &str = "--client librdkafka --connections 1 --warmup-seconds 15 --seconds 30";
+/// The measured rate over the quotas of all brokers that lead a partition.
+pub const SHARE_OF_QUOTA: &str = "share_of_quota";
 
 /// What a round came to.
 #[derive(Default)]
@@ -56,7 +62,7 @@ impl<'a> Round<'a> {
         if of.args.output.progress() {
             eprintln!("{}: {}", of.row.name, contender.label);
         }
-        let started = Cluster::start(contender, of.brokers, folder);
+        let started = Cluster::start(contender, of.args, of.brokers, folder);
         let Some(cluster) = of.undisturbed(started).await? else {
             return Ok(None);
         };
@@ -111,6 +117,11 @@ impl<'a> Round<'a> {
             }
             for (name, value) in report.numbers().filter(|(name, _)| row.counts(name)) {
                 measured.figures.push((name.to_string(), value));
+                if let Some(quota) = args.quota_bytes.filter(|_| name == "mb_per_s") {
+                    let share =
+                        value * BYTES_PER_MB / (quota as f64 * self.leaders().await? as f64);
+                    measured.figures.push((SHARE_OF_QUOTA.to_string(), share));
+                }
                 if row.floor == name {
                     measured.figures.extend(self.of.floor.beside(name, value));
                 }
@@ -124,6 +135,10 @@ impl<'a> Round<'a> {
 
     async fn step(&mut self, step: Step, options: &[String]) -> Result<Report> {
         match step {
+            Step::Run(line) if self.of.args.quota_bytes.is_some() => verified(
+                self.scenario(&format!("{line} {THROTTLED}"), options)
+                    .await?,
+            ),
             Step::Run(line) => verified(self.scenario(line, options).await?),
             Step::Fill {
                 records,
@@ -290,10 +305,19 @@ impl<'a> Round<'a> {
         Cli::parse_with_defaults(words).map_err(|error| LoadError::Usage(error.to_string()))
     }
 
+    /// How many brokers lead a partition of the topic.
+    async fn leaders(&self) -> Result<usize> {
+        let target = self.reading(&[])?.target;
+        let mut control = Connection::open(&target.access, &target.bootstrap).await?;
+        let topic = wait_for_leaders(&mut control, &self.topic, None).await?;
+        Ok(topic.leaders.iter().collect::<BTreeSet<_>>().len())
+    }
+
     /// Whether something else is done before what is measured.
     fn is_warm(&self) -> bool {
         let row = self.of.row;
-        row.warm && self.of.args.warm_records > 0 && !row.steps.is_empty()
+        let is_wanted = self.of.args.warm_records > 0 && self.of.args.quota_bytes.is_none();
+        row.warm && is_wanted && !row.steps.is_empty()
     }
 
     /// New processes are as slow as the first were.

@@ -51,6 +51,10 @@ impl Row {
         self.figures.contains(&figure)
     }
 
+    pub fn only_produces(&self) -> bool {
+        matches!(self.steps, [Run(line)] if line.starts_with("produce"))
+    }
+
     /// Whether it needs brokers that the harness may start and end.
     pub fn controls(&self) -> bool {
         self.steps.is_empty() || self.steps.iter().any(|step| step.controls())

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::Comparison;
-use super::round::Measured;
+use super::round::{Measured, SHARE_OF_QUOTA};
+use crate::args::Protocol;
 use crate::report::{Report, grouped, median};
 
 /// One contender in one row: what its rounds came to, and what went wrong in the end.
@@ -70,7 +71,17 @@ impl Comparison<'_> {
         let count = self.brokers;
         let brokers = if count == 1 { "broker" } else { "brokers" };
         let mut report = Report::new(&format!("{}, {count} {brokers}", self.row.name));
-        let options = self.args.options.join(" ");
+        let (args, mut options) = (self.args, Vec::new());
+        if args.security != Protocol::Plaintext {
+            options.push(format!("over {}", args.security.name()));
+        }
+        options.extend(args.acls.map(|count| format!("with {count} ACLs")));
+        options.extend(
+            args.quota_bytes
+                .map(|bytes| format!("with a quota of {bytes} bytes/s")),
+        );
+        options.extend_from_slice(&args.options);
+        let options = options.join(" ");
         report.text("what", "", format!("{} {options}", self.row.what).trim());
         let names: Vec<&str> = accounts.iter().map(|account| &account.name[..]).collect();
         let heads: String = names.iter().map(|name| format!("{name:>14}")).collect();
@@ -138,6 +149,7 @@ impl Comparison<'_> {
                 figures.extend(names);
             }
         }
+        figures.extend(self.args.quota_bytes.map(|_| SHARE_OF_QUOTA.to_string()));
         figures
     }
 }

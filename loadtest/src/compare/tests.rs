@@ -66,6 +66,21 @@ fn rows_have_the_brokers_that_they_need() {
 }
 
 #[test]
+fn security_options_that_cannot_work_are_refused() {
+    for (line, is_valid) in [
+        ("--security sasl-ssl --acls 10000 --all", true),
+        ("--acls 10000", false),
+        ("--quota-bytes 1000000 --scenario produce,produce-1", true),
+        ("--quota-bytes 1000000 --scenario consume", false),
+        ("--security sasl-ssl --scenario share", false),
+    ] {
+        let args = args(line);
+        let checked = check_security(&args, &wanted(&args).unwrap());
+        assert_eq!(checked.is_ok(), is_valid, "{line}");
+    }
+}
+
+#[test]
 fn names_are_unique() {
     let names: BTreeSet<&str> = ROWS.iter().map(|row| row.name).collect();
     assert_eq!(names.len(), ROWS.len());

@@ -65,7 +65,13 @@ struct Recovery {
 pub async fn run(args: &CommitsArgs, interrupt: &Interrupt) -> Result<CommitsResult> {
     let address = &args.bootstrap;
     let mut process = Process::spawn(&args.command, None, &[])?;
-    first_answer(address, &mut process, Instant::now() + START_TIMEOUT).await?;
+    first_answer(
+        &Access::default(),
+        address,
+        &mut process,
+        Instant::now() + START_TIMEOUT,
+    )
+    .await?;
     let mut connection = Connection::open_checked(&Access::default(), address).await?;
     prepare_topic(&mut connection, TOPIC, args.partitions, 1).await?;
     let began = Instant::now();
@@ -102,7 +108,13 @@ async fn recover(args: &CommitsArgs, last: &[i64]) -> Result<Recovery> {
     let address = &args.bootstrap;
     let start = Instant::now();
     let mut process = Process::spawn(&args.command, None, &[])?;
-    first_answer(address, &mut process, start + START_TIMEOUT).await?;
+    first_answer(
+        &Access::default(),
+        address,
+        &mut process,
+        start + START_TIMEOUT,
+    )
+    .await?;
     let first_answer_ms = start.elapsed().as_secs_f64() * 1000.0;
     let mut connection = Connection::open_checked(&Access::default(), address).await?;
     for (group, offset) in last.iter().enumerate().filter(|(_, offset)| **offset >= 0) {

@@ -36,7 +36,8 @@ pub struct StartResult {
 }
 
 pub async fn run(plan: &StartPlan, interrupt: &Interrupt) -> Result<StartResult> {
-    if answers(&plan.bootstrap).await {
+    let access = Access::default();
+    if answers(&access, &plan.bootstrap).await {
         return Err(LoadError::Usage(format!(
             "something answers on {} already: stop it first, or give the --bootstrap of the broker \
              that the command starts",
@@ -51,7 +52,7 @@ pub async fn run(plan: &StartPlan, interrupt: &Interrupt) -> Result<StartResult>
         let start = Instant::now();
         let mut process = Process::spawn(&plan.command, None, &[])?;
         let waited = tokio::select! {
-            waited = first_answer(&plan.bootstrap, &mut process, start + plan.timeout) => waited,
+            waited = first_answer(&access, &plan.bootstrap, &mut process, start + plan.timeout) => waited,
             () = async { interrupt.clone().wait().await } => break,
         };
         waited?;
@@ -65,8 +66,13 @@ pub async fn run(plan: &StartPlan, interrupt: &Interrupt) -> Result<StartResult>
 }
 
 /// Waits until the broker answers ApiVersions; an error if its process ends first.
-pub async fn first_answer(address: &str, process: &mut Process, deadline: Instant) -> Result<()> {
-    while !answers(address).await {
+pub async fn first_answer(
+    access: &Access,
+    address: &str,
+    process: &mut Process,
+    deadline: Instant,
+) -> Result<()> {
+    while !answers(access, address).await {
         process.check_alive()?;
         if Instant::now() > deadline {
             return Err(LoadError::Timeout(format!(
@@ -78,9 +84,9 @@ pub async fn first_answer(address: &str, process: &mut Process, deadline: Instan
     Ok(())
 }
 
-async fn answers(address: &str) -> bool {
+async fn answers(access: &Access, address: &str) -> bool {
     let ask = async {
-        let mut connection = Connection::open(&Access::default(), address).await?;
+        let mut connection = Connection::open(access, address).await?;
         connection.api_versions().await
     };
     let bound = Duration::from_millis(ATTEMPT_TIMEOUT_MS);

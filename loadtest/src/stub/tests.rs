@@ -16,7 +16,7 @@ use crate::scenario::consume;
 use crate::scenario::load::{self, LoadPlan, LoadResult};
 use crate::scenario::many_partitions::{self, ManyPartitionsPlan};
 use crate::scenario::{Interrupt, Target, run};
-use tokio_native_tls::native_tls::{self, Identity};
+use ottla_security::tls::{Acceptor, KEY_LOCATION};
 
 /// A scenario's plan as its command line gives it, small and quick.
 fn plan(line: &str, bootstrap: &str) -> LoadPlan {
@@ -252,10 +252,12 @@ async fn tls_and_a_login_as_clients_have_them() {
         .output()
         .expect("openssl is installed");
     assert!(made.status.success(), "{made:?}");
-    let read = |path| std::fs::read(path).unwrap();
-    let identity = Identity::from_pkcs8(&read(&certificate), &read(&key)).unwrap();
-    let acceptor = native_tls::TlsAcceptor::new(identity).unwrap();
-    let secure = Some((acceptor.into(), "\0ann\0secret"));
+    let acceptor = Acceptor::new(&|name| match name {
+        "ssl.keystore.location" => Some(certificate.display().to_string()),
+        KEY_LOCATION => Some(key.display().to_string()),
+        _ => None,
+    });
+    let secure = Some((acceptor.unwrap(), "\0ann\0secret"));
     let bootstrap = Stub::start_with(Fault::None, secure).await;
 
     let trust = format!("ssl.truststore.location={}", certificate.display());

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion, decode_request_header_from_buffer};
+use ottla_security::tls::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio_native_tls::TlsAcceptor;
 
 use super::lookup;
 use crate::{Config, Connection, Error, Security, frame};
@@ -18,7 +18,7 @@ pub const MAX_BYTES: usize = 1 << 16;
 
 /// Serves one connection and returns the address. `script` maps a request to the bytes to send back.
 pub async fn start(
-    tls: Option<TlsAcceptor>,
+    tls: Option<Acceptor>,
     script: impl FnMut(&RequestHeader, Bytes) -> Vec<u8> + Send + 'static,
 ) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -27,7 +27,7 @@ pub async fn start(
         let (stream, _) = listener.accept().await.unwrap();
         match tls {
             None => serve(stream, script).await,
-            Some(tls) => serve(tls.accept(stream).await.ok()?, script).await,
+            Some(tls) => serve(tls.accept(stream).await.ok()?.0, script).await,
         }
     });
     address
@@ -41,6 +41,7 @@ async fn serve(
         let mut request = frame::read(&mut stream, MAX_BYTES).await.ok()?;
         let header = decode_request_header_from_buffer(&mut request).unwrap();
         stream.write_all(&script(&header, request)).await.ok()?;
+        stream.flush().await.ok()?;
     }
 }
 

@@ -2,19 +2,22 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hmac::{Hmac, Mac};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
-    ApiKey, RequestHeader, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse,
+    ApiKey, HeartbeatRequest, HeartbeatResponse, RequestHeader, SaslAuthenticateRequest,
+    SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use kafka_protocol::protocol::{Decodable, StrBytes};
-use sha2::Sha256;
-use tokio_native_tls::native_tls::{Identity, TlsAcceptor};
+use openssl::hash::MessageDigest;
+use openssl::pkcs5::pbkdf2_hmac;
+use openssl::pkey::PKey;
+use openssl::sign::Signer;
+use ottla_security::tls::Acceptor;
 
 use super::mock::{self, reply};
 
@@ -98,10 +101,47 @@ async fn plain_authentication() {
 }
 
 #[tokio::test]
+async fn a_connection_logs_in_again_before_its_session_expires() {
+    const HOUR_MS: i64 = 3_600_000;
+    let (sender, requests) = std::sync::mpsc::channel();
+    let address = mock::start(None, move |header, _| {
+        let key = ApiKey::try_from(header.request_api_key).unwrap();
+        sender.send(key).unwrap();
+        match key {
+            ApiKey::SaslHandshake => reply(header, &SaslHandshakeResponse::default()),
+            ApiKey::SaslAuthenticate => {
+                let response = SaslAuthenticateResponse::default();
+                reply(header, &response.with_session_lifetime_ms(10 * HOUR_MS))
+            }
+            ApiKey::ApiVersions => mock::versions(header, ApiKey::Heartbeat, 0, 0),
+            _ => reply(header, &HeartbeatResponse::default()),
+        }
+    })
+    .await;
+    let properties = login("SASL_PLAINTEXT", "PLAIN", "secret");
+    let mut connection = mock::open(&address, &properties).await.unwrap();
+    for (hours, logins) in [(0, 1), (7, 0), (2, 1), (7, 0), (20, 1)] {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(hours * 3600)).await;
+        tokio::time::resume();
+        let request = HeartbeatRequest::default();
+        connection
+            .call(0..=0, &request, mock::TIMEOUT)
+            .await
+            .unwrap();
+        let sent = requests
+            .try_iter()
+            .filter(|key| *key == ApiKey::SaslAuthenticate);
+        assert_eq!(sent.count(), logins, "after {hours} hours");
+    }
+}
+
+#[tokio::test]
 async fn scram_verifies_the_broker() {
     fn mac(key: &[u8], message: &[u8]) -> Vec<u8> {
-        let mac = Hmac::<Sha256>::new_from_slice(key).unwrap();
-        mac.chain_update(message).finalize().into_bytes().to_vec()
+        let key = PKey::hmac(key).unwrap();
+        let mut signer = Signer::new(MessageDigest::sha256(), &key).unwrap();
+        signer.sign_oneshot_to_vec(message).unwrap()
     }
     for (stored, error) in [
         ("secret", None),
@@ -110,12 +150,14 @@ async fn scram_verifies_the_broker() {
         let mut transcript = String::new();
         let script = sasl("SCRAM-SHA-256", move |message| {
             if let Some(bare) = message.strip_prefix("n,,") {
-                let challenge = format!("r={}x,s=c2FsdA==,i=1", bare.strip_prefix("n=ann,r=")?);
+                let challenge = format!("r={}x,s=c2FsdA==,i=4096", bare.strip_prefix("n=ann,r=")?);
                 transcript = format!("{bare},{challenge},");
                 return Some(challenge);
             }
             transcript += message.split_once(",p=")?.0;
-            let server_key = mac(&mac(stored.as_bytes(), b"salt\0\0\0\x01"), b"Server Key");
+            let (mut salted, sha256) = ([0; 32], MessageDigest::sha256());
+            pbkdf2_hmac(stored.as_bytes(), b"salt", 4096, sha256, &mut salted).unwrap();
+            let server_key = mac(&salted, b"Server Key");
             Some(format!(
                 "v={}",
                 STANDARD.encode(mac(&server_key, transcript.as_bytes()))
@@ -141,7 +183,7 @@ async fn tls_verifies_the_certificate_and_the_host() {
     for (name, properties, error) in [
         ("IP:127.0.0.1", trust.as_str(), None),
         ("IP:127.0.0.1", &keystore, None),
-        ("IP:127.0.0.1", "", Some("certificate verify failed")),
+        ("IP:127.0.0.1", "", Some("self-signed certificate")),
         ("DNS:other.invalid", &trust, Some("mismatch")),
         ("DNS:other.invalid", &any_host, None),
     ] {
@@ -162,8 +204,9 @@ async fn tls_verifies_the_certificate_and_the_host() {
         assert!(output.status.success(), "{output:?}");
         let key = fs::read(directory.path().join("key.pem")).unwrap();
         fs::write(&path, [&output.stdout[..], &key].concat()).unwrap();
-        let acceptor = TlsAcceptor::new(Identity::from_pkcs8(&output.stdout, &key).unwrap());
-        let address = mock::start(Some(acceptor.unwrap().into()), plain()).await;
+        let store =
+            |key: &str| (key == "ssl.keystore.location").then(|| path.display().to_string());
+        let address = mock::start(Some(Acceptor::new(&store).unwrap()), plain()).await;
         expect(
             &address,
             &(login("SASL_SSL", "PLAIN", "secret") + properties),

@@ -1,1 +1,39 @@
+//! TLS 1.2 and 1.3, configured by Kafka's `ssl.*` keys.
+//!
+//! [`Acceptor`] and [`Connector`] run handshakes. Both reload their files when these change, and keep the previous
+//! certificates if the new ones cannot be used. [`Stores`] converts the same settings for libraries that take PEM.
 
+mod context;
+mod der;
+mod export;
+mod handshake;
+mod jks;
+mod mapping;
+mod name;
+mod pem;
+mod pkcs12;
+mod protocols;
+mod reload;
+mod settings;
+mod store;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+pub use export::{PemIdentity, Stores, configure_http};
+pub use handshake::{Acceptor, Connector};
+pub use protocols::Protocols;
+pub use settings::{KEY_LOCATION, STORE_KEYS, verifies_hostname};
+pub use stream::TlsStream;
+
+use openssl::error::ErrorStack;
+
+/// OpenSSL's reasons for a failure, without its source locations.
+fn reasons(stack: &ErrorStack) -> String {
+    let mut reasons: Vec<_> = stack.errors().iter().filter_map(|e| e.reason()).collect();
+    reasons.dedup();
+    match reasons.is_empty() {
+        true => "unknown OpenSSL error".to_owned(),
+        false => reasons.join(", "),
+    }
+}

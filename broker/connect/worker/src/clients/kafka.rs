@@ -5,6 +5,7 @@
 
 use ottla_connect::config::{Props, with_prefix};
 use ottla_connect::error::ConnectError;
+use ottla_security::tls::{KEY_LOCATION, STORE_KEYS};
 use rdkafka::ClientConfig;
 
 /// Keys that go to every client as they are.
@@ -19,10 +20,17 @@ const COMMON: &[&str] = &[
     "retry.backoff.max.ms",
     "retry.backoff.ms",
     "sasl.kerberos.service.name",
-    "sasl.mechanism",
-    "security.protocol",
     "socket.connection.setup.timeout.ms",
-    "ssl.key.password",
+];
+
+/// Keys that [`ottla_client::librdkafka_settings`] translates.
+const SECURITY: &[&str] = &[
+    "sasl.jaas.config",
+    "sasl.mechanism",
+    "sasl.password",
+    "sasl.username",
+    "security.protocol",
+    "ssl.endpoint.identification.algorithm",
 ];
 
 const CONSUMER: &[&str] = &[
@@ -181,7 +189,7 @@ pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Prop
         "security.protocol",
     ];
     for (key, value) in worker {
-        let security = key.starts_with("sasl.") || key.starts_with("ssl.");
+        let security = key.starts_with("sasl.") || key.starts_with("ssl.") || key == KEY_LOCATION;
         if security || everybody.contains(&key.as_str()) {
             keys.insert(key.clone(), value.clone());
         }
@@ -208,10 +216,14 @@ pub fn unknown(role: Role, prefix: &str, given: &Props) -> Vec<(String, Option<S
     let known = COMMON
         .iter()
         .chain(role.own())
+        .chain(SECURITY)
+        .chain(STORE_KEYS)
         .chain(TRANSLATED)
         .chain(idle);
     let known = known.chain(&["request.timeout.ms"]).copied();
     let keys = with_prefix(given, prefix).into_keys();
+    // `admin.listeners` configures the REST API.
+    let keys = keys.filter(|key| !(prefix == "admin." && key.starts_with("listeners")));
     let unknown = keys.filter(|key| !is_security(key) && !known.clone().any(|k| k == key));
     let with_nearest = unknown.map(|key| {
         let nearest = ottla_proto::config::nearest(&key, known.clone());
@@ -239,8 +251,11 @@ fn is_left_over(key: &str, keys: &Props) -> bool {
 /// Whether the connection is as safe without this TLS or SASL key.
 fn is_harmless(key: &str, value: &str) -> bool {
     match key {
-        // These configure servers, or stores that are refused by their location.
-        "ssl.client.auth" | "ssl.keystore.password" | "ssl.truststore.password" => true,
+        // These configure servers.
+        "ssl.client.auth" => true,
+        // Java's defaults, which some tools write into every file.
+        "ssl.keymanager.algorithm" => value == "SunX509",
+        "ssl.trustmanager.algorithm" => value == "PKIX",
         // OpenSSL 3 negotiates TLS 1.2 or 1.3.
         "ssl.protocol" => ["TLS", "TLSv1.2", "TLSv1.3"].contains(&value),
         "ssl.enabled.protocols" => value.contains("TLSv1.2"),
@@ -267,14 +282,32 @@ pub fn client_config(role: Role, keys: &Props) -> Result<ClientConfig, ConnectEr
     let mut config = ClientConfig::new();
     for (key, value) in keys {
         let value = value.trim();
-        if is_left_over(key, keys) {
+        let is_translated = SECURITY.contains(&key.as_str()) || STORE_KEYS.contains(&key.as_str());
+        if is_translated || is_left_over(key, keys) {
             continue;
         }
         if COMMON.contains(&key.as_str()) || role.own().contains(&key.as_str()) {
             config.set(key, value);
         } else {
-            translate(role, key, value, keys, &mut config)?;
+            translate(role, key, value, &mut config)?;
         }
+    }
+    let refused = |cause| ConnectError::config(format!("{}{cause}", role.prefix()));
+    let security = ottla_client::librdkafka_settings(|key| keys.get(key).map(String::as_str));
+    let security = security.map_err(|error| ConnectError::config(error.to_string()))?;
+    let mechanism = security.get("sasl.mechanism");
+    if mechanism.is_some_and(|name| name.eq_ignore_ascii_case("OAUTHBEARER")) {
+        return Err(refused(
+            "sasl.mechanism=OAUTHBEARER is not built into workers: use PLAIN, SCRAM or a client certificate",
+        ));
+    }
+    let has_login =
+        security.contains_key("sasl.username") && security.contains_key("sasl.password");
+    if !has_login && keys.contains_key("sasl.jaas.config") && !is_left_over("sasl.", keys) {
+        return Err(refused("sasl.jaas.config needs a username and a password"));
+    }
+    for (key, value) in security {
+        config.set(key, value);
     }
     Ok(config)
 }
@@ -284,15 +317,8 @@ fn translate(
     role: Role,
     key: &str,
     value: &str,
-    keys: &Props,
     config: &mut ClientConfig,
 ) -> Result<(), ConnectError> {
-    let is_pem = |kind: &str| {
-        let named = keys
-            .get(kind)
-            .is_some_and(|kind| kind.trim().eq_ignore_ascii_case("PEM"));
-        named || value.ends_with(".pem")
-    };
     match (role, key) {
         (Role::Consumer, "fetch.max.wait.ms") => {
             config.set("fetch.wait.max.ms", value);
@@ -324,33 +350,10 @@ fn translate(
         (_, "request.timeout.ms" | "default.api.timeout.ms") => {
             config.set("socket.timeout.ms", value);
         }
-        (_, "sasl.jaas.config") => jaas(value, config)?,
-        (_, "ssl.truststore.type" | "ssl.keystore.type") if value.eq_ignore_ascii_case("PEM") => {}
-        (_, "ssl.truststore.certificates") => {
-            config.set("ssl.ca.pem", value);
-        }
-        (_, "ssl.truststore.location") if is_pem("ssl.truststore.type") => {
-            config.set("ssl.ca.location", value);
-        }
-        // One file has both.
-        (_, "ssl.keystore.location") if is_pem("ssl.keystore.type") => {
-            config.set("ssl.certificate.location", value);
-            config.set("ssl.key.location", value);
-        }
-        (_, "ssl.endpoint.identification.algorithm") => {
-            config.set(key, if value.is_empty() { "none" } else { value });
-        }
-        (_, "ssl.keystore.certificate.chain") => {
-            config.set("ssl.certificate.pem", value);
-        }
-        (_, "ssl.keystore.key") => {
-            config.set("ssl.key.pem", value);
-        }
         _ if !is_security(key) || is_harmless(key, value) => {}
         _ => {
             let name = format!("{}{key}", role.prefix());
             let why = match key {
-                _ if key.contains("store.") => "key stores must be in PEM format",
                 _ if key.contains("class") => NO_JVM,
                 _ => NO_EQUIVALENT,
             };
@@ -383,26 +386,6 @@ fn strategies(value: &str) -> Result<String, ConnectError> {
         }
     });
     Ok(names.collect::<Result<Vec<_>, _>>()?.join(","))
-}
-
-/// `... PlainLoginModule required username="u" password="p";`
-fn jaas(value: &str, config: &mut ClientConfig) -> Result<(), ConnectError> {
-    let known = ["PlainLoginModule", "ScramLoginModule"];
-    if !known.iter().any(|module| value.contains(module)) {
-        let message = "sasl.jaas.config: only PlainLoginModule and ScramLoginModule are supported";
-        return Err(ConnectError::config(message));
-    }
-    for (option, key) in [("username", "sasl.username"), ("password", "sasl.password")] {
-        let start = value.find(&format!("{option}=\""));
-        let rest = start.map(|at| &value[at + option.len() + 2..]);
-        let Some(text) = rest.and_then(|r| r.split('"').next()) else {
-            return Err(ConnectError::config(format!(
-                "sasl.jaas.config has no {option}=\"...\""
-            )));
-        };
-        config.set(key, text);
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -460,6 +443,9 @@ mod tests {
             ("SSL", "ssl.enabled.protocols", "TLSv1.3", false),
             ("SSL", "ssl.cipher.suites", "TLS_AES_256_GCM_SHA384", false),
             ("SSL", "ssl.truststore.location", "/a.jks", false),
+            ("SSL", "ssl.truststore.type", "JKS", true),
+            ("SASL_SSL", "sasl.username", "me", true),
+            ("SASL_SSL", "sasl.mechanism", "OAUTHBEARER", false),
             ("PLAINTEXT", "ssl.truststore.location", "/a.jks", true),
             ("SASL_SSL", "sasl.client.callback.handler.class", "x", false),
             ("SSL", "sasl.client.callback.handler.class", "x", true),

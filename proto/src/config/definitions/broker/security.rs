@@ -1,16 +1,15 @@
-//! TLS, ACLs and delegation tokens. None is built. A key that turns one on or supplies its credentials is refused, so
-//! that an open broker is not mistaken for a protected one. Keys that only tune them have no effect.
+//! TLS, ACLs and delegation tokens. Keys that turn on delegation tokens or name a custom Java class are refused.
 
 use super::super::{
     ConfigDef, boolean, class, class_unset, list, long, password, text, text_unset,
 };
-use super::NO_AUTHENTICATION;
 
-const NO_TLS: &str = "no listener uses TLS";
-const NO_AUTHORIZER: &str = "there is no authorizer: every client may do everything";
-const TLS: &str = "TLS";
-const ACLS: &str = "authorization (ACLs)";
 const TOKENS: &str = "delegation tokens";
+const NO_TOKENS: &str = "delegation tokens are not supported";
+const NO_JVM: &str = "Java classes cannot be loaded";
+const OPENSSL: &str = "OpenSSL provides TLS";
+const PRINCIPAL_BUILDER: &str =
+    "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
 
 pub(super) static DEFS: &[ConfigDef] = &[
     text(
@@ -19,29 +18,34 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "The authorizer that checks ACLs; empty allows all operations.",
     )
     .low()
-    .not_built(ACLS),
+    .only(
+        &[
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "kafka.security.authorizer.AclAuthorizer",
+            "",
+        ],
+        NO_JVM,
+    ),
     text_unset(
         "super.users",
         "Principals that bypass ACLs, semicolon separated.",
     )
-    .low()
-    .no_effect(NO_AUTHORIZER),
+    .low(),
     boolean(
         "allow.everyone.if.no.acl.found",
         "false",
         "Whether a resource without ACLs is open to everybody.",
     )
-    .low()
-    .no_effect(NO_AUTHORIZER),
+    .low(),
     class(
         "principal.builder.class",
-        "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
-        "A Java class that names the user of a connection.",
+        PRINCIPAL_BUILDER,
+        "Derives the principal from the SASL login or the client certificate.",
     )
-    .not_built("Java principal builders"),
+    .only(&[PRINCIPAL_BUILDER, ""], NO_JVM),
     text_unset("security.providers", "Java security providers.")
         .low()
-        .no_effect(NO_TLS),
+        .no_effect(OPENSSL),
     password(
         "delegation.token.secret.key",
         "The secret that signs delegation tokens.",
@@ -58,14 +62,14 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "How long a delegation token can be renewed.",
     )
     .at_least(1)
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_TOKENS),
     long(
         "delegation.token.expiry.time.ms",
         "86400000",
         "How long a delegation token lasts without renewal.",
     )
     .at_least(1)
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_TOKENS),
     long(
         "delegation.token.expiry.check.interval.ms",
         "3600000",
@@ -73,98 +77,119 @@ pub(super) static DEFS: &[ConfigDef] = &[
     )
     .at_least(1)
     .low()
-    .no_effect(NO_AUTHENTICATION),
-    list("ssl.cipher.suites", "", "The enabled cipher suites.").no_effect(NO_TLS),
+    .no_effect(NO_TOKENS),
+    list(
+        "ssl.cipher.suites",
+        "",
+        "The enabled cipher suites, by their Java names, in order of preference.",
+    ),
     text(
         "ssl.client.auth",
         "none",
-        "Whether clients must present a certificate.",
-    )
-    .not_built(TLS),
+        "Whether clients present a certificate: `none`, `requested` or `required`.",
+    ),
     list(
         "ssl.enabled.protocols",
         "TLSv1.2,TLSv1.3",
-        "The enabled TLS versions.",
-    )
-    .no_effect(NO_TLS),
+        "The enabled TLS versions. Versions before TLSv1.2 are never used.",
+    ),
     text(
         "ssl.endpoint.identification.algorithm",
         "https",
-        "How the name in a server certificate is checked.",
-    )
-    .no_effect(NO_TLS),
+        "`https` verifies the host name in a peer's certificate; empty disables the check.",
+    ),
     class_unset(
         "ssl.engine.factory.class",
         "A Java class that creates TLS engines.",
     )
-    .not_built(TLS),
-    password("ssl.key.password", "The password of the private key.").not_built(TLS),
+    .only(
+        &[
+            "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory",
+            "",
+        ],
+        NO_JVM,
+    ),
+    password("ssl.key.password", "The password of the private key.").per_broker(),
     text(
         "ssl.keymanager.algorithm",
         "SunX509",
         "The algorithm of the key manager.",
     )
-    .no_effect(NO_TLS),
+    .no_effect(OPENSSL),
     password(
         "ssl.keystore.certificate.chain",
         "The certificate chain, as PEM.",
     )
-    .not_built(TLS),
-    password("ssl.keystore.key", "The private key, as PEM.").not_built(TLS),
-    text_unset("ssl.keystore.location", "The file of the key store.").not_built(TLS),
-    password("ssl.keystore.password", "The password of the key store.").not_built(TLS),
-    text("ssl.keystore.type", "JKS", "The format of the key store.").no_effect(NO_TLS),
-    list(
+    .per_broker(),
+    password("ssl.keystore.key", "The private key, as PEM.").per_broker(),
+    text_unset(
+        "ssl.keystore.location",
+        "The file of the key store. It is reloaded when it changes.",
+    )
+    .per_broker(),
+    text_unset(
+        "ottla.ssl.key.location",
+        "A PEM file with the private key, if the key store holds only certificates.",
+    )
+    .per_broker(),
+    password("ssl.keystore.password", "The password of the key store.").per_broker(),
+    text(
+        "ssl.keystore.type",
+        "JKS",
+        "The format of the key store: `JKS`, `PKCS12` or `PEM`. The content decides which is read.",
+    )
+    .per_broker(),
+    text(
         "ssl.principal.mapping.rules",
         "DEFAULT",
-        "Rules that turn the name in a certificate into a principal.",
-    )
-    .no_effect(NO_TLS),
+        "Rules that turn the subject of a client certificate into a principal.",
+    ),
     text(
         "ssl.protocol",
         "TLSv1.3",
-        "The TLS version that is preferred.",
-    )
-    .no_effect(NO_TLS),
-    text_unset("ssl.provider", "The Java provider of TLS.").no_effect(NO_TLS),
+        "`TLSv1.2` keeps connections to other nodes from using TLS 1.3.",
+    ),
+    text_unset("ssl.provider", "The Java provider of TLS.").no_effect(OPENSSL),
     text_unset(
         "ssl.secure.random.implementation",
         "The source of random numbers.",
     )
-    .no_effect(NO_TLS),
+    .no_effect(OPENSSL),
     text(
         "ssl.trustmanager.algorithm",
         "PKIX",
         "The algorithm of the trust manager.",
     )
-    .no_effect(NO_TLS),
+    .no_effect(OPENSSL),
     password(
         "ssl.truststore.certificates",
         "The trusted certificates, as PEM.",
     )
-    .not_built(TLS),
-    text_unset("ssl.truststore.location", "The file of the trust store.").not_built(TLS),
+    .per_broker(),
+    text_unset(
+        "ssl.truststore.location",
+        "The file of the trust store. It is reloaded when it changes.",
+    )
+    .per_broker(),
     password(
         "ssl.truststore.password",
         "The password of the trust store.",
     )
-    .not_built(TLS),
+    .per_broker(),
     text(
         "ssl.truststore.type",
         "JKS",
-        "The format of the trust store.",
+        "The format of the trust store: `JKS`, `PKCS12` or `PEM`. The content decides which is read.",
     )
-    .no_effect(NO_TLS),
+    .per_broker(),
     boolean(
         "ssl.allow.dn.changes",
         "false",
-        "Whether a reloaded certificate may change its subject.",
-    )
-    .no_effect(NO_TLS),
+        "Whether a reloaded certificate may have another subject.",
+    ),
     boolean(
         "ssl.allow.san.changes",
         "false",
-        "Whether a reloaded certificate may change its alternative names.",
-    )
-    .no_effect(NO_TLS),
+        "Whether a reloaded certificate may lack some of the previous alternative names.",
+    ),
 ];

@@ -2,79 +2,37 @@
 
 use ottla_connect::config::Settings;
 use ottla_connect::error::ConnectError;
-use reqwest::{Certificate, ClientBuilder, Identity};
+use reqwest::ClientBuilder;
 
 pub const CHOSEN: &str = "OpenSSL selects the protocol and ciphers";
-/// Certificates and keys are some kilobytes.
-const FILE_BYTES_MAX: u64 = 4 << 20;
+pub const STORE_TYPES: &[&str] = &["PEM", "JKS", "PKCS12", "pem", "jks", "pkcs12"];
 
 /// What the keys of [`tls_keys`] with this prefix say.
 pub fn configure(
-    mut builder: ClientBuilder,
+    builder: ClientBuilder,
     prefix: &str,
     settings: &Settings,
 ) -> Result<ClientBuilder, ConnectError> {
-    let key = |name: &str| format!("{prefix}ssl.{name}");
-    let pem = |text: &str, file: &str| -> Result<Option<String>, ConnectError> {
-        match (settings.secret(&key(text)), settings.text(&key(file))) {
-            (Some(_), Some(_)) => {
-                let (text, file) = (key(text), key(file));
-                Err(ConnectError::config(format!(
-                    "{text} and {file} are both set"
-                )))
-            }
-            (Some(text), None) => Ok(Some(text.reveal().to_owned())),
-            (None, Some(path)) => read(&key(file), path).map(Some),
-            (None, None) => Ok(None),
-        }
-    };
-    if let Some(trusted) = pem("truststore.certificates", "truststore.location")? {
-        let wrong = |e| ConnectError::config(format!("{}: {e}", key("truststore")));
-        let certificates = Certificate::from_pem_bundle(trusted.as_bytes()).map_err(wrong)?;
-        if certificates.is_empty() {
-            let message = format!("{} contains no PEM certificate", key("truststore"));
-            return Err(ConnectError::config(message));
-        }
-        builder = builder.tls_certs_only(certificates);
-    }
-    if let Some(chain) = pem("keystore.certificate.chain", "keystore.location")? {
-        // A file has both, the key in its own place.
-        let own = settings.secret(&key("keystore.key"));
-        let private = own.map_or(private_key(&chain), |s| s.reveal());
-        let identity = Identity::from_pkcs8_pem(chain.as_bytes(), private.as_bytes());
-        let wrong = |e| {
-            let e = crate::clients::egress_policy::trace(&e);
-            ConnectError::config(format!(
-                "{}: expected a certificate and a PKCS #8 key in PEM format: {e}",
-                key("keystore")
-            ))
+    let lookup = |key: &str| {
+        let name = format!("{prefix}{key}");
+        let value = match key {
+            "ssl.endpoint.identification.algorithm" => Some(settings.required_text(&name)),
+            "ssl.truststore.location" | "ssl.keystore.location" => settings.text(&name),
+            "ssl.truststore.certificates"
+            | "ssl.truststore.password"
+            | "ssl.keystore.certificate.chain"
+            | "ssl.keystore.key"
+            | "ssl.keystore.password"
+            | "ssl.key.password" => settings.secret(&name).map(|secret| secret.reveal()),
+            _ => None,
         };
-        builder = builder.identity(identity.map_err(wrong)?);
-    }
-    let algorithm = key("endpoint.identification.algorithm");
-    if settings.required_text(&algorithm).is_empty() {
-        builder = builder.tls_danger_accept_invalid_hostnames(true);
-    }
-    Ok(builder)
-}
-
-/// The part of a file that is the key.
-fn private_key(file: &str) -> &str {
-    let start = file.find("-----BEGIN PRIVATE KEY").unwrap_or(0);
-    const END: &str = "-----END PRIVATE KEY-----";
-    let end = file[start..].find(END).map(|at| start + at + END.len());
-    &file[start..end.unwrap_or(file.len())]
-}
-
-fn read(key: &str, path: &str) -> Result<String, ConnectError> {
-    use std::io::Read;
-    let wrong = |e: std::io::Error| ConnectError::config(format!("{key}: {path}: {e}"));
-    let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(wrong)?;
-    file.take(FILE_BYTES_MAX)
-        .read_to_string(&mut text)
-        .map_err(wrong)?;
-    Ok(text)
+        value.map(str::to_owned)
+    };
+    ottla_security::tls::configure_http(builder, &lookup).map_err(|error| {
+        // The message names keys without their prefix.
+        let message = format!(" {error}").replace(" ssl.", &format!(" {prefix}ssl."));
+        ConnectError::config(message.trim_start())
+    })
 }
 
 /// The keys of certificates, behind a prefix.
@@ -85,7 +43,7 @@ macro_rules! tls_keys {
                 concat!($prefix, "ssl.truststore.location"),
                 Kind::String,
                 NULL,
-                "Path of the trusted certificates, in PEM format.",
+                "Path of the trust store: PEM, PKCS #12 or JKS.",
             ),
             key(
                 concat!($prefix, "ssl.truststore.certificates"),
@@ -98,20 +56,22 @@ macro_rules! tls_keys {
                 Kind::Password,
                 NULL,
                 "Password of a Java trust store.",
-            )
-            .without_effect("PEM files have no store password"),
+            ),
             key(
                 concat!($prefix, "ssl.truststore.type"),
                 Kind::String,
                 text("PEM"),
                 "Format of the trust store.",
             )
-            .only(&["PEM"], "Java key stores are not supported"),
+            .only(
+                $crate::clients::http::tls::STORE_TYPES,
+                "no other format is supported",
+            ),
             key(
                 concat!($prefix, "ssl.keystore.location"),
                 Kind::String,
                 NULL,
-                "Path of the client certificate and key, in PEM format.",
+                "Path of the client certificate and key: PEM, PKCS #12 or JKS.",
             ),
             key(
                 concat!($prefix, "ssl.keystore.certificate.chain"),
@@ -123,29 +83,30 @@ macro_rules! tls_keys {
                 concat!($prefix, "ssl.keystore.key"),
                 Kind::Password,
                 NULL,
-                "Client key, inline as PKCS #8 in PEM format.",
+                "Client key, inline in PEM format.",
             ),
             key(
                 concat!($prefix, "ssl.keystore.password"),
                 Kind::Password,
                 NULL,
                 "Password of a Java key store.",
-            )
-            .without_effect("PEM files have no store password"),
+            ),
             key(
                 concat!($prefix, "ssl.keystore.type"),
                 Kind::String,
                 text("PEM"),
                 "Format of the key store.",
             )
-            .only(&["PEM"], "Java key stores are not supported"),
+            .only(
+                $crate::clients::http::tls::STORE_TYPES,
+                "no other format is supported",
+            ),
             key(
                 concat!($prefix, "ssl.key.password"),
                 Kind::Password,
                 NULL,
                 "Password of the client key.",
-            )
-            .refused("encrypted keys are not supported"),
+            ),
             key(
                 concat!($prefix, "ssl.endpoint.identification.algorithm"),
                 Kind::String,
