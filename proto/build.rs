@@ -8,6 +8,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     // `cleanup-markdown` is off, and a .proto comment is no doctest.
     tonic_prost_build::configure()
         .bytes(".")
+        // `metadata/security.rs` implements Debug without the secrets.
+        .skip_debug([".ottla.metadata.v1.ScramKeys"])
         .compile_fds(files)?;
     Ok(())
 }

@@ -312,7 +312,8 @@ impl<L: MetadataLog> Controller<L> {
             .await
     }
 
-    async fn run<R>(
+    /// Decides on the newest image, and returns the reply once the records are committed as one batch.
+    pub(crate) async fn run<R>(
         &self,
         decide: impl FnOnce(&Image, &ServerConfig) -> Decision<R>,
     ) -> Result<R, ControllerError> {
@@ -328,17 +329,45 @@ impl<L: MetadataLog> Controller<L> {
         let leader_epoch = self.ready(&mut ready, now).await?;
         let image = self.log.image();
         let Decision { records, reply } = self.decide_on(&image, decide);
+        self.commit(&mut ready, leader_epoch, &image, records)
+            .await?;
+        Ok(reply)
+    }
+
+    /// As [`Controller::run`], for a decision that may exceed one batch. After a failure, a prefix of its records may be
+    /// committed.
+    pub(crate) async fn run_in_batches<R>(
+        &self,
+        decide: impl FnOnce(&Image) -> Decision<R>,
+    ) -> Result<R, ControllerError> {
+        let mut ready = self.deciding.lock().await;
+        let leader_epoch = self.ready(&mut ready, Instant::now()).await?;
+        let image = self.log.image();
+        let Decision { records, reply } = decide(&image);
+        for batch in batches(records) {
+            self.commit(&mut ready, leader_epoch, &image, batch).await?;
+        }
+        Ok(reply)
+    }
+
+    async fn commit(
+        &self,
+        ready: &mut Option<i32>,
+        leader_epoch: i32,
+        image: &Image,
+        records: Vec<MetadataRecord>,
+    ) -> Result<(), ControllerError> {
         if records.is_empty() {
-            return Ok(reply);
+            return Ok(());
         }
         check_size(&records).inspect_err(|error| METADATA_BATCH_LIMIT.reached(error))?;
-        check_level(&image, records.iter().map(required_level))?;
+        check_level(image, records.iter().map(required_level))?;
         // Whatever the outcome, and if this future is dropped: without an answer the records may
         // come later, so the next decision starts with a barrier.
         *ready = None;
         self.log.append(leader_epoch, records).await?;
         *ready = Some(leader_epoch);
-        Ok(reply)
+        Ok(())
     }
 
     /// The leader epoch of this node, once the image holds all that earlier leaders, and earlier
@@ -398,6 +427,22 @@ fn check_size(records: &[MetadataRecord]) -> Result<(), ControllerError> {
         true => Err(ControllerError::TooLarge(all)),
         false => Ok(()),
     }
+}
+
+/// Splits records into batches of at most [`METADATA_BATCH_BYTES`], in order.
+fn batches(records: Vec<MetadataRecord>) -> Vec<Vec<MetadataRecord>> {
+    let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for record in records {
+        let size = encoded_len(&record) + RECORD_OVERHEAD_BYTES;
+        if bytes + size > METADATA_BATCH_BYTES {
+            batches.push(std::mem::take(&mut batch));
+            bytes = 0;
+        }
+        bytes += size;
+        batch.push(record);
+    }
+    batches.push(batch);
+    batches
 }
 
 /// Kafka's tools take a topic id that starts with a dash, in their base64, for an option.

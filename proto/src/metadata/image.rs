@@ -8,16 +8,20 @@ use uuid::Uuid;
 
 use super::SharedMap;
 use super::records::SecurityProtocol;
+use super::security::{Acls, ClientQuotas, ScramUsers};
 use crate::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId, replica_id};
 
 /// The metadata quorum's own topic. It is in no image, and no client may create it.
 pub const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
+/// The security audit log, which only brokers write.
+pub const AUDIT_TOPIC: &str = "__security_audit";
+
 /// Topics that Kafka marks as internal: clients list them apart and applications do not write them.
 pub fn is_internal_topic(name: &str) -> bool {
     matches!(
         name,
-        "__consumer_offsets" | "__transaction_state" | "__share_group_state"
+        "__consumer_offsets" | "__transaction_state" | "__share_group_state" | AUDIT_TOPIC
     )
 }
 
@@ -162,6 +166,9 @@ pub struct Image {
     pub(super) broker_configs: SharedMap<Arc<str>, Arc<ConfigMap>>,
     pub(super) group_configs: SharedMap<Arc<str>, Arc<ConfigMap>>,
     pub(super) features: SharedMap<String, i16>,
+    pub(super) acls: Acls,
+    pub(super) scram_users: ScramUsers,
+    pub(super) client_quotas: ClientQuotas,
     pub(super) next_partition_id: u64,
     pub(super) next_group_id: u32,
     pub(super) next_broker_epoch: i64,
@@ -185,6 +192,9 @@ impl Default for Image {
             broker_configs: SharedMap::default(),
             group_configs: SharedMap::default(),
             features: SharedMap::default(),
+            acls: Acls::default(),
+            scram_users: ScramUsers::default(),
+            client_quotas: ClientQuotas::default(),
             next_partition_id: 1,
             next_group_id: 1,
             next_broker_epoch: 0,

@@ -8,6 +8,7 @@
 //! - `image.rs`: the image and its look-ups; `replay.rs`: what each record does to it.
 //! - `snapshot.rs`: the records that rebuild an image without its history.
 //! - `follower.rs`: the log from where it begins, snapshots among its records.
+//! - `security.rs`: ACLs, SCRAM credentials and client quotas.
 //! - `shared_map.rs`: the map that makes an image cheap to derive from its predecessor.
 //! - `features.rs`: the feature levels that this build knows.
 mod features;
@@ -15,6 +16,7 @@ mod follower;
 mod image;
 mod record;
 mod replay;
+mod security;
 mod shared_map;
 mod snapshot;
 
@@ -24,11 +26,12 @@ pub use features::{
 };
 pub use follower::{Content, Follower, Part, content, snapshot_key};
 pub use image::{
-    Broker, CLUSTER_METADATA_TOPIC, ConfigMap, Group, Image, Listener, Partition, PartitionHome,
-    Topic, is_internal_topic,
+    AUDIT_TOPIC, Broker, CLUSTER_METADATA_TOPIC, ConfigMap, Group, Image, Listener, Partition,
+    PartitionHome, Topic, is_internal_topic,
 };
 pub use record::{DecodeError, MetadataRecord, decode, encode, encoded_len, records};
 pub use replay::{ReplayError, replay_all};
+pub use security::{Acl, Acls, ClientQuotas, QuotaEntity, QuotaName, QuotaValues};
 pub use shared_map::SharedMap;
 pub use snapshot::{partition_move, restore, snapshot};
 

@@ -26,7 +26,7 @@ pub enum ReplayError {
     Field { field: &'static str, value: String },
 }
 
-type Replayed = Result<(), ReplayError>;
+pub(super) type Replayed = Result<(), ReplayError>;
 
 /// The image after one batch, whose first record has `base_offset`. An error leaves no trace.
 pub fn replay_all<'a>(
@@ -66,6 +66,9 @@ impl Image {
             MetadataRecord::Feature(r) => self.replay_feature(r),
             MetadataRecord::Counters(r) => self.replay_counters(r),
             MetadataRecord::PartitionMove(r) => self.replay_partition_move(r),
+            MetadataRecord::Acl(r) => self.replay_acl(r),
+            MetadataRecord::ScramCredential(r) => self.replay_scram_credential(r),
+            MetadataRecord::ClientQuota(r) => self.replay_client_quota(r),
         }
     }
 
@@ -440,7 +443,7 @@ fn exists(what: &'static str, id: impl ToString) -> ReplayError {
     ReplayError::Exists { what, id }
 }
 
-fn impossible(field: &'static str, value: impl ToString) -> ReplayError {
+pub(super) fn impossible(field: &'static str, value: impl ToString) -> ReplayError {
     let value = value.to_string();
     ReplayError::Field { field, value }
 }

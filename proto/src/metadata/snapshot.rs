@@ -39,6 +39,7 @@ pub fn snapshot(image: &Image) -> Vec<MetadataRecord> {
     for (name, configs) in image.group_configs.iter() {
         push_configs(&mut out, ConfigResource::Group, name, configs);
     }
+    out.extend(image.security_records());
     out.push(MetadataRecord::ProducerIds(records::ProducerIds {
         broker_id: -1,
         broker_epoch: -1,

@@ -1,34 +1,100 @@
-//! DescribeAcls v1 to v3: SECURITY_DISABLED, as from a Kafka broker without an authorizer.
+//! DescribeAcls v1 to v3, from this node's metadata image.
 
+use std::sync::Arc;
+
+use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use ottla_controller::acls::{Binding, pattern_type, permission_type};
+use ottla_proto::metadata::Acl;
 
 use super::RequestContext;
-use super::errors::no_authorizer;
+use super::errors::{Refusal, no_authorizer};
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(
-    _: &Services,
-    _: &RequestContext,
-    _: DescribeAclsRequest,
+    services: &Services,
+    context: &RequestContext,
+    request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
-    response()
+    if context.access(services).is_open() {
+        return response(Err(no_authorizer()));
+    }
+    let filter = Binding {
+        resource_type: request.resource_type_filter,
+        resource_name: request.resource_name_filter.map(|name| name.to_string()),
+        pattern_type: request.pattern_type_filter,
+        principal: request.principal_filter.map(|name| name.to_string()),
+        host: request.host_filter.map(|host| host.to_string()),
+        operation: request.operation,
+        permission_type: request.permission_type,
+    };
+    context.wait_for_place(services).await;
+    let selected = filter.select(services.metadata.current().acls());
+    response(selected.map_err(Refusal::from))
 }
 
-fn response() -> DescribeAclsResponse {
-    let refusal = no_authorizer();
-    DescribeAclsResponse::default()
-        .with_error_code(refusal.code)
-        .with_error_message(refusal.text())
+/// The ACLs are in the image's order, in which those of one resource pattern are adjacent.
+fn response(selected: Result<Vec<Arc<Acl>>, Refusal>) -> DescribeAclsResponse {
+    let same_pattern = |a: &Arc<Acl>, b: &Arc<Acl>| {
+        (a.resource_type, &a.resource_name, a.prefixed)
+            == (b.resource_type, &b.resource_name, b.prefixed)
+    };
+    match selected {
+        Ok(acls) => DescribeAclsResponse::default()
+            .with_resources(acls.chunk_by(same_pattern).map(resource).collect()),
+        Err(refusal) => DescribeAclsResponse::default()
+            .with_error_code(refusal.code)
+            .with_error_message(refusal.text()),
+    }
+}
+
+fn resource(acls: &[Arc<Acl>]) -> DescribeAclsResource {
+    let entry = |acl: &Arc<Acl>| {
+        AclDescription::default()
+            .with_principal(acl.principal.clone().into())
+            .with_host(acl.host.clone().into())
+            .with_operation(acl.operation)
+            .with_permission_type(permission_type(acl))
+    };
+    DescribeAclsResource::default()
+        .with_resource_type(acls[0].resource_type)
+        .with_resource_name(acls[0].resource_name.clone().into())
+        .with_pattern_type(pattern_type(&acls[0]))
+        .with_acls(acls.iter().map(entry).collect())
 }
 
 #[cfg(test)]
 pub(super) mod tests {
+    use proptest::collection::vec;
     use proptest::prelude::*;
 
+    use super::super::responses::outcome;
     use super::*;
 
+    pub(in crate::kafka::api) fn acls() -> impl Strategy<Value = Vec<Arc<Acl>>> {
+        let fields = (
+            "[ab*]",
+            "User:[a-z]{0,3}",
+            Acl::OPERATIONS,
+            any::<[bool; 2]>(),
+        );
+        let acl = fields.prop_map(|(resource_name, principal, operation, [prefixed, allow])| {
+            Arc::new(Acl {
+                resource_type: 2,
+                resource_name,
+                prefixed,
+                principal,
+                host: "*".into(),
+                operation,
+                allow,
+            })
+        });
+        vec(acl, 0..6)
+    }
+
     pub(in crate::kafka::api) fn responses(_: i16) -> BoxedStrategy<DescribeAclsResponse> {
-        Just(response()).boxed()
+        let selected = outcome(acls());
+        selected.prop_map(response).boxed()
     }
 
     pub(in crate::kafka::api) fn as_of(

@@ -1,0 +1,99 @@
+//! Finds the error codes in the response of any API.
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+
+use bytes::Bytes;
+use kafka_protocol::messages::*;
+use kafka_protocol::protocol::{Decodable, Message};
+use ottla_tests::client::code;
+
+const AUTHORIZATION_ERRORS: [i16; 4] = [
+    code::TOPIC_AUTHORIZATION_FAILED,
+    code::GROUP_AUTHORIZATION_FAILED,
+    code::CLUSTER_AUTHORIZATION_FAILED,
+    code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+];
+
+pub struct Response {
+    pub body: Bytes,
+    /// The Debug output, if `kafka-protocol` can decode the body.
+    pub decoded: Option<String>,
+}
+
+pub fn contains(bytes: &[u8], part: &[u8]) -> bool {
+    bytes.windows(part.len()).any(|window| window == part)
+}
+
+impl Response {
+    pub fn new(api: ApiKey, version: i16, mut frame: Bytes) -> Response {
+        ResponseHeader::decode(&mut frame, api.response_header_version(version)).unwrap();
+        Response {
+            decoded: decode(api, version, frame.clone()),
+            body: frame,
+        }
+    }
+
+    /// The distinct error codes at all levels. In a body that cannot be decoded, only the codes that deny a request are
+    /// found, by their bytes.
+    pub fn errors(&self) -> BTreeSet<i16> {
+        let Some(decoded) = &self.decoded else {
+            let is_there = |code: &i16| contains(&self.body, &code.to_be_bytes());
+            return AUTHORIZATION_ERRORS.into_iter().filter(is_there).collect();
+        };
+        let fields = decoded.split("error_code: ").skip(1);
+        let codes = fields.map(|rest| rest.split(',').next().unwrap().parse().unwrap());
+        codes.filter(|code| *code != 0).collect()
+    }
+
+    pub fn is_denied(&self) -> bool {
+        let errors = self.errors();
+        AUTHORIZATION_ERRORS
+            .iter()
+            .any(|code| errors.contains(code))
+    }
+}
+
+/// A version above the crate's highest is tried as that one: most have the same response.
+fn decode_as<R: Decodable + Message + Debug>(version: i16, mut body: Bytes) -> Option<String> {
+    let response = R::decode(&mut body, version.min(R::VERSIONS.max)).ok();
+    let response = response.filter(|_| body.is_empty());
+    let is_known = (R::VERSIONS.min..=R::VERSIONS.max).contains(&version);
+    assert!(
+        response.is_some() || !is_known,
+        "{}",
+        std::any::type_name::<R>()
+    );
+    response.map(|response| format!("{response:?}"))
+}
+
+macro_rules! decoders {
+    ($($request:ident)*) => {
+        fn decode(api: ApiKey, version: i16, body: Bytes) -> Option<String> {
+            use kafka_protocol::protocol::Request;
+            $(if api as i16 == $request::KEY {
+                return decode_as::<<$request as Request>::Response>(version, body);
+            })*
+            panic!("{api:?} has no decoder")
+        }
+    };
+}
+
+decoders! {
+    AddOffsetsToTxnRequest AddPartitionsToTxnRequest AlterClientQuotasRequest AlterConfigsRequest
+    AlterPartitionReassignmentsRequest AlterShareGroupOffsetsRequest AlterUserScramCredentialsRequest
+    ApiVersionsRequest ConsumerGroupDescribeRequest ConsumerGroupHeartbeatRequest CreateAclsRequest
+    CreatePartitionsRequest CreateTopicsRequest DeleteAclsRequest DeleteGroupsRequest DeleteRecordsRequest
+    DeleteShareGroupOffsetsRequest DeleteTopicsRequest DescribeAclsRequest DescribeClientQuotasRequest
+    DescribeClusterRequest DescribeConfigsRequest DescribeGroupsRequest DescribeLogDirsRequest
+    DescribeProducersRequest DescribeQuorumRequest DescribeShareGroupOffsetsRequest
+    DescribeTopicPartitionsRequest DescribeTransactionsRequest DescribeUserScramCredentialsRequest
+    ElectLeadersRequest EndTxnRequest FetchRequest FindCoordinatorRequest HeartbeatRequest
+    IncrementalAlterConfigsRequest InitProducerIdRequest JoinGroupRequest LeaveGroupRequest
+    ListConfigResourcesRequest ListGroupsRequest ListOffsetsRequest ListPartitionReassignmentsRequest
+    ListTransactionsRequest MetadataRequest OffsetCommitRequest OffsetDeleteRequest OffsetFetchRequest
+    OffsetForLeaderEpochRequest ProduceRequest SaslAuthenticateRequest SaslHandshakeRequest
+    ShareAcknowledgeRequest ShareFetchRequest ShareGroupDescribeRequest ShareGroupHeartbeatRequest
+    SyncGroupRequest TxnOffsetCommitRequest UnregisterBrokerRequest UpdateFeaturesRequest
+    WriteTxnMarkersRequest
+}
