@@ -14,6 +14,8 @@ use ottla_proto::config::properties::{self, MAX_FILE_BYTES, PropertiesError};
 use ottla_proto::limits::{ADMIN_ANSWER_BYTES, ADMIN_CALL_WAIT_MS};
 use tokio::runtime::{self, Runtime};
 
+use crate::server::providers;
+
 const TIMEOUT: Duration = Duration::from_millis(ADMIN_CALL_WAIT_MS);
 
 #[derive(Args)]
@@ -152,16 +154,28 @@ impl ClientFile {
             PropertiesError::TooLarge(_) => too_large(),
             PropertiesError::BadUnicode(line) => format!("line {line}: {error}"),
         })?;
-        let entries: BTreeMap<_, _> = entries
-            .iter()
-            .map(|entry| (entry.key.as_str(), entry.value.as_str()))
-            .collect();
-        let security = Security::from_properties(|key| entries.get(key).copied());
+        let entries = entries.into_iter().map(|entry| (entry.key, entry.value));
+        let entries = resolve_placeholders(entries.collect())?;
+        let security = Security::from_properties(|key| entries.get(key).map(String::as_str));
         Ok(ClientFile {
             security: security.map_err(|error| error.to_string())?,
-            bootstrap_servers: entries
-                .get("bootstrap.servers")
-                .map(|list| list.to_string()),
+            bootstrap_servers: entries.get("bootstrap.servers").cloned(),
         })
     }
+}
+
+/// Resolves the placeholders of `config.providers`, but only in the keys that the client reads.
+fn resolve_placeholders(
+    mut entries: BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, String> {
+    let unresolved = entries.clone();
+    for (key, value) in &mut entries {
+        let is_read = ["bootstrap.", "security.", "sasl.", "ssl."]
+            .iter()
+            .any(|prefix| key.starts_with(prefix));
+        if is_read && value.contains("${") && unresolved.contains_key("config.providers") {
+            *value = providers::resolve(&unresolved, key, value)?;
+        }
+    }
+    Ok(entries)
 }

@@ -1,5 +1,6 @@
 //! The command line.
 
+mod access;
 mod admin_client;
 pub mod broker;
 mod data_directory;
@@ -17,7 +18,7 @@ use clap::{Parser, Subcommand};
 use ottla_connect_worker::audit::{self, AuditCommand};
 use ottla_connect_worker::cli::ConnectorCommand;
 use ottla_connect_worker::role::{Role, Running};
-use ottla_proto::config::{LogFormat, ServerConfig};
+use ottla_proto::config::{LogFormat, SecurityProtocol, ServerConfig};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -72,6 +73,11 @@ enum Command {
         #[command(subcommand)]
         command: BrokerCommand,
     },
+    /// Apply users and ACLs from a file to a running cluster.
+    Access {
+        #[command(subcommand)]
+        command: access::Command,
+    },
     /// Check a Kafka cluster before a migration, and verify the copy afterwards. Only reads.
     Migrate {
         #[command(subcommand)]
@@ -124,6 +130,10 @@ pub fn run() -> ExitCode {
         },
         Command::Recover { command } => recover::run(command),
         Command::Broker { command } => broker::run(command),
+        Command::Access { command } => match access::run(command) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(message) => fail(&message),
+        },
         Command::Migrate { command } => migrate::run(command),
         Command::ConnectStandalone {
             worker,
@@ -213,10 +223,7 @@ fn start_anew() -> ExitCode {
 }
 
 async fn run_server(config: ServerConfig, settings: &Settings) -> Result<Next, String> {
-    let connect = config
-        .roles
-        .connect
-        .then(|| Role::read(config.connect_config.as_deref()));
+    let connect = config.roles.connect.then(|| Role::of(&config));
     let connect = connect.transpose()?;
     let signals =
         signal(SignalKind::terminate()).and_then(|t| Ok((t, signal(SignalKind::interrupt())?)));
@@ -224,7 +231,10 @@ async fn run_server(config: ServerConfig, settings: &Settings) -> Result<Next, S
         signals.map_err(|e| format!("failed to install signal handlers: {e}"))?;
     let server = Server::start(config).await.map_err(|e| e.to_string())?;
     data_directory::mark_unused(&server.config);
-    let connect = connect.and_then(|role| start_connect(role, &server.config));
+    let connect = connect.and_then(|mut role| {
+        role.report_to(server.audit().http_observer("connect"));
+        start_connect(role, &server.config)
+    });
     let _ = io::stdout().write_all(screen(&server.config).as_bytes());
     let next = tokio::select! {
         _ = terminate.recv() => Next::Nothing,
@@ -270,13 +280,18 @@ fn screen(config: &ServerConfig) -> String {
     let _ = writeln!(text, "  clients  {}", addresses.join(", "));
     let _ = writeln!(text, "  data     {}", data.display());
     if let Some(metrics) = &config.metrics_listener {
+        let has_tls = config.values().get("ottla.metrics.tls.enable");
+        let has_tls = has_tls.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let scheme = if has_tls { "https" } else { "http" };
         let _ = writeln!(
             text,
-            "  metrics  http://{}:{}/metrics",
+            "  metrics  {scheme}://{}:{}/metrics",
             metrics.host, metrics.port
         );
     }
-    if let Some(address) = addresses.first() {
+    // The example would fail on a listener with TLS or a login.
+    let mut listeners = config.listeners.advertised.iter().zip(&addresses);
+    if let Some((_, address)) = listeners.find(|(l, _)| l.protocol == SecurityProtocol::Plaintext) {
         let _ = writeln!(text, "\nSend a first message, then read it back:\n");
         let _ = writeln!(text, "  echo hello | kcat -b {address} -t greetings -P");
         let _ = writeln!(

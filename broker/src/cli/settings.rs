@@ -10,6 +10,8 @@ use ottla_proto::config::properties::{self, MAX_FILE_BYTES};
 use ottla_proto::config::{self, ConfigErrors, ServerConfig};
 
 use super::{data_directory, fail};
+use crate::security::credentials::InitialUsers;
+use crate::server::{check_security, providers};
 
 /// Where the settings of a broker come from.
 #[derive(Args)]
@@ -39,8 +41,14 @@ impl Settings {
             .map(|(name, text)| (name.as_str(), text.as_str()));
         let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         let environment = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
-        let (mut config, mut notices) =
-            ServerConfig::load(file, environment, &self.overrides).map_err(|e| e.to_string())?;
+        let (mut config, mut notices) = ServerConfig::load_with_providers(
+            file,
+            environment,
+            &self.overrides,
+            &providers::resolve,
+        )
+        .map_err(|e| e.to_string())?;
+        InitialUsers::parse(&config).map_err(|e| e.to_string())?;
         if self.strict && !config.warnings().is_empty() {
             return Err(ConfigErrors(config.warnings().to_vec()).to_string());
         }
@@ -96,7 +104,7 @@ enum Check {
 
 pub fn run(command: ConfigCommand) -> ExitCode {
     let text = match (command.check, command.key) {
-        (Some(Check::Check(settings)), _) => settings.load().map(report),
+        (Some(Check::Check(settings)), _) => settings.load().and_then(check),
         (None, Some(key)) => config::key_reference(&key),
         (None, None) => Ok(config::reference_markdown()),
     };
@@ -110,7 +118,8 @@ pub fn run(command: ConfigCommand) -> ExitCode {
     }
 }
 
-fn report(loaded: Loaded) -> String {
+fn check(loaded: Loaded) -> Result<String, String> {
+    check_security(&loaded.config).map_err(|e| e.to_string())?;
     let warnings = loaded
         .warnings
         .iter()
@@ -120,5 +129,5 @@ fn report(loaded: Loaded) -> String {
         .iter()
         .map(|line| format!("notice: {line}\n"));
     let lines: String = warnings.chain(notices).collect();
-    format!("{lines}The configuration is valid.\n")
+    Ok(format!("{lines}The configuration is valid.\n"))
 }

@@ -1,289 +1,275 @@
-//! SASL authentication, which is not built. A key that turns it on or supplies its credentials is refused, so that an
-//! open broker is not mistaken for a protected one. Keys that only tune it have no effect.
+//! SASL authentication. A key is read and checked only if a listener uses its mechanism.
 
 use super::super::{
     ConfigDef, boolean, class, class_unset, double, int, int_unset, list, long, password, short,
     text, text_unset,
 };
-use super::{NO_AUTHENTICATION, list_unset};
+use super::list_unset;
 
-const SASL: &str = "SASL authentication";
+const NO_KERBEROS: &str = "Kerberos is not supported";
+const NO_ASSERTIONS: &str = "nodes get their tokens with a client id and secret, or from a file";
+const FIXED_REFRESH: &str = "a token is renewed after 80% of its lifetime";
 
 pub(super) static DEFS: &[ConfigDef] = &[
+    password(
+        "ottla.scram.initial.users",
+        "SCRAM users that the controller creates if the cluster has none, in the syntax of kafka-storage's \
+         --add-scram: SCRAM-SHA-512=[name=admin,password=secret].",
+    ),
     class_unset(
         "sasl.client.callback.handler.class",
-        "A Java class for the client side of SASL.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "The client callback handler of logins between nodes. Only Kafka's own classes are accepted.",
+    ),
     list(
         "sasl.enabled.mechanisms",
         "GSSAPI",
-        "The enabled SASL mechanisms.",
-    )
-    .not_built(SASL),
-    password("sasl.jaas.config", "The JAAS login of a SASL mechanism.").not_built(SASL),
+        "The mechanisms of a SASL listener: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. GSSAPI is refused.",
+    ),
+    password(
+        "sasl.jaas.config",
+        "The JAAS entry of a mechanism. Set it as listener.name.LISTENER.MECHANISM.sasl.jaas.config.",
+    ),
     text(
         "sasl.kerberos.kinit.cmd",
         "/usr/bin/kinit",
         "The kinit command.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_KERBEROS),
     long(
         "sasl.kerberos.min.time.before.relogin",
         "60000",
         "The wait between two Kerberos logins.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_KERBEROS),
     list(
         "sasl.kerberos.principal.to.local.rules",
         "DEFAULT",
         "Rules that shorten Kerberos names.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_KERBEROS),
     text_unset(
         "sasl.kerberos.service.name",
         "The Kerberos name of the brokers.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_KERBEROS),
     double(
         "sasl.kerberos.ticket.renew.jitter",
         "0.05",
         "Jitter of the ticket renewal time.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_KERBEROS),
     double(
         "sasl.kerberos.ticket.renew.window.factor",
         "0.8",
         "The part of a ticket's life after which it is renewed.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_KERBEROS),
     class_unset(
         "sasl.login.callback.handler.class",
-        "A Java class for SASL logins.",
-    )
-    .no_effect(NO_AUTHENTICATION),
-    class_unset("sasl.login.class", "A Java class that logs in.").no_effect(NO_AUTHENTICATION),
+        "The login callback handler of logins between nodes. Only Kafka's own classes are accepted.",
+    ),
+    class_unset(
+        "sasl.login.class",
+        "The login class of logins between nodes. Only Kafka's own classes are accepted.",
+    ),
     int_unset(
         "sasl.login.connect.timeout.ms",
         "Timeout for connecting to the identity provider.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     int_unset(
         "sasl.login.read.timeout.ms",
         "Timeout for a response of the identity provider.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     short(
         "sasl.login.refresh.buffer.seconds",
         "300",
         "Time before expiry at which a login is renewed at the latest.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(FIXED_REFRESH),
     short(
         "sasl.login.refresh.min.period.seconds",
         "60",
         "The least time between two renewals.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(FIXED_REFRESH),
     double(
         "sasl.login.refresh.window.factor",
         "0.8",
         "The part of a login's life after which it is renewed.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(FIXED_REFRESH),
     double(
         "sasl.login.refresh.window.jitter",
         "0.05",
         "Jitter of the login renewal time.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(FIXED_REFRESH),
     long(
         "sasl.login.retry.backoff.ms",
         "100",
         "Initial retry backoff after a failed login.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     long(
         "sasl.login.retry.backoff.max.ms",
         "10000",
         "Maximum retry backoff after a failed login.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     text(
         "sasl.mechanism.controller.protocol",
         "GSSAPI",
         "The SASL mechanism between brokers and controllers.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     text(
         "sasl.mechanism.inter.broker.protocol",
         "GSSAPI",
         "The SASL mechanism between brokers.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     class_unset(
         "sasl.server.callback.handler.class",
-        "A Java class for the server side of SASL.",
-    )
-    .not_built(SASL),
+        "The server callback handler of a mechanism. Only Kafka's own classes are accepted, except the unsecured token validator.",
+    ),
     int(
         "sasl.server.max.receive.size",
         "524288",
-        "The largest message of a SASL exchange.",
+        "The largest request before a connection has logged in.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .partly("a message before the login has at most 256 KiB"),
     long(
         "connections.max.reauth.ms",
         "0",
-        "How long a session lasts until it authenticates again; 0 is for ever.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "How long a SASL session lasts before the client must re-authenticate; 0 is unlimited.",
+    ),
     text(
         "sasl.oauthbearer.assertion.algorithm",
         "RS256",
         "How assertions are signed.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     text_unset(
         "sasl.oauthbearer.assertion.claim.aud",
         "The audience in assertions.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     int(
         "sasl.oauthbearer.assertion.claim.exp.seconds",
         "300",
         "How long assertions are valid.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     text_unset(
         "sasl.oauthbearer.assertion.claim.iss",
         "The issuer in assertions.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     boolean(
         "sasl.oauthbearer.assertion.claim.jti.include",
         "false",
         "Whether assertions have an id.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     int(
         "sasl.oauthbearer.assertion.claim.nbf.seconds",
         "60",
         "How far in the past an assertion's validity starts.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     text_unset(
         "sasl.oauthbearer.assertion.claim.sub",
         "The subject in assertions.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     text_unset(
         "sasl.oauthbearer.assertion.file",
         "A file with a ready assertion.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     text_unset(
         "sasl.oauthbearer.assertion.private.key.file",
         "The file of the key that signs assertions.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     password(
         "sasl.oauthbearer.assertion.private.key.passphrase",
         "The passphrase of that key.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     text_unset(
         "sasl.oauthbearer.assertion.template.file",
         "A file with the fixed parts of assertions.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect(NO_ASSERTIONS),
     text_unset(
         "sasl.oauthbearer.client.credentials.client.id",
         "The client id at the identity provider.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     password(
         "sasl.oauthbearer.client.credentials.client.secret",
         "The client secret at the identity provider.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     int(
         "sasl.oauthbearer.clock.skew.seconds",
         "30",
-        "How far clocks may differ.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "The clock skew allowed for the expiry and not-before time of a token.",
+    ),
     list_unset(
         "sasl.oauthbearer.expected.audience",
-        "Audiences that a token must name one of.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "A token must name one of these audiences. If unset, it must name none.",
+    ),
     text_unset(
         "sasl.oauthbearer.expected.issuer",
         "The issuer that a token must name.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     boolean(
         "sasl.oauthbearer.header.urlencode",
         "false",
         "Whether credentials are URL-encoded.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     long(
         "sasl.oauthbearer.jwks.endpoint.refresh.ms",
         "3600000",
-        "How often the authority's keys are fetched.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "The maximum age of the cached signing keys.",
+    ),
     long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
         "100",
         "Initial retry backoff after a failed JWKS fetch.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
         "10000",
-        "Maximum retry backoff after a failed JWKS fetch.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "Maximum retry backoff after a failed JWKS fetch, and the minimum interval between fetches for unknown key ids.",
+    ),
     text_unset(
         "sasl.oauthbearer.jwks.endpoint.url",
-        "The identity provider's JWKS endpoint.",
-    )
-    .not_built(SASL),
+        "The https:, http: or file: URL of the identity provider's signing keys. Required for OAUTHBEARER.",
+    ),
     class(
         "sasl.oauthbearer.jwt.retriever.class",
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever",
-        "A Java class that fetches tokens.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "The token retriever of logins between nodes. Only Kafka's classes for client credentials and files are accepted.",
+    ),
     class(
         "sasl.oauthbearer.jwt.validator.class",
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
-        "A Java class that checks tokens.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "The token validator. Only Kafka's own classes for brokers are accepted.",
+    ),
     text_unset(
         "sasl.oauthbearer.scope",
-        "The scope that tokens are asked for.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "The scope that a node requests for its token.",
+    ),
     text(
         "sasl.oauthbearer.scope.claim.name",
         "scope",
         "The claim that holds the scope.",
     )
-    .no_effect(NO_AUTHENTICATION),
+    .no_effect("ACLs use the subject of a token, not its scope"),
     text(
         "sasl.oauthbearer.sub.claim.name",
         "sub",
         "The claim that holds the subject.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+    ),
     text_unset(
         "sasl.oauthbearer.token.endpoint.url",
-        "The identity provider's token endpoint.",
-    )
-    .no_effect(NO_AUTHENTICATION),
+        "The https:, http: or file: URL from which a node gets its token for logins between nodes.",
+    ),
 ];
