@@ -27,9 +27,8 @@ impl control_request::Kind {
         match self {
             Register(_) | Heartbeat(_) | Leaders(_) | ProducerIds(_) | Forwarded(_)
             | CreateTopics(_) | HandOvers(_) | Pull(_) | Copied(_) | Voters(_) => 1,
-            Features(_) | VerifyTransaction(_) | WriteMarkers(_) | MetadataOffset(_) | Share(_) => {
-                2
-            }
+            Features(_) | VerifyTransaction(_) | WriteMarkers(_) | MetadataOffset(_) | Share(_)
+            | Audit(_) => 2,
         }
     }
 }

@@ -19,27 +19,63 @@ use ottla_raft::{Channel, ConnectError, Connection, Transport};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Request;
 use tonic::codegen::{Service, http::Uri};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel as TonicChannel, Endpoint};
+use tonic::{Request, Status};
 
-use crate::{CHANNEL, CLUSTER, DEPTH, NODE, pump};
+use crate::{CHANNEL, CLUSTER, DEPTH, NODE, Stream, pump};
 
 /// Where a node may listen for its peers, as far as it is known now, the likeliest first. A node that has
 /// moved answers at one of them: who answers is checked.
 pub type Addresses = Arc<dyn Fn(NodeId) -> Vec<HostPort> + Send + Sync>;
 
+/// Opens the connections that HTTP/2 then runs on.
+pub trait Dial: Send + Sync + 'static {
+    fn connect<'a>(
+        &'a self,
+        address: &'a HostPort,
+    ) -> BoxFuture<'a, Result<Box<dyn Stream>, ConnectError>>;
+
+    /// The first call on a new connection has failed.
+    fn first_call_failed(&self, _address: &HostPort, _status: &Status) {}
+}
+
+struct Plaintext;
+
+impl Dial for Plaintext {
+    fn connect<'a>(
+        &'a self,
+        address: &'a HostPort,
+    ) -> BoxFuture<'a, Result<Box<dyn Stream>, ConnectError>> {
+        Box::pin(async move { Ok(Box::new(connect_tcp(address).await?) as Box<dyn Stream>) })
+    }
+}
+
 /// Connections to peers over TCP and HTTP/2.
 pub struct GrpcTransport {
     me: Arc<PeerInfo>,
     addresses: Addresses,
+    dialer: Arc<dyn Dial>,
 }
 
 impl GrpcTransport {
+    /// Without TLS or a login.
     pub fn new(me: PeerInfo, addresses: Addresses) -> GrpcTransport {
+        GrpcTransport::via(Arc::new(Plaintext), me, addresses)
+    }
+
+    pub fn via(dialer: Arc<dyn Dial>, me: PeerInfo, addresses: Addresses) -> GrpcTransport {
         let me = Arc::new(me);
-        GrpcTransport { me, addresses }
+        GrpcTransport {
+            me,
+            addresses,
+            dialer,
+        }
+    }
+
+    pub fn dialer(&self) -> &dyn Dial {
+        &*self.dialer
     }
 }
 
@@ -50,8 +86,9 @@ impl Transport for GrpcTransport {
         channel: Channel,
     ) -> BoxFuture<'static, Result<Connection, ConnectError>> {
         let (me, addresses) = (self.me.clone(), (self.addresses)(node));
+        let dialer = self.dialer.clone();
         Box::pin(async move {
-            let (mut client, _) = greet(&me, node, addresses).await?;
+            let (mut client, _) = greet(&*dialer, &me, node, addresses).await?;
             open(&me, &mut client, channel).await
         })
     }
@@ -68,7 +105,7 @@ impl GrpcTransport {
         &self,
         node: NodeId,
     ) -> Result<(PeerClient<TonicChannel>, u32), ConnectError> {
-        greet(&self.me, node, (self.addresses)(node)).await
+        greet(self.dialer(), &self.me, node, (self.addresses)(node)).await
     }
 }
 
@@ -77,20 +114,32 @@ pub async fn introduce(
     address: &HostPort,
     request: IntroduceRequest,
 ) -> Result<IntroduceReply, ConnectError> {
-    let mut client = dial(address).await?;
-    let reply = client.introduce(request).await.map_err(unreachable)?;
-    Ok(reply.into_inner())
+    introduce_via(&Plaintext, address, request).await
+}
+
+/// As [`introduce`], on a connection of `dialer`.
+pub async fn introduce_via(
+    dialer: &dyn Dial,
+    address: &HostPort,
+    request: IntroduceRequest,
+) -> Result<IntroduceReply, ConnectError> {
+    let reply = dial(dialer, address).await?.introduce(request).await;
+    let reply = reply.inspect_err(|status| dialer.first_call_failed(address, status));
+    Ok(reply.map_err(unreachable)?.into_inner())
 }
 
 /// Tries the addresses, each a moment after the one before it, and takes the first where the node answers.
 async fn greet(
+    dialer: &dyn Dial,
     me: &PeerInfo,
     node: NodeId,
     addresses: Vec<HostPort>,
 ) -> Result<(PeerClient<TonicChannel>, u32), ConnectError> {
     let greet = |address: HostPort| async move {
-        let mut client = dial(&address).await?;
-        let reply = client.hello(me.hello()).await.map_err(unreachable)?;
+        let mut client = dial(dialer, &address).await?;
+        let reply = client.hello(me.hello()).await;
+        let reply = reply.inspect_err(|status| dialer.first_call_failed(&address, status));
+        let reply = reply.map_err(unreachable)?;
         peer::check_reply(me, node, reply.get_ref()).map_err(unreachable)?;
         Ok((client, reply.get_ref().version))
     };
@@ -133,7 +182,8 @@ fn reject_self_connection(socket: TcpStream) -> io::Result<TcpStream> {
     Err(io::ErrorKind::ConnectionRefused.into())
 }
 
-async fn dial(address: &HostPort) -> Result<PeerClient<TonicChannel>, ConnectError> {
+/// [`ConnectError::Refused`] means that no process listens there.
+pub async fn connect_tcp(address: &HostPort) -> Result<TcpStream, ConnectError> {
     metrics::counter!("ottla_peer_connection_attempts_total").increment(1);
     let socket = TcpStream::connect((address.host.as_str(), address.port)).await;
     let socket = socket
@@ -143,6 +193,14 @@ async fn dial(address: &HostPort) -> Result<PeerClient<TonicChannel>, ConnectErr
             _ => unreachable(error),
         })?;
     socket.set_nodelay(true).map_err(unreachable)?;
+    Ok(socket)
+}
+
+async fn dial(
+    dialer: &dyn Dial,
+    address: &HostPort,
+) -> Result<PeerClient<TonicChannel>, ConnectError> {
+    let socket = dialer.connect(address).await?;
     // The name only fills a header: the connection is there already.
     let endpoint = Endpoint::from_static("http://peer")
         .initial_stream_window_size(PEER_WINDOW_BYTES)
@@ -171,10 +229,10 @@ async fn open(
 }
 
 /// A connector that has dialled already: how it went wrong must be known exactly.
-struct Dialled(Option<TcpStream>);
+struct Dialled(Option<Box<dyn Stream>>);
 
 impl Service<Uri> for Dialled {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<Box<dyn Stream>>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 

@@ -7,12 +7,18 @@
 mod client;
 mod server;
 
-pub use client::{Addresses, GrpcTransport, introduce};
-pub use server::{Control, PeerServer, Registrations};
+pub use client::{Addresses, Dial, GrpcTransport, connect_tcp, introduce, introduce_via};
+pub use server::{Control, PeerCheck, PeerServer, Registrations, deny};
 
 use ottla_proto::peer::Frame;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tonic::Streaming;
+
+/// The bytes of a connection, after any TLS handshake and login.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
 
 /// Frames of a connection that wait between this crate and the raft crate, in each direction.
 const DEPTH: usize = 4;

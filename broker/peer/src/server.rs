@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use ottla_proto::ids::NodeId;
@@ -21,10 +22,9 @@ use ottla_proto::limits::{
 use ottla_proto::peer::peer_server::{self, Peer};
 use ottla_proto::peer::{
     self, ControlReply, ControlRequest, Frame, HelloReply, HelloRequest, IntroduceReply,
-    IntroduceRequest, KnownRegistration, PeerInfo, control_reply, control_request,
+    IntroduceRequest, KnownRegistration, PeerIdentity, PeerInfo, control_reply, control_request,
 };
 use ottla_raft::{Channel, Connection, Groups};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
@@ -32,7 +32,9 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::{CHANNEL, CLUSTER, DEPTH, NODE, pump};
+use crate::{CHANNEL, CLUSTER, DEPTH, NODE, Stream, pump};
+
+const HTTP2_DEFAULT_WINDOW_BYTES: u32 = 65_535;
 
 /// Answers peers. Cheap to clone: one per connection.
 ///
@@ -46,12 +48,30 @@ struct Stages {
     member: OnceLock<Member>,
     control: OnceLock<Arc<dyn Control>>,
     registrations: OnceLock<Registrations>,
+    peer_check: OnceLock<PeerCheck>,
     process_id: u64,
     first_broker_epoch: AtomicI64,
 }
 
 /// Looks up a node's latest registration in the metadata.
 pub type Registrations = Box<dyn Fn(NodeId) -> Option<KnownRegistration> + Send + Sync>;
+
+/// Whether this node is the active controller and grants CLUSTER_ACTION to the identity.
+pub type PeerCheck = Box<dyn Fn(&PeerIdentity) -> bool + Send + Sync>;
+
+/// Responds to every call with PERMISSION_DENIED, and closes the connection soon.
+pub async fn deny(stream: impl Stream, message: String) {
+    let service = service_fn(move |_: http::Request<Incoming>| {
+        let response = Status::permission_denied(message.clone()).into_http::<Body>();
+        std::future::ready(Ok::<_, Infallible>(response))
+    });
+    let mut http = http2::Builder::new(TokioExecutor::new());
+    http.max_concurrent_streams(PEER_STREAMS)
+        .initial_stream_window_size(HTTP2_DEFAULT_WINDOW_BYTES)
+        .initial_connection_window_size(HTTP2_DEFAULT_WINDOW_BYTES);
+    let connection = http.serve_connection(TokioIo::new(stream), service);
+    let _ = tokio::time::timeout(Duration::from_millis(PEER_SHUTDOWN_WAIT_MS), connection).await;
+}
 
 /// A node of a cluster.
 struct Member {
@@ -87,6 +107,7 @@ impl PeerServer {
             member: OnceLock::new(),
             control: OnceLock::new(),
             registrations: OnceLock::new(),
+            peer_check: OnceLock::new(),
             process_id: RandomState::new().build_hasher().finish(),
             first_broker_epoch: AtomicI64::new(i64::MAX),
         }))
@@ -101,6 +122,12 @@ impl PeerServer {
     pub fn know_registrations(&self, registrations: Registrations) {
         let first = self.0.registrations.set(registrations);
         assert!(first.is_ok(), "the metadata is loaded once");
+    }
+
+    /// Answers the `check` of Introduce requests from now on.
+    pub fn check_peers_with(&self, check: PeerCheck) {
+        let first = self.0.peer_check.set(check);
+        assert!(first.is_ok(), "the check is set once");
     }
 
     /// The lowest epoch of a broker that is known to have contacted this cluster; `i64::MAX` if there was none.
@@ -152,7 +179,7 @@ impl PeerServer {
 
     /// Serves one connection until it ends, the node stops, or it turns out to be no peer's: the
     /// first call is a hello, and it comes soon.
-    pub async fn serve(self, stream: TcpStream, mut stopped: watch::Receiver<bool>) {
+    pub async fn serve(self, stream: impl Stream, mut stopped: watch::Receiver<bool>) {
         let caller = Arc::new(OnceLock::new());
         let member = self.0.member.get();
         let window = member.map_or(PEER_WINDOW_BYTES, |m| m.groups.peer_bytes() as u32);
@@ -290,7 +317,12 @@ impl Peer for Calls {
     ) -> Result<Response<IntroduceReply>, Status> {
         let stages = &self.server.0;
         let registrations = stages.registrations.get();
+        let check = stages
+            .peer_check
+            .get()
+            .zip(request.get_ref().check.as_ref());
         Ok(Response::new(IntroduceReply {
+            check_passed: check.is_some_and(|(allows, identity)| allows(identity)),
             process_id: stages.process_id,
             first_broker_epoch: Some(self.server.first_broker_epoch()),
             starting: registrations.is_none(),

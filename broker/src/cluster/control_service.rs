@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
@@ -22,13 +21,17 @@ use ottla_proto::peer::{
     control_request,
 };
 use ottla_raft::Groups;
+use ottla_security::Principal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cluster::partition_migration;
 use crate::cluster::preferred_leader;
-use crate::controller_client::{LocalController, features_from_wire, features_to_wire};
+use crate::controller_client::{
+    ForwardedClient, LocalController, features_from_wire, features_to_wire,
+};
 use crate::metadata::Metadata;
+use crate::security::audit::AuditLog;
 use crate::share::ShareGroups;
 use crate::transactions::Transactions;
 
@@ -70,8 +73,7 @@ pub trait ForwardedRequests: Send + Sync {
     /// The complete response frame, or why the request is malformed.
     fn handle(
         self: Arc<Self>,
-        address: IpAddr,
-        listener: String,
+        client: ForwardedClient,
         frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>>;
 }
@@ -89,6 +91,7 @@ pub struct ControlService {
     /// Set before this broker can be asked to verify a transaction or to write markers.
     transactions: OnceLock<Weak<Transactions>>,
     share_groups: OnceLock<Weak<ShareGroups>>,
+    audit_log: OnceLock<Weak<AuditLog>>,
     /// Counts refusals of others because this node runs alone.
     refused_others: watch::Sender<u64>,
     /// Voters that are about to stop.
@@ -112,6 +115,7 @@ impl ControlService {
             services: OnceLock::new(),
             transactions: OnceLock::new(),
             share_groups: OnceLock::new(),
+            audit_log: OnceLock::new(),
             refused_others: watch::Sender::new(0),
             leaving: Mutex::default(),
         }
@@ -149,6 +153,11 @@ impl ControlService {
     pub fn serve_share_groups(&self, share_groups: Weak<ShareGroups>) {
         let first = self.share_groups.set(share_groups);
         assert!(first.is_ok(), "share groups are served once");
+    }
+
+    pub fn serve_audit(&self, audit_log: Weak<AuditLog>) {
+        let first = self.audit_log.set(audit_log);
+        assert!(first.is_ok(), "the audit log is served once");
     }
 
     fn transactions(&self) -> Result<Arc<Transactions>, Refused> {
@@ -197,6 +206,11 @@ impl ControlService {
             return Ok(control_reply::Kind::Share(
                 share_groups.store.answer(calls).await,
             ));
+        }
+        if let Some(Kind::Audit(records)) = request.kind {
+            let log = self.audit_log.get().and_then(Weak::upgrade);
+            let log = log.ok_or_else(|| refused("the broker is starting or stopping"))?;
+            return Ok(error_codes(vec![log.append(records).await]));
         }
         if let Some(Kind::Features(_)) = request.kind {
             let features = features_to_wire(&supported_features());
@@ -264,7 +278,8 @@ impl ControlService {
                 | Kind::Features(_)
                 | Kind::VerifyTransaction(_)
                 | Kind::WriteMarkers(_)
-                | Kind::Share(_),
+                | Kind::Share(_)
+                | Kind::Audit(_),
             )
             | None => Err(refused("this release does not support the request type")),
         }
@@ -367,9 +382,15 @@ impl ControlService {
     async fn forwarded(&self, request: ForwardedRequest) -> Reply {
         let services = self.services.get().and_then(Weak::upgrade);
         let services = services.ok_or(Refused::NotController)?;
-        let address = request.address.parse().map_err(refused)?;
-        let frame = request.frame;
-        let answer = services.handle(address, request.listener, frame);
+        let client = ForwardedClient {
+            address: request.address.parse().map_err(refused)?,
+            listener: request.listener.into(),
+            principal: request
+                .principal
+                .as_deref()
+                .map_or_else(Principal::anonymous, Principal::user),
+        };
+        let answer = services.handle(client, request.frame);
         let frame = answer.await.map_err(refused)?;
         Ok(control_reply::Kind::Forwarded(ForwardedReply {
             frame,

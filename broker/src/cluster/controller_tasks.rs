@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::cluster::blocked_repairs::BlockedRepairs;
 use crate::metadata::Metadata;
 use crate::metadata::snapshot;
+use crate::security::credentials::InitialUsers;
 
 /// Looks per `broker.session.timeout.ms`.
 const LOOKS: u32 = 8;
@@ -24,6 +25,7 @@ pub async fn run(
 ) {
     let session = Duration::from_millis(metadata.config().lifecycle.session_timeout_ms);
     let mut blocked = BlockedRepairs::default();
+    let users = InitialUsers::derive(&metadata.config()).await;
     loop {
         let mut pause = session / LOOKS;
         if metadata.is_leader() {
@@ -35,6 +37,9 @@ pub async fn run(
                     }
                     Err(error) => told(&error),
                 }
+            }
+            if let Err(error) = users.store(&controller).await {
+                told(&error);
             }
             if let Err(error) = controller.fence_expired(Instant::now()).await {
                 told(&error);

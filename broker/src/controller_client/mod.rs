@@ -7,6 +7,7 @@ pub mod registration;
 pub mod rpc;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use ottla_proto::peer::{
     HandOvers, LeaderReports, PartitionPiece, PartitionPull, ProducerIdBlock, ProducerIdsRequest,
     Registration, TopicsToCreate, Voter, VotersRequest, control_reply, control_request,
 };
+use ottla_security::Principal;
 use tokio::time::{Instant, timeout_at};
 
 use crate::controller_client::rpc::{CallError, Calls};
@@ -47,6 +49,13 @@ pub enum ControlError {
 
 /// A topic that was asked for: its name, and the error if it is not there.
 pub type Made = (String, Option<(i16, String)>);
+
+/// The sender of a request that another broker has forwarded.
+pub struct ForwardedClient {
+    pub address: IpAddr,
+    pub listener: Arc<str>,
+    pub principal: Principal,
+}
 
 /// This node's own side of controller requests, which needs no connection.
 pub trait LocalController: Send + Sync {
@@ -173,12 +182,14 @@ impl Controllers {
         &self,
         frame: Bytes,
         listener: &str,
-        address: String,
+        address: IpAddr,
+        principal: &Principal,
     ) -> Result<Bytes, ControlError> {
         let kind = control_request::Kind::Forwarded(ForwardedRequest {
             frame,
             listener: listener.to_owned(),
-            address,
+            address: address.to_string(),
+            principal: Some(principal.name().to_owned()),
         });
         match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
             control_reply::Kind::Forwarded(reply) => {

@@ -33,7 +33,10 @@ impl Registration {
         config: &ServerConfig,
         groups: Arc<Groups>,
     ) -> Registration {
-        let listeners = config.listeners.advertised.iter().map(|l| Listener {
+        // The inter-broker listener comes first, for dedicated controllers that are not told its name.
+        let mut advertised: Vec<_> = config.listeners.advertised.iter().collect();
+        advertised.sort_by_key(|l| l.name != config.listeners.inter_broker_name);
+        let listeners = advertised.into_iter().map(|l| Listener {
             name: l.name.clone(),
             host: l.host.clone(),
             port: l.port,

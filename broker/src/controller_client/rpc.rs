@@ -116,8 +116,12 @@ impl Calls for GrpcCalls {
 
     fn introduce(&self, voter: &QuorumVoter) -> BoxFuture<'_, Option<IntroduceReply>> {
         let address = voter.address();
+        let request = IntroduceRequest {
+            node_id: -1,
+            check: None,
+        };
         Box::pin(async move {
-            let asked = ottla_peer::introduce(&address, IntroduceRequest { node_id: -1 });
+            let asked = ottla_peer::introduce_via(self.transport.dialer(), &address, request);
             asked.await.ok()
         })
     }

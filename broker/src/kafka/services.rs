@@ -13,10 +13,22 @@ use crate::kafka::api::FetchSessions;
 use crate::metadata::Metadata;
 use crate::partitions::max_timestamp_cache::Newest;
 use crate::partitions::topics::Topics;
+use crate::security::audit::Audit;
+use crate::security::authorizer::Authorizer;
+use crate::security::listeners::SecuredListeners;
+use crate::security::quotas::Quotas;
 use crate::share::ShareGroups;
 use crate::transactions::Transactions;
 
+pub struct Security {
+    pub authorizer: Authorizer,
+    pub quotas: Arc<Quotas>,
+    pub audit: Audit,
+    pub listeners: SecuredListeners,
+}
+
 pub struct Services {
+    pub security: Security,
     /// The replicated metadata: image, and the configuration in force.
     pub metadata: Arc<Metadata>,
     /// Decides changes of metadata, where this node leads the quorum.

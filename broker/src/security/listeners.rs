@@ -1,1 +1,193 @@
+//! The TLS and SASL settings of this node's listeners, and of its connections to other nodes.
 
+mod dialer;
+mod peer_access;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_proto::config::{Listener, Migration, ServerConfig};
+use ottla_proto::limits::LOGIN_FRAME_BYTES;
+use ottla_security::SettingsError;
+use ottla_security::sasl::Mechanisms;
+use ottla_security::tls::Acceptor;
+
+use super::audit::Audit;
+use super::credentials::Credentials;
+use crate::metadata::Metadata;
+pub use dialer::Dialer;
+pub use peer_access::PeerAccess;
+
+/// What a connection must do before it is served on one listener with TLS or SASL.
+pub struct SecuredListener {
+    pub name: Arc<str>,
+    pub tls: Option<Acceptor>,
+    pub sasl: Option<Mechanisms>,
+    /// `ottla.security.migration` lets plaintext connections in, as the anonymous user.
+    pub accepts_plaintext: bool,
+    /// The largest frame of a login.
+    pub frame_bytes: usize,
+    /// `connection.failed.authentication.delay.ms`.
+    pub failure_delay: Duration,
+    pub audit: Audit,
+}
+
+impl SecuredListener {
+    fn new(
+        config: &ServerConfig,
+        listener: &Listener,
+        credentials: &Credentials,
+        audit: &Audit,
+    ) -> Result<SecuredListener, SettingsError> {
+        let Listener { name, protocol, .. } = listener;
+        let tls = protocol.uses_tls().then(|| {
+            let lookup = tls_lookup(config, name, protocol.uses_sasl());
+            Acceptor::new(&lookup).map(|acceptor| acceptor.named(name))
+        });
+        let lookup = |key: &str| config.listener_value(name, key);
+        let sasl = protocol.uses_sasl().then(|| {
+            let store = Arc::new(credentials.clone());
+            Mechanisms::new(&lookup, name, config.serves_peers(name), store)
+        });
+        let number = |key| lookup(key).and_then(|value| value.parse::<usize>().ok());
+        let frame_bytes = number("sasl.server.max.receive.size").unwrap_or(usize::MAX);
+        let delay_ms = number("connection.failed.authentication.delay.ms").unwrap_or(0);
+        Ok(SecuredListener {
+            name: name.as_str().into(),
+            tls: tls.transpose()?,
+            sasl: sasl.transpose()?,
+            accepts_plaintext: protocol.uses_tls() && config.migration() != Migration::Off,
+            frame_bytes: frame_bytes.min(LOGIN_FRAME_BYTES),
+            failure_delay: Duration::from_millis(delay_ms as u64),
+            audit: audit.clone(),
+        })
+    }
+}
+
+/// With SASL, the principal comes from the login, and client certificates are requested only if the listener's own
+/// `ssl.client.auth` says so (KIP-684).
+fn tls_lookup<'a>(
+    config: &'a ServerConfig,
+    listener: &'a str,
+    uses_sasl: bool,
+) -> impl Fn(&str) -> Option<String> + 'a {
+    move |key| match key {
+        "ssl.client.auth" if uses_sasl => config.listener_override(listener, key),
+        "ssl.principal.mapping.rules" if uses_sasl => None,
+        _ => config.listener_value(listener, key),
+    }
+}
+
+fn in_listener(name: &str, error: &SettingsError) -> SettingsError {
+    SettingsError(format!("listener {name}: {error}"))
+}
+
+/// The listeners that are not PLAINTEXT.
+#[derive(Clone, Default)]
+pub struct SecuredListeners(Vec<Arc<SecuredListener>>);
+
+impl SecuredListeners {
+    pub fn new(
+        config: &ServerConfig,
+        credentials: &Credentials,
+        audit: &Audit,
+    ) -> Result<SecuredListeners, SettingsError> {
+        let secured = config.listeners.bound();
+        let secured = secured.filter(|l| l.protocol.uses_tls() || l.protocol.uses_sasl());
+        let build = |listener: &Listener| {
+            let built = SecuredListener::new(config, listener, credentials, audit);
+            built
+                .map(Arc::new)
+                .map_err(|e| in_listener(&listener.name, &e))
+        };
+        secured
+            .map(build)
+            .collect::<Result<_, _>>()
+            .map(SecuredListeners)
+    }
+
+    pub fn get(&self, name: &str) -> Option<Arc<SecuredListener>> {
+        self.0.iter().find(|l| &*l.name == name).cloned()
+    }
+
+    fn acceptors(&self) -> impl Iterator<Item = (&SecuredListener, &Acceptor)> {
+        self.0.iter().filter_map(|l| Some((&**l, l.tls.as_ref()?)))
+    }
+
+    /// Whether the stores could be used after these changes of this broker's dynamic configs. `None` deletes a key.
+    pub async fn check_changes(
+        &self,
+        metadata: &Metadata,
+        changes: Vec<(String, Option<String>)>,
+    ) -> Result<(), String> {
+        let (image, current) = (metadata.current(), metadata.config());
+        let mut own = image.broker_configs(Some(metadata.node_id())).clone();
+        for (key, value) in changes {
+            match value {
+                Some(value) => own.insert(key, value),
+                None => own.remove(&key),
+            };
+        }
+        // The controller reports invalid keys and values.
+        let proposed = current.with_dynamic(image.broker_configs(None), &own).ok();
+        let Some(proposed) = proposed.filter(|p| !tls_settings(p).eq(tls_settings(&current)))
+        else {
+            return Ok(());
+        };
+        let listeners = self.clone();
+        let checked = tokio::task::spawn_blocking(move || listeners.check_update(&proposed)).await;
+        checked
+            .map_err(|e| e.to_string())?
+            .map_err(|e| e.to_string())
+    }
+
+    fn check_update(&self, config: &ServerConfig) -> Result<(), SettingsError> {
+        self.acceptors().try_for_each(|(listener, acceptor)| {
+            let lookup = tls_lookup(config, &listener.name, listener.sasl.is_some());
+            let checked = acceptor.check_update(&lookup);
+            checked.map_err(|e| in_listener(&listener.name, &e))
+        })
+    }
+
+    fn update(&self, config: &ServerConfig) {
+        for (listener, acceptor) in self.acceptors() {
+            let lookup = tls_lookup(config, &listener.name, listener.sasl.is_some());
+            if let Err(error) = acceptor.update(&lookup) {
+                tracing::error!(listener = &*listener.name, %error, "ignoring a dynamic TLS configuration");
+            }
+        }
+    }
+
+    /// Applies dynamic changes of the stores, for as long as the metadata is followed. `applied` is the configuration
+    /// that the listeners were built from.
+    pub async fn follow(
+        self,
+        dialer: Arc<Dialer>,
+        metadata: Arc<Metadata>,
+        mut applied: Arc<ServerConfig>,
+    ) {
+        let mut images = metadata.watch();
+        loop {
+            let config = metadata.config();
+            if !Arc::ptr_eq(&config, &applied) && !tls_settings(&config).eq(tls_settings(&applied))
+            {
+                let (listeners, dialer, config) = (self.clone(), dialer.clone(), config.clone());
+                let update = move || {
+                    listeners.update(&config);
+                    dialer.update(&config);
+                };
+                let _ = tokio::task::spawn_blocking(update).await;
+            }
+            applied = config;
+            if images.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn tls_settings(config: &ServerConfig) -> impl Iterator<Item = (&str, &str)> {
+    let settings = config.values().settings();
+    let settings = settings.filter(|(key, _)| key.contains("ssl."));
+    settings.filter_map(|(key, settings)| Some((key, settings.first()?.value.as_str())))
+}

@@ -21,6 +21,8 @@ pub enum StartError {
         source: io::Error,
     },
     #[error(transparent)]
+    Security(#[from] ottla_security::SettingsError),
+    #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Volume(#[from] VolumeError),

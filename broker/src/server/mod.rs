@@ -4,6 +4,8 @@ pub mod error;
 mod format;
 pub mod node;
 mod peering;
+pub mod providers;
+mod security;
 mod storage;
 
 use std::collections::BTreeSet;
@@ -31,13 +33,16 @@ use crate::cleanup::retention::Retention;
 use crate::controller_client::LateMetadata;
 use crate::controller_client::rpc::{Calls, GrpcCalls};
 use crate::coordinator::lag::Lags;
+use crate::http::endpoint::Endpoint;
 use crate::http::metrics::Board;
 use crate::http::telemetry::{self, Sources, Telemetry};
 use crate::kafka::net::{Bound, Network};
+use crate::security::audit::Audit;
 use crate::server::error::StartError;
 use crate::server::format::FormatMarker;
 use crate::server::node::{Node, Quorum, is_clustered};
 use crate::server::peering::Gate;
+use crate::server::security::Security;
 
 /// A running broker.
 pub struct Server {
@@ -63,20 +68,30 @@ impl Server {
     pub async fn start(mut config: ServerConfig) -> Result<Server, StartError> {
         config.set_own_host(&own_host());
         let ports = bind(&mut config).await?;
+        let telemetry = Telemetry::install().map_err(StartError::Telemetry)?;
+        let late_metadata = LateMetadata::default();
+        let security = Security::new(&config, late_metadata.clone())?;
+        let endpoint = Endpoint::new(&config, &security.node.audit)?;
+        security::warn_of_open_listeners(&config, &ports.listeners);
         let mut folder = Folder::open(&config.log_dir, config.node_id)?;
         raise_open_files();
-        let telemetry = Telemetry::install().map_err(StartError::Telemetry)?;
         let memory = memory_limit::shares(config.memory_bytes);
         let store = storage::open(&mut folder, &config, memory).await?;
         // Other nodes are answered from here on; clients wait.
         let peers = PeerServer::new(peering::first_introduction(&folder, &config));
-        let network = Network::start(ports.listeners, Arc::new(config.clone()), peers.clone());
+        let network = Network::start(
+            ports.listeners,
+            Arc::new(config.clone()),
+            peers.clone(),
+            &security.node.listeners,
+            &security.peer_access,
+        );
+        let ask = peering::ask(security.dialer.clone(), config.node_id);
         let was_member = matches!(folder, Folder::Formed(_));
-        let mut identity = peering::join_cluster(folder, &mut config, &peers).await?;
+        let mut identity = peering::join_cluster(folder, &mut config, &peers, ask.clone()).await?;
         let config_now = Arc::new(config.clone());
 
         let clock: ottla_raft::Clock = Arc::new(now_ms);
-        let late_metadata = LateMetadata::default();
         let me = PeerInfo {
             cluster_id: cluster_name(&identity.cluster_id, &identity.origin),
             node_id: identity.node_id,
@@ -86,7 +101,8 @@ impl Server {
         let gate = Gate::default();
         let addresses = peering::addresses(&config, late_metadata.clone(), trust.clone());
         let transport = is_clustered(&config).then(|| {
-            Arc::new(GrpcTransport::new(
+            Arc::new(GrpcTransport::via(
+                security.dialer.clone(),
                 me.clone(),
                 gate.guard(addresses.clone()),
             ))
@@ -111,10 +127,9 @@ impl Server {
                 groups: groups.clone(),
                 memory,
             });
-            tokio::spawn(telemetry.clone().serve(listener, sources));
+            tokio::spawn(endpoint.serve(listener, telemetry.clone(), sources));
         }
 
-        let ask = peering::ask(identity.node_id);
         tokio::spawn(diagnosis::run(
             identity.clone(),
             groups.clone(),
@@ -135,6 +150,7 @@ impl Server {
             tokio::spawn(exit_on_divergence(groups.diverged()));
             let first = late_metadata.set(quorum.metadata.clone());
             assert!(first.is_ok(), "metadata starts once");
+            security.attach(&quorum.metadata, &peers);
             peers.know_registrations(peering::registrations(quorum.metadata.clone()));
             Ok::<_, StartError>(quorum)
         };
@@ -163,7 +179,17 @@ impl Server {
                 tracing::warn!(%error, "failed to record this broker's registration");
             }
         };
-        let node = Node::start(quorum, &identity, incarnation, calls, &memory, &registered).await?;
+        let node = Node::start(
+            quorum,
+            &identity,
+            incarnation,
+            calls,
+            &memory,
+            security.node.clone(),
+            &registered,
+        )
+        .await?;
+        security.peer_access.set_current();
         let services = node.services.clone();
         services.coordinators.evict_to(store.clone()).await;
         services.transactions.evict_to(store.clone()).await;
@@ -210,9 +236,14 @@ impl Server {
         })
     }
 
+    pub fn audit(&self) -> &Audit {
+        &self.node.services.security.audit
+    }
+
     /// Hands over what it leads, stops accepting, answers what was asked, and leaves everything on disk.
     pub async fn stop(self) {
         self.telemetry.set_ready(false);
+        self.node.audit_log.flush().await;
         if is_clustered(&self.config) && self.config.lifecycle.controlled_shutdown {
             self.node.leave().await;
         }
@@ -230,6 +261,7 @@ impl Server {
                 "shutdown timed out while sending responses; closing the remaining connections"
             );
         }
+        self.node.audit_log.flush().await;
         if tokio::task::spawn_blocking(|| self.cleaner.stop())
             .await
             .is_err()
@@ -238,6 +270,12 @@ impl Server {
         }
         self.groups.shutdown().await;
     }
+}
+
+/// Reads the stores, JAAS entries and other security settings as a start would. Writes nothing.
+pub fn check_security(config: &ServerConfig) -> Result<(), ottla_security::SettingsError> {
+    let security = Security::new(config, LateMetadata::default())?;
+    Endpoint::new(config, &security.node.audit).map(drop)
 }
 
 /// A node whose metadata has diverged may map topics to the wrong partitions, so it must not serve any of them.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_controller::Controller;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::ids::METADATA_GROUP;
-use ottla_proto::limits::GROUP_START_WAIT_MS;
+use ottla_proto::limits::{GROUP_START_WAIT_MS, PEER_REDIAL_MAX_MS};
 use ottla_proto::memory::MemoryShares;
 use ottla_raft::{Clock, Groups};
 use ottla_wire::guard::GuardLimits;
@@ -29,16 +29,20 @@ use crate::cluster::partition_migration::Moves;
 use crate::cluster::preferred_leader::Preferred;
 use crate::cluster::quorum_readiness::Voting;
 use crate::cluster::reconcile::Reconciler;
-use crate::controller_client::Controllers;
 use crate::controller_client::producer_ids::ProducerIds;
 use crate::controller_client::registration::Registration;
 use crate::controller_client::rpc::Calls;
+use crate::controller_client::{ControlError, Controllers};
 use crate::coordinator::Coordinators;
 use crate::kafka::api::{FetchSessions, create_topic_error_code};
-use crate::kafka::services::Services;
+use crate::kafka::services::{Security, Services};
 use crate::metadata::Metadata;
 use crate::partitions::max_timestamp_cache::Newest;
 use crate::partitions::topics::Topics;
+use crate::security::audit::{Audit, AuditLog};
+use crate::security::authorizer::Authorizer;
+use crate::security::listeners::SecuredListeners;
+use crate::security::quotas::Quotas;
 use crate::server::error::StartError;
 use crate::share::ShareGroups;
 use crate::transactions::{Dependencies, Transactions};
@@ -92,12 +96,21 @@ impl Quorum {
     }
 }
 
+/// The parts of a node's security that exist before its metadata. The default is no security.
+#[derive(Clone, Default)]
+pub struct NodeSecurity {
+    pub authorizer: Authorizer,
+    pub audit: Audit,
+    pub listeners: SecuredListeners,
+}
+
 /// A node at work. It stops looking after things when it is dropped.
 pub struct Node {
     pub services: Arc<Services>,
     /// Long polls end, and what else waits for it.
     pub stopping: watch::Sender<bool>,
     pub voting: Arc<Voting>,
+    pub audit_log: Arc<AuditLog>,
     registration: Arc<Registration>,
     groups: Arc<Groups>,
     _tasks: JoinSet<()>,
@@ -111,6 +124,7 @@ impl Node {
         incarnation_id: Uuid,
         calls: Option<Arc<dyn Calls>>,
         memory: &MemoryShares,
+        security: NodeSecurity,
         registered: &(dyn Fn(i64) + Sync),
     ) -> Result<Node, StartError> {
         let Quorum {
@@ -174,13 +188,31 @@ impl Node {
                 () = metadata.wait_for_broker(registration.epoch()) => {}
                 () = registration.announce(&controllers) => {}
             }
+        } else if config.has_authorizer() {
+            catch_up(&controllers, &metadata).await;
         }
+        // The image is current: a broker has replayed its own registration.
+        let NodeSecurity {
+            authorizer,
+            audit,
+            listeners,
+        } = security;
+        authorizer.load(metadata.watch());
 
         let topics = Arc::new(Topics::new(
             groups.clone(),
             clock.clone(),
             memory.decompressed_bytes,
         ));
+        let audit_log = AuditLog::new(
+            audit.clone(),
+            metadata.clone(),
+            topics.clone(),
+            controllers.clone(),
+            controller.clone(),
+        );
+        control.serve_audit(Arc::downgrade(&audit_log));
+        tasks.spawn(audit_log.clone().run());
         tasks.spawn(scrub::run(groups.clone(), clock.clone()));
         let coordinators = Coordinators::new(
             topics.clone(),
@@ -258,6 +290,12 @@ impl Node {
         }
 
         let services = Arc::new(Services {
+            security: Security {
+                authorizer,
+                quotas: Quotas::start(&config, metadata.watch()),
+                audit,
+                listeners,
+            },
             metadata,
             controller,
             controllers,
@@ -277,6 +315,7 @@ impl Node {
             services,
             stopping,
             voting,
+            audit_log,
             registration,
             groups,
             _tasks: tasks,
@@ -293,6 +332,25 @@ impl Node {
         let max_lag = self.services.metadata.max_lag();
         leader_monitor::hand_over(self.groups.all(), max_lag, &|_| true).await;
     }
+}
+
+/// Waits until the image has everything that the active controller had when it was asked.
+async fn catch_up(controllers: &Controllers, metadata: &Metadata) {
+    let offset = loop {
+        match controllers.metadata_offset().await {
+            Ok(offset) => break offset,
+            // A controller of release 0.1.0, which stores no ACLs.
+            Err(ControlError::Refused(_)) => return,
+            Err(error) => {
+                tracing::warn!(%error, "waiting for the active controller, to load the ACLs")
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(PEER_REDIAL_MAX_MS)).await;
+    };
+    let _ = metadata
+        .watch()
+        .wait_for(|image| image.applied_offset() >= offset)
+        .await;
 }
 
 /// The metadata group, and an image that follows it.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt;
-use ottla_peer::{Addresses, PeerServer, Registrations};
+use ottla_peer::{Addresses, Dial, PeerServer, Registrations};
 use ottla_proto::config::{HostPort, QuorumVoter, ServerConfig};
 use ottla_proto::ids::NodeId;
 use ottla_proto::peer::{IntroduceReply, IntroduceRequest, KnownRegistration};
@@ -80,10 +80,14 @@ pub fn first_introduction(folder: &Folder, config: &ServerConfig) -> IntroduceRe
 }
 
 /// Sends an Introduce request to an address, as node `node_id`.
-pub fn ask(node_id: NodeId) -> Arc<Ask<'static>> {
+pub fn ask(dialer: Arc<dyn Dial>, node_id: NodeId) -> Arc<Ask<'static>> {
     Arc::new(move |address: &HostPort| {
-        let (address, request) = (address.clone(), IntroduceRequest { node_id });
-        let asked = async move { ottla_peer::introduce(&address, request).await };
+        let (dialer, address) = (dialer.clone(), address.clone());
+        let request = IntroduceRequest {
+            node_id,
+            check: None,
+        };
+        let asked = async move { ottla_peer::introduce_via(&*dialer, &address, request).await };
         asked.map(Result::ok).boxed()
     })
 }
@@ -94,8 +98,8 @@ pub async fn join_cluster(
     folder: Folder,
     config: &mut ServerConfig,
     peers: &PeerServer,
+    ask: Arc<Ask<'static>>,
 ) -> Result<Identity, StartError> {
-    let ask = ask(config.node_id);
     if voter_discovery::is_to_be_found(config) {
         let known = match &folder {
             Folder::Formed(identity) => identity.voters.as_slice(),
@@ -138,13 +142,16 @@ pub fn registrations(metadata: Arc<Metadata>) -> Registrations {
 pub fn addresses(config: &ServerConfig, metadata: LateMetadata, trust: Trust) -> Addresses {
     let voters = config.quorum_voters.clone();
     let listener = config.listeners.inter_broker_name.clone();
+    let tries_first = !config.knows_inter_broker_listener();
     Arc::new(move |node| {
         let image = metadata.get().map(|metadata| metadata.current());
         let broker = image.as_ref().and_then(|image| image.broker(node));
         let broker = broker.filter(|broker| trust.trusts(broker));
         let listeners = broker.into_iter().flat_map(|broker| &broker.listeners);
-        let of_broker = listeners.filter(|l| l.name.eq_ignore_ascii_case(&listener));
-        let told = of_broker.map(|l| (l.host.clone(), l.port));
+        let of_broker = listeners.enumerate().filter(|(index, l)| {
+            l.name.eq_ignore_ascii_case(&listener) || (tries_first && *index == 0)
+        });
+        let told = of_broker.map(|(_, l)| (l.host.clone(), l.port));
         let of_voter = voters.iter().filter(|voter| voter.id == node);
         let known = of_voter.map(|voter| (voter.host.clone(), voter.port));
         told.chain(known)

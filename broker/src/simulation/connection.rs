@@ -86,14 +86,11 @@ impl Server {
         outgoing: mpsc::UnboundedSender<Answering>,
     ) {
         let (gone, is_gone) = watch::channel(false);
-        let peer = Arc::new(Peer {
-            address: IpAddr::V4(Ipv4Addr::LOCALHOST),
-            listener: "PLAINTEXT".into(),
-            gone: is_gone,
-            first_batches: Default::default(),
-            sequence_gaps: Default::default(),
-            share_sessions: Default::default(),
-        });
+        let (address, principal) = (
+            IpAddr::V4(Ipv4Addr::LOCALHOST),
+            ottla_security::Principal::anonymous(),
+        );
+        let peer = Arc::new(Peer::new(address, "PLAINTEXT".into(), principal, is_gone));
         while let Some((frame, reply)) = incoming.recv().await {
             let carried = self.world.network.carry(self.client, self.broker).await;
             if carried.is_err() {

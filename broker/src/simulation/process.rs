@@ -103,6 +103,7 @@ impl Process {
                 Uuid::new_v4(),
                 Some(calls),
                 &memory,
+                Default::default(),
                 &|_| (),
             )
             .await

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::check::{check, list};
 use super::definitions::{ConfigDef, Kind, Update, broker, group, topic};
 use super::error::ConfigError;
+use super::server::is_listener_override;
 
 /// The discriminants are the numbers of `OpType` in KIP-339.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +105,9 @@ fn alterable(key: &str, scope: Scope) -> Result<&'static ConfigDef, ConfigError>
     if scope == Scope::Group {
         return group::find(key).ok_or_else(|| ConfigError::unknown_group(key));
     }
-    let def = broker::find(key).ok_or_else(|| ConfigError::unknown_broker(key))?;
+    let def =
+        broker::find_with_prefix(key).filter(|def| def.name == key || is_listener_override(key));
+    let def = def.ok_or_else(|| ConfigError::unknown_broker(key))?;
     match (def.update, scope) {
         (Update::ReadOnly, _) => Err(ConfigError::ReadOnly(key.to_owned())),
         (Update::PerBroker, Scope::ClusterDefault) => {

@@ -272,7 +272,11 @@ mod tests {
             ("metrics.recording.level", "debug", None),
             ("ssl.client.auth", "NONE", None),
             ("ssl.client.auth", "none", None),
-            ("ssl.client.auth", "required", Some("not supported: TLS")),
+            (
+                "delegation.token.secret.key",
+                "x",
+                Some("not supported: delegation tokens"),
+            ),
             ("ssl.key.password", "", None),
             ("remote.log.storage.system.enable", "False", None),
             ("remote.log.storage.system.enable", "true", None),

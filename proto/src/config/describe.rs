@@ -1,19 +1,20 @@
 //! What DescribeConfigs answers: every key with its value, where that comes from, and what else
 //! could have supplied it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::check::canonical;
 use super::definitions::{ConfigDef, Kind, Update, broker, group, topic};
 use super::group_config;
-use super::server::ServerConfig;
+use super::server::{ServerConfig, is_listener_override};
 use super::topic_config::Effective;
-use super::values::{Source, Values, family};
+use super::values::{Setting, Source, Values, family};
 
 /// One config of a topic or broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    pub name: &'static str,
+    pub name: Cow<'static, str>,
     /// `None` is unset, or secret.
     pub value: Option<String>,
     pub source: Source,
@@ -28,7 +29,7 @@ pub struct ConfigEntry {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    pub name: &'static str,
+    pub name: Cow<'static, str>,
     /// As it was written, in the unit of that key; `None` if it is secret.
     pub value: Option<String>,
     pub source: Source,
@@ -84,7 +85,23 @@ pub fn describe_broker(server: &ServerConfig) -> Vec<ConfigEntry> {
         let read_only = def.update == Update::ReadOnly;
         new_entry(def, value, read_only, broker_synonyms(def, values))
     };
-    broker::all().map(entry).collect()
+    let overrides = values.settings();
+    let overrides = overrides.filter_map(|(key, settings)| listener_entry(key, settings, values));
+    broker::all().map(entry).chain(overrides).collect()
+}
+
+/// A `listener.name.` setting; `None` for other keys.
+fn listener_entry(key: &str, settings: &[Setting], values: &Values) -> Option<ConfigEntry> {
+    let def = broker::find_with_prefix(key).filter(|_| is_listener_override(key))?;
+    let own =
+        |setting: &Setting| synonym(def, key.to_owned(), &setting.value, setting.origin.source());
+    let synonyms = settings.iter().map(own).chain(broker_synonyms(def, values));
+    let value = settings.first().map(|setting| setting.value.clone());
+    let read_only = def.update == Update::ReadOnly;
+    Some(ConfigEntry {
+        name: key.to_owned().into(),
+        ..new_entry(def, value, read_only, synonyms.collect())
+    })
 }
 
 /// The dynamic configs that all brokers share. Unlike a broker, this resource has only what was set.
@@ -105,7 +122,7 @@ fn new_entry(
     synonyms: Vec<ConfigSynonym>,
 ) -> ConfigEntry {
     ConfigEntry {
-        name: def.name,
+        name: def.name.into(),
         value: value.filter(|_| !def.is_sensitive()),
         source: synonyms
             .first()
@@ -120,13 +137,13 @@ fn new_entry(
 
 fn synonym(
     def: &'static ConfigDef,
-    name: &'static str,
+    name: impl Into<Cow<'static, str>>,
     value: &str,
     source: Source,
 ) -> ConfigSynonym {
     let value = (!def.is_sensitive()).then(|| canonical(def, value));
     ConfigSynonym {
-        name,
+        name: name.into(),
         value,
         source,
     }

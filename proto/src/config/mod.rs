@@ -57,8 +57,9 @@ pub use nearest::nearest;
 pub use reference::{key_reference, reference_markdown};
 pub use server::{
     Cleaner, ConfigErrors, ConfigProblem, Connections, ConsumerGroups, Fetch, Groups, HostPort,
-    Lifecycle, Listener, Listeners, LogFormat, Notice, Offsets, QuorumVoter, Roles,
-    SecurityProtocol, ServerConfig, ShareGroups, TopicCreation, Transactions, notices_line,
+    Lifecycle, Listener, Listeners, LogFormat, Migration, Notice, Offsets, QuorumVoter,
+    ResolvePlaceholders, Roles, SecurityProtocol, ServerConfig, ShareGroups, TopicCreation,
+    Transactions, notices_line,
 };
 pub use stored::{check_feature_level, ineffective_line};
 pub use support::{Support, topic_setting_support};

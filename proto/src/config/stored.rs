@@ -59,7 +59,7 @@ const LEVEL_0_DYNAMIC: &[&str] = &[
 fn find(scope: Scope, key: &str) -> Option<&'static ConfigDef> {
     match scope {
         Scope::Topic => topic::find(key),
-        Scope::Broker | Scope::ClusterDefault => broker::find(key),
+        Scope::Broker | Scope::ClusterDefault => broker::find_with_prefix(key),
         Scope::Group => group::find(key),
     }
 }

@@ -226,12 +226,11 @@ fn entry(entries: &[ConfigEntry], name: &str) -> ConfigEntry {
 
 /// Name, value and source of each synonym.
 fn synonyms(entry: &ConfigEntry) -> Vec<(&str, &str, Source)> {
-    let each = |s: &ConfigSynonym| (s.name, s.source);
     let values = entry
         .synonyms
         .iter()
         .map(|s| s.value.as_deref().unwrap_or("null"));
-    let rest = entry.synonyms.iter().map(each);
+    let rest = entry.synonyms.iter().map(|s| (&*s.name, s.source));
     rest.zip(values)
         .map(|((name, source), value)| (name, value, source))
         .collect()

@@ -81,7 +81,7 @@ impl Values {
     pub(super) fn set(&mut self, key: &str, value: &str, origin: Origin) {
         let settings = self.settings.entry(key.to_owned()).or_default();
         settings.retain(|setting| setting.origin.source() != origin.source());
-        let value = match broker::find(key) {
+        let value = match broker::find_with_prefix(key) {
             Some(def) => canonical(def, value),
             None => value.trim().to_owned(),
         };

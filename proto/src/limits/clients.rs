@@ -124,8 +124,6 @@ pub const SLOW_ANSWER_BYTES_MIN: usize = 320 << 10;
 pub const FETCHES_OF_FULL_SIZE: usize = 16;
 /// A fetch that gets no more room than this to read from disk still reads.
 pub const FETCH_ROOM_BYTES_MIN: usize = 64 << 10;
-/// Pause between looks at a first frame of which one to three bytes have come.
-pub const PREFACE_WAIT_MS: u64 = 10;
 /// The first `READ_BUFFER_BYTES` of a frame must have come after this long.
 pub const FRAME_WAIT_MS: u64 = 60_000;
 /// From there on, a twelfth of the frame comes in each of these, and at least so much.
@@ -138,14 +136,6 @@ pub const NEWEST_RECORDS: usize = 10_000;
 pub const COLD_READS_PER_FETCH: usize = 4;
 /// How long a stopping broker waits for requests that are being answered.
 pub const SHUTDOWN_WAIT_MS: u64 = 10_000;
-/// Scrapers that may ask for metrics at a time.
-pub const METRICS_CONNECTIONS: usize = 16;
-/// A scraper must have sent its request after this long.
-pub const METRICS_HEADER_WAIT_MS: u64 = 5_000;
-/// A scraper must have taken its answer after this long.
-pub const METRICS_CONNECTION_WAIT_MS: u64 = 10_000;
-/// Longest request line and headers of a scraper together.
-pub const METRICS_REQUEST_BYTES: usize = 16 << 10;
 /// Pause after a connection that could not be accepted: mostly there are no file descriptors left.
 pub const ACCEPT_RETRY_MS: u64 = 100;
 /// First batches of producers that a connection remembers until they are written.

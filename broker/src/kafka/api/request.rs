@@ -4,12 +4,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_proto::limits::REQUEST_ELEMENTS_LIMIT;
+use ottla_security::Principal;
+use ottla_wire::guard::RequestHeader;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, watch};
 
 use super::Api;
 use super::first_batches::FirstBatches;
 use super::sequence_gaps::SequenceGaps;
 use crate::kafka::services::Services;
+use crate::security::authorizer::Access;
+use crate::security::quotas::Throttle;
 use crate::share::sessions::Opened;
 
 /// Who is at the other end of a connection.
@@ -18,11 +22,35 @@ pub struct Peer {
     pub address: IpAddr,
     /// Name of the listener it came in by: it decides which addresses Metadata tells.
     pub listener: Arc<str>,
+    /// Fixed for the life of the connection: re-authentication cannot change it.
+    pub principal: Principal,
+    /// The reader waits for it before it reads the next request.
+    pub throttle: Throttle,
     /// True once it sends nothing more: nobody waits for new records or members any longer.
     pub gone: watch::Receiver<bool>,
     pub first_batches: FirstBatches,
     pub sequence_gaps: SequenceGaps,
     pub share_sessions: Opened,
+}
+
+impl Peer {
+    pub fn new(
+        address: IpAddr,
+        listener: Arc<str>,
+        principal: Principal,
+        gone: watch::Receiver<bool>,
+    ) -> Peer {
+        Peer {
+            address,
+            listener,
+            principal,
+            throttle: Throttle::default(),
+            gone,
+            first_batches: Default::default(),
+            sequence_gaps: Default::default(),
+            share_sessions: Default::default(),
+        }
+    }
 }
 
 pub struct RequestContext {
@@ -36,6 +64,27 @@ pub struct RequestContext {
 }
 
 impl RequestContext {
+    pub(super) fn new(
+        api: &'static Api,
+        header: &RequestHeader<'_>,
+        peer: Arc<Peer>,
+    ) -> RequestContext {
+        RequestContext {
+            api,
+            version: header.api_version,
+            correlation_id: header.correlation_id,
+            client_id: header.client_id.map(str::to_owned),
+            peer,
+            place: OnceCell::new(),
+        }
+    }
+
+    /// What this request's principal may do.
+    pub fn access(&self, services: &Services) -> Access {
+        let authorizer = &services.security.authorizer;
+        authorizer.access(&self.peer.principal, self.peer.address, self.api.name)
+    }
+
     /// Waits until few enough large answers are being made. To be called before the first part of a
     /// large answer is in memory, and not while anything else is waited for.
     pub(super) async fn wait_for_place(&self, services: &Services) {
@@ -51,6 +100,8 @@ pub enum Malformed {
     Guard(#[from] ottla_wire::guard::GuardError),
     #[error("api key {0} is not served")]
     NotServed(i16),
+    #[error("api key {0} requires a SASL login first; check the client's security.protocol")]
+    BeforeLogin(i16),
     #[error("failed to decode the request body: {0}")]
     Decode(String),
     #[error("failed to encode the response: {0}")]

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use futures_util::FutureExt;
 use ottla_proto::limits::{
     CLOSED_CLIENT_LATE_WAIT_MS, CLOSED_CLIENT_WAIT_MS, FETCH_ROOM_BYTES_MIN, RESPONSE_WAIT_MS,
     SLOW_ANSWER_BYTES_MIN, SLOW_ANSWER_MS, WRITE_SLICES,
 };
 use tokio::io::AsyncWriteExt;
-use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::stream::WriteHalf;
 use crate::base::memory_quota::Room;
 use crate::kafka::api::{Malformed, Pending, Reply};
 use crate::kafka::services::Services;
@@ -45,7 +46,7 @@ impl Queued {
 }
 
 pub(super) struct Writer {
-    write: OwnedWriteHalf,
+    write: WriteHalf,
     answers: mpsc::Receiver<Queued>,
     gone: watch::Receiver<bool>,
     services: Arc<Services>,
@@ -55,7 +56,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(
-        write: OwnedWriteHalf,
+        write: WriteHalf,
         answers: mpsc::Receiver<Queued>,
         gone: watch::Receiver<bool>,
         services: Arc<Services>,
@@ -89,6 +90,8 @@ impl Writer {
                 _ => is_complete = false,
             }
         }
+        // A TLS client reports an error unless it gets a close_notify alert. This does not wait for the client.
+        let _ = self.write.shutdown().now_or_never();
         Ok(())
     }
 
@@ -147,6 +150,9 @@ impl Writer {
             }
         }
         drop(held);
+        if self.write.flush().now_or_never().transpose()?.is_none() {
+            timeout(Duration::from_millis(RESPONSE_WAIT_MS), self.write.flush()).await??;
+        }
         metrics::counter!("kafka_server_socketservermetrics_responses_total").increment(1);
         Ok(())
     }

@@ -11,64 +11,82 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use ottla_proto::limits::{
     CLOSED_CHECK_MS, COPIED_FRAME_BYTES, FRAME_STEP_BYTES_MIN, FRAME_STEP_MS, FRAME_STEPS,
     FRAME_WAIT_MS, READ_BUFFER_BYTES, REQUEST_SIZE_LIMIT, REQUESTS_IN_FLIGHT_PER_CONNECTION,
     SMALL_READ_BYTES, WHOLE_FRAME_BYTES,
 };
-use tokio::io::{AsyncReadExt, Interest};
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 
 use super::answers::{Queued, Writer};
+use super::login::Authenticated;
+use super::sasl::{Outcome, Sasl};
+use super::stream::{ReadHalf, Stream};
 use crate::base::memory_quota::Room;
-use crate::kafka::api::{self, Peer};
+use crate::kafka::api::{self, Peer, Pending};
 use crate::kafka::services::Services;
 
 /// The key of Produce, in the first two bytes of its frames.
 const PRODUCE: [u8; 2] = [0, 0];
 
+/// `first` is the length of the first frame, which has been read already.
 pub(super) async fn serve(
-    stream: TcpStream,
+    connection: Authenticated,
+    first: [u8; 4],
     address: IpAddr,
     listener: Arc<str>,
     services: Arc<Services>,
     stopped: watch::Receiver<bool>,
 ) -> io::Result<()> {
-    let (read, write) = stream.into_split();
+    let revoked = connection.revoked();
+    let Stream { read, write } = connection.stream;
     let (queue, answers) = mpsc::channel(REQUESTS_IN_FLIGHT_PER_CONNECTION);
     let (gone, is_gone) = watch::channel(false);
     let config = services.metadata.config();
     let reader = Reader {
         read,
-        buffer: BytesMut::new(),
+        buffer: BytesMut::from(&first[..]),
+        sasl: connection.sasl,
         max_frame_bytes: config.connections.request_max_bytes as usize,
         max_idle: config.connections.max_idle_ms.map(Duration::from_millis),
-        peer: Arc::new(Peer {
+        peer: Arc::new(Peer::new(
             address,
             listener,
-            gone: is_gone.clone(),
-            first_batches: Default::default(),
-            sequence_gaps: Default::default(),
-            share_sessions: Default::default(),
-        }),
+            connection.principal,
+            is_gone.clone(),
+        )),
         gone,
         unanswered: Arc::new(Semaphore::new(READ_BUFFER_BYTES)),
         services: services.clone(),
         stopped,
     };
-    let writer = tokio::spawn(Writer::new(write, answers, is_gone, services).run());
-    let result = reader.run(queue).await;
+    let (peer, quotas) = (reader.peer.clone(), services.security.quotas.clone());
+    let writer = write_until(Writer::new(write, answers, is_gone, services), revoked);
+    let writer = tokio::spawn({
+        let (peer, quotas) = (peer.clone(), quotas.clone());
+        async move { quotas.metered(&peer.throttle, writer).await }
+    });
+    let result = quotas.metered(&peer.throttle, reader.run(queue)).await;
     // The queue is closed: the writer ends after the answers that are still owed.
     let written = writer.await.map_err(io::Error::other)?;
     result.and(written)
 }
 
+/// Dropping the writer abandons long polls and closes the queue, which ends the reader.
+async fn write_until(writer: Writer, revoked: BoxFuture<'static, ()>) -> io::Result<()> {
+    tokio::select! {
+        biased;
+        written = writer.run() => written,
+        () = revoked => Err(io::Error::other("the user was deleted")),
+    }
+}
+
 struct Reader {
-    read: OwnedReadHalf,
+    read: ReadHalf,
+    sasl: Option<Box<Sasl>>,
     buffer: BytesMut,
     max_frame_bytes: usize,
     max_idle: Option<Duration>,
@@ -96,16 +114,25 @@ impl Reader {
 
     async fn read_all(&mut self, queue: &mpsc::Sender<Queued>) -> io::Result<()> {
         while let Some(Request { frame, room }) = self.next_frame(queue).await? {
-            let pending = api::start(&self.services, &self.peer, frame)
-                .await
-                .map_err(io::Error::other)?;
-            let queued = Queued::new(pending, room);
-            let queued = match queue.try_send(queued) {
-                Ok(()) => continue,
-                Err(mpsc::error::TrySendError::Closed(_)) => break,
-                Err(mpsc::error::TrySendError::Full(queued)) => queued,
+            let intercepts = self
+                .sasl
+                .as_mut()
+                .map_or(Ok(false), |sasl| sasl.intercepts(&frame))?;
+            let (pending, goes_on) = match &mut self.sasl {
+                Some(sasl) if intercepts => reauthenticate(sasl, &frame).await?,
+                _ => {
+                    let pending = api::start(&self.services, &self.peer, frame).await;
+                    (pending.map_err(io::Error::other)?, true)
+                }
             };
-            if !matches!(self.wait(queue, queue.send(queued)).await, Some(Ok(()))) {
+            let is_queued = match queue.try_send(Queued::new(pending, room)) {
+                Ok(()) => true,
+                Err(mpsc::error::TrySendError::Closed(_)) => false,
+                Err(mpsc::error::TrySendError::Full(queued)) => {
+                    matches!(self.wait(queue, queue.send(queued)).await, Some(Ok(())))
+                }
+            };
+            if !(is_queued && goes_on) {
                 break;
             }
         }
@@ -118,6 +145,9 @@ impl Reader {
         if !self.fill(4, None, queue, true).await? {
             return self.ended(self.buffer.is_empty());
         }
+        if self.peer.throttle.is_muted() && !self.wait_until_unmuted(queue).await {
+            return Ok(None);
+        }
         let length = self.buffer.get_i32();
         let Some(length) = usize::try_from(length)
             .ok()
@@ -128,6 +158,15 @@ impl Reader {
         match self.read_frame(length, queue).await? {
             Some(request) => Ok(Some(request)),
             None => self.ended(false),
+        }
+    }
+
+    /// False if the connection ends or the broker stops first.
+    async fn wait_until_unmuted(&self, queue: &mpsc::Sender<Queued>) -> bool {
+        let mut stopped = self.stopped.clone();
+        tokio::select! {
+            unmuted = self.wait(queue, self.peer.throttle.unmuted()) => unmuted.is_some(),
+            _ = stopped.wait_for(|s| *s) => false,
         }
     }
 
@@ -243,7 +282,8 @@ impl Reader {
                 // No answer can be written any more.
                 () = queue.closed() => return Ok(false),
                 () = idle(self.max_idle) => {
-                    if between_frames && queue.capacity() < queue.max_capacity() {
+                    let is_owed = queue.capacity() < queue.max_capacity();
+                    if between_frames && (is_owed || self.peer.throttle.is_muted()) {
                         continue;
                     }
                     return Err(io::ErrorKind::TimedOut.into());
@@ -270,8 +310,7 @@ impl Reader {
                 done = &mut something => return Some(done),
                 () = queue.closed() => return None,
                 () = tokio::time::sleep(Duration::from_millis(CLOSED_CHECK_MS)) => {
-                    let ready = self.read.ready(Interest::READABLE).now_or_never();
-                    if matches!(ready, Some(Ok(ready)) if ready.is_read_closed()) {
+                    if self.read.is_closed() {
                         self.gone.send_replace(true);
                     }
                 }
@@ -280,12 +319,23 @@ impl Reader {
     }
 }
 
+/// The response to one frame of a re-authentication, and whether the connection stays open.
+async fn reauthenticate(sasl: &mut Sasl, frame: &Bytes) -> io::Result<(Pending, bool)> {
+    let response = match sasl.step(frame).await {
+        Outcome::Respond(response) => return Ok((response, true)),
+        Outcome::Fail(response) => response,
+        Outcome::ApiVersions => None,
+    };
+    tokio::time::sleep(sasl.failure_delay()).await;
+    Ok((response.ok_or(io::ErrorKind::PermissionDenied)?, false))
+}
+
 fn too_large(length: i64, largest_bytes: usize) -> io::Error {
     let message = format!("a frame of {length} bytes; the largest is {largest_bytes}");
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-async fn idle(max_idle: Option<Duration>) {
+pub(super) async fn idle(max_idle: Option<Duration>) {
     match max_idle {
         Some(max_idle) => tokio::time::sleep(max_idle).await,
         None => std::future::pending().await,

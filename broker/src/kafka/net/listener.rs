@@ -7,17 +7,23 @@ use std::time::{Duration, Instant};
 
 use ottla_peer::PeerServer;
 use ottla_proto::config::{Connections, ServerConfig};
-use ottla_proto::limits::{
-    ACCEPT_RETRY_MS, CLIENT_START_WAIT_MS, CONNECTIONS, CONNECTIONS_LIMIT, PREFACE_WAIT_MS,
-};
+use ottla_proto::limits::{ACCEPT_RETRY_MS, CONNECTIONS, CONNECTIONS_LIMIT};
+use ottla_security::Principal;
+use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::connection;
 use super::limits::{ConnectionLimits, CreationRate, Place};
+use super::login::{self, Authenticated, Logins, Served};
+use super::stream::Stream;
 use crate::kafka::log_limit::LogLimit;
 use crate::kafka::services::Services;
+use crate::security::listeners::{PeerAccess, SecuredListeners};
+
+/// An HTTP/2 preface begins with these bytes. As a frame length they would be 1.3 GB, so they tell a peer from a client.
+const PREFACE: [u8; 4] = *b"PRI ";
 
 /// A listener that holds its port but does not accept yet.
 pub struct Bound {
@@ -68,6 +74,12 @@ impl Bound {
             false => Ok(bound),
         }
     }
+
+    /// Whether only this machine can connect.
+    pub fn is_loopback(&self) -> bool {
+        let mut addresses = self.sockets.iter().map(TcpListener::local_addr);
+        addresses.all(|address| address.is_ok_and(|a| a.ip().to_canonical().is_loopback()))
+    }
 }
 
 /// The machine does not have the address, or none of its kind.
@@ -107,6 +119,8 @@ impl Network {
         listeners: Vec<Bound>,
         config: Arc<ServerConfig>,
         peer_server: PeerServer,
+        secured: &SecuredListeners,
+        peer_access: &Arc<PeerAccess>,
     ) -> Network {
         let (stop, stopped) = watch::channel(false);
         let (services, served) = watch::channel(None);
@@ -114,7 +128,13 @@ impl Network {
         let rate = Arc::new(CreationRate::new(Instant::now()));
         let mut accepting = JoinSet::new();
         for bound in listeners {
+            let logins = secured.get(&bound.name);
             let listener = Listener {
+                logins: logins.map(|secured| Arc::new(Logins::new(secured, served.clone()))),
+                peer_access: config
+                    .serves_peers(&bound.name)
+                    .then(|| peer_access.clone()),
+                is_protected: is_protected(&config, &bound.name),
                 name: bound.name,
                 config: config.clone(),
                 served: served.clone(),
@@ -146,12 +166,24 @@ impl Network {
     }
 }
 
+/// As in Kafka, clients cannot use up the connections that nodes need: a listener for peers is exempt from
+/// `max.connections` and `max.connection.creation.rate`, unless it is the broker's only listener.
+fn is_protected(config: &ServerConfig, name: &str) -> bool {
+    let is_only = matches!(&config.listeners.broker[..], [only] if only.name == name);
+    config.serves_peers(name) && !is_only
+}
+
 #[derive(Clone)]
 struct Listener {
     name: Arc<str>,
+    /// `None` for PLAINTEXT.
+    logins: Option<Arc<Logins>>,
+    /// `None` on a client listener.
+    peer_access: Option<Arc<PeerAccess>>,
+    is_protected: bool,
     /// In force until there is metadata.
     config: Arc<ServerConfig>,
-    served: watch::Receiver<Option<Arc<Services>>>,
+    served: Served,
     limits: Arc<ConnectionLimits>,
     rate: Arc<CreationRate>,
     peers: PeerServer,
@@ -176,7 +208,7 @@ impl Listener {
             };
             match accepted {
                 Ok((stream, from)) => {
-                    if !self.wait_for_turn().await {
+                    if !self.is_protected && !self.wait_for_turn().await {
                         break;
                     }
                     if let Some(place) = self.admit(from) {
@@ -219,11 +251,11 @@ impl Listener {
         let per_address = per_address
             .copied()
             .unwrap_or(bounds.max_connections_per_ip);
-        let place = self.limits.take(
-            from.ip(),
-            bounds.max_connections.min(CONNECTIONS),
-            per_address,
-        );
+        let total = match self.is_protected {
+            true => CONNECTIONS,
+            false => bounds.max_connections.min(CONNECTIONS),
+        };
+        let place = self.limits.take(from.ip(), total, per_address);
         match &place {
             Some(_) => metrics::gauge!("kafka_server_socketservermetrics_connection_count")
                 .set(self.limits.total()),
@@ -251,64 +283,116 @@ impl Listener {
         }
     }
 
-    async fn serve(mut self, stream: TcpStream, from: SocketAddr, place: Place) {
-        let _ = stream.set_nodelay(true);
-        let idle = self.config().connections.max_idle_ms;
-        let peer_or_client = tokio::select! {
-            answer = is_peer(&stream, idle) => answer,
-            _ = self.stopped.wait_for(|s| *s) => return,
-        };
-        match peer_or_client {
-            Ok(true) if self.config.serves_peers(&self.name) => {
-                self.peers.serve(stream, self.stopped).await;
-            }
-            Ok(true) => self.warn_of_peer(from),
-            Ok(false) => {
-                let begins_soon = Duration::from_millis(CLIENT_START_WAIT_MS);
-                let services = tokio::select! {
-                    services = self.served.wait_for(Option::is_some) => services.ok().and_then(|s| s.clone()),
-                    // Other brokers may serve this client meanwhile.
-                    () = tokio::time::sleep(begins_soon) => None,
-                    _ = self.stopped.wait_for(|s| *s) => None,
-                };
-                if let Some(services) = services {
-                    let name = self.name.clone();
-                    let served =
-                        connection::serve(stream, from.ip(), name, services, self.stopped).await;
-                    if let Err(error) = served {
-                        tracing::debug!(%from, %error, "connection closed");
-                    }
-                }
-            }
-            Err(error) => {
-                tracing::debug!(%from, %error, "connection closed before its first request")
-            }
+    fn warn_of_denied_peer(&self, from: SocketAddr, principal: &Principal) {
+        static LIMIT: LogLimit = LogLimit::new();
+        let now = tokio::time::Instant::now();
+        if let Some(suppressed) = LIMIT.admit((from.ip(), principal), now) {
+            tracing::warn!(
+                %from, listener = %self.name, principal = ?principal.as_str(), suppressed,
+                "refused a peer without CLUSTER_ACTION. If it is a node of this cluster, add it to super.users"
+            );
+        }
+    }
+
+    async fn serve(self, socket: TcpStream, from: SocketAddr, place: Place) {
+        let _ = socket.set_nodelay(true);
+        if let Err(error) = self.dispatch(socket, from).await {
+            tracing::debug!(%from, %error, "connection closed");
         }
         drop(place);
         metrics::gauge!("kafka_server_socketservermetrics_connection_count")
             .set(self.limits.total());
     }
-}
 
-/// An HTTP/2 preface begins `PRI `, which as a frame length would be 1.3 GB: no Kafka request is that
-/// long, so the first four bytes tell a peer from a client.
-async fn is_peer(stream: &TcpStream, max_idle_ms: Option<u64>) -> io::Result<bool> {
-    const PREFACE: &[u8; 4] = b"PRI ";
-    let mut first = [0; 4];
-    let peek = async {
-        loop {
-            match stream.peek(&mut first).await? {
-                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                n if first[..n] != PREFACE[..n] => return Ok(false),
-                4 => return Ok(true),
-                // One to three bytes that fit so far: the rest is on its way.
-                _ => tokio::time::sleep(Duration::from_millis(PREFACE_WAIT_MS)).await,
+    async fn dispatch(&self, socket: TcpStream, from: SocketAddr) -> io::Result<()> {
+        let mut stopped = self.stopped.clone();
+        let (mut connection, first) = tokio::select! {
+            opened = Box::pin(self.open(socket, from.ip().to_canonical())) => opened?,
+            _ = stopped.wait_for(|s| *s) => return Ok(()),
+        };
+        let _plaintext = connection.plaintext.take();
+        if first != PREFACE {
+            let services = login::services(&self.served).await?;
+            if self.logins.is_none() {
+                self.check_address_rate(from.ip().to_canonical()).await?;
             }
+            return connection::serve(
+                connection,
+                first,
+                from.ip(),
+                self.name.clone(),
+                services,
+                stopped,
+            )
+            .await;
         }
-    };
-    match max_idle_ms {
-        Some(ms) => tokio::time::timeout(Duration::from_millis(ms), peek).await?,
-        None => peek.await,
+        match &self.peer_access {
+            Some(access) => Box::pin(self.serve_peer(connection, from, access)).await,
+            None => self.warn_of_peer(from),
+        }
+        Ok(())
+    }
+
+    /// Applies the `connection_creation_rate` quota: before a handshake, or once a plaintext connection is known to be
+    /// a client's.
+    async fn check_address_rate(&self, address: IpAddr) -> io::Result<()> {
+        let services = self.served.borrow().clone();
+        match services {
+            Some(services) if !services.security.quotas.admit_connection(address).await => {
+                Err(io::Error::other("the address exceeds its connection rate"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Authenticates the connection, and reads the first four bytes that follow.
+    async fn open(
+        &self,
+        socket: TcpStream,
+        address: IpAddr,
+    ) -> io::Result<(Authenticated, [u8; 4])> {
+        let mut connection = match &self.logins {
+            None => Authenticated::anonymous(Stream::plain(socket)),
+            Some(logins) => {
+                if self.peer_access.is_none() {
+                    // A login must not fail because the users are not loaded yet: clients do not retry that.
+                    login::services(&self.served).await?;
+                }
+                if !self.is_protected {
+                    self.check_address_rate(address).await?;
+                }
+                logins.authenticate(socket, address).await?
+            }
+        };
+        let (mut first, revoked) = ([0; 4], connection.revoked());
+        let max_idle = self.config().connections.max_idle_ms;
+        tokio::select! {
+            read = connection.stream.read.read_exact(&mut first) => read?,
+            () = connection::idle(max_idle.map(Duration::from_millis)) => return Err(io::ErrorKind::TimedOut.into()),
+            () = revoked => return Err(io::ErrorKind::PermissionDenied.into()),
+        };
+        Ok((connection, first))
+    }
+
+    /// HTTP/2 has no re-authentication, so a peer's session does not expire. Its rights are rechecked instead.
+    async fn serve_peer(&self, connection: Authenticated, from: SocketAddr, access: &PeerAccess) {
+        let revoked = connection.revoked();
+        let (principal, address) = (&connection.principal, from.ip().to_canonical());
+        let Stream { read, write } = connection.stream;
+        let stream = tokio::io::join(io::Cursor::new(PREFACE).chain(read), write);
+        if !access.allows(principal, address).await {
+            self.warn_of_denied_peer(from, principal);
+            let message = format!(
+                "{principal} needs CLUSTER_ACTION on the cluster, or an entry in super.users"
+            );
+            return ottla_peer::deny(stream, message).await;
+        }
+        tokio::select! {
+            biased;
+            () = self.peers.clone().serve(stream, self.stopped.clone()) => {}
+            () = access.withdrawn(principal, address) => self.warn_of_denied_peer(from, principal),
+            () = revoked => {}
+        }
     }
 }
 

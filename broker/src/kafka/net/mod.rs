@@ -4,5 +4,10 @@ mod answers;
 mod connection;
 mod limits;
 mod listener;
+mod login;
+mod login_events;
+mod pending_logins;
+mod sasl;
+mod stream;
 
 pub use listener::{Bound, Network};

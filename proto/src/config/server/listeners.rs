@@ -18,6 +18,14 @@ pub enum SecurityProtocol {
 }
 
 impl SecurityProtocol {
+    pub fn uses_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    pub fn uses_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+
     fn parse(text: &str) -> Option<Self> {
         Some(match text {
             "PLAINTEXT" => Self::Plaintext,
@@ -115,13 +123,23 @@ pub struct Listeners {
     pub inter_broker_name: String,
     /// The first one is what a broker uses to reach the controllers.
     pub controller_names: Vec<String>,
+    /// `listener.security.protocol.map`. It also covers listeners that only other nodes have.
+    pub protocols: BTreeMap<String, SecurityProtocol>,
+}
+
+impl Listeners {
+    /// The listeners that this process binds.
+    pub fn bound(&self) -> impl Iterator<Item = &Listener> {
+        self.broker.iter().chain(&self.controller)
+    }
 }
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
 const CONTROLLER_NAMES: &str = "controller.listener.names";
-const PROTOCOL_MAP: &str = "listener.security.protocol.map";
-const INTER_BROKER: &str = "inter.broker.listener.name";
+pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+pub(super) const INTER_BROKER: &str = "inter.broker.listener.name";
+pub(super) const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 const ROLES: &str = "process.roles";
 
 pub(super) fn resolve(values: &Values, roles: Roles, problems: &mut Problems) -> Listeners {
@@ -160,17 +178,22 @@ pub(super) fn resolve(values: &Values, roles: Roles, problems: &mut Problems) ->
         advertised_controller,
         inter_broker_name,
         controller_names,
+        protocols,
     }
 }
 
-/// As in Kafka, a controller listener that an unset map does not name is PLAINTEXT.
+/// As in Kafka, a controller listener that an unset map does not name is PLAINTEXT, unless another listener is secured.
 fn protocol_map(
     values: &Values,
     controller_names: &[String],
     problems: &mut Problems,
 ) -> BTreeMap<String, SecurityProtocol> {
     let mut map = BTreeMap::new();
-    if !values.is_set(PROTOCOL_MAP) {
+    let is_secured = |text: &String| {
+        let protocol = parse_endpoint(text).and_then(|(name, ..)| SecurityProtocol::parse(&name));
+        protocol.is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
+    };
+    if !values.is_set(PROTOCOL_MAP) && !values.list(LISTENERS).iter().any(is_secured) {
         for name in controller_names {
             map.insert(name.clone(), SecurityProtocol::Plaintext);
         }
@@ -218,18 +241,11 @@ fn endpoints(
             problems.add(&[key], format!("the name {name} occurs twice"));
             continue;
         }
-        match protocols.get(&name) {
-            Some(SecurityProtocol::Plaintext) => {}
-            Some(_) => {
-                let text = format!("{text}: not supported: TLS and SASL; use PLAINTEXT");
-                problems.add(&[key, PROTOCOL_MAP], text);
-            }
-            None => {
-                let text = format!("{text}: {PROTOCOL_MAP} has no protocol for {name}");
-                problems.add(&[key, PROTOCOL_MAP], text);
-            }
-        }
-        let protocol = SecurityProtocol::Plaintext;
+        let protocol = protocols.get(&name).copied().unwrap_or_else(|| {
+            let text = format!("{text}: {PROTOCOL_MAP} has no protocol for {name}");
+            problems.add(&[key, PROTOCOL_MAP], text);
+            SecurityProtocol::Plaintext
+        });
         listeners.push(Listener {
             name,
             host,
@@ -359,16 +375,17 @@ fn inter_broker(
     controller_names: &[String],
     problems: &mut Problems,
 ) -> String {
-    let key = "security.inter.broker.protocol";
+    let key = INTER_BROKER_PROTOCOL;
     if values.is_set(INTER_BROKER) && values.is_set(key) {
         let text = format!("only one of {INTER_BROKER} and {key} may be set");
         problems.add(&[INTER_BROKER, key], text);
     }
     // Bitnami's image chooses a listener of this name.
     let has = |name: &str| advertised.iter().any(|l| l.name == name);
-    let default = match !has("PLAINTEXT") && has("INTERNAL") {
+    let protocol = values.text(key).unwrap_or("PLAINTEXT").to_uppercase();
+    let default = match protocol == "PLAINTEXT" && !has("PLAINTEXT") && has("INTERNAL") {
         true => "INTERNAL",
-        false => "PLAINTEXT",
+        false => &protocol,
     };
     let name = values.text(INTER_BROKER).unwrap_or(default).to_uppercase();
     if !roles.broker {

@@ -25,6 +25,13 @@ const EMBEDDED: &[(&str, &str)] = &[
     ("transaction.state.log.min.isr", "1"),
 ];
 
+const PROVIDERS: &str = "config.providers";
+
+/// Replaces the `${provider:...}` placeholders of one value. Its arguments are the `config.providers*` settings, the key
+/// and the value. An error names the key.
+pub type ResolvePlaceholders<'a> =
+    &'a dyn Fn(&BTreeMap<String, String>, &str, &str) -> Result<String, String>;
+
 /// A key that was set and has no effect, or not all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
@@ -107,6 +114,18 @@ impl ServerConfig {
         env: impl IntoIterator<Item = (String, String)>,
         overrides: &[String],
     ) -> Result<(ServerConfig, Vec<Notice>), ConfigErrors> {
+        let refuse =
+            |_: &_, key: &str, _: &str| Err(format!("{key}: placeholders are not resolved here"));
+        ServerConfig::load_with_providers(file, env, overrides, &refuse)
+    }
+
+    /// As [`ServerConfig::load`], and resolves the placeholders of `config.providers`.
+    pub fn load_with_providers(
+        file: Option<(&str, &str)>,
+        env: impl IntoIterator<Item = (String, String)>,
+        overrides: &[String],
+        resolve: ResolvePlaceholders<'_>,
+    ) -> Result<(ServerConfig, Vec<Notice>), ConfigErrors> {
         let mut gathered = Gathered::default();
         let mut entries = Vec::new();
         if let Some((name, text)) = file {
@@ -121,7 +140,7 @@ impl ServerConfig {
                 gathered.values.set(key, value, Origin::Embedded);
             }
         }
-        gathered.take(entries);
+        gathered.take(entries, resolve);
         let cluster_id = gathered.cluster_id(&env);
         let (mut config, notices) = gathered.finish()?;
         config.cluster_id = cluster_id;
@@ -195,19 +214,42 @@ fn read_overrides(overrides: &[String], entries: &mut Vec<Entry>, errors: &mut V
 
 impl Gathered {
     /// Checks the entries that count: of each key, the last.
-    fn take(&mut self, entries: Vec<Entry>) {
+    fn take(&mut self, entries: Vec<Entry>, resolve: ResolvePlaceholders<'_>) {
         let mut last = BTreeMap::new();
+        let mut provider_settings = BTreeMap::new();
         for (index, entry) in entries.iter().enumerate() {
             last.insert(entry.key.clone(), index);
-        }
-        if let Some(index) = last.get("config.providers") {
-            self.providers = list(&entries[*index].value).map(str::to_owned).collect();
-        }
-        for (index, entry) in entries.into_iter().enumerate() {
-            if last[&entry.key] == index {
-                self.take_one(entry);
+            if entry.key.starts_with(PROVIDERS) {
+                provider_settings.insert(entry.key.clone(), entry.value.trim().to_owned());
             }
         }
+        if let Some(names) = provider_settings.get(PROVIDERS) {
+            self.providers = list(names).map(str::to_owned).collect();
+        }
+        for (index, mut entry) in entries.into_iter().enumerate() {
+            if last[&entry.key] != index || entry.key.starts_with("config.providers.") {
+                continue;
+            }
+            let used = self.providers_in(&entry.value);
+            if !used.is_empty() && broker::find_with_prefix(&entry.key).is_some() {
+                // A provider that no value uses may have any class.
+                provider_settings.insert(PROVIDERS.to_owned(), used.join(","));
+                match resolve(&provider_settings, &entry.key, &entry.value) {
+                    Ok(value) => entry.value = value,
+                    Err(text) => {
+                        self.fail(entry, text);
+                        continue;
+                    }
+                }
+            }
+            self.take_one(entry);
+        }
+    }
+
+    /// The configured providers that a value has placeholders for.
+    fn providers_in(&self, value: &str) -> Vec<String> {
+        let is_used = |provider: &&String| value.contains(&format!("${{{provider}:"));
+        self.providers.iter().filter(is_used).cloned().collect()
     }
 
     fn take_one(&mut self, entry: Entry) {
@@ -267,12 +309,9 @@ impl Gathered {
 
     /// Why a value would be misread if it were taken literally.
     fn unreadable(&self, entry: &Entry) -> Option<&'static str> {
-        let is_used = |provider: &String| entry.value.contains(&format!("${{{provider}:"));
         let is_variable = matches!(entry.origin, Origin::Environment { .. });
-        if self.providers.iter().any(is_used) {
-            Some(
-                "not supported: placeholders of config.providers; set the value in a KAFKA_* variable",
-            )
+        if entry.origin == Origin::DynamicBroker && !self.providers_in(&entry.value).is_empty() {
+            Some("placeholders of config.providers are not supported in dynamic configs")
         } else if is_variable && entry.value.contains(char::REPLACEMENT_CHARACTER) {
             Some("its value is not UTF-8")
         } else {
@@ -301,8 +340,21 @@ impl Gathered {
     fn take_per_listener(&mut self, def: &'static ConfigDef, entry: Entry) {
         self.listeners_named
             .push((entry.origin.clone(), entry.key.clone()));
-        if let Err(fault) = check(def, &entry.value) {
+        if let Some(why) = self.unreadable(&entry) {
+            let text = format!("{}: {why}", entry.key);
+            return self.fail(entry, text);
+        }
+        // An empty value unsets the broker's value for this listener.
+        let unsets = def.default.is_none() && entry.value.trim().is_empty();
+        if let (false, Err(fault)) = (unsets, check(def, &entry.value)) {
             return self.fail_value(def, entry, &fault);
+        }
+        if broker::is_per_listener(def) {
+            let key = entry.key.to_ascii_lowercase();
+            self.values.set(&key, &entry.value, entry.origin.clone());
+            return self
+                .notices
+                .extend(Notice::of(def, entry.origin, entry.key));
         }
         match def.effect {
             Effect::NoEffect(_) => self
@@ -345,12 +397,7 @@ impl Gathered {
         self.errors.extend(problems.into_errors(&config.values));
         for (origin, key) in self.listeners_named {
             let named = broker::listener_of(&key).unwrap_or_default();
-            let all = config
-                .listeners
-                .broker
-                .iter()
-                .chain(&config.listeners.controller);
-            if !all.into_iter().any(|l| l.name.eq_ignore_ascii_case(named)) {
+            if !config.uses_listener(named) {
                 let text = format!("{key} is ignored: there is no listener {named}");
                 self.warnings
                     .retain(|warning| !warning.text.starts_with(&format!("{key} ")));
@@ -379,6 +426,7 @@ pub(super) fn with_dynamic(
 ) -> Result<ServerConfig, ConfigErrors> {
     let mut gathered = Gathered {
         values: base.values.without_dynamic(),
+        providers: base.values.list(PROVIDERS),
         ..Gathered::default()
     };
     let layers = [
@@ -392,12 +440,13 @@ pub(super) fn with_dynamic(
                 key: key.clone(),
                 value: value.clone(),
             };
-            match broker::find(key) {
-                Some(def) if def.update != Update::ReadOnly => gathered.take_known(def, entry),
-                Some(_) => {
+            match broker::find_with_prefix(key) {
+                Some(def) if def.update == Update::ReadOnly => {
                     let text = format!("{key}: read at start-up only");
                     gathered.fail(entry, text);
                 }
+                Some(def) if def.name == key => gathered.take_known(def, entry),
+                Some(def) => gathered.take_per_listener(def, entry),
                 None => {
                     let text = unknown::explain(key, &origin);
                     gathered.fail(entry, text);

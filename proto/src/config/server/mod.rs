@@ -4,6 +4,7 @@
 mod listeners;
 mod load;
 mod sections;
+mod security;
 #[cfg(test)]
 mod tests;
 mod unknown;
@@ -13,11 +14,13 @@ use std::fmt::{self, Write};
 use std::path::PathBuf;
 
 pub use listeners::{HostPort, Listener, Listeners, QuorumVoter, SecurityProtocol};
-pub use load::{Notice, notices_line};
+pub use load::{Notice, ResolvePlaceholders, notices_line};
 pub use sections::{
     Cleaner, Connections, ConsumerGroups, Fetch, Groups, Lifecycle, LogFormat, MetadataSnapshots,
     Offsets, Replication, Retention, ShareGroups, Storage, TopicCreation, Transactions,
 };
+pub use security::Migration;
+pub(super) use security::is_listener_override;
 
 use super::values::{Origin, Values};
 
@@ -165,6 +168,7 @@ impl ServerConfig {
             values,
         };
         check_quorum(&config, problems);
+        security::check(&config, problems);
         sections::check_together(&config.values, problems);
         config
     }

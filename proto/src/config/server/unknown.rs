@@ -1,10 +1,12 @@
 //! Explains keys that are not in the table, and tells the harmless ones from those that ask for protection.
 
-use crate::config::check::{Fault, check};
+use crate::config::check::{Fault, check, is_default};
 use crate::config::definitions::{ConfigDef, broker, topic};
 use crate::config::environment;
 use crate::config::nearest::nearest;
 use crate::config::values::Origin;
+
+const UNPROTECTED: &str = "the protection that it asks for would be missing";
 
 /// Says that the key is unknown, and what was probably meant.
 pub(super) fn explain(key: &str, origin: &Origin) -> String {
@@ -35,9 +37,8 @@ pub(super) fn danger(key: &str, value: &str) -> Option<String> {
     // The last two are the users of Bitnami's image.
     let is_access =
         key.starts_with("authorizer.") || ["client.users", "client.passwords"].contains(&key);
-    let is_misspelt = meant(key).is_some_and(|def| def.name == "authorizer.class.name");
-    if is_access && !is_misspelt && !is_off(value) {
-        return Some("authentication and authorization are not supported".to_owned());
+    if is_access && meant(key).is_none() && !is_off(value) {
+        return Some("access would not be restricted as it asks".to_owned());
     }
     let def = match key {
         "security.protocol" => broker::find("security.inter.broker.protocol")?,
@@ -58,13 +59,29 @@ pub(super) fn danger(key: &str, value: &str) -> Option<String> {
     match def.name {
         "log.dirs" | "log.dir" => Some("the broker would not find its data".to_owned()),
         "listeners" | "advertised.listeners" | "listener.security.protocol.map" if is_secure() => {
-            Some("TLS and SASL listeners are not supported".to_owned())
+            Some(UNPROTECTED.to_owned())
+        }
+        "security.inter.broker.protocol" if is_secure() => Some(UNPROTECTED.to_owned()),
+        name if is_protection(name) && !is_off(value) && !is_default(def, value) => {
+            Some(UNPROTECTED.to_owned())
         }
         _ => match check(def, value) {
             Err(fault @ (Fault::NotBuilt(_) | Fault::Only(..))) => Some(fault.to_string()),
             _ => None,
         },
     }
+}
+
+/// The keys that turn a protection on or supply its credentials.
+fn is_protection(key: &str) -> bool {
+    let switches = [
+        "authorizer.class.name",
+        "ssl.client.auth",
+        "sasl.enabled.mechanisms",
+        "sasl.jaas.config",
+        "sasl.oauthbearer.jwks.endpoint.url",
+    ];
+    switches.contains(&key) || key.ends_with("store.location")
 }
 
 /// Whether a value turns its key off, as in `KAFKA_SSL_ENABLED=false`.

@@ -3,6 +3,7 @@
 
 mod absent;
 mod coordinator;
+mod http;
 mod log;
 mod network;
 mod node;
@@ -22,7 +23,6 @@ const PERIODIC: &str = "the controller's times are metrics";
 const METADATA_KEPT: &str = "metadata covered by a snapshot is deleted immediately";
 const ROWS_NOT_FILES: &str = "the metadata log is rows of RocksDB, not files";
 const NO_ZOOKEEPER: &str = "there is no ZooKeeper";
-const NO_AUTHENTICATION: &str = "no listener authenticates";
 const BOUNDED_WAITS: &str = "a delayed request is removed when it completes";
 const NO_JVM_METRICS: &str = "metrics are served for Prometheus, see ottla.metrics.listener";
 
@@ -55,7 +55,7 @@ fn table() -> &'static BTreeMap<&'static str, &'static ConfigDef> {
     })
 }
 
-static AREAS: [&[ConfigDef]; 9] = [
+static AREAS: [&[ConfigDef]; 10] = [
     node::DEFS,
     network::DEFS,
     log::DEFS,
@@ -64,12 +64,25 @@ static AREAS: [&[ConfigDef]; 9] = [
     replication::DEFS,
     security::DEFS,
     sasl::DEFS,
+    http::DEFS,
     absent::DEFS,
 ];
 
 /// The definition of a broker key.
 pub fn find(name: &str) -> Option<&'static ConfigDef> {
     table().get(name).copied()
+}
+
+/// As [`find`], also for `listener.name.<listener>.[<mechanism>.]<key>`.
+pub fn find_with_prefix(name: &str) -> Option<&'static ConfigDef> {
+    find(name).or_else(|| per_listener(name.strip_prefix("listener.name.")?))
+}
+
+/// Whether a listener can have its own value of this key.
+pub fn is_per_listener(def: &ConfigDef) -> bool {
+    def.name.starts_with("ssl.")
+        || def.name.starts_with("sasl.")
+        || def.name == "connections.max.reauth.ms"
 }
 
 /// All broker keys, sorted by name.
@@ -117,7 +130,10 @@ fn per_listener(rest: &str) -> Option<&'static ConfigDef> {
     find(key).or_else(|| find(key.split_once('.')?.1))
 }
 
-const NOT_BUILT_PREFIXES: &[(&str, &str)] = &[("ssl.", "TLS"), ("sasl.", "SASL authentication")];
+const NOT_BUILT_PREFIXES: &[(&str, &str)] = &[
+    ("ssl.", "unknown TLS setting"),
+    ("sasl.", "unknown SASL setting"),
+];
 
 const FOREIGN_PREFIXES: &[(&str, &str)] = &[
     ("zookeeper.", NO_ZOOKEEPER),
@@ -126,7 +142,6 @@ const FOREIGN_PREFIXES: &[(&str, &str)] = &[
     ("metrics.context.", NO_JVM_METRICS),
     ("rsm.config.", super::TIERED),
     ("rlmm.config.", super::TIERED),
-    ("config.providers.", "placeholders are not resolved"),
     ("confluent.", "a key of another distribution"),
 ];
 

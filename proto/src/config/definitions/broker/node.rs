@@ -302,7 +302,15 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "",
         "Listeners that open before authorization is ready.",
     )
-    .no_effect("every listener opens when the server is ready"),
+    .no_effect("peers are always served early, and clients only once the ACLs are current"),
+    text(
+        "ottla.security.migration",
+        "off",
+        "Secures a running cluster in rolling restarts. Under `prepare` and `switch`, SSL and SASL_SSL listeners also \
+         accept plaintext connections, as User:ANONYMOUS. Under `prepare`, this node still connects to its peers in \
+         plaintext. Specific to Ottla.",
+    )
+    .valid(Valid::OneOf(&["off", "prepare", "switch"])),
     boolean(
         "unstable.api.versions.enable",
         "false",

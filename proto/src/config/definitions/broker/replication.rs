@@ -7,7 +7,6 @@ use super::super::{
 use super::NO_JVM_METRICS;
 
 const RAFT_STREAMS: &str = "replicas are fed by Raft streams, not by fetches";
-const QUOTAS: &str = "client quotas are not supported";
 const TELEMETRY: &str = "client telemetry (KIP-714) is not supported";
 
 pub(super) static DEFS: &[ConfigDef] = &[
@@ -181,41 +180,37 @@ pub(super) static DEFS: &[ConfigDef] = &[
     int(
         "quota.window.num",
         "11",
-        "Number of samples for client quotas.",
+        "Number of samples for client quotas. A client can save up the unused quota of one sample less than this.",
     )
     .at_least(1)
-    .low()
-    .no_effect(QUOTAS),
+    .low(),
     int(
         "quota.window.size.seconds",
         "1",
-        "Length of a sample for client quotas.",
+        "Length of a sample for client quotas. Also the longest throttle time of `request_percentage`.",
     )
     .at_least(1)
-    .low()
-    .no_effect(QUOTAS),
+    .low(),
     int(
         "controller.quota.window.num",
         "11",
         "Number of samples for controller mutation quotas.",
     )
     .at_least(1)
-    .low()
-    .no_effect(QUOTAS),
+    .low(),
     int(
         "controller.quota.window.size.seconds",
         "1",
         "Length of a sample for controller mutation quotas.",
     )
     .at_least(1)
-    .low()
-    .no_effect(QUOTAS),
+    .low(),
     class_unset(
         "client.quota.callback.class",
         "A Java class that decides client quotas.",
     )
     .low()
-    .not_built("client quotas"),
+    .not_built("quota callbacks"),
     list(
         "metric.reporters",
         "org.apache.kafka.common.metrics.JmxReporter",
@@ -270,9 +265,8 @@ pub(super) static DEFS: &[ConfigDef] = &[
     list(
         "config.providers",
         "",
-        "Java classes that resolve variables in configuration values.",
+        "Names of the providers that resolve `${name:...}` in values at start-up. `config.providers.NAME.class` is \
+         Kafka's FileConfigProvider, DirectoryConfigProvider or EnvVarConfigProvider.",
     )
-    .low()
-    .no_effect("placeholders are not resolved, and a value that has one is refused")
-    .cluster_wide(),
+    .low(),
 ];

@@ -1,4 +1,5 @@
 mod refused;
+mod security;
 mod tolerated;
 
 use std::collections::BTreeMap;
@@ -252,7 +253,7 @@ fn every_mistake_is_reported_on_its_own_line() {
         &[
             ("KAFKA_NUM_PARTITONS", "1"),
             ("KAFKA_CFG_NODE_ID", "1"),
-            ("KAFKA_SSL_KEY_PASSWORD", "hunter2"),
+            ("KAFKA_DELEGATION_TOKEN_SECRET_KEY", "hunter2"),
         ],
         &["nonsense", "fetch.max.bytes=10", "=1"],
     );
@@ -270,7 +271,8 @@ fn every_mistake_is_reported_on_its_own_line() {
             "server.properties:{}: log.retention.hours=abc: not an integer",
             lines - 1
         ),
-        "environment KAFKA_SSL_KEY_PASSWORD: ssl.key.password=[hidden]: not supported: TLS".into(),
+        "environment KAFKA_DELEGATION_TOKEN_SECRET_KEY: delegation.token.secret.key=[hidden]: not supported: \
+         delegation tokens".into(),
         "--override: fetch.max.bytes=10: must be at least 1024".into(),
     ];
     assert_eq!(found, expected);

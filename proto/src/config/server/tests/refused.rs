@@ -48,8 +48,18 @@ fn what_does_not_fit_together_is_refused() {
             "has no protocol for X",
         ),
         (
-            &["listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9094"],
-            "not supported: TLS and SASL",
+            &[
+                "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9094",
+                "listener.security.protocol.map=",
+            ],
+            "has no protocol for CONTROLLER",
+        ),
+        (
+            &[
+                "ottla.security.migration=prepare",
+                "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL",
+            ],
+            "PLAINTEXT uses SASL_PLAINTEXT",
         ),
         (
             &["listeners=PLAINTEXT://:1,plaintext://:2,CONTROLLER://:3"],
@@ -184,37 +194,30 @@ fn what_does_not_fit_together_is_refused() {
             "not an integer",
         ),
         (
-            &["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"],
-            "not supported: authorization (ACLs)",
+            &["authorizer.class.name=com.example.Authorizer"],
+            "Java classes cannot be loaded",
         ),
         (
             &["authorizer.class.nmae=kafka.security.authorizer.AclAuthorizer"],
-            "did you mean authorizer.class.name? (not supported: authorization",
+            "did you mean authorizer.class.name? (the protection",
         ),
-        (&["SSL.Client.Auth=required"], "not supported: TLS"),
-        (
-            &["security.protocol=SASL_SSL"],
-            "not supported: TLS and SASL",
-        ),
+        (&["SSL.Client.Auth=required"], "would be missing"),
+        (&["security.protocol=SASL_SSL"], "would be missing"),
         (
             &["config.providers=env", "log.dirs=${env:DATA}"],
-            "log.dirs: not supported: placeholders",
+            "log.dirs: placeholders are not resolved",
         ),
         (
             &["sasl.unheard.of=1"],
-            "sasl.unheard.of: not supported: SASL authentication",
-        ),
-        (
-            &["listener.name.plaintext.ssl.keystore.location=/k"],
-            "not supported: TLS",
-        ),
-        (
-            &["listener.name.plaintext.plain.sasl.jaas.config=x"],
-            "listener.name.plaintext.plain.sasl.jaas.config=[hidden]: not supported: SASL",
+            "sasl.unheard.of: not supported: unknown SASL setting",
         ),
         (
             &["listener.name.plaintext.ssl.unheard.of=1"],
-            "not supported: TLS",
+            "unknown TLS setting",
+        ),
+        (
+            &["listener.name.plaintext.principal.builder.class=com.example.Builder"],
+            "Java classes cannot be loaded",
         ),
     ];
     for (overrides, expected) in cases {

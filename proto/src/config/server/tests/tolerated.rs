@@ -75,16 +75,7 @@ fn settings_that_ask_for_no_protection_are_accepted_with_a_notice() {
             "unclean.leader.election.enable=true",
             "never elects an unclean",
         ),
-        (
-            "allow.everyone.if.no.acl.found=true",
-            "there is no authorizer",
-        ),
-        ("super.users=User:admin", "there is no authorizer"),
-        (
-            "sasl.mechanism.controller.protocol=PLAIN",
-            "no listener authenticates",
-        ),
-        ("ssl.enabled.protocols=TLSv1.2", "no listener uses TLS"),
+        ("ssl.provider=SunJSSE", "OpenSSL provides TLS"),
         (
             "remote.log.storage.system.enable=true",
             "records stay on the brokers",

@@ -1,0 +1,199 @@
+//! Takes a new connection on a secured listener through the TLS handshake and the SASL login. Clients and peers take
+//! the same path.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use ottla_proto::limits::{CLIENT_START_WAIT_MS, LOGIN_WAIT_MS, PENDING_LOGINS, READ_BUFFER_BYTES};
+use ottla_security::Principal;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::login_events::{self as events, PlaintextConnection};
+use super::pending_logins::PendingLogins;
+use super::sasl::{Outcome, Sasl};
+use super::stream::Stream;
+use crate::kafka::api::{self, Pending};
+use crate::kafka::services::Services;
+use crate::security::listeners::SecuredListener;
+
+/// The first byte of a TLS ClientHello. As the start of a Kafka frame it would announce more than 350 MiB.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// `None` until the node serves clients.
+pub(super) type Served = watch::Receiver<Option<Arc<Services>>>;
+
+/// Waits briefly for a starting node. After that, the client does better to try another broker.
+pub(super) async fn services(served: &Served) -> io::Result<Arc<Services>> {
+    let mut served = served.clone();
+    let wait = Duration::from_millis(CLIENT_START_WAIT_MS);
+    let services = timeout(wait, served.wait_for(Option::is_some)).await;
+    let services = services.ok().and_then(|services| services.ok()?.clone());
+    services.ok_or_else(|| io::Error::other("the node does not serve clients yet"))
+}
+
+/// A connection whose principal is known.
+pub(super) struct Authenticated {
+    pub stream: Stream,
+    pub principal: Principal,
+    pub sasl: Option<Box<Sasl>>,
+    pub plaintext: Option<PlaintextConnection>,
+}
+
+impl Authenticated {
+    pub fn anonymous(stream: Stream) -> Authenticated {
+        Authenticated {
+            stream,
+            principal: Principal::anonymous(),
+            sasl: None,
+            plaintext: None,
+        }
+    }
+
+    /// Completes when the connection's user has been deleted.
+    pub fn revoked(&self) -> BoxFuture<'static, ()> {
+        let revoked = self.sasl.as_ref().and_then(|sasl| sasl.revoked());
+        revoked.unwrap_or_else(|| Box::pin(std::future::pending()))
+    }
+}
+
+/// The logins of one listener.
+pub(super) struct Logins {
+    listener: Arc<SecuredListener>,
+    pending: Arc<PendingLogins>,
+    served: Served,
+}
+
+impl Logins {
+    pub fn new(listener: Arc<SecuredListener>, served: Served) -> Logins {
+        events::register(&listener);
+        Logins {
+            listener,
+            pending: PendingLogins::new(PENDING_LOGINS),
+            served,
+        }
+    }
+
+    pub async fn authenticate(
+        &self,
+        socket: TcpStream,
+        address: IpAddr,
+    ) -> io::Result<Authenticated> {
+        let too_many = || io::Error::other("too many pending logins");
+        let ticket = self.pending.admit(address).ok_or_else(too_many)?;
+        let login = ticket.run(self.log_in(socket, address));
+        timeout(Duration::from_millis(LOGIN_WAIT_MS), login)
+            .await?
+            .ok_or_else(too_many)?
+    }
+
+    async fn log_in(&self, socket: TcpStream, address: IpAddr) -> io::Result<Authenticated> {
+        let listener = &*self.listener;
+        let mut first = [0];
+        // A health check that only connects is not a failed login.
+        if socket.peek(&mut first).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let (stream, certified) = match &listener.tls {
+            None => (Stream::plain(socket), None),
+            Some(_) if listener.accepts_plaintext && first != [TLS_HANDSHAKE] => {
+                return Ok(Authenticated {
+                    plaintext: Some(PlaintextConnection::new(listener)),
+                    ..Authenticated::anonymous(Stream::plain(socket))
+                });
+            }
+            Some(acceptor) => match acceptor.accept(socket).await {
+                Ok((stream, principal)) => (Stream::tls(stream), principal),
+                Err(error) => {
+                    // Any other error means that the client went away.
+                    if matches!(
+                        error.kind(),
+                        io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData
+                    ) {
+                        events::count(listener, events::FAILED);
+                        events::failed(listener, address, events::SSL, None, error.to_string());
+                    }
+                    return Err(error);
+                }
+            },
+        };
+        let mut connection = Authenticated::anonymous(stream);
+        if let Some(mechanisms) = &listener.sasl {
+            let mut sasl = Box::new(Sasl::new(
+                self.listener.clone(),
+                mechanisms.clone(),
+                address,
+            ));
+            connection.principal = self.exchange(&mut sasl, &mut connection.stream).await?;
+            connection.sasl = Some(sasl);
+        } else {
+            events::count(listener, events::SUCCESSFUL);
+            if let Some(principal) = certified {
+                events::logged_in(listener, address, &principal, events::SSL);
+                connection.principal = principal;
+            }
+        }
+        Ok(connection)
+    }
+
+    /// Reads exactly the frames of the login, so what follows stays in the stream.
+    async fn exchange(&self, sasl: &mut Sasl, stream: &mut Stream) -> io::Result<Principal> {
+        loop {
+            let length = stream.read.read_u32().await? as usize;
+            let outcome = match sasl.check_length(length) {
+                Ok(()) => self.step(sasl, stream, length).await?,
+                Err(outcome) => outcome,
+            };
+            match outcome {
+                Outcome::ApiVersions => {}
+                Outcome::Respond(response) => send(stream, response).await?,
+                Outcome::Fail(response) => {
+                    sleep(sasl.failure_delay()).await;
+                    if let Some(response) = response {
+                        send(stream, response).await?;
+                    }
+                    stream.write.shutdown().await?;
+                    return Err(io::ErrorKind::PermissionDenied.into());
+                }
+            }
+            if let Some(principal) = sasl.principal() {
+                return Ok(principal.clone());
+            }
+        }
+    }
+
+    /// Reads and handles one frame. Responds to ApiVersions itself.
+    async fn step(
+        &self,
+        sasl: &mut Sasl,
+        stream: &mut Stream,
+        length: usize,
+    ) -> io::Result<Outcome> {
+        let shared = length.saturating_sub(READ_BUFFER_BYTES) as u32;
+        let _memory = self.pending.memory.acquire_many(shared).await;
+        let mut frame = vec![0; length];
+        stream.read.read_exact(&mut frame).await?;
+        let frame = Bytes::from(frame);
+        let outcome = sasl.step(&frame).await;
+        if let Outcome::ApiVersions = outcome {
+            let services = services(&self.served).await?;
+            let response = api::start(&services, &sasl.peer, frame).await;
+            send(stream, response.map_err(io::Error::other)?).await?;
+        }
+        Ok(outcome)
+    }
+}
+
+async fn send(stream: &mut Stream, response: Pending) -> io::Result<()> {
+    let reply = response.answer.await.map_err(io::Error::other)?;
+    for segment in &reply.segments {
+        stream.write.write_all(segment).await?;
+    }
+    stream.write.flush().await
+}

@@ -1,0 +1,262 @@
+//! Connects to other nodes as a Kafka client does: with the TLS and SASL settings of the listener at that address.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use ottla_client::Backoff;
+use ottla_peer::{Dial, Stream};
+use ottla_proto::config::{HostPort, Migration, SecurityProtocol, ServerConfig};
+use ottla_proto::limits::{PEER_REDIAL_MAX_MS, PEER_REDIAL_MIN_MS};
+use ottla_proto::metadata::records;
+use ottla_raft::ConnectError;
+use ottla_security::SettingsError;
+use ottla_security::sasl::Client;
+use ottla_security::tls::Connector;
+use tokio::time::Instant;
+
+use crate::controller_client::LateMetadata;
+
+const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
+/// An address that keeps failing is logged again after this long.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The backoff of an address ends when it has not failed for this long.
+const BACKOFF_RESET: Duration = Duration::from_secs(5);
+
+pub struct Dialer {
+    config: Arc<ServerConfig>,
+    metadata: LateMetadata,
+    /// Built on first use: a node that runs alone needs no client settings.
+    logins: Mutex<Vec<(Target, Login)>>,
+    failures: Mutex<HashMap<(String, u16), Failures>>,
+}
+
+/// A listener of another node.
+#[derive(Clone, PartialEq, Eq)]
+struct Target {
+    listener: String,
+    protocol: SecurityProtocol,
+}
+
+#[derive(Clone)]
+struct Login {
+    tls: Option<Connector>,
+    sasl: Option<Client>,
+}
+
+/// The recent failed handshakes and logins at one address. Raft links and control calls share this backoff.
+struct Failures {
+    backoff: Backoff,
+    retry_at: Instant,
+    log_at: Instant,
+    cause: String,
+}
+
+impl Dialer {
+    pub fn new(config: Arc<ServerConfig>, metadata: LateMetadata) -> Dialer {
+        Dialer {
+            config,
+            metadata,
+            logins: Mutex::default(),
+            failures: Mutex::default(),
+        }
+    }
+
+    /// Checks the settings for the controller and inter-broker listeners.
+    pub fn check(&self) -> Result<(), SettingsError> {
+        self.login(&self.controller())?;
+        if self.config.roles.broker {
+            self.login(&self.named(&self.config.listeners.inter_broker_name))?;
+        }
+        Ok(())
+    }
+
+    /// Applies changed stores.
+    pub(super) fn update(&self, config: &ServerConfig) {
+        let logins = self.logins.lock().expect("never poisoned").clone();
+        for (Target { listener, .. }, login) in logins {
+            let lookup = lookup(config, &listener);
+            if let Some(Err(error)) = login.tls.map(|tls| tls.update(&lookup)) {
+                tracing::error!(listener, %error, "ignoring a dynamic TLS configuration for connections to peers");
+            }
+        }
+    }
+
+    fn named(&self, listener: &str) -> Target {
+        let protocol = self.config.listeners.protocols.get(listener);
+        Target {
+            listener: listener.to_owned(),
+            protocol: protocol.copied().unwrap_or(SecurityProtocol::Plaintext),
+        }
+    }
+
+    fn controller(&self) -> Target {
+        let listeners = &self.config.listeners;
+        let name = listeners.controller_names.first();
+        self.named(name.unwrap_or(&listeners.inter_broker_name))
+    }
+
+    /// An address is a broker's listener if this node advertises it or a broker has registered it, and otherwise a
+    /// voter's. The local protocol map takes precedence over the registration.
+    fn target(&self, address: &HostPort) -> Target {
+        let is_at = |host: &str, port: u16| host == address.host && port == address.port;
+        let mut own = self.config.listeners.advertised.iter();
+        if let Some(own) = own.find(|l| is_at(&l.host, l.port)) {
+            return self.named(&own.name);
+        }
+        let image = self.metadata.get().map(|metadata| metadata.current());
+        let brokers = image.iter().flat_map(|image| image.brokers());
+        let mut registered = brokers.flat_map(|broker| &broker.listeners);
+        match registered.find(|l| is_at(&l.host, l.port)) {
+            None => self.controller(),
+            Some(l) if self.config.listeners.protocols.contains_key(&l.name) => self.named(&l.name),
+            Some(l) => Target {
+                listener: l.name.clone(),
+                protocol: match l.security_protocol {
+                    records::SecurityProtocol::Plaintext => SecurityProtocol::Plaintext,
+                    records::SecurityProtocol::Ssl => SecurityProtocol::Ssl,
+                    records::SecurityProtocol::SaslPlaintext => SecurityProtocol::SaslPlaintext,
+                    records::SecurityProtocol::SaslSsl => SecurityProtocol::SaslSsl,
+                },
+            },
+        }
+    }
+
+    /// `None` for plaintext.
+    fn login(&self, target: &Target) -> Result<Option<Login>, SettingsError> {
+        let Target { listener, protocol } = target;
+        if *protocol == SecurityProtocol::Plaintext {
+            return Ok(None);
+        }
+        let mut logins = self.logins.lock().expect("never poisoned");
+        let login = match logins.iter().find(|(known, _)| known == target) {
+            Some((_, login)) => login.clone(),
+            None => {
+                let login = self.build(target).map_err(|error| {
+                    SettingsError(format!(
+                        "connections to listener {listener} of other nodes: {error}"
+                    ))
+                })?;
+                logins.push((target.clone(), login.clone()));
+                login
+            }
+        };
+        // Built even so: a mistake in these settings shows one rolling restart before they are needed.
+        Ok((self.config.migration() != Migration::Prepare).then_some(login))
+    }
+
+    fn build(&self, target: &Target) -> Result<Login, SettingsError> {
+        let Target { listener, protocol } = target;
+        let current = self.metadata.get().map(|metadata| metadata.config());
+        let config = current.as_ref().unwrap_or(&self.config);
+        let lookup = lookup(config, listener);
+        let uses_controller_mechanism = config.listeners.controller_names.contains(listener)
+            || !(config.roles.broker || config.values().is_set(INTER_BROKER_MECHANISM));
+        let mechanism = lookup(match uses_controller_mechanism {
+            true => CONTROLLER_MECHANISM,
+            false => INTER_BROKER_MECHANISM,
+        });
+        let tls = protocol.uses_tls().then(|| Connector::new(&lookup));
+        let sasl = || Client::for_peers(&lookup, listener, &mechanism.unwrap_or_default());
+        Ok(Login {
+            tls: tls.transpose()?,
+            sasl: protocol.uses_sasl().then(sasl).transpose()?,
+        })
+    }
+
+    fn failures(&self) -> MutexGuard<'_, HashMap<(String, u16), Failures>> {
+        self.failures.lock().expect("never poisoned")
+    }
+
+    fn check_backoff(&self, address: &HostPort) -> Result<(), ConnectError> {
+        match self.failures().get(&(address.host.clone(), address.port)) {
+            Some(failures) if Instant::now() < failures.retry_at => {
+                Err(ConnectError::Unreachable(failures.cause.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn fail(&self, address: &HostPort, cause: impl ToString) -> ConnectError {
+        let (now, cause) = (Instant::now(), cause.to_string());
+        let mut all = self.failures();
+        all.retain(|_, failures| now < failures.log_at + LOG_INTERVAL);
+        let ms = Duration::from_millis;
+        let failures = all.entry((address.host.clone(), address.port));
+        let failures = failures.or_insert_with(|| Failures {
+            backoff: Backoff::new(ms(PEER_REDIAL_MIN_MS), ms(PEER_REDIAL_MAX_MS)),
+            retry_at: now,
+            log_at: now,
+            cause: String::new(),
+        });
+        if now > failures.retry_at + BACKOFF_RESET {
+            failures.backoff.reset();
+        }
+        failures.retry_at = now + failures.backoff.next_delay();
+        failures.cause.clone_from(&cause);
+        if now >= failures.log_at {
+            failures.log_at = now + LOG_INTERVAL;
+            tracing::warn!(
+                host = address.host,
+                port = address.port,
+                cause,
+                "failed to authenticate to a peer; retrying. The peer's log has its side; see docs/security-peers.md"
+            );
+        }
+        ConnectError::Unreachable(cause)
+    }
+}
+
+/// A dedicated controller falls back to the settings of its controller listener.
+fn lookup<'a>(config: &'a ServerConfig, listener: &'a str) -> impl Fn(&str) -> Option<String> + 'a {
+    let controller = config.listeners.controller_names.first();
+    let fallback = controller.filter(|_| !config.roles.broker);
+    let fallback = fallback.map_or(listener, String::as_str);
+    move |key| {
+        let own = config.listener_override(listener, key);
+        own.or_else(|| config.listener_value(fallback, key))
+    }
+}
+
+impl Dial for Dialer {
+    fn connect<'a>(
+        &'a self,
+        address: &'a HostPort,
+    ) -> BoxFuture<'a, Result<Box<dyn Stream>, ConnectError>> {
+        Box::pin(async move {
+            self.check_backoff(address)?;
+            let login = self.login(&self.target(address));
+            let login = login.map_err(|error| self.fail(address, error))?;
+            let socket = ottla_peer::connect_tcp(address).await?;
+            let stream: Box<dyn Stream> = match login {
+                None => Box::new(socket),
+                Some(Login { tls, sasl }) => {
+                    let stream =
+                        ottla_client::log_in_on(socket, &address.host, tls.as_ref(), sasl.as_ref());
+                    Box::new(stream.await.map_err(|error| self.fail(address, error))?)
+                }
+            };
+            Ok(stream)
+        })
+    }
+
+    fn first_call_failed(&self, address: &HostPort, status: &tonic::Status) {
+        let first = std::error::Error::source(status);
+        let root = std::iter::successors(first, |cause| cause.source()).last();
+        match root {
+            _ if status.code() == tonic::Code::PermissionDenied => {
+                self.fail(address, status.message());
+            }
+            // With TLS 1.3, a client learns only after the handshake that its certificate was rejected.
+            Some(cause) if matches!(self.login(&self.target(address)), Ok(Some(_))) => {
+                self.fail(
+                    address,
+                    format!("the peer closed the connection after the handshake: {cause}"),
+                );
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Builds a node's security from its configuration, and connects it to the metadata as the node starts.
+
+use std::sync::Arc;
+
+use ottla_peer::PeerServer;
+use ottla_proto::config::{Migration, SecurityProtocol, ServerConfig};
+use ottla_security::SettingsError;
+
+use crate::bootstrap::voter_discovery;
+use crate::controller_client::LateMetadata;
+use crate::kafka::net::Bound;
+use crate::metadata::Metadata;
+use crate::security::audit::Audit;
+use crate::security::authorizer::Authorizer;
+use crate::security::credentials::Credentials;
+use crate::security::listeners::{Dialer, PeerAccess, SecuredListeners};
+use crate::server::node::{NodeSecurity, is_clustered};
+
+pub struct Security {
+    pub node: NodeSecurity,
+    pub dialer: Arc<Dialer>,
+    pub peer_access: Arc<PeerAccess>,
+    credentials: Credentials,
+    config: Arc<ServerConfig>,
+}
+
+impl Security {
+    /// Reads the stores and JAAS settings that the configuration uses. Writes nothing.
+    pub fn new(config: &ServerConfig, metadata: LateMetadata) -> Result<Security, SettingsError> {
+        let config = Arc::new(config.clone());
+        let (audit, credentials) = (Audit::new(&config), Credentials::default());
+        let lookup = |key: &str| config.values().get(key).map(str::to_owned);
+        let authorizer = Authorizer::new(&lookup, audit.clone())?;
+        let listeners = SecuredListeners::new(&config, &credentials, &audit)?;
+        let dialer = Arc::new(Dialer::new(config.clone(), metadata));
+        if is_clustered(&config) || voter_discovery::is_to_be_found(&config) {
+            dialer.check()?;
+        }
+        let peer_access = Arc::new(PeerAccess::new(&config, authorizer.clone(), dialer.clone()));
+        Ok(Security {
+            node: NodeSecurity {
+                authorizer,
+                audit,
+                listeners,
+            },
+            dialer,
+            peer_access,
+            credentials,
+            config,
+        })
+    }
+
+    /// The node has replayed the metadata on its own disk.
+    pub fn attach(&self, metadata: &Arc<Metadata>, peers: &PeerServer) {
+        self.credentials.attach(metadata.watch());
+        // Only peers are served so far. Without the stored ACLs, a cluster whose nodes are not super users could not
+        // restart.
+        if metadata.current().cluster_id().is_some() {
+            self.node.authorizer.load(metadata.watch());
+        }
+        let (access, quorum) = (self.peer_access.clone(), metadata.clone());
+        peers.check_peers_with(Box::new(move |peer| {
+            quorum.is_leader() && access.vouches_for(peer)
+        }));
+        let listeners = self.node.listeners.clone();
+        tokio::spawn(listeners.follow(self.dialer.clone(), metadata.clone(), self.config.clone()));
+    }
+}
+
+/// Warns of listeners that let anybody in.
+pub fn warn_of_open_listeners(config: &ServerConfig, bound: &[Bound]) {
+    let is_exposed = |name: &str| bound.iter().any(|b| &*b.name == name && !b.is_loopback());
+    let open = config.listeners.bound();
+    let open = open.filter(|l| l.protocol == SecurityProtocol::Plaintext && is_exposed(&l.name));
+    let open: Vec<_> = open.map(ToString::to_string).collect();
+    if !open.is_empty() && !config.has_authorizer() {
+        tracing::warn!(
+            listeners = open.join(","),
+            "these listeners have no TLS, login or ACLs: anybody who can reach them can read, change and delete all \
+             data. See docs/security.md"
+        );
+    }
+    if config.migration() != Migration::Off {
+        tracing::warn!(
+            "ottla.security.migration is set: TLS listeners also accept plaintext connections, without a login. Remove \
+             it once ottla_plaintext_connections is 0 on every node"
+        );
+    }
+}
