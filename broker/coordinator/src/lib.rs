@@ -83,7 +83,7 @@ pub use config::GroupConfig;
 pub use consumer::{
     AssignedTopic, Assignment, Assignor, Catalog, ConsumerConfig, ConsumerHeartbeat,
     DescribedConsumer, DescribedConsumerGroup, Heartbeated, LEAVE_EPOCH, Partition,
-    STATIC_LEAVE_EPOCH, Timing, TopicInfo, by_topic, without_quotes,
+    STATIC_LEAVE_EPOCH, Timing, TopicInfo, Viewer, by_topic, without_quotes,
 };
 pub use errors::{Cause, GroupError, Rejected, ReplayError};
 pub use fences::{EndTransaction, Guard};

@@ -406,9 +406,15 @@ async fn probe_admin(prober: &mut Prober) {
     prober
         .probe(|_| DescribeClientQuotasRequest::default())
         .await;
+    prober.probe(|_| AlterClientQuotasRequest::default()).await;
     prober
         .probe(|_| DescribeUserScramCredentialsRequest::default())
         .await;
+    prober
+        .probe(|_| AlterUserScramCredentialsRequest::default())
+        .await;
+    prober.probe(|_| SaslHandshakeRequest::default()).await;
+    prober.probe(|_| SaslAuthenticateRequest::default()).await;
     prober
         .probe(|_| ShareGroupHeartbeatRequest::default())
         .await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
-use super::Assignor;
+use super::{Assignor, Viewer};
 use crate::GroupState;
 
 /// A topic id and a partition index.
@@ -70,6 +70,8 @@ pub struct ConsumerHeartbeat {
     pub client_host: String,
     /// v1+: the client generates its member id (KIP-1082).
     pub requires_member_id: bool,
+    /// Restricts the member's regular expression. `None` if the broker has no authorizer.
+    pub viewer: Option<Viewer>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -47,6 +47,7 @@ impl Shard {
                 edit.cancel_deadline(member_id, Deadline::Join);
                 edit.cancel_deadline(member_id, Deadline::Sync);
             }
+            edit.set_viewer(&update, request.viewer.as_ref());
             let resubscribed = edit.update(update);
             edit.assign();
             let is_changed = edit.reconcile(member_id, request.owned.as_ref(), resubscribed);
@@ -87,10 +88,14 @@ impl Shard {
         let pattern = subscription.as_ref().map(|new| new.pattern.as_str());
         let pattern = pattern.filter(|p| !p.is_empty() && !group.patterns.contains_key(*p));
         let matched = pattern.map(|p| self.resolve(now, &request.group_id, p, decision));
+        let mut matched = matched.transpose()?;
+        if let Some((matched, viewer)) = matched.as_mut().zip(request.viewer.as_ref()) {
+            matched.topics.retain(|topic| (viewer.may_describe)(topic));
+        }
         let update = Update {
             member_id: id.into(),
             replaced,
-            matched: matched.transpose()?,
+            matched,
             subscription,
         };
         self.check_room(&request.group_id, group, &update, decision)?;

@@ -163,6 +163,7 @@ impl Edit<'_> {
     /// Frees the member's partitions. Follow it with [`Edit::members_left`].
     pub(super) fn remove(&mut self, id: &Arc<str>, reason: &str) {
         self.cancel_deadlines(id);
+        self.remove_viewer(id);
         self.write(ConsumerChange::Current(id.clone(), None));
         self.write(ConsumerChange::Target(id.clone(), None));
         self.write(ConsumerChange::Member(id.clone(), None));

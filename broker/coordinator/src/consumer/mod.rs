@@ -12,6 +12,7 @@
 //! | `member.rs`, `state.rs` | What the records say about a member and a group |
 //! | `membership.rs` | Admission, replacement, removal and timeouts of members |
 //! | `target.rs`, `pattern.rs`, `assignor/` | From subscriptions to the target assignment |
+//! | `viewer.rs` | Restricts regular expressions to the topics that the members may describe |
 //! | `reconcile.rs` | From the target to a member's current assignment |
 //! | `heartbeat.rs`, `queries.rs` | ConsumerGroupHeartbeat; ConsumerGroupDescribe and the checks of offset requests |
 //! | `classic.rs`, `migrate.rs` | Members that use the classic protocol; conversion of a group |
@@ -31,6 +32,7 @@ mod reconcile;
 mod share;
 mod state;
 mod target;
+mod viewer;
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -43,6 +45,7 @@ pub(crate) use member::{Classic, Current, Epochs, Progress, Subscription};
 pub(crate) use membership::Deadline;
 pub use pattern::without_quotes;
 pub(crate) use state::{ConsumerChange, ConsumerGroup, GroupEpoch, Matched, TargetEpoch};
+pub use viewer::Viewer;
 
 use crate::{Decision, Now, Shard};
 
@@ -51,6 +54,8 @@ use crate::{Decision, Now, Shard};
 pub(crate) struct Checked {
     topics: Option<i64>,
     patterns: HashMap<String, i64>,
+    /// The permissions of the members that have sent a heartbeat with a regular expression since the group was loaded.
+    viewers: HashMap<Arc<str>, (Viewer, Option<i64>)>,
     /// The memory of its partitions, including those that have lost their owner since the last target.
     partition_bytes: usize,
 }

@@ -42,26 +42,43 @@ impl Edit<'_> {
         }
     }
 
-    /// Matches the member's regular expression again if topics have changed, so that one heartbeat evaluates at most
-    /// one expression. Returns whether it matches other topics now.
+    /// Matches the member's regular expression again if topics or ACLs have changed, so that one heartbeat evaluates at
+    /// most one expression. Returns whether it matches other topics now.
     pub(super) fn refresh_pattern(&mut self, member_id: &str) -> bool {
         let (group, catalog) = (self.group(), &*self.shard.catalog);
         let text = &group.members[member_id].pattern;
-        if text.is_empty() || self.checked.patterns.get(text) == Some(&catalog.version()) {
+        if text.is_empty() {
             return false;
         }
-        let Ok(matched) = pattern::resolve(text, catalog, self.now) else {
-            return false;
+        let (version, old) = (catalog.version(), group.patterns.get(text));
+        let current = old.filter(|_| self.checked.patterns.get(text) == Some(&version));
+        let viewer = self.unchecked_viewer(member_id, version);
+        let mut matched = match current {
+            Some(_) if viewer.is_none() => return false,
+            Some(old) => Matched {
+                topics: old.topics.clone(),
+                catalog_version: version,
+                timestamp_ms: self.now.wall_ms,
+            },
+            None => match pattern::resolve(text, catalog, self.now) {
+                Ok(matched) => self.without_hidden_additions(text, matched),
+                Err(_) => return false,
+            },
         };
-        let (text, old) = (text.clone(), group.patterns.get(text));
+        if let Some(viewer) = viewer {
+            matched.topics.retain(|topic| (viewer.may_describe)(topic));
+        }
+        let text = text.clone();
         if old.is_some_and(|old| old.topics == matched.topics) {
             self.checked.patterns.insert(text, matched.catalog_version);
+            self.viewer_checked(member_id, version);
             return false;
         }
         let old_bytes = old.map_or(0, |old| old.weight(&text));
         let fits = self.has_room(matched.weight(&text).saturating_sub(old_bytes));
         if fits {
             self.set_pattern(text, matched);
+            self.viewer_checked(member_id, version);
         }
         fits
     }

@@ -7,3 +7,4 @@ mod cost;
 mod members;
 mod migration;
 mod model;
+mod viewers;

@@ -12,13 +12,13 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TransactionalId,
 };
 use ottla_coordinator::transactions::Producer;
-use ottla_proto::metadata::is_internal_topic;
+use ottla_proto::metadata::{AUDIT_TOPIC, is_internal_topic};
 
 use super::RequestContext;
 use super::end_txn::{FIRST_WITH_PRODUCER_FENCED, code_for};
 use crate::kafka::services::Services;
 
-const FIRST_WITH_SEVERAL: i16 = 4;
+pub(super) const FIRST_WITH_SEVERAL: i16 = 4;
 
 pub(super) async fn handle(
     services: &Services,
@@ -44,40 +44,70 @@ pub(super) async fn handle(
     response(context.version, results)
 }
 
-/// The error code for each partition. If one of them is refused, none is added.
-async fn add(services: &Services, version: i16, transaction: &AddPartitionsToTxnTransaction) -> Vec<i16> {
+/// The error code for each partition, if one of them is refused. Then none is added.
+pub(super) fn refusals(
+    services: &Services,
+    version: i16,
+    topics: &[AddPartitionsToTxnTopic],
+    may_write: impl Fn(&str) -> bool,
+) -> Option<Vec<i16>> {
     let mut refusals = Vec::new();
     let image = services.metadata.current();
-    for topic in &transaction.topics {
+    for topic in topics {
         let name = topic.name.as_str();
-        refusals.extend(topic.partitions.iter().map(|index| {
-            match image.partition(name, *index) {
-                None => Some(ResponseError::UnknownTopicOrPartition),
-                Some(_) if is_internal_topic(name) && version < FIRST_WITH_SEVERAL => {
-                    Some(ResponseError::TopicAuthorizationFailed)
-                }
-                Some(_) => None,
-            }
-        }));
+        let may_write = may_write(name);
+        refusals.extend(
+            topic
+                .partitions
+                .iter()
+                .map(|index| match image.partition(name, *index) {
+                    _ if !may_write => Some(ResponseError::TopicAuthorizationFailed),
+                    None => Some(ResponseError::UnknownTopicOrPartition),
+                    Some(_)
+                        if name == AUDIT_TOPIC
+                            || (is_internal_topic(name) && version < FIRST_WITH_SEVERAL) =>
+                    {
+                        Some(ResponseError::TopicAuthorizationFailed)
+                    }
+                    Some(_) => None,
+                }),
+        );
     }
-    drop(image);
-    if refusals.iter().any(Option::is_some) {
-        let code = |e: Option<ResponseError>| e.unwrap_or(ResponseError::OperationNotAttempted).code();
-        return refusals.into_iter().map(code).collect();
+    let code = |e: Option<ResponseError>| e.unwrap_or(ResponseError::OperationNotAttempted).code();
+    let is_refused = refusals.iter().any(Option::is_some);
+    is_refused.then(|| refusals.into_iter().map(code).collect())
+}
+
+/// The error code for each partition.
+async fn add(
+    services: &Services,
+    version: i16,
+    transaction: &AddPartitionsToTxnTransaction,
+) -> Vec<i16> {
+    if let Some(codes) = refusals(services, version, &transaction.topics, |_| true) {
+        return codes;
     }
-    let mut partitions = Vec::with_capacity(refusals.len());
+    let mut partitions = Vec::new();
     for topic in &transaction.topics {
-        partitions.extend(topic.partitions.iter().map(|i| (topic.name.to_string(), *i)));
+        partitions.extend(
+            topic
+                .partitions
+                .iter()
+                .map(|i| (topic.name.to_string(), *i)),
+        );
     }
     let producer = Producer {
         id: transaction.producer_id.0,
         epoch: transaction.producer_epoch,
     };
     let (id, verify_only) = (&transaction.transactional_id, transaction.verify_only);
-    services.transactions.add(id, producer, partitions, verify_only).await
+    services
+        .transactions
+        .add(id, producer, partitions, verify_only)
+        .await
 }
 
-fn result(
+pub(super) fn result(
     version: i16,
     id: TransactionalId,
     topics: Vec<AddPartitionsToTxnTopic>,
@@ -100,7 +130,10 @@ fn result(
         .with_topic_results(topics.collect())
 }
 
-fn response(version: i16, results: Vec<AddPartitionsToTxnResult>) -> AddPartitionsToTxnResponse {
+pub(super) fn response(
+    version: i16,
+    results: Vec<AddPartitionsToTxnResult>,
+) -> AddPartitionsToTxnResponse {
     let response = AddPartitionsToTxnResponse::default();
     if version >= FIRST_WITH_SEVERAL {
         return response.with_results_by_transaction(results);
@@ -116,7 +149,9 @@ pub(super) mod tests {
     use super::super::responses::{int16, int32, list, str_bytes};
     use super::*;
 
-    pub(in crate::kafka::api) fn responses(version: i16) -> BoxedStrategy<AddPartitionsToTxnResponse> {
+    pub(in crate::kafka::api) fn responses(
+        version: i16,
+    ) -> BoxedStrategy<AddPartitionsToTxnResponse> {
         let topic = (str_bytes(), list(int32())).prop_map(|(name, partitions)| {
             AddPartitionsToTxnTopic::default()
                 .with_name(name.into())
@@ -125,10 +160,15 @@ pub(super) mod tests {
         let one = (str_bytes(), list(topic), int16()).prop_map(move |(id, topics, code)| {
             result(version, id.into(), topics, std::iter::repeat(code))
         });
-        list(one).prop_map(move |all| response(version, all)).boxed()
+        list(one)
+            .prop_map(move |all| response(version, all))
+            .boxed()
     }
 
-    pub(in crate::kafka::api) fn as_of(_: i16, response: AddPartitionsToTxnResponse) -> AddPartitionsToTxnResponse {
+    pub(in crate::kafka::api) fn as_of(
+        _: i16,
+        response: AddPartitionsToTxnResponse,
+    ) -> AddPartitionsToTxnResponse {
         response
     }
 }

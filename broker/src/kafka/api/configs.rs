@@ -6,9 +6,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_controller::alter_configs::{AlterConfigs, Change, Resource};
 use ottla_proto::config::{self, AlterOp, Scope};
 use ottla_proto::ids::NodeId;
-use ottla_proto::metadata::Image;
+use ottla_proto::metadata::{AUDIT_TOPIC, Image};
 
-use super::errors::{NONE, Refusal};
+use super::errors::{NONE, Refusal, audit_topic};
 use crate::kafka::services::Services;
 
 // Kafka's ConfigResource types.
@@ -43,8 +43,15 @@ pub(super) fn resource(
         (BROKER_LOGGER, _) => {
             invalid("The log levels of this broker are set by RUST_LOG when it starts".to_owned())
         }
-        (kind, _) => invalid(format!("Unsupported resource type: {kind}")),
+        (kind, _) => Err(unsupported(kind)),
     }
+}
+
+pub(super) fn unsupported(kind: i8) -> Refusal {
+    Refusal::new(
+        ResponseError::InvalidRequest,
+        format!("Unsupported resource type: {kind}"),
+    )
 }
 
 /// One resource of a request to alter.
@@ -82,8 +89,12 @@ pub(super) async fn alter(
     // Positions of the answers that the controller gives, in its order.
     let mut decided = Vec::with_capacity(asked.len());
     for Asked { kind, name, change } in asked {
-        let taken =
-            resource(kind, &name, node_id, others).and_then(|resource| Ok((resource, change?)));
+        let taken = match (kind, name.as_str()) {
+            (TOPIC, AUDIT_TOPIC) => Err(audit_topic()),
+            _ => {
+                resource(kind, &name, node_id, others).and_then(|resource| Ok((resource, change?)))
+            }
+        };
         let refusal = match taken {
             Ok(taken) => {
                 request.resources.push(taken);

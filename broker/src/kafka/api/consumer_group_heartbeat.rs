@@ -1,13 +1,16 @@
 //! ConsumerGroupHeartbeat v0 and v1 (KIP-848; from v1 regular expressions, and member ids made by the client).
 
+use std::sync::Arc;
+
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::{
-    Cause, Command, ConsumerHeartbeat, Heartbeated, Rejected, Response, by_topic,
+    Cause, Command, ConsumerHeartbeat, Heartbeated, Rejected, Response, Viewer, by_topic,
 };
 use ottla_proto::metadata::{GROUP_VERSION, OTTLA_VERSION};
+use ottla_security::acl::{Operation, ResourceType};
 
 use super::RequestContext;
 use super::errors::Refusal;
@@ -22,7 +25,7 @@ pub(super) async fn handle(
     if let Err(refusal) = check_enabled(services) {
         return response(Err(refusal));
     }
-    let command = Command::ConsumerHeartbeat(heartbeat(context, &request));
+    let command = Command::ConsumerHeartbeat(heartbeat(services, context, &request));
     let answer = services.coordinators.send(&request.group_id, command).await;
     response(accepted(answer).map(|answer| match answer {
         Response::ConsumerHeartbeat(heartbeated) => heartbeated,
@@ -62,20 +65,42 @@ impl From<Rejected> for Refusal {
             Cause::InvalidRegularExpression => ResponseError::InvalidRegularExpression.code(),
             Cause::UnsupportedVersion => ResponseError::UnsupportedVersion.code(),
             Cause::InvalidProducerEpoch => ResponseError::InvalidProducerEpoch.code(),
-            Cause::TransactionCoordinatorFenced => ResponseError::TransactionCoordinatorFenced.code(),
+            Cause::TransactionCoordinatorFenced => {
+                ResponseError::TransactionCoordinatorFenced.code()
+            }
         };
         let message = Some(message);
         Refusal { code, message }
     }
 }
 
-fn heartbeat(context: &RequestContext, request: &ConsumerGroupHeartbeatRequest) -> ConsumerHeartbeat {
+/// What a regular expression of this member may match. `None` without an authorizer.
+fn viewer(services: &Services, context: &RequestContext) -> Option<Viewer> {
+    let access = Some(context.access(services)).filter(|access| !access.is_open())?;
+    Some(Viewer {
+        id: format!("{} {}", context.peer.address, context.peer.principal),
+        may_describe: Arc::new(move |topic: &str| {
+            access.sees(Operation::Describe, ResourceType::Topic, topic)
+        }),
+    })
+}
+
+fn heartbeat(
+    services: &Services,
+    context: &RequestContext,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> ConsumerHeartbeat {
     let text = |text: &Option<StrBytes>| text.as_ref().map(|text| text.to_string());
     let topics = request.subscribed_topic_names.as_ref();
     let owned = request.topic_partitions.as_ref().map(|topics| {
         let topics = topics.iter();
         topics
-            .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
+            .flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|index| (topic.topic_id, *index))
+            })
             .collect()
     });
     ConsumerHeartbeat {
@@ -92,6 +117,7 @@ fn heartbeat(context: &RequestContext, request: &ConsumerGroupHeartbeatRequest) 
         client_id: context.client_id.clone().unwrap_or_default(),
         client_host: format!("/{}", context.peer.address.to_canonical()),
         requires_member_id: context.version >= 1,
+        viewer: viewer(services, context),
     }
 }
 
@@ -136,9 +162,12 @@ pub(super) mod tests {
             heartbeat_interval_ms: fields.2,
             assignment: fields.3.map(|partitions| partitions.into_iter().collect()),
         })
-}
+    }
 
-pub(in crate::kafka::api) fn responses(_: i16) -> BoxedStrategy<ConsumerGroupHeartbeatResponse> { outcome(heartbeated()).prop_map(response).boxed()
+    pub(in crate::kafka::api) fn responses(
+        _: i16,
+    ) -> BoxedStrategy<ConsumerGroupHeartbeatResponse> {
+        outcome(heartbeated()).prop_map(response).boxed()
     }
 
     pub(in crate::kafka::api) fn as_of(

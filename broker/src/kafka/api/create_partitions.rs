@@ -9,18 +9,34 @@ use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::create_partitions::{CreatePartitions, MorePartitions, Reply};
+use ottla_proto::metadata::AUDIT_TOPIC;
 use uuid::Uuid;
 
 use super::RequestContext;
 use super::brokers;
-use super::errors::{NONE, Refusal};
+use super::errors::{NONE, Refusal, audit_topic};
+pub(super) use super::throttle::mutations::create_partitions as handle;
 use crate::kafka::services::Services;
 
-pub(super) async fn handle(
+pub(super) async fn apply(
     services: &Services,
     _: &RequestContext,
-    request: CreatePartitionsRequest,
+    mut request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
+    let managed = request
+        .topics
+        .extract_if(.., |topic| topic.name.as_str() == AUDIT_TOPIC)
+        .count();
+    let mut response = create(services, request).await;
+    if managed > 0 {
+        response
+            .results
+            .push(result(AUDIT_TOPIC.to_owned(), Some(audit_topic())));
+    }
+    response
+}
+
+async fn create(services: &Services, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     let deadline = brokers::deadline(request.timeout_ms);
     let validate_only = request.validate_only;
     let topics: Vec<_> = request.topics.into_iter().map(more_partitions).collect();
@@ -86,7 +102,7 @@ fn more_partitions(topic: CreatePartitionsTopic) -> MorePartitions {
     }
 }
 
-fn result(name: String, refusal: Option<Refusal>) -> CreatePartitionsTopicResult {
+pub(super) fn result(name: String, refusal: Option<Refusal>) -> CreatePartitionsTopicResult {
     CreatePartitionsTopicResult::default()
         .with_name(TopicName(StrBytes::from_string(name)))
         .with_error_code(refusal.as_ref().map_or(NONE, |refusal| refusal.code))
@@ -105,7 +121,12 @@ pub(super) mod tests {
 
     pub(in crate::kafka::api) fn responses(_: i16) -> BoxedStrategy<CreatePartitionsResponse> {
         use CreatePartitionsError as E;
-        let others = vec![E::UnknownTopic, E::Duplicate, E::RequestTooLarge, E::ClusterFull];
+        let others = vec![
+            E::UnknownTopic,
+            E::Duplicate,
+            E::RequestTooLarge,
+            E::ClusterFull,
+        ];
         let no_increase = (text(), any::<u16>(), int32());
         let no_increase = no_increase.prop_map(|(name, current, asked)| E::NoIncrease {
             name,

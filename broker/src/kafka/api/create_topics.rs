@@ -13,14 +13,34 @@ use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicN
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::create_topics::{CreateTopics, CreatedTopic, NewTopic, Reply};
 use ottla_proto::config::{self, ConfigEntry, ServerConfig};
+use ottla_proto::metadata::AUDIT_TOPIC;
 use uuid::Uuid;
 
 use super::RequestContext;
 use super::brokers;
-use super::errors::{NONE, Refusal};
+use super::errors::{NONE, Refusal, audit_topic};
+pub(super) use super::throttle::mutations::create_topics as handle;
 use crate::kafka::services::Services;
 
-pub(super) async fn handle(
+pub(super) async fn apply(
+    services: &Services,
+    context: &RequestContext,
+    mut request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
+    let managed = request
+        .topics
+        .extract_if(.., |topic| topic.name.as_str() == AUDIT_TOPIC)
+        .count();
+    let mut response = create(services, context, request).await;
+    if managed > 0 {
+        response
+            .topics
+            .push(refused(AUDIT_TOPIC.to_owned(), audit_topic()));
+    }
+    response
+}
+
+async fn create(
     services: &Services,
     context: &RequestContext,
     request: CreateTopicsRequest,
@@ -94,7 +114,7 @@ fn new_topic(topic: CreatableTopic) -> NewTopic {
 }
 
 /// The configs are a list even where there is nothing to tell: Java's admin client fails on null.
-fn refused(name: String, refusal: Refusal) -> CreatableTopicResult {
+pub(super) fn refused(name: String, refusal: Refusal) -> CreatableTopicResult {
     CreatableTopicResult::default()
         .with_name(TopicName(StrBytes::from_string(name)))
         .with_error_code(refusal.code)
@@ -129,7 +149,7 @@ fn created(
 
 fn described(entry: ConfigEntry) -> CreatableTopicConfigs {
     CreatableTopicConfigs::default()
-        .with_name(StrBytes::from_static_str(entry.name))
+        .with_name(StrBytes::from_string(entry.name.into()))
         .with_value(entry.value.map(StrBytes::from_string))
         .with_read_only(entry.read_only)
         .with_config_source(entry.source as i8)
@@ -188,7 +208,9 @@ pub(super) mod tests {
                 let late = results.iter().filter(|(_, (_, late))| *late);
                 let late = late.filter_map(|(_, (topic, _))| Some(topic.as_ref().ok()?.topic_id));
                 let late: Vec<_> = late.collect();
-                let reply = results.into_iter().map(|(name, (result, _))| (name, result));
+                let reply = results
+                    .into_iter()
+                    .map(|(name, (result, _))| (name, result));
                 response(version, &server(), reply.collect(), &late)
             })
             .boxed()

@@ -172,7 +172,7 @@ fn target(offset: i64, high_watermark: i64) -> Result<i64, Refusal> {
     }
 }
 
-fn result(index: i32, outcome: Result<i64, Refusal>) -> DeleteRecordsPartitionResult {
+pub(super) fn result(index: i32, outcome: Result<i64, Refusal>) -> DeleteRecordsPartitionResult {
     let (low_watermark, error_code) = match outcome {
         Ok(log_start_offset) => (log_start_offset, NONE),
         Err(refusal) => (NO_LOW_WATERMARK, refusal.code),
@@ -204,7 +204,10 @@ pub(super) mod tests {
             .boxed()
     }
 
-    pub(in crate::kafka::api) fn as_of(_: i16, response: DeleteRecordsResponse) -> DeleteRecordsResponse {
+    pub(in crate::kafka::api) fn as_of(
+        _: i16,
+        response: DeleteRecordsResponse,
+    ) -> DeleteRecordsResponse {
         response
     }
 

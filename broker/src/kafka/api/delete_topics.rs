@@ -8,15 +8,17 @@ use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::delete_topics::{DeleteTopicError, DeletedTopic, Reply, TopicKey};
+use ottla_proto::metadata::AUDIT_TOPIC;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use super::RequestContext;
 use super::brokers;
-use super::errors::{NONE, Refusal};
+use super::errors::{NONE, Refusal, audit_topic};
+pub(super) use super::throttle::mutations::delete_topics as handle;
 use crate::kafka::services::Services;
 
-pub(super) async fn handle(
+pub(super) async fn apply(
     services: &Services,
     context: &RequestContext,
     request: DeleteTopicsRequest,
@@ -30,6 +32,20 @@ pub(super) async fn handle(
             .map(|name| Ok(TopicKey::Name(name.to_string())))
             .collect(),
     };
+    let audit_id = services
+        .metadata
+        .current()
+        .topic(AUDIT_TOPIC)
+        .map(|topic| topic.id);
+    let unless_managed = |key: TopicKey| match &key {
+        TopicKey::Name(name) if name == AUDIT_TOPIC => Err(refused(&key, audit_topic())),
+        TopicKey::Id(id) if Some(*id) == audit_id => Err(refused(&key, audit_topic())),
+        _ => Ok(key),
+    };
+    let asked: Vec<_> = asked
+        .into_iter()
+        .map(|key| key.and_then(unless_managed))
+        .collect();
     let keys: Vec<_> = asked
         .iter()
         .filter_map(|key| key.as_ref().ok())
@@ -147,18 +163,23 @@ pub(super) mod tests {
                 _ => TopicKey::Name(id.to_string()),
             }),
         ];
-        let deleted = (text(), id(), any::<bool>()).prop_map(|(name, topic_id, late)| {
-            (Ok(DeletedTopic { name, topic_id }), late)
-        });
+        let deleted = (text(), id(), any::<bool>())
+            .prop_map(|(name, topic_id, late)| (Ok(DeletedTopic { name, topic_id }), late));
         let errors = vec![E::UnknownName, E::UnknownId, E::Duplicate, E::Disabled];
-        let result = prop_oneof![deleted, select(errors).prop_map(|error| (Err(error), false))];
+        let result = prop_oneof![
+            deleted,
+            select(errors).prop_map(|error| (Err(error), false))
+        ];
         let wrong = (option::of(str_bytes()), id()).prop_map(|(name, id)| {
             DeleteTopicState::default()
                 .with_name(name.map(TopicName))
                 .with_topic_id(id)
         });
         let wrong = list(wrong).prop_map(move |asked| match version {
-            6.. => asked.into_iter().filter_map(|state| key(state).err()).collect(),
+            6.. => asked
+                .into_iter()
+                .filter_map(|state| key(state).err())
+                .collect(),
             _ => Vec::new(),
         });
         (wrong, list((topic_key, result)))

@@ -22,7 +22,7 @@ pub(super) async fn handle(
 ) -> DescribeClusterResponse {
     let config = services.metadata.config();
     let listener = &*context.peer.listener;
-    let is_controllers = config.listeners.controller_names.iter().any(|n| n == listener);
+    let is_controllers = is_controller_listener(services, context);
     if let Err(refusal) = check(request.endpoint_type, is_controllers) {
         return refused(request.endpoint_type, refusal);
     }
@@ -45,6 +45,15 @@ pub(super) async fn handle(
         told,
         request.include_cluster_authorized_operations,
     )
+}
+
+pub(super) fn is_controller_listener(services: &Services, context: &RequestContext) -> bool {
+    let config = services.metadata.config();
+    config
+        .listeners
+        .controller_names
+        .iter()
+        .any(|name| **name == *context.peer.listener)
 }
 
 fn voter(voter: &QuorumVoter) -> Endpoint {
@@ -77,7 +86,7 @@ fn response(
         })
 }
 
-fn refused(endpoint_type: i8, refusal: Refusal) -> DescribeClusterResponse {
+pub(super) fn refused(endpoint_type: i8, refusal: Refusal) -> DescribeClusterResponse {
     DescribeClusterResponse::default()
         .with_endpoint_type(endpoint_type)
         .with_error_code(refusal.code)
@@ -153,7 +162,9 @@ pub(super) mod tests {
             (3, ResponseError::UnsupportedEndpointType),
         ] {
             assert_eq!(
-                check(endpoint_type, false).err().map(|refusal| refusal.code),
+                check(endpoint_type, false)
+                    .err()
+                    .map(|refusal| refusal.code),
                 Some(error.code())
             );
         }

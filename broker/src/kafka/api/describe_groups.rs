@@ -26,13 +26,20 @@ pub(super) async fn handle(
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     let with_operations = context.version >= 3 && request.include_authorized_operations;
-    let _turn = services.coordinators.turn_to_read(request.groups.len()).await;
+    let _turn = services
+        .coordinators
+        .turn_to_read(request.groups.len())
+        .await;
     context.wait_for_place(services).await;
     let mut space = Space::new(&services.fetch_room, context.version);
     let mut seen = HashSet::new();
     let mut groups = Vec::new();
     // A group that is named twice is answered once.
-    for id in request.groups.into_iter().filter(|id| seen.insert(id.clone())) {
+    for id in request
+        .groups
+        .into_iter()
+        .filter(|id| seen.insert(id.clone()))
+    {
         let command = Command::DescribeGroups(vec![id.to_string()]);
         let answer = services.coordinators.send(&id, command).await;
         let answer = group(context.version, with_operations, id.clone(), answer);
@@ -82,7 +89,7 @@ fn described(version: i16, operations: bool, group: coordinator::DescribedGroup)
     described.with_group_id(GroupId(StrBytes::from_string(group.group_id)))
 }
 
-fn refused(version: i16, id: GroupId, refusal: Refusal) -> DescribedGroup {
+pub(super) fn refused(version: i16, id: GroupId, refusal: Refusal) -> DescribedGroup {
     DescribedGroup::default()
         .with_group_id(id)
         .with_error_code(refusal.code)
@@ -109,7 +116,14 @@ pub(super) mod tests {
     use super::*;
 
     fn found() -> impl Strategy<Value = coordinator::DescribedGroup> {
-        let member = (text(), option::of(text()), text(), text(), payload(), payload());
+        let member = (
+            text(),
+            option::of(text()),
+            text(),
+            text(),
+            payload(),
+            payload(),
+        );
         let member = member.prop_map(
             |(member_id, group_instance_id, client_id, client_host, metadata, assignment)| {
                 DescribedMember {
@@ -152,7 +166,10 @@ pub(super) mod tests {
         mut response: DescribeGroupsResponse,
     ) -> DescribeGroupsResponse {
         if version < 4 {
-            let members = response.groups.iter_mut().flat_map(|group| &mut group.members);
+            let members = response
+                .groups
+                .iter_mut()
+                .flat_map(|group| &mut group.members);
             members.for_each(|member| member.group_instance_id = None);
         }
         response

@@ -73,8 +73,11 @@ async fn producers(
             }
         });
         if active.len() > max_producers {
-            let message = format!("the partition has more than {max_producers} producers, too many for one response");
-            DESCRIBED_PRODUCERS_LIMIT.reached(format_args!("DescribeProducers is refused: {message}"));
+            let message = format!(
+                "the partition has more than {max_producers} producers, too many for one response"
+            );
+            DESCRIBED_PRODUCERS_LIMIT
+                .reached(format_args!("DescribeProducers is refused: {message}"));
             return Err(Refusal::new(ResponseError::PolicyViolation, message));
         }
     }
@@ -92,7 +95,10 @@ fn described(id: i64, producer: &ottla_raft::ProducerState, open: Option<i64>) -
         .with_current_txn_start_offset(open.unwrap_or(-1))
 }
 
-fn partition(index: i32, producers: Result<Vec<ProducerState>, Refusal>) -> PartitionResponse {
+pub(super) fn partition(
+    index: i32,
+    producers: Result<Vec<ProducerState>, Refusal>,
+) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(index);
     match producers {
         Ok(producers) => response

@@ -15,9 +15,12 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_proto::metadata::{Image, Topic, is_internal_topic};
+use ottla_security::acl::Operation::Describe;
+use ottla_security::acl::ResourceType;
 use uuid::Uuid;
 
 use super::RequestContext;
+use super::authorization::Checks;
 use super::brokers::{ClusterView, Placement, TOPIC_OPERATIONS, unknown_topic};
 use super::errors::NONE;
 use super::metadata::wait_for_leader_changes;
@@ -57,7 +60,13 @@ pub(super) async fn handle(
     let start = request
         .cursor
         .map(|cursor| (cursor.topic_name.0, cursor.partition_index as usize));
-    let page = page(&image, names, start, limit as usize);
+    let checks = Checks::new(services, context);
+    let from = start.as_ref().map_or("", |(name, _)| name.as_str());
+    let is_denied =
+        |name: &&StrBytes| name.as_str() >= from && checks.topic(Describe, name).is_err();
+    let denied: BTreeSet<StrBytes> = names.iter().filter(is_denied).cloned().collect();
+    let is_listed = |name: &str| checks.lists(ResourceType::Topic, name);
+    let page = page(&image, names, start, limit as usize, is_listed);
     let topics = page.topics.into_iter().map(|entry| match entry {
         Entry::Found(topic, range) => described(topic, view.placements(topic, range)),
         Entry::Unknown(name) => {
@@ -65,7 +74,11 @@ pub(super) async fn handle(
             refused(name, error)
         }
     });
-    let topics = topics.collect();
+    let error = ResponseError::TopicAuthorizationFailed;
+    let denied = denied
+        .into_iter()
+        .map(|name| refused(name, error).with_is_internal(false));
+    let topics = topics.chain(denied).collect();
     response(topics, page.next)
 }
 
@@ -109,6 +122,7 @@ fn page(
     names: Vec<StrBytes>,
     start: Option<(StrBytes, usize)>,
     limit: usize,
+    is_listed: impl Fn(&str) -> bool,
 ) -> Page<'_> {
     let (from, first_index) = start.unwrap_or_default();
     let first_index = |name: &str| if *name == *from { first_index } else { 0 };
@@ -120,12 +134,13 @@ fn page(
     if names.is_empty() {
         image
             .topics_from(&from)
+            .filter(|topic| is_listed(&topic.name))
             .all(|topic| page.take(&topic.name, Some(topic), first_index(&topic.name)));
     } else {
         let names: BTreeSet<_> = names
             .iter()
             .map(|name| &**name)
-            .filter(|name| *name >= &*from)
+            .filter(|name| *name >= &*from && is_listed(name))
             .collect();
         names.into_iter().all(|name| {
             page.take(
@@ -199,16 +214,16 @@ fn refused(name: StrBytes, error: ResponseError) -> DescribeTopicPartitionsRespo
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::super::responses::{
-        error, id, int32, list, placement, str_bytes, text,
-    };
+    use super::super::responses::{error, id, int32, list, placement, str_bytes, text};
     use super::*;
+    use ottla_proto::metadata::{MetadataRecord, records, restore};
     use proptest::option;
     use proptest::prelude::*;
-    use ottla_proto::metadata::{MetadataRecord, records, restore};
     use std::sync::Arc;
 
-    pub(in crate::kafka::api) fn responses(_: i16) -> BoxedStrategy<DescribeTopicPartitionsResponse> {
+    pub(in crate::kafka::api) fn responses(
+        _: i16,
+    ) -> BoxedStrategy<DescribeTopicPartitionsResponse> {
         let found = (text(), id(), list((int32(), placement())));
         let found = found.prop_map(|(name, id, partitions)| {
             let topic = Topic {
@@ -280,6 +295,7 @@ pub(super) mod tests {
             names,
             start.map(|(name, index)| (fixed(name), index)),
             limit,
+            |_| true,
         );
         let show = |entry: &Entry| match entry {
             Entry::Found(topic, range) => format!("{} {range:?}", topic.name),

@@ -27,7 +27,7 @@ pub(super) async fn handle(
     DescribeTransactionsResponse::default().with_transaction_states(states)
 }
 
-fn refused(id: TransactionalId, code: i16) -> TransactionState {
+pub(super) fn refused(id: TransactionalId, code: i16) -> TransactionState {
     TransactionState::default()
         .with_transactional_id(id)
         .with_error_code(code)

@@ -73,7 +73,10 @@ async fn hand_over(services: &Services, groups: Vec<HandOver>) -> BTreeMap<Group
 }
 
 /// The new leaders tell the controller by themselves.
-async fn wait_until_told(services: &Services, mut handed: Vec<HandOver>) -> Vec<(GroupId, Refusal)> {
+async fn wait_until_told(
+    services: &Services,
+    mut handed: Vec<HandOver>,
+) -> Vec<(GroupId, Refusal)> {
     let mut image = services.metadata.watch();
     let deadline = Instant::now() + Duration::from_millis(ELECTION_TOLD_WAIT_MS);
     loop {
@@ -110,7 +113,7 @@ fn election(election_type: i8) -> Result<Election, Refusal> {
 }
 
 /// What is named twice is elected once.
-fn named(topics: Vec<TopicPartitions>) -> BTreeMap<String, BTreeSet<i32>> {
+pub(super) fn named(topics: Vec<TopicPartitions>) -> BTreeMap<String, BTreeSet<i32>> {
     let mut named: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     for topic in topics {
         let indexes = named.entry(topic.topic.to_string()).or_default();
@@ -120,7 +123,7 @@ fn named(topics: Vec<TopicPartitions>) -> BTreeMap<String, BTreeSet<i32>> {
 }
 
 /// The request as a whole; v0 has no place for that but the partitions.
-fn refused(
+pub(super) fn refused(
     version: i16,
     partitions: Option<BTreeMap<String, BTreeSet<i32>>>,
     refusal: Refusal,
@@ -202,7 +205,10 @@ pub(super) mod tests {
             let told = refused(version, asked(), election(2).unwrap_err());
             assert_eq!(told.error_code, whole);
             let partitions = &told.replica_election_results[0].partition_result;
-            let codes: Vec<_> = partitions.iter().map(|p| (p.partition_id, p.error_code)).collect();
+            let codes: Vec<_> = partitions
+                .iter()
+                .map(|p| (p.partition_id, p.error_code))
+                .collect();
             assert_eq!(codes, [(0, invalid), (3, invalid)]);
         }
     }

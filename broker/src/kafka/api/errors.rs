@@ -41,6 +41,12 @@ pub(super) fn no_authorizer() -> Refusal {
     Refusal::new(ResponseError::SecurityDisabled, message)
 }
 
+/// No request may create, change or delete the topic of the security audit log, not even a super user's.
+pub(super) fn audit_topic() -> Refusal {
+    let message = "The brokers manage this topic. See the settings ottla.security.audit.*";
+    Refusal::new(ResponseError::InvalidRequest, message)
+}
+
 /// An error code with what the client's log will show.
 #[derive(Clone, Debug)]
 pub(super) struct Refusal {

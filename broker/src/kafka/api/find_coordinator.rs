@@ -13,12 +13,12 @@ use super::errors::Refusal;
 use crate::kafka::services::Services;
 use crate::transactions::{DISABLED, DISABLED_MESSAGE};
 
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
+pub(super) const GROUP: i8 = 0;
+pub(super) const TRANSACTION: i8 = 1;
 
 /// A broker's id and its address on the client's listener.
 #[derive(Debug)]
-struct Address {
+pub(super) struct Address {
     node_id: i32,
     host: String,
     port: i32,
@@ -45,7 +45,7 @@ pub(super) async fn handle(
 }
 
 /// Until v3.
-fn only_one(found: Result<Address, Refusal>) -> FindCoordinatorResponse {
+pub(super) fn only_one(found: Result<Address, Refusal>) -> FindCoordinatorResponse {
     match found {
         Ok(address) => FindCoordinatorResponse::default()
             .with_node_id(BrokerId(address.node_id))
@@ -61,7 +61,7 @@ fn only_one(found: Result<Address, Refusal>) -> FindCoordinatorResponse {
 }
 
 /// From v4.
-fn one_of_several(key: StrBytes, found: Result<Address, Refusal>) -> Coordinator {
+pub(super) fn one_of_several(key: StrBytes, found: Result<Address, Refusal>) -> Coordinator {
     let coordinator = Coordinator::default().with_key(key);
     match found {
         Ok(address) => coordinator
@@ -77,6 +77,11 @@ fn one_of_several(key: StrBytes, found: Result<Address, Refusal>) -> Coordinator
     }
 }
 
+pub(super) fn unsupported(key_type: i8) -> Refusal {
+    let message = format!("Coordinators of type {key_type} are not supported.");
+    Refusal::new(ResponseError::InvalidRequest, message)
+}
+
 async fn find(
     services: &Services,
     context: &RequestContext,
@@ -85,16 +90,18 @@ async fn find(
 ) -> Result<Address, Refusal> {
     let node_id = match key_type {
         GROUP => services.coordinators.find(key).await?,
-        TRANSACTION if services.transactions.is_enabled() => services.transactions.find(key).await?,
+        TRANSACTION if services.transactions.is_enabled() => {
+            services.transactions.find(key).await?
+        }
         TRANSACTION => {
             let client = context.client_id.as_deref().unwrap_or_default();
-            tracing::warn!(client, "refused a transactional producer. {DISABLED_MESSAGE}");
+            tracing::warn!(
+                client,
+                "refused a transactional producer. {DISABLED_MESSAGE}"
+            );
             return Err(Refusal::new(DISABLED, DISABLED_MESSAGE));
         }
-        other => {
-            let message = format!("Coordinators of type {other} are not supported.");
-            return Err(Refusal::new(ResponseError::InvalidRequest, message));
-        }
+        other => return Err(unsupported(other)),
     };
     let image = services.metadata.current();
     let broker = image.live_broker(node_id);

@@ -89,7 +89,7 @@ fn accepted(version: i16, joined: Joined) -> JoinGroupResponse {
         .with_members(joined.members.into_iter().map(member).collect())
 }
 
-fn failed(version: i16, code: i16, member_id: String) -> JoinGroupResponse {
+pub(super) fn failed(version: i16, code: i16, member_id: String) -> JoinGroupResponse {
     JoinGroupResponse::default()
         .with_error_code(code)
         .with_generation_id(-1)
@@ -123,26 +123,38 @@ pub(super) mod tests {
             metadata,
         });
         let protocol = (option::of(text()), option::of(text()));
-        let joined = (text(), int32(), protocol, text(), any::<bool>(), list(member));
-        let joined = joined.prop_map(move |(member_id, generation_id, protocol, leader, skip, members)| Joined {
-            member_id,
-            generation_id,
-            protocol_type: protocol.0,
-            protocol_name: protocol.1,
-            leader,
-            // The request says whether the client understands it.
-            skip_assignment: skip && version >= 9,
-            members,
-        });
-        let refused = (group_error(), text())
-            .prop_map(|(error, member_id)| JoinRefused { error, member_id });
+        let joined = (
+            text(),
+            int32(),
+            protocol,
+            text(),
+            any::<bool>(),
+            list(member),
+        );
+        let joined = joined.prop_map(
+            move |(member_id, generation_id, protocol, leader, skip, members)| Joined {
+                member_id,
+                generation_id,
+                protocol_type: protocol.0,
+                protocol_name: protocol.1,
+                leader,
+                // The request says whether the client understands it.
+                skip_assignment: skip && version >= 9,
+                members,
+            },
+        );
+        let refused =
+            (group_error(), text()).prop_map(|(error, member_id)| JoinRefused { error, member_id });
         let outcome = prop_oneof![joined.prop_map(Ok), refused.prop_map(Err)];
         (text(), coordinated(outcome.prop_map(Response::Join)))
             .prop_map(move |(member_id, answer)| response(version, member_id, answer))
             .boxed()
     }
 
-    pub(in crate::kafka::api) fn as_of(version: i16, mut response: JoinGroupResponse) -> JoinGroupResponse {
+    pub(in crate::kafka::api) fn as_of(
+        version: i16,
+        mut response: JoinGroupResponse,
+    ) -> JoinGroupResponse {
         if version < 7 {
             response.protocol_type = None;
             assert!(response.protocol_name.is_some(), "null only from v7");

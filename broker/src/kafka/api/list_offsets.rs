@@ -45,7 +45,8 @@ pub(super) async fn handle(
     context: &RequestContext,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let read_committed = request.isolation_level == READ_COMMITTED && request.replica_id.0 == CONSUMER;
+    let read_committed =
+        request.isolation_level == READ_COMMITTED && request.replica_id.0 == CONSUMER;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let served = services.topics.by_name(&topic.name);
@@ -56,7 +57,9 @@ pub(super) async fn handle(
                 .and_then(|t| t.replica(asked.partition_index).cloned());
             async move {
                 let answer = match replica {
-                    Ok(replica) => find(services, context.version, &replica, &asked, read_committed).await,
+                    Ok(replica) => {
+                        find(services, context.version, &replica, &asked, read_committed).await
+                    }
                     Err(error) => Err(error.into()),
                 };
                 respond(context.version, asked.partition_index, answer)
@@ -72,7 +75,7 @@ pub(super) async fn handle(
     ListOffsetsResponse::default().with_topics(topics)
 }
 
-fn respond(
+pub(super) fn respond(
     version: i16,
     index: i32,
     answer: Result<(Found, i32), Refusal>,
@@ -119,8 +122,12 @@ async fn find(
         LATEST => return Ok((Some((end, -1)), leader_epoch)),
         EARLIEST | EARLIEST_LOCAL => Some((bounds.log_start_offset, -1)),
         LATEST_TIERED => None,
-        MAX_TIMESTAMP => latest_record(services, replica, bounds).await?.filter(is_visible),
-        time if time >= 0 => first_at_or_after(services, replica, bounds, time).await?.filter(is_visible),
+        MAX_TIMESTAMP => latest_record(services, replica, bounds)
+            .await?
+            .filter(is_visible),
+        time if time >= 0 => first_at_or_after(services, replica, bounds, time)
+            .await?
+            .filter(is_visible),
         _ => return Err(ResponseError::UnsupportedVersion.into()),
     };
     let epoch = found.map_or(-1, |(offset, _)| {

@@ -16,13 +16,19 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_proto::ids::{GroupId, NodeId};
-use ottla_proto::limits::{LEADER_CHANGE_POLL_MS, LEADER_CHANGE_WAIT_MS, SMALL_ANSWER_PARTS, TOPIC_CREATION_WAIT_MS};
-use ottla_proto::metadata::{Image, Topic, is_internal_topic};
+use ottla_proto::limits::{
+    LEADER_CHANGE_POLL_MS, LEADER_CHANGE_WAIT_MS, SMALL_ANSWER_PARTS, TOPIC_CREATION_WAIT_MS,
+};
+use ottla_proto::metadata::{AUDIT_TOPIC, Image, Topic, is_internal_topic};
+use ottla_security::acl::Operation::Describe;
+use ottla_security::acl::ResourceType;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::RequestContext;
+use super::authorization::Checks;
 use super::brokers::{self, ClusterView, Endpoint, Placement, unknown_topic};
+use super::changes::Changes;
 use super::errors::{NONE, Refusal};
 use crate::kafka::services::Services;
 
@@ -42,12 +48,13 @@ pub(super) async fn handle(
 ) -> MetadataResponse {
     let version = context.version;
     let asked = asked(version, request.topics);
+    let checks = Checks::new(services, context);
     let mut not_made = HashMap::new();
     if let Some(asked) = asked
         .as_ref()
         .filter(|_| version < 4 || request.allow_auto_topic_creation)
     {
-        not_made = create_missing(services, asked).await;
+        not_made = create_missing(services, context, &checks, asked).await;
     }
     let no_listener = if version < 6 {
         ResponseError::LeaderNotAvailable
@@ -68,12 +75,19 @@ pub(super) async fn handle(
             request.include_topic_authorized_operations,
         )
     };
+    let denied = ResponseError::TopicAuthorizationFailed.code();
     let answer = |asked| match asked {
+        Asked::Name(name) if checks.topic(Describe, &name).is_err() => {
+            refused(Some(name), Uuid::nil(), denied).with_is_internal(false)
+        }
         Asked::Name(name) => match image.topic(&name) {
             Some(topic) => describe(topic),
             None => unknown(&name, not_made.remove(&*name)),
         },
         Asked::Id(id) => match image.topic_by_id(id) {
+            Some(topic) if checks.topic(Describe, &topic.name).is_err() => {
+                refused(None, id, denied)
+            }
             Some(topic) => describe(topic),
             None => refused(None, id, ResponseError::UnknownTopicId.code()),
         },
@@ -88,7 +102,12 @@ pub(super) async fn handle(
     };
     let topics = match asked {
         Some(asked) => asked.into_iter().map(answer).collect(),
-        None => image.topics().map(|topic| describe(topic)).collect(),
+        None => {
+            let listed = image
+                .topics()
+                .filter(|topic| checks.lists(ResourceType::Topic, &topic.name));
+            listed.map(|topic| describe(topic)).collect()
+        }
     };
     let cluster = Cluster {
         id: brokers::cluster_id(&image),
@@ -212,31 +231,46 @@ fn asked(version: i16, topics: Option<Vec<MetadataRequestTopic>>) -> Option<Vec<
     Some(topics.into_iter().filter_map(one).collect())
 }
 
-/// Makes the topics that are asked for by name and aren't there, if the server may, and waits for
+/// Makes the topics that are asked for by name and aren't there, if the server and the principal may, and waits for
 /// them. Answers why some could not be made.
-async fn create_missing(services: &Services, asked: &[Asked]) -> HashMap<String, Refusal> {
+async fn create_missing(
+    services: &Services,
+    context: &RequestContext,
+    checks: &Checks<'_>,
+    asked: &[Asked],
+) -> HashMap<String, Refusal> {
     let config = services.metadata.config();
     if !config.topic_creation.auto_create {
         return HashMap::new();
     }
     let image = services.metadata.current();
-    let missing = |asked: &Asked| match asked {
-        Asked::Name(name) if image.topic(name).is_none() => Some(name.to_string()),
-        _ => None,
-    };
-    let topics: Vec<_> = asked.iter().filter_map(missing).collect();
+    let (mut topics, mut not_made) = (Vec::new(), HashMap::new());
+    for asked in asked {
+        if let Asked::Name(name) = asked
+            && image.topic(name).is_none()
+            && name.as_str() != AUDIT_TOPIC
+            && checks.lists(ResourceType::Topic, name)
+        {
+            match checks.create_topic(name) {
+                Ok(()) => topics.push(name.to_string()),
+                Err(refusal) => drop(not_made.insert(name.to_string(), refusal)),
+            }
+        }
+    }
     if topics.is_empty() {
-        return HashMap::new();
+        return not_made;
     }
     let count = topics.len();
+    let mut changes = Changes::new(services, context);
+    changes.auto_create(&topics);
     let reply = match services.controllers.create_topics(topics).await {
         Ok(reply) => reply,
         Err(error) => {
             tracing::warn!(%error, topics = count, "failed to auto-create topics");
-            return HashMap::new();
+            return not_made;
         }
     };
-    let (mut made, mut not_made) = (Vec::new(), HashMap::new());
+    let mut made = Vec::new();
     let mut first_made = None;
     let image = services.metadata.current();
     for (name, error) in reply {
@@ -253,6 +287,11 @@ async fn create_missing(services: &Services, asked: &[Asked]) -> HashMap<String,
             }
         }
     }
+    changes.auto_created(
+        not_made
+            .iter()
+            .map(|(name, refusal)| (name.clone(), refusal.code)),
+    );
     if let Some(first) = first_made {
         tracing::info!(topics = made.len(), %first, "auto-created topics");
     }

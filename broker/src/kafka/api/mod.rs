@@ -1,21 +1,26 @@
 //! Kafka's APIs. The table below is the one list of what is served: it gives dispatch, the
 //! ApiVersions answer, the version check and the metric labels. API versions and wire error codes
-//! stop at this folder; a handler authorises, calls, and maps.
+//! stop at this folder; a handler calls and maps, and `serve.rs` has the steps around it.
 //!
-//! To serve another API: one file here, one row in the table, a schema in `ottla_wire::guard`.
+//! To serve another API: one file here, one row in the table, a rule in `authorization/`, an entry in `changes/`,
+//! and a schema in `ottla_wire::guard`.
 
+mod authorization;
 mod brokers;
+mod changes;
 mod configs;
 mod errors;
+mod key_stores;
 mod legacy;
 mod newer;
 mod reply;
 mod request;
 #[cfg(test)]
 mod responses;
+mod serve;
+mod throttle;
 mod unsupported;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,15 +29,19 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Decodable;
 use ottla_wire::guard;
 use ottla_wire::newer::is_newer;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 
 use crate::base::counters::RequestCounts;
 use crate::cluster::control_service::ForwardedRequests;
+use crate::controller_client::ForwardedClient;
 use crate::kafka::services::Services;
+use authorization::Permit;
 pub use errors::create_topic_error_code;
 pub use fetch_sessions::FetchSessions;
 pub use reply::Reply;
 pub use request::{Malformed, Peer, RequestContext};
+pub use sasl_handshake::{LoginMessage, LoginRequest};
+use serve::{Origin, Row, is_for_controller, serve};
 
 /// One row of the table.
 pub struct Api {
@@ -87,9 +96,48 @@ impl Pending {
     }
 }
 
+/// The `throttle_time_ms` of an API's response.
+macro_rules! throttle_field {
+    (DescribeQuorum, $response:ident) => {
+        None
+    };
+    (SaslAuthenticate, $response:ident) => {
+        None
+    };
+    (SaslHandshake, $response:ident) => {
+        None
+    };
+    (WriteTxnMarkers, $response:ident) => {
+        None
+    };
+    ($key:ident, $response:ident) => {
+        Some(&mut $response.throttle_time_ms)
+    };
+}
+
+/// Overrides [`Row::check_locally`] for the APIs that have such a check.
+macro_rules! local_check {
+    (AlterConfigs) => { local_check!(@ key_stores::check_replaced); };
+    (IncrementalAlterConfigs) => { local_check!(@ key_stores::check_altered); };
+    ($key:ident) => {};
+    (@ $check:path) => {
+        fn check_locally<'a>(services: &'a Services, request: &'a mut Self) -> Option<BoxFuture<'a, Option<key_stores::Refused<Self::Response>>>> {
+            Some($check(services, request))
+        }
+    };
+}
+
 macro_rules! apis {
     ($($key:ident = $module:ident, $request:ident, $low:literal..=$high:literal;)*) => {
         $(mod $module;)*
+
+        $(impl Row for $request {
+            fn throttle_time_ms(_response: &mut Self::Response) -> Option<&mut i32> {
+                throttle_field!($key, _response)
+            }
+
+            local_check!($key);
+        })*
 
         pub static APIS: [Api; 3 + [$(stringify!($key)),*].len()] = [
             Api { key: ApiKey::Produce, name: "Produce", advertised: (0, 13), served_from: 3, counts: RequestCounts::new() },
@@ -99,14 +147,15 @@ macro_rules! apis {
         ];
 
         /// Decodes and answers every API but Produce, Fetch and ShareFetch, which `start` dispatches.
-        async fn answer(services: &Services, context: &RequestContext, mut body: Bytes) -> Result<Reply, Malformed> {
+        async fn answer(services: &Services, context: &RequestContext, origin: Origin, mut body: Bytes) -> Result<Reply, Malformed> {
             let version = context.version;
             match context.api.key {
                 $(ApiKey::$key => {
                     let request = $request::decode(&mut body, version).map_err(Malformed::decode)?;
                     drop(body);
-                    let response = $module::handle(services, context, request).await;
-                    Reply::encode(context, &response)
+                    let handle = |request| $module::handle(services, context, request);
+                    let response = serve(services, context, origin, request, handle).await;
+                    Reply::encode(context, &response.into_inner())
                 })*
                 key => unreachable!("{key:?} is not in the table"),
             }
@@ -156,6 +205,7 @@ apis! {
     SyncGroup = sync_group, SyncGroupRequest, 0..=5;
     DescribeGroups = describe_groups, DescribeGroupsRequest, 0..=6;
     ListGroups = list_groups, ListGroupsRequest, 0..=5;
+    SaslHandshake = sasl_handshake, SaslHandshakeRequest, 0..=1;
     ApiVersions = api_versions, ApiVersionsRequest, 0..=4;
     CreateTopics = create_topics, CreateTopicsRequest, 2..=7;
     DeleteTopics = delete_topics, DeleteTopicsRequest, 1..=6;
@@ -173,6 +223,7 @@ apis! {
     DescribeConfigs = describe_configs, DescribeConfigsRequest, 1..=4;
     AlterConfigs = alter_configs, AlterConfigsRequest, 0..=2;
     DescribeLogDirs = describe_log_dirs, DescribeLogDirsRequest, 1..=5;
+    SaslAuthenticate = sasl_authenticate, SaslAuthenticateRequest, 0..=2;
     CreatePartitions = create_partitions, CreatePartitionsRequest, 0..=3;
     DeleteGroups = delete_groups, DeleteGroupsRequest, 0..=2;
     IncrementalAlterConfigs = incremental_alter_configs, IncrementalAlterConfigsRequest, 0..=1;
@@ -181,7 +232,9 @@ apis! {
     ListPartitionReassignments = list_partition_reassignments, ListPartitionReassignmentsRequest, 0..=0;
     OffsetDelete = offset_delete, OffsetDeleteRequest, 0..=0;
     DescribeClientQuotas = describe_client_quotas, DescribeClientQuotasRequest, 0..=1;
+    AlterClientQuotas = alter_client_quotas, AlterClientQuotasRequest, 0..=1;
     DescribeUserScramCredentials = describe_user_scram_credentials, DescribeUserScramCredentialsRequest, 0..=0;
+    AlterUserScramCredentials = alter_user_scram_credentials, AlterUserScramCredentialsRequest, 0..=0;
     UpdateFeatures = update_features, UpdateFeaturesRequest, 0..=2;
     DescribeQuorum = describe_quorum, DescribeQuorumRequest, 0..=2;
     DescribeCluster = describe_cluster, DescribeClusterRequest, 0..=2;
@@ -201,35 +254,15 @@ apis! {
     DeleteShareGroupOffsets = share_offsets_delete, DeleteShareGroupOffsetsRequest, 0..=0;
 }
 
-/// What only the active controller decides or knows. Clients may send it to any broker (KIP-590).
-fn is_for_controller(key: ApiKey) -> bool {
-    use ApiKey::*;
-    matches!(
-        key,
-        CreateTopics
-            | DeleteTopics
-            | CreatePartitions
-            | AlterConfigs
-            | IncrementalAlterConfigs
-            | DescribeQuorum
-            | ElectLeaders
-            | AlterPartitionReassignments
-            | ListPartitionReassignments
-            | UnregisterBroker
-            | UpdateFeatures
-    )
-}
-
 impl ForwardedRequests for Services {
     /// Serves only the APIs for which [`is_for_controller`] holds.
     fn handle(
         self: Arc<Self>,
-        address: IpAddr,
-        listener: String,
+        client: ForwardedClient,
         frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
         Box::pin(async move {
-            let response = answer_forwarded(&self, address, &listener, frame).await;
+            let response = answer_forwarded(&self, client, frame).await;
             response.map_err(|error| error.to_string())
         })
     }
@@ -237,14 +270,13 @@ impl ForwardedRequests for Services {
 
 async fn answer_forwarded(
     services: &Arc<Services>,
-    address: IpAddr,
-    listener: &str,
+    client: ForwardedClient,
     frame: Bytes,
 ) -> Result<Bytes, Malformed> {
     let header = guard::header(&frame).map_err(Malformed::guard)?;
     let body = frame.slice(header.size_bytes..);
     let api = APIS.iter().find(|api| api.key as i16 == header.api_key);
-    let api = api.filter(|api| is_for_controller(api.key));
+    let api = api.filter(|api| is_for_controller(api.key as i16));
     let api = api.ok_or(Malformed::NotServed(header.api_key))?;
     let version = header.api_version;
     if !api.serves(version) {
@@ -254,22 +286,9 @@ async fn answer_forwarded(
     let limits = &services.guard_limits;
     guard::check(header.api_key, version, &body, limits).map_err(Malformed::guard)?;
     let (_here, gone) = watch::channel(false);
-    let context = RequestContext {
-        api,
-        version,
-        correlation_id: header.correlation_id,
-        client_id: header.client_id.map(str::to_owned),
-        peer: Arc::new(Peer {
-            address,
-            listener: listener.into(),
-            gone,
-            first_batches: Default::default(),
-            sequence_gaps: Default::default(),
-            share_sessions: Default::default(),
-        }),
-        place: OnceCell::new(),
-    };
-    let reply = answer(services, &context, body).await?;
+    let peer = Peer::new(client.address, client.listener, client.principal, gone);
+    let context = RequestContext::new(api, &header, Arc::new(peer));
+    let reply = answer(services, &context, Origin::Forwarded, body).await?;
     Ok(reply.segments.concat().into())
 }
 
@@ -284,14 +303,7 @@ pub async fn start(
     let api = served_api(peer, &frame)?;
     let header = guard::header(&frame).map_err(Malformed::guard)?;
     let body = frame.slice(header.size_bytes..);
-    let context = RequestContext {
-        api,
-        version: header.api_version,
-        correlation_id: header.correlation_id,
-        client_id: header.client_id.map(str::to_owned),
-        peer: peer.clone(),
-        place: OnceCell::new(),
-    };
+    let context = RequestContext::new(api, &header, peer.clone());
     if !api.advertises(context.version) {
         return api_versions::unsupported(context);
     }
@@ -305,7 +317,8 @@ pub async fn start(
     }
     if api.key == ApiKey::ShareFetch {
         let (request, options) = share_fetch::decode(services, context.version, body)?;
-        let answer = share_fetch::handle(services.clone(), context, request, options);
+        let permit = Permit::new(services, &context, &request);
+        let answer = share_fetch::handle(services.clone(), context, request, options, permit);
         return Ok(Pending::holding(api, answer));
     }
     if is_newer(header.api_key, header.api_version) {
@@ -322,11 +335,13 @@ pub async fn start(
     match api.key {
         ApiKey::Produce => {
             let request = decode::<ProduceRequest>(body, context.version)?;
-            Ok(produce::start(services, context, request, frame.len()).await)
+            let permit = Permit::new(services, &context, &request);
+            Ok(produce::start(services, context, request, frame.len(), permit).await)
         }
         ApiKey::Fetch => {
             let request = decode::<FetchRequest>(body, context.version)?;
-            let answer = fetch::handle(services.clone(), context, request);
+            let permit = Permit::new(services, &context, &request);
+            let answer = fetch::handle(services.clone(), context, request, permit);
             Ok(Pending::holding(api, answer))
         }
         _ => {
@@ -353,25 +368,12 @@ async fn answer_in_room(
     frame: Bytes,
     body: Bytes,
 ) -> Result<Reply, Malformed> {
-    if is_for_controller(context.api.key) && !services.metadata.is_leader() {
-        let peer = &context.peer;
-        let forwarded =
-            services
-                .controllers
-                .forward(frame, &peer.listener, peer.address.to_string());
-        match forwarded.await {
-            Ok(frame) => return Ok(Reply::segments(vec![frame], None)),
-            // The handler says it in the request's own words: NOT_CONTROLLER.
-            Err(error) => {
-                tracing::warn!(api = context.api.name, %error, "failed to forward a request to the controller")
-            }
-        }
-    } else {
-        drop(frame);
-    }
+    drop(frame);
     let mut reply = match is_newer(context.api.key as i16, context.version) {
-        true => newer::answer(&services, &mut context, body).await?,
-        false => answer(&services, &context, body).await?,
+        true => newer::answer(&services, &mut context, body)
+            .await?
+            .into_inner()?,
+        false => answer(&services, &context, Origin::Client, body).await?,
     };
     let waits = context.place.initialized();
     reply.charge(&services.fetch_room, waits).await?;

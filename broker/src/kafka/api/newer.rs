@@ -22,10 +22,14 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::balance::is_cordoned;
 use ottla_proto::metadata::Image;
+use ottla_security::acl::{Operation, ResourceType};
 use ottla_wire::newer::{self, Request};
 use ottla_wire::share;
 use uuid::Uuid;
 
+use super::serve::Origin::Client;
+use super::serve::{Served, serve};
+use super::share_offsets_describe::Lags;
 use super::{
     Malformed, Reply, RequestContext, describe_log_dirs, list_offsets, offset_commit, offset_fetch,
     share_acknowledge, share_offsets_describe, write_txn_markers,
@@ -36,59 +40,94 @@ use crate::kafka::services::Services;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
+/// Returns a [`Served`], so that no version can bypass its API's authorization rule.
 pub(super) async fn answer(
     services: &Services,
     context: &mut RequestContext,
     body: Bytes,
-) -> Result<Reply, Malformed> {
+) -> Result<Served<Result<Reply, Malformed>>, Malformed> {
     let (key, version) = (context.api.key as i16, context.version);
     let request = newer::decode(key, version, body, &services.guard_limits);
     let request = request.map_err(Malformed::guard)?;
     context.version = version - 1;
     let context = &*context;
-    match request {
+    let correlation_id = context.correlation_id;
+    Ok(match request {
         Request::ListOffsets(request) => {
-            let response = list_offsets::handle(services, context, without_uploads(request)).await;
-            Reply::encode(context, &response)
+            let handle = |request| list_offsets::handle(services, context, request);
+            let served = serve(services, context, Client, without_uploads(request), handle).await;
+            served.map(|response| Reply::encode(context, &response))
         }
         Request::OffsetCommit { request, topic_ids } => {
-            let response = commit_offsets(services, context, request, topic_ids).await;
-            Reply::encode_as(context, &response, version)
+            let served = commit_offsets(services, context, request, topic_ids).await;
+            served.map(|response| Reply::encode_as(context, &response, version))
         }
         Request::OffsetFetch(request) => {
-            let response = fetch_offsets(services, context, request).await;
-            Reply::encode_as(context, &response, version)
+            let served = fetch_offsets(services, context, request).await;
+            served.map(|response| Reply::encode_as(context, &response, version))
         }
         Request::WriteTxnMarkers {
             request,
             transaction_versions,
         } => {
-            let response = write_txn_markers::write(services, request, &transaction_versions).await;
-            Reply::encode(context, &response)
+            let handle =
+                |request| write_txn_markers::write(services, request, &transaction_versions);
+            let served = serve(services, context, Client, request, handle).await;
+            served.map(|response| Reply::encode(context, &response))
         }
         Request::ShareFetch(..) => unreachable!("ShareFetch decodes its own requests"),
         Request::ShareAcknowledge { request, renews } => {
-            let (response, lock_ms) =
-                share_acknowledge::answer(services, context, request, renews).await;
-            let frame = share::acknowledge_response(context.correlation_id, &response, lock_ms);
-            Ok(Reply::segments(frame, None))
+            let mut lock_ms = 0;
+            let served = serve(services, context, Client, request, |request| {
+                keep(
+                    share_acknowledge::answer(services, context, request, renews),
+                    &mut lock_ms,
+                )
+            });
+            let served = served.await;
+            served.map(|response| {
+                let frame = share::acknowledge_response(correlation_id, &response, lock_ms);
+                Ok(Reply::segments(frame, None))
+            })
         }
         Request::DescribeShareGroupOffsets(request) => {
-            let (response, lags) = share_offsets_describe::answer(services, context, request).await;
-            let frame = share::describe_offsets_response(context.correlation_id, &response, lags);
-            Ok(Reply::segments(frame, None))
+            let mut lags = Lags::default();
+            let served = serve(services, context, Client, request, |request| {
+                keep(
+                    share_offsets_describe::answer(services, context, request),
+                    &mut lags,
+                )
+            });
+            let served = served.await;
+            served.map(|response| {
+                let frame = share::describe_offsets_response(
+                    correlation_id,
+                    &response,
+                    lags.in_order(&response),
+                );
+                Ok(Reply::segments(frame, None))
+            })
         }
         Request::DescribeLogDirs(request) => {
-            let response = describe_log_dirs::handle(services, context, request).await;
+            let handle = |request| describe_log_dirs::handle(services, context, request);
+            let served = serve(services, context, Client, request, handle).await;
             let cordoned = is_cordoned(&services.metadata.current(), services.metadata.node_id());
-            let frame =
-                newer::describe_log_dirs_response(context.correlation_id, &response, cordoned);
-            Ok(Reply::segments(
-                vec![frame.map_err(Malformed::Encode)?],
-                None,
-            ))
+            served.map(|response| {
+                let frame = newer::describe_log_dirs_response(correlation_id, &response, cordoned);
+                Ok(Reply::segments(
+                    vec![frame.map_err(Malformed::Encode)?],
+                    None,
+                ))
+            })
         }
-    }
+    })
+}
+
+/// Returns a handler's response, and stores the fields that only the newer version has.
+async fn keep<R, T>(answer: impl Future<Output = (R, T)>, fields: &mut T) -> R {
+    let response;
+    (response, *fields) = answer.await;
+    response
 }
 
 /// Without tiered storage no offset is pending upload, and the response is the same as for the latest tiered offset.
@@ -116,8 +155,17 @@ async fn commit_offsets(
     context: &RequestContext,
     mut request: OffsetCommitRequest,
     topic_ids: Vec<Uuid>,
-) -> OffsetCommitResponse {
+) -> Served<OffsetCommitResponse> {
     let image = services.metadata.current();
+    // A denial of the group applies to every topic, known or not.
+    let error =
+        match context
+            .access(services)
+            .sees(Operation::Read, ResourceType::Group, &request.group_id)
+        {
+            true => ResponseError::UnknownTopicId,
+            false => ResponseError::GroupAuthorizationFailed,
+        };
     let mut unknown = Vec::new();
     for (topic, id) in std::mem::take(&mut request.topics)
         .into_iter()
@@ -125,22 +173,30 @@ async fn commit_offsets(
     {
         match name_of(&image, id) {
             Some(name) => request.topics.push(topic.with_name(name)),
-            None => unknown.push(not_committed(&topic, id)),
+            None => unknown.push(not_committed(&topic, id, error)),
         }
     }
-    let mut response = offset_commit::handle(services, context, request).await;
-    response
-        .topics
-        .retain_mut(|t| set_id(&image, &t.name, &mut t.topic_id));
-    response.topics.append(&mut unknown);
-    response
+    let handle = |request| offset_commit::handle(services, context, request);
+    serve(services, context, Client, request, handle)
+        .await
+        .map(|mut response| {
+            response
+                .topics
+                .retain_mut(|t| set_id(&image, &t.name, &mut t.topic_id));
+            response.topics.append(&mut unknown);
+            response
+        })
 }
 
-fn not_committed(topic: &OffsetCommitRequestTopic, id: Uuid) -> OffsetCommitResponseTopic {
+fn not_committed(
+    topic: &OffsetCommitRequestTopic,
+    id: Uuid,
+    error: ResponseError,
+) -> OffsetCommitResponseTopic {
     let partitions = topic.partitions.iter().map(|partition| {
         OffsetCommitResponsePartition::default()
             .with_partition_index(partition.partition_index)
-            .with_error_code(ResponseError::UnknownTopicId.code())
+            .with_error_code(error.code())
     });
     OffsetCommitResponseTopic::default()
         .with_topic_id(id)
@@ -151,7 +207,7 @@ async fn fetch_offsets(
     services: &Services,
     context: &RequestContext,
     mut request: OffsetFetchRequest,
-) -> OffsetFetchResponse {
+) -> Served<OffsetFetchResponse> {
     let image = services.metadata.current();
     let mut unknown = HashMap::new();
     for group in &mut request.groups {
@@ -171,16 +227,20 @@ async fn fetch_offsets(
         // The handler responds only to the first mention of a group.
         unknown.entry(group.group_id.clone()).or_insert(missing);
     }
-    let mut response = offset_fetch::handle(services, context, request).await;
-    for group in response.groups.iter_mut().filter(|g| g.error_code == 0) {
-        group
-            .topics
-            .retain_mut(|t| set_id(&image, &t.name, &mut t.topic_id));
-        group
-            .topics
-            .extend(unknown.remove(&group.group_id).unwrap_or_default());
-    }
-    response
+    let handle = |request| offset_fetch::handle(services, context, request);
+    serve(services, context, Client, request, handle)
+        .await
+        .map(|mut response| {
+            for group in response.groups.iter_mut().filter(|g| g.error_code == 0) {
+                group
+                    .topics
+                    .retain_mut(|t| set_id(&image, &t.name, &mut t.topic_id));
+                group
+                    .topics
+                    .extend(unknown.remove(&group.group_id).unwrap_or_default());
+            }
+            response
+        })
 }
 
 fn not_fetched(topic: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {

@@ -128,7 +128,7 @@ fn topic(topic: &OffsetCommitRequestTopic, count: i32) -> CommitTopic {
     }
 }
 
-fn named(
+pub(super) fn named(
     name: TopicName,
     partitions: Vec<OffsetCommitResponsePartition>,
 ) -> OffsetCommitResponseTopic {
@@ -137,7 +137,7 @@ fn named(
         .with_partitions(partitions)
 }
 
-fn partition(index: i32, code: i16) -> OffsetCommitResponsePartition {
+pub(super) fn partition(index: i32, code: i16) -> OffsetCommitResponsePartition {
     OffsetCommitResponsePartition::default()
         .with_partition_index(index)
         .with_error_code(code)

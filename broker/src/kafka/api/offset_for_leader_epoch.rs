@@ -31,7 +31,7 @@ pub(super) async fn handle(
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
-fn answer(partition: i32, end: Result<(i32, i64), Refusal>) -> EpochEndOffset {
+pub(super) fn answer(partition: i32, end: Result<(i32, i64), Refusal>) -> EpochEndOffset {
     let answer = EpochEndOffset::default().with_partition(partition);
     match end {
         Ok((epoch, offset)) => answer.with_leader_epoch(epoch).with_end_offset(offset),

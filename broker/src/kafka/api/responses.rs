@@ -33,14 +33,9 @@ const CORRELATION_ID: i32 = 0x0102_0304;
 const STRING_BYTES: usize = i16::MAX as usize;
 
 pub(super) fn context(api: &'static Api, version: i16) -> RequestContext {
-    let peer = Peer {
-        address: [127, 0, 0, 1].into(),
-        listener: "PLAINTEXT".into(),
-        gone: tokio::sync::watch::channel(false).1,
-        first_batches: Default::default(),
-        sequence_gaps: Default::default(),
-        share_sessions: Default::default(),
-    };
+    let gone = tokio::sync::watch::channel(false).1;
+    let anonymous = ottla_security::Principal::anonymous();
+    let peer = Peer::new([127, 0, 0, 1].into(), "PLAINTEXT".into(), anonymous, gone);
     RequestContext {
         api,
         version,

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::share_acknowledge_response::{LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse};
+use kafka_protocol::messages::share_acknowledge_response::{
+    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
+};
 use kafka_protocol::messages::{GroupId, ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::Partition;
@@ -17,6 +19,7 @@ use uuid::Uuid;
 use super::RequestContext;
 use super::errors::{NONE, Refusal};
 use super::fetch_leader::{LeaderHint, leader_hint};
+use super::share_fetch::member_key;
 use super::share_group_heartbeat::check_enabled;
 use crate::kafka::services::Services;
 use crate::partitions::topics::Replica;
@@ -37,7 +40,9 @@ macro_rules! acknowledgements {
                     last_offset: batch.last_offset,
                     types: &batch.acknowledge_types,
                 });
-                all.entry((topic.topic_id, partition.partition_index)).or_default().extend(batches);
+                all.entry((topic.topic_id, partition.partition_index))
+                    .or_default()
+                    .extend(batches);
             }
         }
         all
@@ -45,20 +50,37 @@ macro_rules! acknowledgements {
 }
 pub(super) use acknowledgements;
 
-pub(super) async fn handle(services: &Services, context: &RequestContext, request: ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {
+pub(super) async fn handle(
+    services: &Services,
+    context: &RequestContext,
+    request: ShareAcknowledgeRequest,
+) -> ShareAcknowledgeResponse {
     answer(services, context, request, false).await.0
 }
 
 /// Also returns the lock duration. `renews` is the request's `IsRenewAck`.
-pub(super) async fn answer(services: &Services, context: &RequestContext, request: ShareAcknowledgeRequest, renews: bool) -> (ShareAcknowledgeResponse, i32) {
+pub(super) async fn answer(
+    services: &Services,
+    context: &RequestContext,
+    request: ShareAcknowledgeRequest,
+    renews: bool,
+) -> (ShareAcknowledgeResponse, i32) {
     let (shares, epoch) = (&services.share_groups, request.share_session_epoch);
     let ids = identify(services, &request.group_id, &request.member_id);
-    let session = match ids.and_then(|(group_id, member_id)| Ok(shares.resume_session(group_id, member_id, epoch)?)) {
+    let session = match ids.and_then(|(group_id, member_id)| {
+        Ok(shares.resume_session(group_id, &member_key(services, context, member_id), epoch)?)
+    }) {
         Ok(session) => session,
         Err(refusal) => return (refused(refusal), 0),
     };
     let settings = shares.settings(&session.group_id);
-    let durable = apply(services, &session, &shares.rules(&settings), acknowledgements!(request), renews);
+    let durable = apply(
+        services,
+        &session,
+        &shares.rules(&settings),
+        acknowledgements!(request),
+        renews,
+    );
     if epoch == FINAL_EPOCH {
         session.close();
     }
@@ -68,7 +90,9 @@ pub(super) async fn answer(services: &Services, context: &RequestContext, reques
         let code = refusal.as_ref().map_or(NONE, |refusal| refusal.code);
         context.api.counts.outcome(code);
         let (leader_id, leader_epoch) = hints.leader(partition, code);
-        let leader = LeaderIdAndEpoch::default().with_leader_id(leader_id).with_leader_epoch(leader_epoch);
+        let leader = LeaderIdAndEpoch::default()
+            .with_leader_id(leader_id)
+            .with_leader_epoch(leader_epoch);
         let data = PartitionData::default()
             .with_partition_index(partition.1)
             .with_error_code(code)
@@ -77,15 +101,27 @@ pub(super) async fn answer(services: &Services, context: &RequestContext, reques
         (partition.0, data)
     });
     let topics = by_topic(partitions);
-    (response(topics, hints.leaders.into_values()), settings.lock_duration_ms)
+    (
+        response(topics, hints.leaders.into_values()),
+        settings.lock_duration_ms,
+    )
 }
 
 fn refused(refusal: Refusal) -> ShareAcknowledgeResponse {
-    ShareAcknowledgeResponse::default().with_error_code(refusal.code).with_error_message(refusal.text())
+    ShareAcknowledgeResponse::default()
+        .with_error_code(refusal.code)
+        .with_error_message(refusal.text())
 }
 
-fn response(topics: Vec<(Uuid, Vec<PartitionData>)>, leaders: impl Iterator<Item = LeaderHint>) -> ShareAcknowledgeResponse {
-    let topic = |(id, partitions)| ShareAcknowledgeTopicResponse::default().with_topic_id(id).with_partitions(partitions);
+fn response(
+    topics: Vec<(Uuid, Vec<PartitionData>)>,
+    leaders: impl Iterator<Item = LeaderHint>,
+) -> ShareAcknowledgeResponse {
+    let topic = |(id, partitions)| {
+        ShareAcknowledgeTopicResponse::default()
+            .with_topic_id(id)
+            .with_partitions(partitions)
+    };
     let endpoint = |leader: LeaderHint| {
         NodeEndpoint::default()
             .with_node_id(leader.leader_id.into())
@@ -99,18 +135,27 @@ fn response(topics: Vec<(Uuid, Vec<PartitionData>)>, leaders: impl Iterator<Item
 }
 
 /// The group id and the member id of a request, if share groups are enabled.
-pub(super) fn identify<'a>(services: &Services, group_id: &'a Option<GroupId>, member_id: &'a Option<StrBytes>) -> Result<(&'a str, &'a str), Refusal> {
+pub(super) fn identify<'a>(
+    services: &Services,
+    group_id: &'a Option<GroupId>,
+    member_id: &'a Option<StrBytes>,
+) -> Result<(&'a str, &'a str), Refusal> {
     check_enabled(services)?;
     let invalid = |message: &str| Refusal::new(ResponseError::InvalidRequest, message);
     let group_id = group_id.as_ref().filter(|id| id.len() <= i16::MAX as usize);
     let group_id = group_id.ok_or_else(|| invalid("The group id is invalid."))?;
-    let member_id = member_id.as_ref().filter(|id| (1..=SHARE_MEMBER_ID_BYTES).contains(&id.len()));
+    let member_id = member_id
+        .as_ref()
+        .filter(|id| (1..=SHARE_MEMBER_ID_BYTES).contains(&id.len()));
     let member_id = member_id.ok_or_else(|| invalid("The member id is invalid."))?;
     Ok((group_id.as_str(), member_id.as_str()))
 }
 
 /// A partition that this broker leads, with its leader epoch.
-pub(super) fn led(services: &Services, (topic_id, index): Partition) -> Result<(Replica, i32), Refusal> {
+pub(super) fn led(
+    services: &Services,
+    (topic_id, index): Partition,
+) -> Result<(Replica, i32), Refusal> {
     let topic = services.topics.by_id(topic_id)?;
     let replica = topic.replica(index)?;
     Ok((replica.clone(), replica.lead(-1)?))
@@ -132,9 +177,15 @@ pub(super) fn apply(
             if batches.is_empty() {
                 return Ok(None);
             }
-            let shared = services.share_groups.partition(&session.group_id, partition);
+            let shared = services
+                .share_groups
+                .partition(&session.group_id, partition);
             let shared = shared.filter(|shared| shared.serves(&replica, leader_epoch));
-            let durable = shared.ok_or(AcknowledgeError::NotLocked)?.acknowledge(&session.member_id, rules, &batches)?;
+            let durable = shared.ok_or(AcknowledgeError::NotLocked)?.acknowledge(
+                &session.member_id,
+                rules,
+                &batches,
+            )?;
             Ok::<_, Refusal>(Some(durable))
         };
         applied.push((partition, apply()));
@@ -145,7 +196,10 @@ pub(super) fn apply(
             let result = match applied {
                 // Clients do not retry after this error, and expect that the records may be delivered again.
                 Ok(Some(durable)) => durable.await.then_some(()).ok_or_else(|| {
-                    Refusal::new(ResponseError::NotLeaderOrFollower, "The acknowledgements may not have been stored.")
+                    Refusal::new(
+                        ResponseError::NotLeaderOrFollower,
+                        "The acknowledgements may not have been stored.",
+                    )
                 }),
                 other => other.map(drop),
             };
@@ -173,7 +227,11 @@ pub(super) struct Hints<'a> {
 
 impl<'a> Hints<'a> {
     pub fn new(services: &'a Services, context: &'a RequestContext) -> Hints<'a> {
-        Hints { services, listener: &context.peer.listener, leaders: BTreeMap::new() }
+        Hints {
+            services,
+            listener: &context.peer.listener,
+            leaders: BTreeMap::new(),
+        }
     }
 
     /// The id and epoch of the leader to which this error sends the client, or -1 for both.
@@ -202,17 +260,29 @@ pub(super) mod tests {
     }
 
     pub(in crate::kafka::api) fn hint((number, host): (i32, String)) -> LeaderHint {
-        LeaderHint { leader_id: number, leader_epoch: number, rack: Some(host.clone()), host, port: number }
+        LeaderHint {
+            leader_id: number,
+            leader_epoch: number,
+            rack: Some(host.clone()),
+            host,
+            port: number,
+        }
     }
 
     pub(in crate::kafka::api) fn responses(_: i16) -> BoxedStrategy<ShareAcknowledgeResponse> {
         let partition = int16().prop_map(|code| PartitionData::default().with_error_code(code));
         let parts = outcome((list((id(), list(partition))), list(leader())));
-        let build = |(topics, leaders): (_, Vec<_>)| response(topics, leaders.into_iter().map(hint));
-        parts.prop_map(move |parts| parts.map_or_else(refused, build)).boxed()
+        let build =
+            |(topics, leaders): (_, Vec<_>)| response(topics, leaders.into_iter().map(hint));
+        parts
+            .prop_map(move |parts| parts.map_or_else(refused, build))
+            .boxed()
     }
 
-    pub(in crate::kafka::api) fn as_of(_: i16, response: ShareAcknowledgeResponse) -> ShareAcknowledgeResponse {
+    pub(in crate::kafka::api) fn as_of(
+        _: i16,
+        response: ShareAcknowledgeResponse,
+    ) -> ShareAcknowledgeResponse {
         response
     }
 }

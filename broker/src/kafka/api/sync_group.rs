@@ -18,13 +18,20 @@ pub(super) async fn handle(
     context: &RequestContext,
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
-    let unnamed = request.protocol_type.is_none() || request.protocol_name.is_none();
-    if context.version >= 5 && unnamed {
-        return failed(ResponseError::InconsistentGroupProtocol.into());
+    if let Err(refusal) = check_protocol(context.version, &request) {
+        return failed(refusal);
     }
     let group_id = request.group_id.to_string();
     let command = Command::SyncGroup(sync(request));
     response(services.coordinators.send(&group_id, command).await)
+}
+
+pub(super) fn check_protocol(version: i16, request: &SyncGroupRequest) -> Result<(), Refusal> {
+    let unnamed = request.protocol_type.is_none() || request.protocol_name.is_none();
+    match version >= 5 && unnamed {
+        true => Err(ResponseError::InconsistentGroupProtocol.into()),
+        false => Ok(()),
+    }
 }
 
 fn response(answer: Result<Response, CoordinatorError>) -> SyncGroupResponse {
@@ -57,7 +64,7 @@ fn sync(request: SyncGroupRequest) -> SyncGroup {
     }
 }
 
-fn failed(refusal: Refusal) -> SyncGroupResponse {
+pub(super) fn failed(refusal: Refusal) -> SyncGroupResponse {
     SyncGroupResponse::default().with_error_code(refusal.code)
 }
 

@@ -9,6 +9,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_proto::metadata::AUDIT_TOPIC;
 
 use super::RequestContext;
 use crate::kafka::services::Services;
@@ -64,8 +65,9 @@ async fn write_once(services: &Services, marker: Marker, targets: &[Target]) -> 
 
 fn targets(services: &Services, topics: &[WritableTxnMarkerTopic]) -> Vec<Target> {
     let of_topic = |topic: &WritableTxnMarkerTopic| {
-        // No topic has the nil id.
-        let served = services.topics.by_name(&topic.name);
+        // No topic has the nil id. The audit log has no transactions, and takes no markers.
+        let served = services.topics.by_name(&topic.name).ok();
+        let served = served.filter(|_| topic.name.as_str() != AUDIT_TOPIC);
         let topic_id = served.map(|served| served.topic.id).unwrap_or_default();
         let target = |index: &i32| Target {
             topic_id,
@@ -77,7 +79,10 @@ fn targets(services: &Services, topics: &[WritableTxnMarkerTopic]) -> Vec<Target
     topics.iter().flat_map(of_topic).collect()
 }
 
-fn result(asked: WritableTxnMarker, codes: impl IntoIterator<Item = i16>) -> WritableTxnMarkerResult {
+pub(super) fn result(
+    asked: WritableTxnMarker,
+    codes: impl IntoIterator<Item = i16>,
+) -> WritableTxnMarkerResult {
     let mut codes = codes.into_iter();
     let partition = |(index, code)| {
         WritableTxnMarkerPartitionResult::default()
@@ -117,7 +122,10 @@ pub(super) mod tests {
             .boxed()
     }
 
-    pub(in crate::kafka::api) fn as_of(_: i16, response: WriteTxnMarkersResponse) -> WriteTxnMarkersResponse {
+    pub(in crate::kafka::api) fn as_of(
+        _: i16,
+        response: WriteTxnMarkersResponse,
+    ) -> WriteTxnMarkersResponse {
         response
     }
 }

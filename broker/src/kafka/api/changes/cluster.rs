@@ -1,0 +1,127 @@
+//! Changes of configs, features and brokers.
+
+use kafka_protocol::messages::*;
+use kafka_protocol::protocol::StrBytes;
+use ottla_proto::config::{AlterOp, definitions};
+use ottla_proto::metadata::Image;
+use ottla_security::acl::CLUSTER_NAME;
+
+use super::{Audited, BROKER, CLUSTER, Change, GROUP, TOPIC, list, set_codes};
+use crate::kafka::api::configs;
+use crate::kafka::api::errors::NONE;
+
+/// One alteration of a config. The value of an unknown key is hidden too: it may be a misspelled password key.
+pub(super) fn setting(kind: i8, operation: i8, key: &str, value: &Option<StrBytes>) -> String {
+    let definition = match kind {
+        configs::TOPIC => definitions::topic::find(key),
+        configs::GROUP => definitions::group::find(key),
+        _ => definitions::broker::find_with_prefix(key),
+    };
+    let value = match definition.is_some_and(|definition| !definition.is_sensitive()) {
+        true => value.as_deref().unwrap_or_default(),
+        false => "[hidden]",
+    };
+    match operation {
+        _ if operation == AlterOp::Delete as i8 => format!("delete {key}"),
+        _ if operation == AlterOp::Append as i8 => format!("append {key}={value}"),
+        _ if operation == AlterOp::Subtract as i8 => format!("subtract {key}={value}"),
+        _ => format!("set {key}={value}"),
+    }
+}
+
+fn key(kind: i8, name: &str) -> StrBytes {
+    format!("{kind} {name}").into()
+}
+
+fn of_configs(kind: i8, name: &StrBytes, detail: String) -> Change {
+    let change = match kind {
+        configs::TOPIC => Change::new(TOPIC, name, detail),
+        configs::GROUP => Change::new(GROUP, name, detail),
+        configs::BROKER | configs::BROKER_LOGGER if !name.is_empty() => {
+            Change::new(BROKER, name, detail)
+        }
+        _ => Change::new(CLUSTER, &CLUSTER_NAME.into(), detail),
+    };
+    change.keyed(key(kind, name))
+}
+
+impl Audited for AlterConfigsRequest {
+    fn changes(&self, _: &Image) -> Vec<Change> {
+        let resources = self.resources.iter().filter(|_| !self.validate_only);
+        let changes = resources.map(|resource| {
+            let kind = resource.resource_type;
+            let set = resource
+                .configs
+                .iter()
+                .map(|c| setting(kind, AlterOp::Set as i8, &c.name, &c.value));
+            of_configs(
+                kind,
+                &resource.resource_name,
+                list(set.chain(["delete all others".to_owned()])),
+            )
+        });
+        changes.collect()
+    }
+
+    fn outcomes(changes: &mut Vec<Change>, response: &AlterConfigsResponse) {
+        let results = response.responses.iter();
+        set_codes(
+            changes,
+            NONE,
+            results.map(|r| (key(r.resource_type, &r.resource_name), r.error_code)),
+        );
+    }
+}
+
+impl Audited for IncrementalAlterConfigsRequest {
+    fn changes(&self, _: &Image) -> Vec<Change> {
+        let resources = self.resources.iter().filter(|_| !self.validate_only);
+        let changes = resources.map(|resource| {
+            let kind = resource.resource_type;
+            let altered = resource
+                .configs
+                .iter()
+                .map(|c| setting(kind, c.config_operation, &c.name, &c.value));
+            of_configs(kind, &resource.resource_name, list(altered))
+        });
+        changes.collect()
+    }
+
+    fn outcomes(changes: &mut Vec<Change>, response: &IncrementalAlterConfigsResponse) {
+        let results = response.responses.iter();
+        set_codes(
+            changes,
+            NONE,
+            results.map(|r| (key(r.resource_type, &r.resource_name), r.error_code)),
+        );
+    }
+}
+
+impl Audited for UpdateFeaturesRequest {
+    fn changes(&self, _: &Image) -> Vec<Change> {
+        let updates = self.feature_updates.iter().filter(|_| !self.validate_only);
+        let details =
+            updates.map(|update| format!("set {}={}", &*update.feature, update.max_version_level));
+        details
+            .map(|detail| Change::new(CLUSTER, &CLUSTER_NAME.into(), detail))
+            .collect()
+    }
+
+    fn outcomes(changes: &mut Vec<Change>, response: &UpdateFeaturesResponse) {
+        set_codes(changes, response.error_code, []);
+    }
+}
+
+impl Audited for UnregisterBrokerRequest {
+    fn changes(&self, _: &Image) -> Vec<Change> {
+        vec![Change::new(
+            BROKER,
+            &self.broker_id.0.to_string().into(),
+            String::new(),
+        )]
+    }
+
+    fn outcomes(changes: &mut Vec<Change>, response: &UnregisterBrokerResponse) {
+        set_codes(changes, response.error_code, []);
+    }
+}
