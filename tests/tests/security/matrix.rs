@@ -56,7 +56,7 @@ async fn matrix(server: &Server) -> Vec<(Probe, Vec<i16>)> {
     let mut matrix: Vec<_> = probes().into_iter().map(|p| (p, Vec::new())).collect();
     for api in advertised.api_keys {
         let first = FIRST_SERVED.iter().find(|(k, _)| *k as i16 == api.api_key);
-        for version in first.map_or(api.min_version, |(_, v)| *v)..=api.max_version {
+        for version in api.min_version.max(first.map_or(0, |(_, v)| *v))..=api.max_version {
             let mut is_probed = false;
             for (probe, versions) in &mut matrix {
                 if probe.api as i16 == api.api_key && probe.versions.contains(&version) {

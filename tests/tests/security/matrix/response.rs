@@ -38,12 +38,19 @@ impl Response {
     /// found, by their bytes.
     pub fn errors(&self) -> BTreeSet<i16> {
         let Some(decoded) = &self.decoded else {
-            let is_there = |code: &i16| contains(&self.body, &code.to_be_bytes());
+            let is_there = |code: &i16| (0..self.body.len()).any(|at| self.has_code_at(at, *code));
             return AUTHORIZATION_ERRORS.into_iter().filter(is_there).collect();
         };
         let fields = decoded.split("error_code: ").skip(1);
-        let codes = fields.map(|rest| rest.split(',').next().unwrap().parse().unwrap());
+        let codes = fields.map(|rest| rest.split([',', ' ']).next().unwrap().parse().unwrap());
         codes.filter(|code| *code != 0).collect()
+    }
+
+    /// The same two bytes followed by that much text are the length of a string.
+    fn has_code_at(&self, at: usize, code: i16) -> bool {
+        let is_text = |bytes: &[u8]| bytes.iter().all(|byte| (b' '..=b'~').contains(byte));
+        let rest = self.body[at..].strip_prefix(&code.to_be_bytes());
+        rest.is_some_and(|rest| !rest.get(..code as usize).is_some_and(is_text))
     }
 
     pub fn is_denied(&self) -> bool {

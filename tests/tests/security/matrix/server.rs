@@ -75,6 +75,10 @@ impl Server {
         properties.extend(keys.iter().map(|(key, value)| format!("{key}={value}\n")));
         properties.extend(settings.map(|(key, value)| format!("{key}={value}\n")));
         let kafka = Kafka::start(&properties).await;
+        for address in [kafka.sasl, kafka.tls] {
+            let opened = async || Connection::open(address).await.map_err(|e| e.to_string());
+            wait_for("Kafka's listeners", opened).await;
+        }
         Server {
             security,
             sasl: kafka.sasl,
