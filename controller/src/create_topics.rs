@@ -134,6 +134,19 @@ pub fn auto_topic(server: &ServerConfig, name: &str) -> NewTopic {
             share.replication_factor,
             compacted(share.segment_bytes),
         ),
+        // One partition each for changes, logins and refusals.
+        ottla_proto::metadata::AUDIT_TOPIC => {
+            let retention = |key: &str| {
+                let value = server.values().get(&format!("ottla.security.audit.{key}"));
+                set(key, value.expect("it has a default").trim())
+            };
+            let configs = vec![
+                set("cleanup.policy", "delete"),
+                retention("retention.ms"),
+                retention("retention.bytes"),
+            ];
+            (3, offsets.replication_factor, configs)
+        }
         _ => (-1, -1, Vec::new()),
     };
     NewTopic {

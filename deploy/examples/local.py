@@ -171,6 +171,8 @@ class Servers:
             "offsets.topic.replication.factor": 1,
             "transaction.state.log.replication.factor": 1,
             "ottla.metrics.listener": "",
+            # On by default only in a secured cluster.
+            "ottla.security.audit.enable": "true",
         }
         return [word for key, value in settings.items() for word in ("--override", f"{key}={value}")]
 

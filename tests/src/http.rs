@@ -3,8 +3,12 @@
 use std::io;
 use std::net::SocketAddr;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+
+use crate::security::{Login, Tls};
 
 /// No answer a test asks for is longer.
 const MAX_ANSWER_BYTES: u64 = 16 << 20;
@@ -35,8 +39,59 @@ pub async fn request(address: SocketAddr, method: &str, path: &str) -> io::Resul
     read(stream, method == "HEAD").await
 }
 
+/// A client of an HTTPS listener.
+#[derive(Clone)]
+pub struct Caller {
+    tls: Tls,
+    authorization: Option<String>,
+}
+
+impl Caller {
+    /// With the trust store and certificate of `login`, and without an `Authorization` header.
+    pub fn new(login: Login) -> Caller {
+        Caller {
+            tls: login.tls.expect("a TLS login"),
+            authorization: None,
+        }
+    }
+
+    pub fn basic(&self, user: &str, password: &str) -> Caller {
+        self.with(&format!(
+            "Basic {}",
+            STANDARD.encode(format!("{user}:{password}"))
+        ))
+    }
+
+    pub fn with(&self, authorization: &str) -> Caller {
+        Caller {
+            tls: self.tls.clone(),
+            authorization: Some(authorization.to_owned()),
+        }
+    }
+
+    pub async fn ask(
+        &self,
+        address: SocketAddr,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> io::Result<Answer> {
+        let login = self.authorization.iter();
+        let login: String = login
+            .map(|value| format!("authorization: {value}\r\n"))
+            .collect();
+        let request = format!(
+            "{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{login}content-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut stream = self.tls.connect(TcpStream::connect(address).await?).await?;
+        stream.write_all(request.as_bytes()).await?;
+        read(stream, method == "HEAD").await
+    }
+}
+
 /// Reads one answer up to the end of the connection: the broker keeps none open.
-pub async fn read(stream: TcpStream, has_no_body: bool) -> io::Result<Answer> {
+pub async fn read(stream: impl AsyncRead + Unpin, has_no_body: bool) -> io::Result<Answer> {
     let mut bytes = Vec::new();
     stream
         .take(MAX_ANSWER_BYTES)
@@ -63,7 +118,11 @@ fn parse(bytes: &[u8], has_no_body: bool) -> Option<Answer> {
         headers: lines.map(header).collect::<Option<_>>()?,
         body: body.to_owned(),
     };
-    let told: usize = answer.header("content-length")?.parse().ok()?;
+    let told = answer.header("content-length");
+    let told: usize = told
+        .or((answer.status == 204).then_some("0"))?
+        .parse()
+        .ok()?;
     let is_whole = if has_no_body {
         body.is_empty()
     } else {

@@ -325,7 +325,7 @@ async fn other_paths_and_methods_are_refused() {
             for method in ["POST", "PUT", "DELETE", "PATCH", "OPTIONS", "TRACE"] {
                 let answer = http::request(metrics, method, path).await.unwrap();
                 assert_eq!(answer.status, 405, "{method} {path}");
-                assert_eq!(answer.header("allow"), Some("GET, HEAD"));
+                assert_eq!(answer.header("allow"), Some("GET,HEAD"));
             }
             let head = http::request(metrics, "HEAD", path).await.unwrap();
             assert_eq!(head.status, 200, "HEAD {path}");

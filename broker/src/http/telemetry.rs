@@ -1,32 +1,21 @@
 //! Logs and metrics. Metrics are served at `/metrics` (Prometheus text), with `/health/live` and
 //! `/health/ready`, on `ottla.metrics.listener`. Neither ever carries a payload or a secret.
 
-use std::convert::Infallible;
 use std::io::{self, IsTerminal};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use axum::http::StatusCode;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use ottla_connect_worker::loggers;
 use ottla_connect_worker::secrets::Hiding;
 use ottla_log::{RocksStore, Store, Trouble};
 use ottla_proto::config::LogFormat;
-use ottla_proto::limits::{
-    ACCEPT_RETRY_MS, LIMIT_REACHED_METRIC, METRICS_CONNECTION_WAIT_MS, METRICS_CONNECTIONS,
-    METRICS_HEADER_WAIT_MS, METRICS_REQUEST_BYTES,
-};
+use ottla_proto::limits::LIMIT_REACHED_METRIC;
 use ottla_proto::memory::MemoryShares;
 use ottla_raft::Groups;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tracing_subscriber::{EnvFilter, reload};
 
 use crate::cleanup::cleaner;
@@ -182,69 +171,22 @@ impl Telemetry {
         self.ready.store(ready, Ordering::Release);
     }
 
-    /// Serves the endpoint for ever.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener, sources: Arc<Sources>) {
-        let places = Arc::new(Semaphore::new(METRICS_CONNECTIONS));
-        loop {
-            let Ok(place) = places.clone().acquire_owned().await else {
-                return;
-            };
-            let Ok((stream, _)) = listener.accept().await else {
-                tokio::time::sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
-                continue;
-            };
-            let (telemetry, sources) = (self.clone(), sources.clone());
-            tokio::spawn(async move {
-                let service = service_fn(move |request| {
-                    let answer = telemetry.answer(&request, &sources);
-                    async move { Ok::<_, Infallible>(answer) }
-                });
-                let mut http = hyper::server::conn::http1::Builder::new();
-                http.timer(TokioTimer::new())
-                    .header_read_timeout(Duration::from_millis(METRICS_HEADER_WAIT_MS))
-                    .max_buf_size(METRICS_REQUEST_BYTES)
-                    .keep_alive(false);
-                let connection = http.serve_connection(TokioIo::new(stream), service);
-                let wait = Duration::from_millis(METRICS_CONNECTION_WAIT_MS);
-                let _ = tokio::time::timeout(wait, connection).await;
-                drop(place);
-            });
-        }
-    }
-
-    fn answer(&self, request: &Request<Incoming>, sources: &Sources) -> Response<Full<Bytes>> {
-        let ready = self.ready.load(Ordering::Acquire);
-        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        let text = |status, text: &str| (status, text.to_owned());
-        let (status, body) = match request.uri().path() {
-            "/metrics" | "/health/live" | "/health/ready" if !is_read => {
-                text(StatusCode::METHOD_NOT_ALLOWED, "GET or HEAD\n")
-            }
-            "/metrics" => (StatusCode::OK, self.render(sources)),
-            "/health/live" => text(StatusCode::OK, "live\n"),
-            "/health/ready" if ready => readiness(sources.store.trouble(), self.behind()),
-            "/health/ready" => text(StatusCode::SERVICE_UNAVAILABLE, "starting or stopping\n"),
-            _ => text(
-                StatusCode::NOT_FOUND,
-                "GET /metrics, /health/live or /health/ready\n",
+    /// The answer of `/health/ready`.
+    pub(super) fn readiness(&self, sources: &Sources) -> (StatusCode, String) {
+        match self.ready.load(Ordering::Acquire) {
+            true => readiness(sources.store.trouble(), self.behind()),
+            false => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "starting or stopping\n".to_owned(),
             ),
-        };
-        let mut response = Response::new(Full::new(Bytes::from(body)));
-        *response.status_mut() = status;
-        let headers = response.headers_mut();
-        let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-        headers.insert(CONTENT_TYPE, kind);
-        if status == StatusCode::METHOD_NOT_ALLOWED {
-            headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         }
-        response
     }
 
     fn behind(&self) -> Option<String> {
         self.board.get().and_then(Board::behind)
     }
 
-    fn render(&self, sources: &Sources) -> String {
+    pub(super) fn render(&self, sources: &Sources) -> String {
         let failed = matches!(sources.store.trouble(), Some(Trouble::Failed(_)));
         metrics::gauge!("kafka_log_logmanager_offlinelogdirectorycount")
             .set(f64::from(u8::from(failed)));

@@ -219,8 +219,8 @@ fn keys_of_opensearch_that_do_not_go_together_are_refused() {
         ),
         (
             aiven,
-            "connection.ssl.truststore.type=JKS\n",
-            "Java key stores are not supported",
+            "connection.ssl.truststore.type=JCEKS\n",
+            "no other format is supported",
         ),
         (
             confluent,

@@ -45,4 +45,4 @@ mod speed;
 mod transactions;
 mod values;
 mod webhook;
-mod worker;
+pub mod worker;

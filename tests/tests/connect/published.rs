@@ -201,13 +201,13 @@ fn a_worker_refuses_stray_keys_in_strict_mode_and_missing_protection_always() {
         (lenient, "security.protocl=SSL", "It asks for protection"),
         (
             lenient,
-            "rest.extension.classes=BasicAuthSecurityRestExtension",
+            "rest.extension.classes=com.example.Extension",
             "is not supported",
         ),
         (
             lenient,
             "listeners=HTTPS://127.0.0.1:1",
-            "put a proxy with TLS in front",
+            "uses listeners.https.ssl.* or ssl.*",
         ),
     ] {
         let (started, said) = ottla(command, "w", format!("{worker}{more}"));

@@ -29,7 +29,7 @@ pub struct Kafka {
     pub plain: SocketAddr,
     pub sasl: SocketAddr,
     /// Asks clients for a certificate.
-    tls: SocketAddr,
+    pub tls: SocketAddr,
     child: Child,
 }
 

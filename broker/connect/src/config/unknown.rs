@@ -17,8 +17,15 @@ const ENCRYPTION: &[&str] = &[
 /// Parts of the names of keys that restrict access or sign data.
 const GUARDS: &[&str] = &[
     "connector.client.config.override.",
+    "https.ssl.client.auth",
     "ottla.audit.",
     "ottla.connect.allowed.",
+    "ottla.metrics.oauth",
+    "ottla.metrics.pass",
+    "ottla.metrics.read",
+    "ottla.metrics.tls",
+    "ottla.metrics.user",
+    "ottla.rest.",
     "ottla.signature.",
     "param.allow",
     "rest.extension.",

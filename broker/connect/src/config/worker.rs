@@ -1,6 +1,7 @@
 //! Checks a worker's configuration.
 
 use super::tables::connector::CONVERTER;
+use super::tables::rest::{ADMIN_HTTPS, HTTPS, KEY_LOCATION, REST, SSL_KEYS};
 use super::tables::worker::CLIENT_PREFIXES;
 use super::tables::{DISTRIBUTED, STANDALONE, WORKER};
 use super::unknown::{self, Findings};
@@ -28,7 +29,7 @@ const INTERNAL: &str = "the worker's own records are always JSON without schemas
 /// are those of [`environment`].
 pub fn check(mode: &[Definition], props: &Props, variables: &[Variable]) -> Findings {
     let mut findings = Findings::default();
-    for table in [WORKER, mode] {
+    for table in [WORKER, REST, mode] {
         findings
             .errors
             .extend(Settings::parse(table, props).err().unwrap_or_default());
@@ -38,7 +39,7 @@ pub fn check(mode: &[Definition], props: &Props, variables: &[Variable]) -> Find
     for (key, value) in props {
         if let Some((_, instead)) = REMOVED.iter().find(|(removed, _)| removed == key) {
             findings.warn(key, format!("{key} was removed in Kafka 3.0: {instead}"));
-        } else if known.contains(key) || CLIENT_PREFIXES.iter().any(|p| key.starts_with(p)) {
+        } else if known.contains(key) || is_client_key(key) {
             continue;
         } else if defines(DISTRIBUTED, key) {
             findings.warn(key, format!("{key} applies only to distributed workers"));
@@ -58,12 +59,21 @@ pub fn check(mode: &[Definition], props: &Props, variables: &[Variable]) -> Find
     findings
 }
 
+fn is_client_key(key: &str) -> bool {
+    CLIENT_PREFIXES.iter().any(|p| key.starts_with(p)) && !key.starts_with(ADMIN_HTTPS)
+}
+
 fn known(mode: &[Definition], props: &Props) -> Vec<String> {
     let mut known: Vec<_> = WORKER
         .iter()
+        .chain(REST)
         .chain(mode)
         .map(|def| def.name.to_owned())
         .collect();
+    for prefix in [HTTPS, ADMIN_HTTPS] {
+        known.extend(SSL_KEYS.map(|key| format!("{prefix}ssl.{key}")));
+        known.push(format!("{prefix}{KEY_LOCATION}"));
+    }
     for prefix in CONVERTERS {
         known.extend(CONVERTER.iter().map(|def| format!("{prefix}{}", def.name)));
     }

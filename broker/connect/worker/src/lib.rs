@@ -28,8 +28,11 @@ mod rest;
 mod runtime;
 mod sinks;
 
+pub use base::http;
 pub use base::loggers;
 pub use base::secrets;
+pub use base::system::System;
 pub use cli::embedded as role;
+pub use ottla_connect::time::iso_timestamp;
 pub use runtime::metrics;
 pub use runtime::worker;

@@ -1,1 +1,19 @@
+//! HTTPS, logins and permissions for every HTTP listener.
+//!
+//! [`Routes`] is a route table in which every route names a [`Permission`]. A [`Policy`] says who can log in and who
+//! has which permission. [`Listener`] serves a table under a policy, and bounds what a connection may cost before
+//! it has logged in.
 
+mod listener;
+mod passwords;
+mod policy;
+mod report;
+mod routes;
+#[cfg(test)]
+mod tests;
+
+pub use listener::{Bounds, Listener};
+pub use passwords::ReadProperties;
+pub use policy::{Failure, Permission, Policy};
+pub use report::{Observer, Outcome, Report};
+pub use routes::{Routes, Service, error};

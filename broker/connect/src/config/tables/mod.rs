@@ -2,6 +2,7 @@
 //! ([`crate::transform`]); sinks bring their own.
 
 pub mod connector;
+pub mod rest;
 pub mod storage;
 pub mod worker;
 mod worker_modes;

@@ -136,8 +136,7 @@ pub const WORKER: &[Definition] = &[
         NULL,
         "Which listener other workers use.",
     )
-    .check(Check::OneOfIgnoringCase(&["http", "https"]))
-    .without_effect("only listeners without TLS are supported"),
+    .check(Check::OneOfIgnoringCase(&["http", "https"])),
     low(
         "access.control.allow.origin",
         Kind::String,
@@ -163,16 +162,19 @@ pub const WORKER: &[Definition] = &[
         "admin.listeners",
         Kind::List,
         NULL,
-        "Where the admin endpoints listen.",
+        "Where /admin is served instead of listeners. An empty list disables it.",
     )
-    .refused("they are served by listeners"),
+    .check(Check::By(listeners)),
     low(
         "rest.extension.classes",
         Kind::List,
         text(""),
         "Extensions of the REST API.",
     )
-    .refused("extensions are Java classes"),
+    .only(
+        &["", "org.apache.kafka.connect.rest.basic.auth.extension.BasicAuthSecurityRestExtension"],
+        "other extensions are Java classes",
+    ),
     low("plugin.path", Kind::List, NULL, "Directories that contain plugins.").without_effect(BUILT_IN),
     low(
         "plugin.discovery",

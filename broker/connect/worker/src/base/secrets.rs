@@ -35,9 +35,14 @@ static PATTERN: RwLock<Option<(Regex, BytesRegex)>> = RwLock::new(None);
 pub fn remember(resolved: &Resolved) {
     let given = resolved.given();
     let given = given.filter(|(key, _)| !PLACES.iter().any(|place| key.contains(place)));
+    remember_parts(given.flat_map(|(_, value)| parts(value)));
+}
+
+/// Hides these texts from here on.
+pub(crate) fn remember_parts(parts: impl Iterator<Item = String>) {
     let mut known = KNOWN.lock().expect("no panic while it is held");
     let before = known.len();
-    for part in given.flat_map(|(_, value)| parts(value)) {
+    for part in parts {
         if known.len() < SECRETS_MAX {
             known.insert(part);
         }

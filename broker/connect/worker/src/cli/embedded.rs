@@ -8,13 +8,19 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
+use ottla_client::Backoff;
+use ottla_connect::config::tables::rest::ALLOW_UNAUTHENTICATED;
 use ottla_connect::config::{Props, files};
+use ottla_proto::config::ServerConfig;
+use ottla_security::http::Observer;
 use tokio::runtime::Runtime;
 
+use super::broker_login;
 use crate::base::error::WorkerError;
 use crate::base::system::read_text;
 use crate::modes::distributed::Distributed;
 use crate::rest::listener::Listening;
+use crate::rest::settings::HttpSettings;
 use crate::runtime::herder::Herder;
 use crate::runtime::worker::{Mode, check};
 
@@ -38,13 +44,17 @@ const DEFAULTS: &[(&str, &str)] = &[
     ),
     ("ottla.connect.memory.bytes", "67108864"),
 ];
-/// Between two tries to start.
+/// The first and the longest pause between two attempts to start.
 const PAUSE: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long a broker that stops waits for its worker.
 const STOP_WAIT: Duration = Duration::from_secs(30);
 
 /// A worker's keys that are found good.
-pub struct Role(Props);
+pub struct Role {
+    props: Props,
+    observer: Option<Observer>,
+}
 
 /// A worker that runs, or tries to.
 pub struct Running {
@@ -55,6 +65,21 @@ pub struct Running {
 impl Role {
     /// From the file of `ottla.connect.config`, if there is one.
     pub fn read(file: Option<&Path>) -> Result<Role, String> {
+        Role::read_beside(file, None)
+    }
+
+    /// The worker of this broker. Beside a secured broker it can log in, and its REST API must require a login.
+    pub fn of(broker: &ServerConfig) -> Result<Role, String> {
+        let secured = broker.is_secured().then_some(broker);
+        Role::read_beside(broker.connect_config.as_deref(), secured)
+    }
+
+    /// Passes on the logins, denials and administrative requests of the REST API.
+    pub fn report_to(&mut self, observer: Observer) {
+        self.observer = Some(observer);
+    }
+
+    fn read_beside(file: Option<&Path>, secured: Option<&ServerConfig>) -> Result<Role, String> {
         let mut props = Props::new();
         for (key, value) in DEFAULTS {
             props.insert((*key).to_owned(), (*value).to_owned());
@@ -65,13 +90,35 @@ impl Role {
             props.extend(files::parse_properties(&name, &text).map_err(|e| e.to_string())?);
         }
         super::add_environment(&mut props);
-        check(Mode::Distributed, &props).map_err(|e| format!("{name}:\n{e}"))?;
-        Ok(Role(props))
+        if let Some(broker) = secured {
+            broker_login::add_defaults(&mut props, broker).map_err(|e| e.0)?;
+        }
+        let in_file = |e: WorkerError| format!("{name}:\n{e}");
+        let (_, resolved) = check(Mode::Distributed, &props).map_err(in_file)?;
+        let http = HttpSettings::read(&resolved).map_err(in_file)?;
+        let may_be_open = resolved.get(ALLOW_UNAUTHENTICATED);
+        if let Some(address) = http.open_listener()
+            && secured.is_some()
+            && !may_be_open.is_some_and(|may| may.trim().eq_ignore_ascii_case("true"))
+        {
+            return Err(format!(
+                "this broker is secured, but the REST API of its connect role at {address} would require no login. In \
+                 the file of ottla.connect.config, set ottla.rest.password.file or another login (see \
+                 docs/security-http.md), or {ALLOW_UNAUTHENTICATED}=true"
+            ));
+        }
+        Ok(Role {
+            props,
+            observer: None,
+        })
     }
 
     /// Starts the worker beside the broker that listens there.
     pub fn start(self, broker: &str) -> Result<Running, String> {
-        let Role(mut props) = self;
+        let Role {
+            mut props,
+            observer,
+        } = self;
         let servers = props.entry("bootstrap.servers".into());
         servers.or_insert_with(|| broker.to_owned());
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -85,7 +132,7 @@ impl Role {
         let spawned = thread.spawn(move || {
             // It is dropped however the thread ends.
             let _end: Sender<()> = end;
-            run(&props, &runtime, &told);
+            run(&props, observer.as_ref(), &runtime, &told);
             runtime.shutdown_background();
         });
         spawned.map_err(|e| format!("failed to start a thread for connectors: {e}"))?;
@@ -106,9 +153,11 @@ impl Running {
     }
 }
 
-fn run(props: &Props, runtime: &Runtime, told: &Receiver<()>) {
+fn run(props: &Props, observer: Option<&Observer>, runtime: &Runtime, told: &Receiver<()>) {
+    let mut backoff = Backoff::new(PAUSE, PAUSE_MAX);
     loop {
-        match begin(props, runtime) {
+        let pause = backoff.next_delay();
+        match begin(props, observer, runtime) {
             Ok(herder) => {
                 let _ = told.recv();
                 herder.stop();
@@ -117,21 +166,33 @@ fn run(props: &Props, runtime: &Runtime, told: &Receiver<()>) {
             Err(error) => {
                 tracing::error!(
                     "failed to start the connector worker; the broker keeps running: {error}. Retrying in \
-                     {PAUSE:?}"
+                     {pause:.0?}"
                 );
             }
         }
-        if told.recv_timeout(PAUSE) != Err(RecvTimeoutError::Timeout) {
+        if told.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
             return;
         }
     }
 }
 
-fn begin(props: &Props, runtime: &Runtime) -> Result<Arc<dyn Herder>, WorkerError> {
+fn begin(
+    props: &Props,
+    observer: Option<&Observer>,
+    runtime: &Runtime,
+) -> Result<Arc<dyn Herder>, WorkerError> {
     let handle = runtime.handle();
-    let listening = Listening::begin(Mode::Distributed, props.clone(), handle)?;
+    let mut listening = Listening::begin(Mode::Distributed, props.clone(), handle)?;
+    if let Some(observer) = observer {
+        listening.report_to(observer.clone());
+    }
     let (worker, id) = (listening.worker.clone(), listening.id.clone());
-    let herder = Arc::new(Distributed::start(worker, id, handle.clone())?);
+    let herder = Arc::new(Distributed::start(
+        worker,
+        listening.scheme,
+        id,
+        handle.clone(),
+    )?);
     listening.serve(herder.clone(), handle);
     Ok(herder)
 }

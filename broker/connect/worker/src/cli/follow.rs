@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use reqwest::Method;
 use serde_json::Value;
 
-use super::Outcome;
 use super::remote::{ask, get};
+use super::{Outcome, Rest};
 use crate::clients::egress_policy::path_part;
 
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
@@ -17,9 +17,9 @@ fn number(value: &Value) -> i64 {
 }
 
 /// The rows of a connector's lag, once it has begun with all of its topic-partitions.
-fn begun(url: &str, path: &str) -> Result<Vec<Value>, String> {
+fn begun(worker: &Rest, path: &str) -> Result<Vec<Value>, String> {
     loop {
-        let rows = get(url, path)?.as_array().cloned().unwrap_or_default();
+        let rows = get(worker, path)?.as_array().cloned().unwrap_or_default();
         if !rows.is_empty() && rows.iter().all(|row| row["committed"].is_i64()) {
             return Ok(rows);
         }
@@ -29,9 +29,9 @@ fn begun(url: &str, path: &str) -> Result<Vec<Value>, String> {
 }
 
 /// Ends when all is delivered that was there at the first look.
-pub fn lag(url: &str, name: &str) -> Outcome {
+pub fn lag(worker: &Rest, name: &str) -> Outcome {
     let path = format!("/connectors/{}/lag", path_part(name));
-    let first = begun(url, &path)?;
+    let first = begun(worker, &path)?;
     let began = Instant::now();
     let key = |row: &Value| (row["topic"].to_string(), number(&row["partition"]));
     let left = |now: &[Value]| -> i64 {
@@ -57,15 +57,15 @@ pub fn lag(url: &str, name: &str) -> Outcome {
         };
         println!("{left} of {all} records left, {rate:.0}/s, {estimate}");
         std::thread::sleep(LOOK_AGAIN);
-        now = begun(url, &path)?;
+        now = begun(worker, &path)?;
     }
 }
 
 /// Asks until the replay is done; asking again changes nothing.
-pub fn replay(url: &str, name: &str, chosen: &Value) -> Outcome {
+pub fn replay(worker: &Rest, name: &str, chosen: &Value) -> Outcome {
     let path = format!("/connectors/{}/replay-dlq", path_part(name));
     loop {
-        let progress = ask(Method::POST, url, &path, chosen)?;
+        let progress = ask(Method::POST, worker, &path, chosen)?;
         let of = |key: &str| number(&progress[key]);
         let (letters, left, failed) = (of("letters"), of("left"), of("failed"));
         println!("{letters} dead letters selected, {left} left, {failed} failed again");

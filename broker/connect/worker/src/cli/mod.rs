@@ -1,5 +1,6 @@
 //! `ottla connect-standalone`, `ottla connect-distributed` and `ottla connector`.
 
+mod broker_login;
 pub mod embedded;
 mod follow;
 mod remote;
@@ -93,6 +94,13 @@ pub struct Rest {
     /// URL of the worker's REST API.
     #[arg(long = "url", default_value = "http://localhost:8083")]
     url: String,
+    /// Properties file with username and password, or token, and with Kafka's ssl.* keys. The variables
+    /// OTTLA_CONNECT_USERNAME, OTTLA_CONNECT_PASSWORD and OTTLA_CONNECT_TOKEN override it.
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+    /// PEM file with the CA of the worker's certificate.
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
 }
 
 type Outcome = Result<ExitCode, String>;
@@ -122,19 +130,19 @@ pub fn connector(command: ConnectorCommand) -> ExitCode {
         ConnectorCommand::Validate { file } => validate::run(&file, false),
         ConnectorCommand::Check { file, strict } => validate::run(&file, strict),
         ConnectorCommand::Table(command) => command.run(),
-        ConnectorCommand::List { worker } => remote::list(&worker.url),
-        ConnectorCommand::Status { name, worker } => remote::status(&worker.url, &name),
+        ConnectorCommand::List { worker } => remote::list(&worker),
+        ConnectorCommand::Status { name, worker } => remote::status(&worker, &name),
         ConnectorCommand::Restart {
             name,
             only_failed,
             worker,
-        } => remote::restart(&worker.url, &name, only_failed),
+        } => remote::restart(&worker, &name, only_failed),
         ConnectorCommand::Lag {
             name,
             watch: false,
             worker,
-        } => remote::lag(&worker.url, &name),
-        ConnectorCommand::Lag { name, worker, .. } => follow::lag(&worker.url, &name),
+        } => remote::lag(&worker, &name),
+        ConnectorCommand::Lag { name, worker, .. } => follow::lag(&worker, &name),
         ConnectorCommand::ReplayDlq {
             name,
             from,
@@ -143,7 +151,7 @@ pub fn connector(command: ConnectorCommand) -> ExitCode {
             worker,
         } => {
             let chosen = json!({"from": from, "to": to, "where": conditions});
-            follow::replay(&worker.url, &name, &chosen)
+            follow::replay(&worker, &name, &chosen)
         }
     })
 }
@@ -266,7 +274,12 @@ fn run_standalone(worker: &Path, connectors: &[PathBuf], strict: bool) -> Outcom
 fn run_distributed(worker: Option<&Path>, strict: bool) -> Outcome {
     let begun = begin(Mode::Distributed, worker, strict)?;
     let (worker, id) = (begun.listening.worker.clone(), begun.listening.id.clone());
-    let herder = Distributed::start(worker, id, begun.runtime.handle().clone());
+    let herder = Distributed::start(
+        worker,
+        begun.listening.scheme,
+        id,
+        begun.runtime.handle().clone(),
+    );
     let herder = herder.map_err(|e| format!("{}:\n{e}", begun.name))?;
     begun.serve(Arc::new(herder))
 }

@@ -1,13 +1,16 @@
 //! Commands that ask a worker's REST API.
 
+use std::collections::HashMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ottla_security::tls::configure_http;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Method};
 use serde_json::Value;
 
-use super::{Outcome, runtime};
+use super::{Outcome, Rest, runtime};
+use crate::base::http::read_properties;
 use crate::clients::egress_policy::path_part;
 use crate::clients::http::exchange;
 
@@ -15,12 +18,42 @@ const ASK_WAIT: Duration = Duration::from_secs(60);
 /// Longest answer of a worker: all its connectors with their configurations.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-pub fn ask(method: Method, url: &str, path: &str, body: &Value) -> Result<Value, String> {
-    let address = format!("{}{path}", url.trim_end_matches('/'));
+/// The credentials and `ssl.*` keys from `--command-config`, the environment and `--ca-file`.
+fn settings(worker: &Rest) -> Result<HashMap<String, String>, String> {
+    let mut settings = HashMap::new();
+    if let Some(file) = &worker.command_config {
+        let entries = read_properties(file).map_err(|e| format!("{}: {e}", file.display()))?;
+        settings.extend(entries);
+    }
+    for key in ["username", "password", "token"] {
+        let variable = std::env::var(format!("OTTLA_CONNECT_{}", key.to_ascii_uppercase()));
+        let value = variable.ok().filter(|value| !value.is_empty());
+        if let Some(value) = value.or(settings.remove(key)) {
+            settings.insert(key.to_owned(), value.trim().to_owned());
+        }
+    }
+    if let Some(file) = &worker.ca_file {
+        settings.retain(|key, _| !key.starts_with("ssl.truststore."));
+        settings.insert("ssl.truststore.type".into(), "PEM".into());
+        settings.insert("ssl.truststore.location".into(), file.display().to_string());
+    }
+    Ok(settings)
+}
+
+pub fn ask(method: Method, worker: &Rest, path: &str, body: &Value) -> Result<Value, String> {
+    let address = format!("{}{path}", worker.url.trim_end_matches('/'));
     let wrong = |e: String| format!("{address}: {e}");
-    let client = Client::builder().timeout(ASK_WAIT).build();
-    let client = client.map_err(|e| wrong(e.to_string()))?;
+    let settings = settings(worker)?;
+    let lookup = |key: &str| settings.get(key).cloned();
+    let client = configure_http(Client::builder().timeout(ASK_WAIT), &lookup).map_err(|e| e.0)?;
+    let client = client.build().map_err(|e| wrong(e.to_string()))?;
     let mut request = client.request(method, &address);
+    match ["token", "username", "password"].map(lookup) {
+        [None, None, None] => {}
+        [Some(token), None, None] => request = request.bearer_auth(token),
+        [None, Some(user), Some(password)] => request = request.basic_auth(user, Some(password)),
+        _ => return Err("set either a token, or both a username and a password".into()),
+    }
     if !body.is_null() {
         request = request.header(CONTENT_TYPE, "application/json");
         request = request.body(body.to_string());
@@ -32,16 +65,23 @@ pub fn ask(method: Method, url: &str, path: &str, body: &Value) -> Result<Value,
     if answer.is_success() {
         return Ok(json);
     }
+    if answer.status == 401 {
+        return Err(wrong(
+            "the login is missing or was rejected. Use --command-config, or set OTTLA_CONNECT_USERNAME and \
+             OTTLA_CONNECT_PASSWORD, or OTTLA_CONNECT_TOKEN"
+                .into(),
+        ));
+    }
     let message = json["message"].as_str().map(str::to_owned);
     Err(message.unwrap_or_else(|| answer.reason()))
 }
 
-pub fn get(url: &str, path: &str) -> Result<Value, String> {
-    ask(Method::GET, url, path, &Value::Null)
+pub fn get(worker: &Rest, path: &str) -> Result<Value, String> {
+    ask(Method::GET, worker, path, &Value::Null)
 }
 
-pub fn list(url: &str) -> Outcome {
-    let all = get(url, "/connectors?expand=status")?;
+pub fn list(worker: &Rest) -> Outcome {
+    let all = get(worker, "/connectors?expand=status")?;
     for (name, entry) in all.as_object().into_iter().flatten() {
         let status = &entry["status"];
         let tasks = status["tasks"].as_array().map_or(&[][..], Vec::as_slice);
@@ -59,8 +99,8 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or("?")
 }
 
-pub fn status(url: &str, name: &str) -> Outcome {
-    let status = get(url, &format!("/connectors/{}/status", path_part(name)))?;
+pub fn status(worker: &Rest, name: &str) -> Outcome {
+    let status = get(worker, &format!("/connectors/{}/status", path_part(name)))?;
     println!("{name}\t{}", text(&status["connector"]["state"]));
     let mut failed = false;
     for task in status["tasks"].as_array().into_iter().flatten() {
@@ -77,17 +117,17 @@ pub fn status(url: &str, name: &str) -> Outcome {
     })
 }
 
-pub fn restart(url: &str, name: &str, only_failed: bool) -> Outcome {
+pub fn restart(worker: &Rest, name: &str, only_failed: bool) -> Outcome {
     let path = format!(
         "/connectors/{}/restart?includeTasks=true&onlyFailed={only_failed}",
         path_part(name)
     );
-    ask(Method::POST, url, &path, &Value::Null)?;
+    ask(Method::POST, worker, &path, &Value::Null)?;
     Ok(ExitCode::SUCCESS)
 }
 
-pub fn lag(url: &str, name: &str) -> Outcome {
-    let lags = get(url, &format!("/connectors/{}/lag", path_part(name)))?;
+pub fn lag(worker: &Rest, name: &str) -> Outcome {
+    let lags = get(worker, &format!("/connectors/{}/lag", path_part(name)))?;
     let number = |value: &Value| value.as_i64().unwrap_or_default();
     println!("TOPIC\tPARTITION\tCOMMITTED\tEND\tLAG");
     for lag in lags.as_array().into_iter().flatten() {

@@ -73,7 +73,7 @@ impl TableCommand {
     fn running(&self) -> Result<(Props, Option<u32>), String> {
         let name = self.connector.display().to_string();
         let path = format!("/connectors/{}", path_part(&name));
-        let get = |path: &str| remote::get(&self.worker.url, path);
+        let get = |path: &str| remote::get(&self.worker, path);
         let config = get(&format!("{path}/config"))
             .map_err(|e| format!("{name} is neither a file nor a running connector: {e}"))?;
         let config = config.as_object().into_iter().flatten();

@@ -9,8 +9,11 @@ use axum::extract::{Request, State as Held};
 use axum::http::{Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use ottla_connect::config::tables::rest::HTTPS;
+use ottla_security::tls::configure_http;
 use percent_encoding::percent_decode_str;
 
+use super::settings::ssl_keys;
 use super::{Api, BODY_BYTES_MAX, RestError};
 use crate::clients::http;
 use crate::runtime::herder::Place;
@@ -37,7 +40,7 @@ pub async fn to_whom_it_concerns(Held(api): Held<Api>, request: Request, next: N
             let why = "Cannot complete request because of a conflicting operation (e.g. worker rebalance)";
             RestError::new(StatusCode::CONFLICT, why).into_response()
         }
-        Place::There(url) => match forward(&url, request).await {
+        Place::There(url) => match forward(&api, &url, request).await {
             Ok(response) => response,
             Err(why) => {
                 let message = format!("IO Error trying to forward REST request: {why}");
@@ -62,8 +65,15 @@ fn decoded(part: &str) -> Cow<'_, str> {
     percent_decode_str(part).decode_utf8_lossy()
 }
 
-async fn forward(url: &str, request: Request) -> Result<Response, String> {
+/// The other worker checks the caller's credentials again. Its TLS client is this worker, with its own certificate.
+async fn forward(api: &Api, url: &str, request: Request) -> Result<Response, String> {
     let (parts, body) = request.into_parts();
+    let is_tls = url.starts_with("https://");
+    if api.uses_tls && !is_tls && parts.headers.contains_key(header::AUTHORIZATION) {
+        return Err(format!(
+            "{url} does not use TLS, so the credentials are not sent there. Send the request to that worker"
+        ));
+    }
     let body = to_bytes(body, BODY_BYTES_MAX)
         .await
         .map_err(|e| e.to_string())?;
@@ -74,10 +84,21 @@ async fn forward(url: &str, request: Request) -> Result<Response, String> {
         parts.uri.path()
     );
     let wrong = |e: reqwest::Error| crate::clients::egress_policy::trace(&e);
-    let client = reqwest::Client::builder()
+    let mut client = reqwest::Client::builder()
         .timeout(FORWARD_WAIT)
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none());
+    if is_tls {
+        let herder = api.herder.clone();
+        // The stores are read for each request, so renewed certificates apply at once.
+        let configured = tokio::task::spawn_blocking(move || {
+            configure_http(client, &ssl_keys(herder.worker().props(), &[HTTPS]))
+        });
+        client = configured
+            .await
+            .map_err(|e| e.to_string())?
+            .map_err(|e| e.0)?;
+    }
     let client = client.build().map_err(wrong)?;
     let mut request = client.request(parts.method, &address).body(body);
     for name in [header::CONTENT_TYPE, header::ACCEPT, header::AUTHORIZATION] {
@@ -88,7 +109,11 @@ async fn forward(url: &str, request: Request) -> Result<Response, String> {
     let asked = http::exchange(&client, request.build().map_err(wrong)?, ANSWER_BYTES_MAX);
     let answer = asked.await.map_err(|e| e.to_string())?;
     let mut response = Response::builder().status(answer.status);
-    for name in [header::CONTENT_TYPE, header::LOCATION] {
+    for name in [
+        header::CONTENT_TYPE,
+        header::LOCATION,
+        header::WWW_AUTHENTICATE,
+    ] {
         if let Some(value) = answer.headers.get(&name) {
             response = response.header(name, value);
         }

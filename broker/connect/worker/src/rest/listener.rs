@@ -1,23 +1,33 @@
 //! A worker that listens: where its REST API is, and what others call it.
 
-use std::net::Ipv6Addr;
 use std::sync::Arc;
 
-use axum::Router;
-use ottla_connect::config::{ConfigValue, Props};
+use ottla_connect::config::Props;
+use ottla_security::http::{Bounds, Listener, Observer, Policy, Service};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
+use super::settings::{Endpoint, HttpSettings};
+use super::{Api, not_found, routes};
 use crate::base::error::WorkerError;
-use crate::rest;
+use crate::base::http::{BOUNDS, METRICS_BOUNDS};
 use crate::runtime::herder::Herder;
 use crate::runtime::worker::{Mode, Worker};
 
+/// A listener with the URL by which the log names it.
+type Bound = (String, Listener);
+
 pub struct Listening {
     pub worker: Arc<Worker>,
-    listeners: Vec<(String, TcpListener)>,
+    listeners: Vec<Bound>,
+    /// `None`: `listeners` serve `/admin` too.
+    admin: Option<Vec<Bound>>,
+    policy: Policy,
+    is_secured: bool,
     /// Of metrics alone.
-    metrics: Option<(String, TcpListener)>,
+    metrics: Option<(Bound, Policy)>,
+    /// `http` or `https`: how others reach the REST API.
+    pub scheme: &'static str,
     /// `host:port` under which others reach the REST API.
     pub id: String,
 }
@@ -26,95 +36,87 @@ impl Listening {
     /// Not to be called by the runtime's own threads.
     pub fn begin(mode: Mode, props: Props, runtime: &Handle) -> Result<Listening, WorkerError> {
         let worker = Arc::new(Worker::new(mode, props, runtime.clone())?);
-        let bind = |key: &str, address: String| {
-            let bound = runtime.block_on(TcpListener::bind(&address));
-            let bound = bound.map_err(|e| WorkerError::Other(format!("{key}: {address}: {e}")));
-            bound.map(|listener| (address, listener))
+        let settings = HttpSettings::read(worker.props())?;
+        if let Some(address) = settings.cleartext_listener() {
+            tracing::warn!("the REST API at {address} receives credentials without TLS");
+        }
+        let is_local = |address: &&str| {
+            ["127.", "localhost:", "[::1]"]
+                .iter()
+                .any(|a| address.starts_with(a))
         };
-        let addresses = addresses(&worker).map_err(WorkerError::Other)?;
-        let listeners = addresses.into_iter().map(|a| bind("listeners", a));
-        let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
-        let key = "ottla.metrics.listener";
-        let metrics = worker.settings().text(key);
-        let metrics = metrics.map(|address| bind(key, address.to_owned()));
-        let metrics = metrics.transpose()?;
-        let first = listeners.first().map_or("", |(address, _)| address);
-        let id = advertised(&worker, first);
+        if let Some(address) = settings.open_listener().filter(|a| !is_local(a)) {
+            tracing::warn!(
+                "the REST API at {address} requires no login; see docs/security-http.md"
+            );
+        }
+        let bind = |key: &str, bounds: Bounds, endpoint: Endpoint| {
+            let (address, tls) = (endpoint.address, endpoint.tls);
+            let socket = runtime.block_on(TcpListener::bind(&address));
+            let socket =
+                socket.map_err(|e| WorkerError::Other(format!("{key}: {address}: {e}")))?;
+            let scheme = if tls.is_some() { "https" } else { "http" };
+            let listener = Listener {
+                socket,
+                tls,
+                bounds,
+            };
+            Ok::<Bound, WorkerError>((format!("{scheme}://{address}"), listener))
+        };
+        let bind_all = |key: &str, endpoints: Vec<Endpoint>| -> Result<Vec<Bound>, WorkerError> {
+            let bound = endpoints.into_iter().map(|e| bind(key, BOUNDS, e));
+            bound.collect()
+        };
+        let is_secured = settings.is_secured();
+        let admin = settings.admin.map(|all| bind_all("admin.listeners", all));
+        let metrics = settings.metrics.map(|(endpoint, policy)| {
+            bind("ottla.metrics.listener", METRICS_BOUNDS, endpoint).map(|bound| (bound, policy))
+        });
         Ok(Listening {
             worker,
-            listeners,
-            metrics,
-            id,
+            listeners: bind_all("listeners", settings.listeners)?,
+            admin: admin.transpose()?,
+            policy: settings.policy,
+            is_secured,
+            metrics: metrics.transpose()?,
+            scheme: settings.advertised.0,
+            id: settings.advertised.1,
         })
+    }
+
+    /// Passes on the logins, denials and administrative requests of the REST API.
+    pub fn report_to(&mut self, observer: Observer) {
+        self.policy.report_to(observer);
     }
 
     /// Answers from here on, until the runtime ends.
     pub fn serve(self, herder: Arc<dyn Herder>, runtime: &Handle) {
-        let serve = |what: &'static str, listener: (String, TcpListener), router: Router| {
-            let (address, listener) = listener;
-            tracing::info!("{what} at {address}");
-            runtime.spawn(async move {
-                if let Err(error) = axum::serve(listener, router).await {
-                    tracing::error!("{what} at {address} stopped: {error}");
-                }
-            });
+        let serve = |what: &str, listeners: Vec<Bound>, service: Service| {
+            for (url, listener) in listeners {
+                tracing::info!("{what} at {url}");
+                runtime.spawn(listener.serve(service.clone()));
+            }
         };
-        for listener in self.listeners {
-            serve("REST API", listener, rest::router(herder.clone()));
+        let api = Api {
+            herder,
+            replays: Arc::default(),
+            is_secured: self.is_secured,
+            uses_tls: self.scheme == "https",
+        };
+        let policy = Arc::new(self.policy);
+        let mut main = routes::telemetry().merge(routes::connectors(&api));
+        match self.admin {
+            None => main = main.merge(routes::admin()),
+            Some(admin) => {
+                let service = routes::admin().into_service(policy.clone(), api.clone(), not_found);
+                serve("admin REST API", admin, service);
+            }
         }
-        if let Some(listener) = self.metrics {
-            serve("metrics", listener, rest::telemetry_alone(herder));
+        let service = main.into_service(policy, api.clone(), not_found);
+        serve("REST API", self.listeners, service);
+        if let Some((listener, policy)) = self.metrics {
+            let service = routes::telemetry().into_service(Arc::new(policy), api, not_found);
+            serve("metrics", vec![listener], service);
         }
-    }
-}
-
-/// Addresses to listen on; `http://:8083` is all of this machine's.
-fn addresses(worker: &Worker) -> Result<Vec<String>, String> {
-    let settings = worker.settings();
-    let mut listeners = settings.list("listeners").to_vec();
-    if !worker.props().contains_key("listeners") {
-        let given = |key| settings.text(key).filter(|text| !text.is_empty());
-        let (host, port) = (given("rest.host.name"), given("rest.port"));
-        listeners = vec![format!(
-            "http://{}:{}",
-            host.unwrap_or(""),
-            port.unwrap_or("8083")
-        )];
-    }
-    let listeners = listeners.iter().map(|listener| {
-        let lower = listener.to_ascii_lowercase();
-        let address = lower.strip_prefix("http://").ok_or_else(|| {
-            format!("listeners: {listener} is not supported: put a proxy with TLS in front")
-        })?;
-        Ok(match address.strip_prefix(':') {
-            Some(port) => format!("0.0.0.0:{port}"),
-            None => address.to_owned(),
-        })
-    });
-    listeners.collect()
-}
-
-/// How statuses name this worker, and others reach it.
-fn advertised(worker: &Worker, address: &str) -> String {
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, "8083"));
-    let settings = worker.settings();
-    let host = match settings
-        .text("rest.advertised.host.name")
-        .filter(|host| !host.is_empty())
-    {
-        // Kubernetes gives a pod's IPv6 address without the brackets that a URL needs.
-        Some(host) if host.parse::<Ipv6Addr>().is_ok() => format!("[{host}]"),
-        Some(host) => host.to_owned(),
-        // Nobody can connect to all addresses.
-        None if ["0.0.0.0", "[::]"].contains(&host) => {
-            let name = nix::unistd::gethostname().ok();
-            let name = name.and_then(|n| n.into_string().ok());
-            name.unwrap_or_else(|| "localhost".into())
-        }
-        None => host.to_owned(),
-    };
-    match settings.get("rest.advertised.port") {
-        ConfigValue::Long(port) => format!("{host}:{port}"),
-        _ => format!("{host}:{port}"),
     }
 }

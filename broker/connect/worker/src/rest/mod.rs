@@ -5,25 +5,25 @@ pub mod listener;
 mod loggers;
 mod offsets;
 mod replay;
+mod routes;
+pub mod settings;
 mod topics;
 
 use std::sync::Arc;
 
-use axum::extract::{Path, Query, Request, State as Held};
+use axum::Json;
+use axum::extract::{Path, Query, State as Held};
 use axum::http::{StatusCode, header};
-use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post, put};
-use axum::{Json, Router};
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::classes::{CONNECTORS, PluginKind};
 use ottla_connect::config::files::{self, InitialState};
-use ottla_connect::config::{Props, tables::connector};
+use ottla_connect::config::{HIDDEN, Props, tables::connector};
 use ottla_connect::transform::{PREDICATES, TRANSFORMS};
 use serde_json::{Value, json};
 
 use crate::base::error::WorkerError;
-use crate::base::secrets;
+use crate::base::{masking, secrets};
 use crate::clients::group_offsets;
 use crate::runtime::herder::{Herder, Info, Restart, TaskInfo};
 use crate::runtime::metrics;
@@ -56,9 +56,7 @@ impl RestError {
 
 impl IntoResponse for RestError {
     fn into_response(self) -> Response {
-        let message = secrets::hide(&self.message);
-        let body = json!({"error_code": self.status.as_u16(), "message": message});
-        (self.status, Json(body)).into_response()
+        ottla_security::http::error(self.status, &secrets::hide(&self.message))
     }
 }
 
@@ -89,92 +87,37 @@ impl From<WorkerError> for RestError {
 pub struct Api {
     pub(super) herder: Arc<dyn Herder>,
     replays: Arc<Replays>,
+    /// Callers log in, and answers mask secrets.
+    is_secured: bool,
+    /// Other workers are reached over HTTPS.
+    uses_tls: bool,
 }
 
 impl Api {
-    fn of(herder: Arc<dyn Herder>) -> Api {
-        Api {
-            herder,
-            replays: Arc::default(),
-        }
-    }
-}
-
-/// What tells how the worker is, and changes nothing.
-fn telemetry() -> Router<Api> {
-    Router::new()
-        .route("/health", get(health))
-        .route("/metrics", get(exposition))
-}
-
-/// That alone, for `ottla.metrics.listener`.
-pub fn telemetry_alone(herder: Arc<dyn Herder>) -> Router {
-    telemetry().with_state(Api::of(herder))
-}
-
-pub fn router(herder: Arc<dyn Herder>) -> Router {
-    let api = Api::of(herder);
-    telemetry()
-        .route("/", get(root))
-        .route("/connectors", get(list).post(create))
-        .route("/connectors/{name}", get(one).delete(remove))
-        .route(
-            "/connectors/{name}/config",
-            get(config).put(put_config).patch(patch_config),
-        )
-        .route("/connectors/{name}/status", get(status))
-        .route("/connectors/{name}/tasks", get(tasks))
-        .route("/connectors/{name}/tasks/{task}/status", get(task_status))
-        .route(
-            "/connectors/{name}/tasks/{task}/restart",
-            post(restart_task),
-        )
-        .route("/connectors/{name}/restart", post(restart))
-        .route("/connectors/{name}/pause", put(pause))
-        .route("/connectors/{name}/resume", put(resume))
-        .route("/connectors/{name}/stop", put(stop))
-        .route(
-            "/connectors/{name}/offsets",
-            get(offsets::read)
-                .patch(offsets::alter)
-                .delete(offsets::reset),
-        )
-        .route("/connectors/{name}/lag", get(offsets::lag))
-        .route("/connectors/{name}/replay-dlq", post(replay::replay))
-        .route("/connectors/{name}/topics", get(topics::read))
-        .route("/connectors/{name}/topics/reset", put(topics::reset))
-        .route("/connector-plugins", get(plugins))
-        .route("/connector-plugins/{class}/config", get(keys))
-        .route("/connector-plugins/{class}/config/validate", put(validate))
-        .route("/admin/loggers", get(loggers::all))
-        .route("/admin/loggers/{name}", get(loggers::one).put(loggers::set))
-        .fallback(|| async {
-            RestError {
-                status: StatusCode::NOT_FOUND,
-                message: "HTTP 404 Not Found".into(),
+    /// A connector as callers may see it.
+    fn shown(&self, name: &str) -> Result<Info, WorkerError> {
+        let mut info = self.herder.info(name)?;
+        if self.is_secured {
+            for trace in info.tasks.iter_mut().filter_map(|task| task.trace.as_mut()) {
+                *trace = masking::scrub(&info.config, trace);
             }
-        })
-        .layer(middleware::from_fn_with_state(
-            api.clone(),
-            forward::to_whom_it_concerns,
-        ))
-        .layer(middleware::from_fn(same_origin))
-        .layer(axum::extract::DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .with_state(api)
+            info.config = masking::mask(&info.config);
+        }
+        Ok(info)
+    }
+
+    /// A configuration from a caller, with the stored secrets in place of masked values.
+    fn unmasked(&self, name: &str, given: Props) -> Result<Props, RestError> {
+        if !self.is_secured {
+            return Ok(given);
+        }
+        let stored = self.herder.info(name).map(|info| info.config);
+        masking::restore(given, &stored.unwrap_or_default()).map_err(RestError::bad)
+    }
 }
 
-/// A page of another site that a browser shows must not start connectors.
-async fn same_origin(request: Request, next: Next) -> Response {
-    let writes = !request.method().is_safe();
-    if writes && request.headers().contains_key(header::ORIGIN) {
-        let message = "write requests with an Origin header (from web pages) are refused".into();
-        return RestError {
-            status: StatusCode::FORBIDDEN,
-            message,
-        }
-        .into_response();
-    }
-    next.run(request).await
+async fn not_found() -> RestError {
+    RestError::new(StatusCode::NOT_FOUND, "HTTP 404 Not Found")
 }
 
 /// Work that waits for threads or brokers does not hold up the others.
@@ -232,7 +175,7 @@ async fn list(
     let wants = |what: &str| raw.split('&').any(|p| p == format!("expand={what}"));
     let mut all = serde_json::Map::new();
     for name in names {
-        let Ok(info) = api.herder.info(&name) else {
+        let Ok(info) = api.shown(&name) else {
             continue;
         };
         let mut entry = serde_json::Map::new();
@@ -305,8 +248,9 @@ async fn create(Held(api): Held<Api>, body: axum::body::Bytes) -> Answer {
         let text = decoded(&body)?;
         let file = files::parse("request", &text).map_err(|e| RestError::bad(e.to_string()))?;
         let (name, state) = (file.name.clone(), Some(file.initial_state));
-        api.herder.put(&name, file.config, state, false)?;
-        let info = api.herder.info(&name)?;
+        let config = api.unmasked(&name, file.config)?;
+        api.herder.put(&name, config, state, false)?;
+        let info = api.shown(&name)?;
         let place = [(header::LOCATION, format!("/connectors/{name}"))];
         Ok((StatusCode::CREATED, place, Json(info_json(&info))).into_response())
     })
@@ -334,15 +278,14 @@ async fn put_config(
     body: axum::body::Bytes,
 ) -> Answer {
     blocking(move || {
-        let new = api
-            .herder
-            .put(&name, props(&name, &body)?, None::<InitialState>, true)?;
+        let config = api.unmasked(&name, props(&name, &body)?)?;
+        let new = api.herder.put(&name, config, None::<InitialState>, true)?;
         let status = if new {
             StatusCode::CREATED
         } else {
             StatusCode::OK
         };
-        Ok((status, Json(info_json(&api.herder.info(&name)?))).into_response())
+        Ok((status, Json(info_json(&api.shown(&name)?))).into_response())
     })
     .await
 }
@@ -354,7 +297,8 @@ async fn patch_config(
     body: axum::body::Bytes,
 ) -> Answer {
     blocking(move || {
-        let mut config = api.herder.info(&name)?.config;
+        // Secrets that the patch leaves alone are subject to the same rules as masked values.
+        let mut config = api.shown(&name)?.config;
         let Value::Object(map) = flat(&body)? else {
             return Err(RestError::bad("the body must be an object"));
         };
@@ -365,18 +309,19 @@ async fn patch_config(
         }
         let patch = props(&name, &body)?;
         config.extend(patch);
-        api.herder.put(&name, config, None, true)?;
-        Ok(Json(info_json(&api.herder.info(&name)?)).into_response())
+        api.herder
+            .put(&name, api.unmasked(&name, config)?, None, true)?;
+        Ok(Json(info_json(&api.shown(&name)?)).into_response())
     })
     .await
 }
 
 async fn one(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
-    Ok(Json(info_json(&api.herder.info(&name)?)).into_response())
+    Ok(Json(info_json(&api.shown(&name)?)).into_response())
 }
 
 async fn config(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
-    Ok(Json(config_json(&api.herder.info(&name)?.config)).into_response())
+    Ok(Json(config_json(&api.shown(&name)?.config)).into_response())
 }
 
 async fn remove(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
@@ -385,11 +330,11 @@ async fn remove(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
 }
 
 async fn status(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
-    Ok(Json(status_json(&api.herder.info(&name)?)).into_response())
+    Ok(Json(status_json(&api.shown(&name)?)).into_response())
 }
 
 async fn tasks(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
-    let info = api.herder.info(&name)?;
+    let info = api.shown(&name)?;
     let tasks = info.tasks.iter().map(|task| {
         json!({"id": {"connector": name, "task": task.id}, "config": config_json(&info.config)})
     });
@@ -397,7 +342,7 @@ async fn tasks(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
 }
 
 async fn task_status(Held(api): Held<Api>, Path((name, task)): Path<(String, u32)>) -> Answer {
-    let info = api.herder.info(&name)?;
+    let info = api.shown(&name)?;
     let found = info.tasks.iter().find(|t| t.id == task);
     let found = found.ok_or(WorkerError::NoTask(name, task))?;
     Ok(Json(task_json(found)).into_response())
@@ -422,7 +367,7 @@ async fn restart(
             only_failed: failed,
         };
         api.herder.restart(&name, what)?;
-        Ok(api.herder.info(&name)?)
+        Ok(api.shown(&name)?)
     })
     .await?;
     if tasks || failed {
@@ -512,7 +457,16 @@ async fn validate(
                 "Included connector type {given} does not match request type {class}"
             )));
         }
-        Ok(Json(api.herder.worker().validate(&props)?).into_response())
+        let props = api.unmasked(&name, props)?;
+        let mut infos = api.herder.worker().validate(&props)?;
+        let values = infos.configs.iter_mut().map(|config| &mut config.value);
+        for value in values.filter(|_| api.is_secured) {
+            let given = props.get(&value.name);
+            if given.is_some_and(|given| masking::is_secret(&value.name, given)) {
+                value.value = Some(HIDDEN.to_owned());
+            }
+        }
+        Ok(Json(infos).into_response())
     })
     .await
 }

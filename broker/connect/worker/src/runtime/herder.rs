@@ -43,7 +43,7 @@ pub enum Restart {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     Here,
-    /// The worker with this REST API, as `http://host:port`.
+    /// The worker with this REST API, as `http://host:port` or `https://host:port`.
     There(String),
     /// Nobody knows now.
     Nowhere(String),

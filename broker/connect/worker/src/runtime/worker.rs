@@ -19,9 +19,9 @@ use ottla_connect::transform::Chain;
 use rdkafka::ClientConfig;
 use tokio::runtime::Handle;
 
-use crate::base::secrets;
 use crate::base::spool::Spool;
 use crate::base::system::{self, System};
+use crate::base::{masking, secrets};
 use crate::clients::dead_letters::DeadLetters;
 use crate::clients::egress_policy::Guard;
 use crate::clients::kafka::{self, Role, client_config, client_keys};
@@ -83,11 +83,21 @@ fn check_with_warnings(
     let props = resolved.reveal().clone();
     let variables = system::worker_variables();
     let mut findings = config::worker::check(mode.table(), &props, &variables);
-    unknown_client_keys(Role::prefix, &props, &mut findings);
+    let mut client_props = props.clone();
+    client_props.retain(|key, _| !key.starts_with("admin.listeners"));
+    unknown_client_keys(Role::prefix, &client_props, &mut findings);
+    let has = |key: &str, part: &str| {
+        props
+            .get(key)
+            .is_some_and(|v| v.to_lowercase().contains(part))
+    };
+    let serves_tls = has("listeners", "https:")
+        || has("admin.listeners", "https:")
+        || has("ottla.metrics.tls.enable", "true");
     if !props.keys().any(|key| key.ends_with("security.protocol")) {
         for key in props
             .keys()
-            .filter(|key| key.starts_with("ssl.") || key.starts_with("sasl."))
+            .filter(|key| key.starts_with("ssl.") && !serves_tls || key.starts_with("sasl."))
         {
             findings.warn(
                 key,
@@ -243,7 +253,7 @@ impl Worker {
         let class = shown.get("connector.class").map_or("", String::as_str);
         let mut infos = validation.finish_with(class, findings.errors);
         for error in infos.configs.iter_mut().flat_map(|c| &mut c.value.errors) {
-            *error = secrets::hide(error).into_owned();
+            *error = masking::scrub(shown, &secrets::hide(error));
         }
         Ok((infos, findings.warnings))
     }
@@ -331,6 +341,7 @@ impl Worker {
         paused: bool,
     ) -> Result<Spec, WorkerError> {
         let resolved = self.resolve(shown)?;
+        secrets::remember_parts(masking::literals(shown).into_iter());
         let class = context::class(resolved.reveal())?;
         let props = Arc::new(registry::effective(class, resolved.reveal())?);
         let config = |role| self.client(role, &props);

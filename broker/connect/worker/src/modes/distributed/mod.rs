@@ -72,6 +72,8 @@ pub struct Distributed {
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// `host:port` of the REST API, as statuses name it.
     id: String,
+    /// `http` or `https`. All workers of a group are expected to advertise the same.
+    scheme: &'static str,
 }
 
 fn duration(own: &Settings, key: &str) -> Duration {
@@ -100,9 +102,10 @@ fn wanted(own: &Settings, topic: &'static str, what: &'static str) -> Wanted {
 }
 
 impl Distributed {
-    /// Makes or checks the topics, reads them, and joins the group. `id` is where others reach the REST API.
+    /// Makes or checks the topics, reads them, and joins the group. `scheme` and `id` are where others reach the REST API.
     pub fn start(
         worker: Arc<Worker>,
+        scheme: &'static str,
         id: String,
         runtime: Handle,
     ) -> Result<Distributed, WorkerError> {
@@ -124,7 +127,13 @@ impl Distributed {
             Ok(client_config(role, &keys)?)
         };
         let client = |e: KafkaError| WorkerError::Client(e.to_string());
-        let consumer = config(Role::Consumer)?;
+        let bootstrap = worker.settings().list("bootstrap.servers");
+        let logged_in = runtime.block_on(client::check_login(bootstrap, &security));
+        logged_in.map_err(|error| WorkerError::Client(error.to_string()))?;
+        let mut consumer = config(Role::Consumer)?;
+        // The client needs a group, although it assigns partitions by hand and commits nothing. The worker's own
+        // group needs no further ACL.
+        consumer.set("group.id", own.text("group.id").unwrap_or_default());
         let admin: AdminClient<DefaultClientContext> =
             config(Role::Admin)?.create().map_err(client)?;
         let looker: BaseConsumer = config(Role::Admin)?.create().map_err(client)?;
@@ -232,7 +241,7 @@ impl Distributed {
         );
         let store = Arc::new(store);
         let keys = Keys {
-            bootstrap: worker.settings().list("bootstrap.servers").to_vec(),
+            bootstrap: bootstrap.to_vec(),
             security,
             client_id: match worker.settings().text("client.id") {
                 None | Some("") => format!("connect-{id}"),
@@ -244,7 +253,7 @@ impl Distributed {
             rebalance: duration(&own, "rebalance.timeout.ms"),
             max_delay_ms: own.long("scheduled.rebalance.max.delay.ms"),
             sync: duration(&own, "worker.sync.timeout.ms"),
-            url: format!("http://{id}/"),
+            url: format!("{scheme}://{id}/"),
         };
         let (stop, stopped) = watch::channel(false);
         let member = Member::new(keys, shared.clone(), store.clone(), orders.clone(), stopped);
@@ -260,6 +269,7 @@ impl Distributed {
             member: Mutex::new(Some(member)),
             threads: Mutex::new(threads),
             id,
+            scheme,
         })
     }
 
@@ -288,7 +298,9 @@ impl Herder for Distributed {
                 .get(&unit)
                 .map(|s| s.worker_id.clone());
             return match owner {
-                Some(owner) if owner != self.id => Place::There(format!("http://{owner}")),
+                Some(owner) if owner != self.id => {
+                    Place::There(format!("{}://{owner}", self.scheme))
+                }
                 _ => Place::Nowhere(NO_LEADER.into()),
             };
         }

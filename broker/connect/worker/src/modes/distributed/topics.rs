@@ -69,10 +69,19 @@ impl Wanted {
         )
         .set("cleanup.policy", "compact");
         let made = admin.create_topics([&new], &options).await;
+        let mut may_create = true;
         for result in made.map_err(passing)? {
             match result {
                 Ok(_) => tracing::info!("created topic {} for {}", self.name, self.what),
                 Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
+                // As in Kafka Connect, the worker needs no right to create a topic that exists.
+                Err((
+                    _,
+                    RDKafkaErrorCode::TopicAuthorizationFailed
+                    | RDKafkaErrorCode::ClusterAuthorizationFailed,
+                )) => {
+                    may_create = false;
+                }
                 Err((_, code)) if is_passing(code) => {
                     return Err(Trouble::Passing(code.to_string()));
                 }
@@ -84,7 +93,6 @@ impl Wanted {
                 }
             }
         }
-        self.check_policy(admin, &options).await?;
         let metadata = client
             .fetch_metadata(Some(&self.name), ASK_WAIT)
             .map_err(passing)?;
@@ -92,6 +100,13 @@ impl Wanted {
             .topics()
             .first()
             .map_or(0, |t| t.partitions().len());
+        if partitions == 0 && !may_create {
+            return Err(Trouble::Wrong(format!(
+                "The worker is not authorized to use or create topic '{}' of '{}'. Check the brokers' ACLs",
+                self.name, self.key
+            )));
+        }
+        self.check_policy(admin, &options, may_create).await?;
         if partitions == 0 {
             return Err(Trouble::Passing(format!(
                 "{} has no partitions yet",
@@ -112,12 +127,21 @@ impl Wanted {
         &self,
         admin: &AdminClient<DefaultClientContext>,
         options: &AdminOptions,
+        may_create: bool,
     ) -> Result<(), Trouble> {
         let topic = ResourceSpecifier::Topic(&self.name);
         let described = admin.describe_configs([&topic], options).await;
         let described = described.map_err(|e| Trouble::Passing(e.to_string()))?;
         for resource in described {
             let resource = resource.map_err(|code| Trouble::Passing(code.to_string()))?;
+            // The client library drops the resource's error, and then has no entries.
+            if !may_create && resource.entries.is_empty() {
+                tracing::warn!(
+                    "not authorized to check that topic {} is compacted",
+                    self.name
+                );
+                continue;
+            }
             let entry = resource
                 .entry_map()
                 .get("cleanup.policy")
@@ -186,9 +210,7 @@ pub fn follow(
     mut each: impl FnMut(i64, &str, Option<&[u8]>) + Send + 'static,
     caught_up: impl FnOnce() + Send + 'static,
 ) -> Result<JoinHandle<()>, String> {
-    // The group is a name only: partitions are assigned by hand, and nothing is committed.
     config
-        .set("group.id", format!("ottla-connect-{topic}"))
         .set("auto.offset.reset", "earliest")
         .set("enable.auto.commit", "false")
         .set("enable.partition.eof", "true")
@@ -223,7 +245,10 @@ pub fn follow(
                         caught_up();
                     }
                 }
-                Some(Err(error)) => tracing::warn!("{name}: {error}"),
+                Some(Err(error)) => {
+                    tracing::warn!("{name}: {error}");
+                    std::thread::sleep(LOOK_AGAIN);
+                }
             }
         }
     };

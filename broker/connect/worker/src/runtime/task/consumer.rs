@@ -242,6 +242,12 @@ impl TaskConsumer {
                 Err(error) => return Err(failure(error)),
             }
             *lock(&self.last_subscription) = Some(self.wanted.clone());
+            if topics.is_empty() {
+                tracing::warn!(
+                    "{}: topics.regex matches no topic yet, or none that the ACLs let the connector describe",
+                    self.group
+                );
+            }
             self.unblock();
         }
         self.next_look = Some(Instant::now() + LOOK);

@@ -1,0 +1,161 @@
+//! Keys that secure a worker's REST API and its metrics listener.
+
+use super::{NULL, medium, text};
+use crate::config::{Definition, Kind};
+
+/// The prefixes of the `ssl.*` keys of `listeners` and of `admin.listeners`.
+pub const HTTPS: &str = "listeners.https.";
+pub const ADMIN_HTTPS: &str = "admin.listeners.https.";
+
+/// What can follow such a prefix and `ssl.`.
+pub const SSL_KEYS: [&str; 21] = [
+    "cipher.suites",
+    "client.auth",
+    "enabled.protocols",
+    "endpoint.identification.algorithm",
+    "engine.factory.class",
+    "key.password",
+    "keymanager.algorithm",
+    "keystore.certificate.chain",
+    "keystore.key",
+    "keystore.location",
+    "keystore.password",
+    "keystore.type",
+    "principal.mapping.rules",
+    "protocol",
+    "provider",
+    "secure.random.implementation",
+    "trustmanager.algorithm",
+    "truststore.certificates",
+    "truststore.location",
+    "truststore.password",
+    "truststore.type",
+];
+
+/// The private key of a PEM key store, if it is in a file of its own. It can follow the prefixes too.
+pub const KEY_LOCATION: &str = "ottla.ssl.key.location";
+
+pub const ALLOW_UNAUTHENTICATED: &str = "ottla.rest.allow.unauthenticated";
+
+pub const REST: &[Definition] = &[
+    medium(
+        KEY_LOCATION,
+        Kind::String,
+        NULL,
+        "The private key of a PEM key store, if it is in a file of its own.",
+    ),
+    medium(
+        "ottla.rest.username",
+        Kind::String,
+        NULL,
+        "A user who can log in to the REST API with Basic authentication.",
+    ),
+    medium(
+        "ottla.rest.password",
+        Kind::Password,
+        NULL,
+        "The password of ottla.rest.username.",
+    ),
+    medium(
+        "ottla.rest.password.file",
+        Kind::String,
+        NULL,
+        "A file of user=password lines for Basic authentication. Reloaded when it changes.",
+    ),
+    medium(
+        "ottla.rest.oauth.jwks.url",
+        Kind::String,
+        NULL,
+        "The signing keys of Bearer tokens.",
+    ),
+    medium(
+        "ottla.rest.oauth.issuer",
+        Kind::String,
+        NULL,
+        "The issuer that Bearer tokens must have.",
+    ),
+    medium(
+        "ottla.rest.oauth.audience",
+        Kind::String,
+        NULL,
+        "The audience that Bearer tokens must have.",
+    ),
+    medium(
+        "ottla.rest.oauth.user.claim",
+        Kind::String,
+        NULL,
+        "The claim of a Bearer token that names the user; sub if not set.",
+    ),
+    medium(
+        "ottla.rest.read.users",
+        Kind::String,
+        NULL,
+        "The users who may read the REST API, separated by semicolons.",
+    ),
+    medium(
+        "ottla.rest.admin.users",
+        Kind::String,
+        NULL,
+        "The users who may also change things, separated by semicolons.",
+    ),
+    medium(
+        ALLOW_UNAUTHENTICATED,
+        Kind::Boolean,
+        text("false"),
+        "Lets the worker in a secured broker serve its REST API without a login.",
+    ),
+    medium(
+        "ottla.metrics.tls.enable",
+        Kind::Boolean,
+        text("false"),
+        "Serves ottla.metrics.listener over HTTPS, with the ssl.* keys of the REST API.",
+    ),
+    medium(
+        "ottla.metrics.username",
+        Kind::String,
+        NULL,
+        "A user who can log in to the metrics listener with Basic authentication.",
+    ),
+    medium(
+        "ottla.metrics.password",
+        Kind::Password,
+        NULL,
+        "The password of ottla.metrics.username.",
+    ),
+    medium(
+        "ottla.metrics.password.file",
+        Kind::String,
+        NULL,
+        "A file of user=password lines for Basic authentication. Reloaded when it changes.",
+    ),
+    medium(
+        "ottla.metrics.oauth.jwks.url",
+        Kind::String,
+        NULL,
+        "The signing keys of Bearer tokens.",
+    ),
+    medium(
+        "ottla.metrics.oauth.issuer",
+        Kind::String,
+        NULL,
+        "The issuer that Bearer tokens must have.",
+    ),
+    medium(
+        "ottla.metrics.oauth.audience",
+        Kind::String,
+        NULL,
+        "The audience that Bearer tokens must have.",
+    ),
+    medium(
+        "ottla.metrics.oauth.user.claim",
+        Kind::String,
+        NULL,
+        "The claim of a Bearer token that names the user; sub if not set.",
+    ),
+    medium(
+        "ottla.metrics.read.users",
+        Kind::String,
+        NULL,
+        "The users who may read the metrics listener, separated by semicolons.",
+    ),
+];

@@ -1,0 +1,78 @@
+//! The routes of `ottla.metrics.listener`. Health probes never need a login.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
+use ottla_connect_worker::http::{METRICS_BOUNDS, metrics_security};
+use ottla_proto::config::ServerConfig;
+use ottla_security::SettingsError;
+use ottla_security::http::Permission::{Open, Read};
+use ottla_security::http::{Listener, Policy, Routes};
+use ottla_security::tls::Acceptor;
+use tokio::net::TcpListener;
+
+use crate::http::telemetry::{Sources, Telemetry};
+use crate::security::audit::Audit;
+
+/// The listener's name in `listener.name.NAME.ssl.*` and in the audit log.
+const NAME: &str = "metrics";
+
+type Shared = State<(Arc<Telemetry>, Arc<Sources>)>;
+
+/// The security of the metrics listener, if there is one.
+pub struct Endpoint(Option<(Policy, Option<Acceptor>)>);
+
+impl Endpoint {
+    pub fn new(config: &ServerConfig, audit: &Audit) -> Result<Endpoint, SettingsError> {
+        if config.metrics_listener.is_none() {
+            return Ok(Endpoint(None));
+        }
+        let lookup = |key: &str| config.values().get(key).map(str::to_owned);
+        let (mut policy, tls) = metrics_security(&lookup, &|key| config.listener_value(NAME, key))?;
+        policy.report_to(audit.http_observer(NAME));
+        Ok(Endpoint(Some((policy, tls))))
+    }
+
+    /// Serves for ever.
+    pub async fn serve(
+        self,
+        socket: TcpListener,
+        telemetry: Arc<Telemetry>,
+        sources: Arc<Sources>,
+    ) {
+        let Some((policy, tls)) = self.0 else {
+            return;
+        };
+        let routes = Routes::default()
+            .get("/metrics", Read, metrics)
+            .get("/health/live", Open, async || "live\n")
+            .get("/health/ready", Open, ready);
+        let not_found = async || {
+            (
+                StatusCode::NOT_FOUND,
+                "GET /metrics, /health/live or /health/ready\n",
+            )
+        };
+        let service = routes.into_service(Arc::new(policy), (telemetry, sources), not_found);
+        let bounds = METRICS_BOUNDS;
+        Listener {
+            socket,
+            tls,
+            bounds,
+        }
+        .serve(service)
+        .await;
+    }
+}
+
+async fn metrics(State((telemetry, sources)): Shared) -> impl IntoResponse {
+    let kind = "text/plain; version=0.0.4; charset=utf-8";
+    ([(CONTENT_TYPE, kind)], telemetry.render(&sources))
+}
+
+async fn ready(State((telemetry, sources)): Shared) -> impl IntoResponse {
+    telemetry.readiness(&sources)
+}
