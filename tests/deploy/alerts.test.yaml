@@ -618,3 +618,39 @@ tests:
               summary: "Broker a:9404 has stopped 2 Raft groups; keep its data directory"
               runbook_url: docs/runbooks/OttlaGroupStopped.md
       - { alertname: OttlaGroupStopped, eval_time: 10m, exp_alerts: [] }
+
+  - name: a certificate nears its end, and another one's renewal is unusable
+    interval: 1m
+    input_series:
+      - series: 'ottla_tls_certificate_expiry_timestamp_seconds{instance="a:9404", listener="CLIENT", store="keystore"}'
+        values: '1210800x60'
+      - series: 'ottla_tls_reload_failing{instance="b:9404", listener="CLIENT"}'
+        values: '0x20 1x40'
+    alert_rule_test:
+      - { alertname: OttlaCertificateExpiring, eval_time: 19m, exp_alerts: [] }
+      - alertname: OttlaCertificateExpiring
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a:9404", listener: CLIENT, store: keystore }
+            exp_annotations:
+              summary: "A certificate of listener CLIENT on a:9404 expires soon, or its renewal cannot be loaded"
+              runbook_url: docs/runbooks/OttlaCertificateExpiring.md
+          - exp_labels: { severity: warning, instance: "b:9404", listener: CLIENT }
+            exp_annotations:
+              summary: "A certificate of listener CLIENT on b:9404 expires soon, or its renewal cannot be loaded"
+              runbook_url: docs/runbooks/OttlaCertificateExpiring.md
+
+  - name: a client keeps trying a wrong password
+    interval: 1m
+    input_series:
+      - series: 'kafka_server_socketservermetrics_failed_authentication_total{instance="a:9404", listener="CLIENT"}'
+        values: '0+1x20 80+60x30'
+    alert_rule_test:
+      - { alertname: OttlaLoginsFail, eval_time: 20m, exp_alerts: [] }
+      - alertname: OttlaLoginsFail
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a:9404", listener: CLIENT }
+            exp_annotations:
+              summary: "Logins keep failing on listener CLIENT of a:9404"
+              runbook_url: docs/runbooks/OttlaLoginsFail.md

@@ -26,6 +26,8 @@ def rules_of(groups):
 RULES = rules_of(rules()["groups"])
 METRIC = re.compile(r"\b(?:ottla|kafka)_[a-z0-9_]+\b")
 LABELS = {"ottla_cluster"}
+# These brokers are not secured. test_security.py checks the list against one that is.
+SECURITY_METRICS = set(METRIC.findall((tools.ROOT / "docs" / "security.md").read_text()))
 # Panels of what a healthy broker has none of, and of what a worker whose target is not there has not done: their queries
 # return nothing here.
 SILENT = {"Partitions answered with an error", "Age of what is delivered"}
@@ -97,7 +99,7 @@ def test_panel(prometheus, known, title, expression):
 @shares_servers
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
 def test_alert_asks_for_what_there_is(prometheus, known, rule):
-    assert not metrics_of(rule["expr"]) - known()
+    assert not metrics_of(rule["expr"]) - known() - SECURITY_METRICS
     prometheus.query(rule["expr"])
 
 
@@ -148,7 +150,7 @@ def test_each_alert_has_a_runbook_and_each_runbook_an_alert():
 
 def test_pages_speak_of_metrics_that_exist():
     """docs/metrics.md is held against the endpoint by tests/telemetry.rs, the worker's in docs/connect-tasks.md here."""
-    known = {name for page in ("metrics.md", "connect-tasks.md") for name in METRIC.findall((tools.ROOT / "docs" / page).read_text())}
+    known = {name for page in ("metrics.md", "security.md", "connect-tasks.md") for name in METRIC.findall((tools.ROOT / "docs" / page).read_text())}
     for page in [*RUNBOOKS.glob("*.md"), tools.ROOT / "docs" / "operations.md"]:
         named = set(re.findall(r"`((?:ottla|kafka)_[a-z0-9_]+)", page.read_text())) - LABELS
         assert not named - known, page.name

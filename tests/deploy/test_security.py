@@ -2,10 +2,11 @@
 
 import base64
 import json
+import re
 import subprocess
 
 import pytest
-from harness import chart
+from harness import chart, tools
 from harness.cluster import ADDRESS, DOMAIN, Cluster, Hosts, Load
 from harness.pod import Pod, config_maps, isolated, node
 
@@ -156,6 +157,10 @@ def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, list
             hosts.kcat(bootstrap, *shop, "-P", "-t", "salaries", data="two\n")
         with pytest.raises(AssertionError, match="Failed to acquire metadata"):
             hosts.kcat(bootstrap, "-L", "-m", "1")
+
+        documented = set(re.findall(r"`((?:ottla|kafka)_\w+)`", (tools.ROOT / "docs" / "security.md").read_text()))
+        unused = {"ottla_plaintext_connections", "ottla_oauth_key_fetches_total", "ottla_http_refused_total"}
+        assert documented - set(re.findall(r"# TYPE (\w+)", broker.get("/metrics")[1])) == unused
 
         worker.wait()
         assert "Applied alerts." in pods.run(objects, "ottla-connectors")

@@ -1,3 +1,5 @@
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.time.Instant;
@@ -20,6 +22,7 @@ import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
+import org.apache.kafka.common.utils.Utils;
 
 /**
  * An idempotent producer, and a group whose members join, commit and leave, while who knows what happens to the brokers:
@@ -85,6 +88,14 @@ public final class Witness {
     private static Map<String, Object> settings(String brokers, Object... more) {
         Map<String, Object> all = new HashMap<>(Map.of(
                 "bootstrap.servers", brokers, "reconnect.backoff.max.ms", "500", "metadata.max.age.ms", "1000", "request.timeout.ms", "10000"));
+        String security = System.getProperty("witness.properties");
+        if (security != null) {
+            try {
+                all.putAll(Utils.propsToStringMap(Utils.loadProps(security)));
+            } catch (IOException e) {
+                throw new UncheckedIOException(e);
+            }
+        }
         for (int i = 0; i < more.length; i += 2) {
             all.put((String) more[i], more[i + 1]);
         }

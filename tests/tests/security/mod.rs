@@ -8,5 +8,6 @@ mod logins;
 mod matrix;
 mod peers;
 mod quotas;
+mod records;
 mod rules;
 mod tls;

@@ -145,6 +145,22 @@ groups:
           summary: "Broker {{ $labels.instance }} has reached the limit {{ $labels.limit }}"
           runbook_url: docs/runbooks/OttlaLimitReached.md
 
+      - alert: OttlaCertificateExpiring
+        expr: ottla_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400 or ottla_tls_reload_failing == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires soon, or its renewal cannot be loaded"
+          runbook_url: docs/runbooks/OttlaCertificateExpiring.md
+
+      - alert: OttlaLoginsFail
+        expr: rate(kafka_server_socketservermetrics_failed_authentication_total[5m]) > 0.1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Logins keep failing on listener {{ $labels.listener }} of {{ $labels.instance }}"
+          runbook_url: docs/runbooks/OttlaLoginsFail.md
+
       - alert: OttlaPlacementNeedsRepair
         expr: max by (ottla_cluster, reason) (ottla_placement_blocked_groups) > 0
         for: 5m

@@ -62,6 +62,9 @@ sasl.jaas.config: >-
 {{ . }}ottla.ssl.key.location: /etc/ottla-tls/tls.key
 {{ . }}ssl.truststore.type: PEM
 {{ . }}ssl.truststore.location: /etc/ottla-tls/ca.crt
+{{- /* A certificate loses names when brokers are removed, and its subject changes with the issuer. */}}
+{{ . }}ssl.allow.san.changes: true
+{{ . }}ssl.allow.dn.changes: true
 {{- end -}}
 
 {{/* The settings of a client that logs in as the given user, without the password, as YAML. */}}
