@@ -141,7 +141,7 @@ async fn exchange(connection: &mut Connection, frame: &[u8]) -> Result<Bytes, Cl
 async fn ask(connection: &mut Connection, probe: &Probe, version: i16, names: &Names) -> Response {
     let frame = exchange(connection, &probe.frame(version, names)).await;
     let frame = frame.unwrap_or_else(|error| panic!("{}: {error}", label(probe, version)));
-    Response::new(probe.api, version, frame)
+    Response::new(probe.api, version, frame, names.topic_id)
 }
 
 fn label(probe: &Probe, version: i16) -> String {
@@ -208,7 +208,7 @@ async fn without_acls(server: &Server, matrix: &[(Probe, Vec<i16>)], names: &Nam
                 "denied"
             };
             for (response, key) in [(&existing, "denied"), (&missing, if_missing)] {
-                let (found, expected) = (response.errors(), probe.codes(key, version));
+                let (found, expected) = (&response.errors, &probe.codes(key, version));
                 if found != expected {
                     problem(format!("{key}: errors {found:?}, not {expected:?}"));
                 }
@@ -218,7 +218,7 @@ async fn without_acls(server: &Server, matrix: &[(Probe, Vec<i16>)], names: &Nam
             }
             // Kafka's messages quote the position in the request's buffer.
             if !is_kafka()
-                && existing.errors() == missing.errors()
+                && existing.errors == missing.errors
                 && as_if_missing(&existing.body, names) != missing.body
             {
                 problem(format!(
@@ -298,12 +298,16 @@ async fn with_acls(server: &Server, matrix: &[(Probe, Vec<i16>)], names: &Names)
                 let listed = probe.words("lists", version);
                 let lists = |word: &&str| contains(&response.body, names.value(word));
                 let is_expected = match lacked.map(|need| need.split_once('=')) {
+                    // A listing is proof enough, and its sizes may look like error codes.
+                    None if response.decoded.is_none() && !listed.is_empty() => {
+                        listed.iter().all(lists)
+                    }
                     None => !response.is_denied() && listed.iter().all(lists),
                     Some(None) => !listed.iter().any(lists),
-                    Some(Some((_, code))) => response.errors() == [code.parse().unwrap()].into(),
+                    Some(Some((_, code))) => response.errors == [code.parse().unwrap()].into(),
                 };
                 if !is_expected {
-                    let (label, errors) = (label(probe, version), response.errors());
+                    let (label, errors) = (label(probe, version), response.errors);
                     problems.push(format!("{label}: with {held:?}: errors {errors:?}"));
                 }
             }

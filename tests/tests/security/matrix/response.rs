@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Message};
 use ottla_tests::client::code;
+use uuid::Uuid;
 
 const AUTHORIZATION_ERRORS: [i16; 4] = [
     code::TOPIC_AUTHORIZATION_FAILED,
@@ -19,6 +20,8 @@ pub struct Response {
     pub body: Bytes,
     /// The Debug output, if `kafka-protocol` can decode the body.
     pub decoded: Option<String>,
+    /// The distinct error codes at all levels.
+    pub errors: BTreeSet<i16>,
 }
 
 pub fn contains(bytes: &[u8], part: &[u8]) -> bool {
@@ -26,39 +29,44 @@ pub fn contains(bytes: &[u8], part: &[u8]) -> bool {
 }
 
 impl Response {
-    pub fn new(api: ApiKey, version: i16, mut frame: Bytes) -> Response {
-        ResponseHeader::decode(&mut frame, api.response_header_version(version)).unwrap();
+    pub fn new(api: ApiKey, version: i16, mut body: Bytes, topic_id: Uuid) -> Response {
+        ResponseHeader::decode(&mut body, api.response_header_version(version)).unwrap();
+        let decoded = decode(api, version, body.clone());
+        let errors = match &decoded {
+            Some(decoded) => {
+                let fields = decoded.split("error_code: ").skip(1);
+                let codes = fields.map(|rest| rest.split([',', ' ']).next().unwrap());
+                let codes = codes.map(|code| code.parse().unwrap());
+                codes.filter(|code| *code != 0).collect()
+            }
+            None => denials_in(body.to_vec(), topic_id),
+        };
         Response {
-            decoded: decode(api, version, frame.clone()),
-            body: frame,
+            body,
+            decoded,
+            errors,
         }
     }
 
-    /// The distinct error codes at all levels. In a body that cannot be decoded, only the codes that deny a request are
-    /// found, by their bytes.
-    pub fn errors(&self) -> BTreeSet<i16> {
-        let Some(decoded) = &self.decoded else {
-            let is_there = |code: &i16| (0..self.body.len()).any(|at| self.has_code_at(at, *code));
-            return AUTHORIZATION_ERRORS.into_iter().filter(is_there).collect();
-        };
-        let fields = decoded.split("error_code: ").skip(1);
-        let codes = fields.map(|rest| rest.split([',', ' ']).next().unwrap().parse().unwrap());
-        codes.filter(|code| *code != 0).collect()
-    }
-
-    /// The same two bytes followed by that much text are the length of a string.
-    fn has_code_at(&self, at: usize, code: i16) -> bool {
-        let is_text = |bytes: &[u8]| bytes.iter().all(|byte| (b' '..=b'~').contains(byte));
-        let rest = self.body[at..].strip_prefix(&code.to_be_bytes());
-        rest.is_some_and(|rest| !rest.get(..code as usize).is_some_and(is_text))
-    }
-
     pub fn is_denied(&self) -> bool {
-        let errors = self.errors();
-        AUTHORIZATION_ERRORS
-            .iter()
-            .any(|code| errors.contains(code))
+        let mut codes = AUTHORIZATION_ERRORS.iter();
+        codes.any(|code| self.errors.contains(code))
     }
+}
+
+/// Finds authorization errors by their two bytes, unless those are part of the topic's id or the length of a string. Other
+/// numbers, such as sizes, can still look like one.
+fn denials_in(mut body: Vec<u8>, topic_id: Uuid) -> BTreeSet<i16> {
+    if let Some(at) = body.windows(16).position(|id| id == topic_id.as_bytes()) {
+        body[at..at + 16].fill(0xff);
+    }
+    let is_text = |bytes: &[u8]| bytes.iter().all(|byte| (b' '..=b'~').contains(byte));
+    let is_there = |code: &i16| {
+        let mut after =
+            (0..body.len()).filter_map(|at| body[at..].strip_prefix(&code.to_be_bytes()));
+        after.any(|rest| !rest.get(..*code as usize).is_some_and(is_text))
+    };
+    AUTHORIZATION_ERRORS.into_iter().filter(is_there).collect()
 }
 
 /// A version above the crate's highest is tried as that one: most have the same response.
