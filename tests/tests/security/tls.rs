@@ -23,7 +23,7 @@ use crate::connect::worker::Worker;
 
 /// A store made by keytool, with the password `changeit`. Key stores have a key for `CN=broker,O=Shop` on loopback.
 fn keytool_store(name: &str) -> String {
-    let path = source_path("broker/security/src/tls/tests/stores").join(name);
+    let path = source_path("../broker/security/src/tls/tests/stores").join(name);
     path.display().to_string()
 }
 
