@@ -20,7 +20,9 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
-use super::records::{append, create, fetched, incremental, share_fetch, share_from_start, shared};
+use super::records::{
+    SHARE_SETTINGS, append, create, fetched, incremental, share_fetch, share_from_start, shared,
+};
 use admin::set;
 
 const TOPIC: &str = "metered";
@@ -143,11 +145,10 @@ async fn a_throttled_fetch_is_empty_and_its_session_continues() {
 
 #[tokio::test]
 async fn a_throttled_share_fetch_acknowledges_and_acquires_nothing() {
-    let settings = [("share.coordinator.state.topic.num.partitions", "1")];
-    let broker = Broker::start_with(&settings).await;
+    let broker = Broker::start_with(SHARE_SETTINGS).await;
     let mut admin = connect(&broker, ADMIN).await;
     let id = create(&mut admin, TOPIC).await;
-    share_from_start(&mut admin).await;
+    share_from_start(&mut admin, TOPIC).await;
     for bytes in [900_000, 100] {
         append(&mut admin, TOPIC, bytes).await;
     }

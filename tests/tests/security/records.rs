@@ -1,5 +1,7 @@
 //! Authorization of Produce, Fetch and ShareFetch, including their sessions and long polls.
 
+use std::cell::Cell;
+
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -8,20 +10,25 @@ use kafka_protocol::messages::share_fetch_request::{
 };
 use kafka_protocol::messages::{
     FetchRequest, FetchResponse, IncrementalAlterConfigsRequest, ProduceRequest, ShareFetchRequest,
-    ShareFetchResponse,
+    ShareFetchResponse, ShareGroupHeartbeatRequest,
 };
 use ottla_tests::batch::Batch;
 use ottla_tests::broker::Broker;
 use ottla_tests::client::{
     Connection, FETCH, FetchAsk, PRODUCE, Topic, code, fetch_request, produce_request, text,
 };
+use ottla_tests::cluster::wait_for;
 use ottla_tests::security::{ADMIN, Operation, Resource, Security, allowing};
 use uuid::Uuid;
 
 const DENIED: i16 = code::TOPIC_AUTHORIZATION_FAILED;
 const SHARE_SESSION_NOT_FOUND: i16 = 122;
 const TOPIC: &str = "payments";
-pub(super) const GROUP: &str = "workers";
+const GROUP: &str = "workers";
+pub(super) const SHARE_SETTINGS: &[(&str, &str)] = &[
+    ("share.coordinator.state.topic.num.partitions", "1"),
+    ("group.share.assignment.interval.ms", "0"),
+];
 
 pub(super) async fn create(admin: &mut Connection, name: &str) -> Uuid {
     let topic = Topic {
@@ -54,8 +61,8 @@ pub(super) fn incremental(session_id: i32, epoch: i32) -> FetchRequest {
         .with_session_epoch(epoch)
 }
 
-/// Makes [`GROUP`] a share group that starts at the beginning.
-pub(super) async fn share_from_start(admin: &mut Connection) {
+/// Makes [`GROUP`] a share group that reads `topic` from the beginning.
+pub(super) async fn share_from_start(admin: &mut Connection, topic: &str) {
     let reset = AlterableConfig::default()
         .with_name(text("share.auto.offset.reset"))
         .with_value(Some(text("earliest")));
@@ -66,6 +73,24 @@ pub(super) async fn share_from_start(admin: &mut Connection) {
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![group]);
     let response = admin.call(1, &request).await.unwrap();
     assert_eq!(response.responses[0].error_code, 0);
+
+    // The group has a state in the partition once the partition is assigned to a member.
+    let (address, epoch) = (admin.peer_address(), Cell::new(0));
+    wait_for("an assignment", async || {
+        let mut member = Connection::open(address).await.unwrap();
+        member.coordinator(GROUP).await.map_err(|e| e.to_string())?;
+        let request = ShareGroupHeartbeatRequest::default()
+            .with_group_id(text(GROUP).into())
+            .with_member_id(text("member"))
+            .with_member_epoch(epoch.get())
+            .with_subscribed_topic_names(Some(vec![text(topic).into()]));
+        let response = member.call(1, &request).await.unwrap();
+        epoch.set(response.member_epoch);
+        let assignment = response.assignment.as_ref();
+        let is_assigned = assignment.is_some_and(|a| !a.topic_partitions.is_empty());
+        is_assigned.then_some(()).ok_or(format!("{response:?}"))
+    })
+    .await;
 }
 
 /// Asks for one record, and accepts the one at `accepted`.
@@ -113,8 +138,7 @@ struct Fixture {
 
 impl Fixture {
     async fn start() -> Fixture {
-        let settings = [("share.coordinator.state.topic.num.partitions", "1")];
-        let (broker, security) = Broker::start_secured(&settings).await;
+        let (broker, security) = Broker::start_secured(SHARE_SETTINGS).await;
         let mut admin = security.connect(broker.address, ADMIN).await;
         let topic_id = create(&mut admin, TOPIC).await;
         append(&mut admin, TOPIC, 10).await;
@@ -285,7 +309,7 @@ async fn a_fetch_session_belongs_to_its_principal_and_follows_revocations() {
 #[tokio::test]
 async fn a_share_session_belongs_to_its_principal_and_follows_revocations() {
     let mut fixture = Fixture::start().await;
-    share_from_start(&mut fixture.admin).await;
+    share_from_start(&mut fixture.admin, TOPIC).await;
     let (mut alice, mut bob) = (fixture.connect("alice").await, fixture.connect("bob").await);
     let id = fixture.topic_id;
     let call = async |client: &mut Connection, epoch, accepted| {
