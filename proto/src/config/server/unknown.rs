@@ -37,7 +37,8 @@ pub(super) fn danger(key: &str, value: &str) -> Option<String> {
     // The last two are the users of Bitnami's image.
     let is_access =
         key.starts_with("authorizer.") || ["client.users", "client.passwords"].contains(&key);
-    if is_access && meant(key).is_none() && !is_off(value) {
+    let is_misspelt = meant(key).is_some_and(|def| def.name == "authorizer.class.name");
+    if is_access && !is_misspelt && !is_off(value) {
         return Some("access would not be restricted as it asks".to_owned());
     }
     let def = match key {

@@ -82,6 +82,7 @@ pub fn find_with_prefix(name: &str) -> Option<&'static ConfigDef> {
 pub fn is_per_listener(def: &ConfigDef) -> bool {
     def.name.starts_with("ssl.")
         || def.name.starts_with("sasl.")
+        || def.name == "ottla.ssl.key.location"
         || def.name == "connections.max.reauth.ms"
 }
 
