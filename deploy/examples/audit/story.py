@@ -60,7 +60,7 @@ def play(servers):
     if len(found) != 1 or hit["ip"] or "@" in hit["email"]:
         raise Failed(f"the evidence of {hit} is not in {evidence}")
     print(f"and its evidence, one of {len(lines)} lines of {evidence['object']}:\n ", found[0])
-    security_log(servers, [*store, "--key", key])
+    security_log(servers, [*store, "--key", key, *brokers])
 
 
 def security_log(servers, verify_options):
@@ -68,10 +68,14 @@ def security_log(servers, verify_options):
     print("\nThe broker records logins, denials and administrative changes in __security_audit.")
     servers.connector(HERE / "security.json")
     first = "security/__security_audit/partition=0/__security_audit+0+0000000000.json"
-    verify = ["audit", "verify", "s3://archive/security", *verify_options]
-    verified = wait_for("the archived audit log", lambda: servers.run(*verify, codes=(0, 1, 2)).returncode == 0 and servers.run(*verify))
-    print("\n$ ottla audit verify s3://archive/security --key audit.pub")
-    print(verified.stdout, end="")
+
+    def verified():
+        done = servers.run("audit", "verify", "s3://archive/security", *verify_options, codes=(0, 1, 2))
+        # An empty archive is whole too, so wait until it lists a partition.
+        return done.returncode == 0 and "\n__security_audit " in done.stdout and done.stdout
+
+    print("\n$ ottla audit verify s3://archive/security --key audit.pub", *verify_options[-2:])
+    print(wait_for("the archived audit log", verified), end="")
     lines = servers.read(first)
     changes = [json.loads(line) for line in lines.splitlines()] if isinstance(lines, bytes) else [lines]
     created = [change for change in changes if change.get("resource") == "events"]

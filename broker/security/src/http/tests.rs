@@ -81,7 +81,7 @@ async fn only_a_connection_that_logs_in_outlives_the_login_wait() {
     stalled.write_all(b"GET / HTTP/1.1\r\n").await.unwrap();
     assert!(is_closed(&mut stalled).await);
     assert_eq!(status(&mut member, "").await, "200");
-    let large = format!("x: {}\r\n", "x".repeat(9000));
+    let large = format!("x: {}\r\n", "x".repeat(40_000));
     assert_eq!(status(&mut member, &large).await, "431");
 }
 
