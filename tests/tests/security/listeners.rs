@@ -75,7 +75,7 @@ async fn a_login_takes_its_requests_in_kafkas_order() {
     // An unsupported ApiVersions may be repeated at a lower version.
     let mut connection = open().await;
     connection
-        .write(&[0, 0, 0, 10, 0, 18, 0, 99, 0, 0, 0, 7, 255, 255])
+        .write(&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 7, 255, 255, 0])
         .await
         .unwrap();
     assert_eq!(

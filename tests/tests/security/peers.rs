@@ -59,7 +59,7 @@ struct ControlReply {
 /// Every `rpc` of the service, so that a new one is covered.
 fn methods() -> Vec<String> {
     let proto =
-        std::fs::read_to_string(ottla_tests::source_path("proto/proto/peer.proto")).unwrap();
+        std::fs::read_to_string(ottla_tests::source_path("../proto/proto/peer.proto")).unwrap();
     let rpcs = proto
         .lines()
         .filter_map(|line| line.trim().strip_prefix("rpc "));

@@ -60,6 +60,7 @@ impl ServerConfig {
         let mut bound = self.listeners.bound();
         bound.any(|listener| listener.name.eq_ignore_ascii_case(name))
             || self.serves_peers(name)
+            || !self.knows_inter_broker_listener()
             || name.eq_ignore_ascii_case("metrics")
     }
 }

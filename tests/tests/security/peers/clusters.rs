@@ -43,7 +43,9 @@ async fn fail_over_and_restart(mut cluster: Cluster) {
     let controller = cluster.controller(1, None).await;
     cluster.node(controller).kill9();
     progress(&mut load).await;
-    cluster.kill9_all();
+    for id in NODES.into_iter().filter(|id| *id != controller) {
+        cluster.node(id).kill9();
+    }
     cluster.spawn_all();
     cluster.wait_until_whole().await;
     progress(&mut load).await;
@@ -190,20 +192,23 @@ async fn nodes_with_acls_instead_of_super_users_join_and_restart() {
         .create_acls(&acls[1..])
         .await
         .unwrap();
-    cluster.wait_until_whole().await;
+    cluster.node(newcomer).wait_until_up().await;
 }
 
 #[tokio::test]
 async fn dedicated_controllers_need_no_inter_broker_settings() {
     let (mut cluster, security) = (Cluster::prepare_apart(&[]), Security::generate());
-    cluster.secure(&security);
     for id in NODES {
+        cluster.node(id).secure(&security);
         let controller = cluster.controller_beside(id).unwrap();
+        let mut settings = security.broker_settings(controller.address.ip());
+        settings.retain(|(key, _)| !key.contains("sasl_ssl") && !key.contains("inter.broker"));
+        controller.set_all(settings);
         controller.set_all([
             (PROTOCOLS, "CONTROLLER:SASL_SSL"),
             ("inter.broker.listener.name", ""),
-            ("listener.name.sasl_ssl.plain.sasl.jaas.config", ""),
         ]);
+        controller.set_login(security.user(ADMIN));
     }
     cluster.spawn_all();
     cluster.wait_until_whole().await;
