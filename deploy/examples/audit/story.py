@@ -60,3 +60,25 @@ def play(servers):
     if len(found) != 1 or hit["ip"] or "@" in hit["email"]:
         raise Failed(f"the evidence of {hit} is not in {evidence}")
     print(f"and its evidence, one of {len(lines)} lines of {evidence['object']}:\n ", found[0])
+    security_log(servers, [*store, "--key", key, *brokers])
+
+
+def security_log(servers, verify_options):
+    """The broker's own audit log goes into a signed archive too."""
+    print("\nThe broker records logins, denials and administrative changes in __security_audit.")
+    servers.connector(HERE / "security.json")
+    first = "security/__security_audit/partition=0/__security_audit+0+0000000000.json"
+
+    def verified():
+        done = servers.run("audit", "verify", "s3://archive/security", *verify_options, codes=(0, 1, 2))
+        # An empty archive is whole too, so wait until it lists a partition.
+        return done.returncode == 0 and "\n__security_audit " in done.stdout and done.stdout
+
+    print("\n$ ottla audit verify s3://archive/security --key audit.pub", *verify_options[-2:])
+    print(wait_for("the archived audit log", verified), end="")
+    lines = servers.read(first)
+    changes = [json.loads(line) for line in lines.splitlines()] if isinstance(lines, bytes) else [lines]
+    created = [change for change in changes if change.get("resource") == "events"]
+    if not created:
+        raise Failed(f"{first} does not record the creation of the topic: {changes}")
+    print("\nWho created the topic? From the archive:\n ", json.dumps(created[0]))

@@ -1,0 +1,13 @@
+//! TLS, logins, ACLs, quotas and the security audit log.
+
+mod acls;
+mod audit;
+mod http;
+mod listeners;
+mod logins;
+mod matrix;
+mod peers;
+mod quotas;
+mod records;
+mod rules;
+mod tls;
