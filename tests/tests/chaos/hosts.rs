@@ -73,6 +73,9 @@ impl Hosts {
             ),
         ];
         let mut cluster = Cluster::prepare_on(&network, &[SETTINGS, &factors].concat(), apart);
+        if let Some(security) = super::security() {
+            cluster.secure(security);
+        }
         let mut hosts = (Vec::new(), Vec::new());
         for id in ids {
             cluster.node(id).set("broker.rack", &format!("rack-{id}"));

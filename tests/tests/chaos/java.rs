@@ -40,8 +40,10 @@ impl Java {
     pub async fn start(places: Places) -> Java {
         let path = install().await;
         make_topic(&places, NAMES.topic, PARTITIONS).await;
+        let login = super::security().map(|s| s.java_properties(ottla_tests::security::ADMIN));
         let mut child = Command::new("java")
             .args(OPTIONS)
+            .args(login.map(|file| format!("-Dwitness.properties={file}")))
             .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=off")
             .arg("-cp")
             .arg(path)

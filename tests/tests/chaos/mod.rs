@@ -48,6 +48,13 @@ fn number(name: &str) -> Option<u64> {
     Some(number.unwrap_or_else(|_| panic!("{name}={text}: not a number")))
 }
 
+/// With `OTTLA_CHAOS_SECURITY=1`, brokers and clients use SASL_SSL and an authorizer.
+fn security() -> Option<&'static ottla_tests::security::Security> {
+    use ottla_tests::security::Security;
+    static SECURITY: std::sync::OnceLock<Security> = std::sync::OnceLock::new();
+    (number("OTTLA_CHAOS_SECURITY") == Some(1)).then(|| SECURITY.get_or_init(Security::generate))
+}
+
 /// Runs a test on hosts of its own, with random choices that can be had again.
 async fn with_hosts<T: Future<Output = ()>>(
     what: &str,

@@ -81,6 +81,9 @@ impl Real {
             .set("bootstrap.servers", places.bootstrap())
             .set("reconnect.backoff.max.ms", "500")
             .set("topic.metadata.refresh.interval.ms", "1000");
+        if let Some(security) = super::security() {
+            config.extend(security.librdkafka_settings(ottla_tests::security::ADMIN));
+        }
         let mut clients = Vec::new();
         for partition in 0..PARTITIONS {
             let (config, recorder, stop) = (config.clone(), recorder.clone(), stop.clone());

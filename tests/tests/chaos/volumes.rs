@@ -82,7 +82,7 @@ fn clone_of(hosts: &mut Hosts, id: i32) -> Broker {
     let is_controller = !hosts.have_controllers();
     let mut clone = hosts.node(id).twin();
     let host = clone.address.ip();
-    let mut listeners = format!("PLAINTEXT://{host}:19092");
+    let mut listeners = clone.listener().replace(":9092", ":19092");
     if is_controller {
         listeners += &format!(",CONTROLLER://{host}:19093");
     }
