@@ -1,6 +1,7 @@
 //! The TLS and SASL settings of this node's listeners, and of its connections to other nodes.
 
 mod dialer;
+mod handshakes;
 mod peer_access;
 
 use std::sync::Arc;

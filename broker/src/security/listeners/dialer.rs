@@ -16,6 +16,7 @@ use ottla_security::sasl::Client;
 use ottla_security::tls::Connector;
 use tokio::time::Instant;
 
+use super::handshakes::{Handshakes, Running};
 use crate::controller_client::LateMetadata;
 
 const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
@@ -31,6 +32,7 @@ pub struct Dialer {
     /// Built on first use: a node that runs alone needs no client settings.
     logins: Mutex<Vec<(Target, Login)>>,
     failures: Mutex<HashMap<(String, u16), Failures>>,
+    handshakes: Handshakes<Result<ottla_client::Stream, ottla_client::Error>>,
 }
 
 /// A listener of another node.
@@ -61,6 +63,7 @@ impl Dialer {
             metadata,
             logins: Mutex::default(),
             failures: Mutex::default(),
+            handshakes: Handshakes::new(),
         }
     }
 
@@ -229,16 +232,25 @@ impl Dial for Dialer {
             self.check_backoff(address)?;
             let login = self.login(&self.target(address));
             let login = login.map_err(|error| self.fail(address, error))?;
-            let socket = ottla_peer::connect_tcp(address).await?;
-            let stream: Box<dyn Stream> = match login {
-                None => Box::new(socket),
-                Some(Login { tls, sasl }) => {
-                    let stream =
-                        ottla_client::log_in_on(socket, &address.host, tls.as_ref(), sasl.as_ref());
-                    Box::new(stream.await.map_err(|error| self.fail(address, error))?)
+            let Some(Login { tls, sasl }) = login else {
+                let socket = ottla_peer::connect_tcp(address).await?;
+                return Ok(Box::new(socket) as Box<dyn Stream>);
+            };
+            let running = match self.handshakes.resume(address) {
+                Some(running) => running,
+                None => {
+                    let socket = ottla_peer::connect_tcp(address).await?;
+                    let host = address.host.clone();
+                    Running::start(address, async move {
+                        ottla_client::log_in_on(socket, &host, tls.as_ref(), sasl.as_ref()).await
+                    })
                 }
             };
-            Ok(stream)
+            match self.handshakes.finish(running).await {
+                Some(Ok(stream)) => Ok(Box::new(stream) as Box<dyn Stream>),
+                Some(Err(error)) => Err(self.fail(address, error)),
+                None => Err(self.fail(address, "the TLS handshake or login timed out")),
+            }
         })
     }
 
