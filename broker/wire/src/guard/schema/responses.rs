@@ -228,6 +228,28 @@ pub(super) const APIS: &[Api] = &[
             ]),
         ]),
     ]),
+    api(30, "CreateAcls").version_range(1, 1).of(&[
+        int32("ThrottleTimeMs"),
+        array("Results").of(&[int16("ErrorCode"), string("ErrorMessage").nullable()]),
+    ]),
+    api(31, "DeleteAcls").version_range(1, 1).of(&[
+        int32("ThrottleTimeMs"),
+        array("FilterResults").of(&[
+            int16("ErrorCode"),
+            string("ErrorMessage").nullable(),
+            array("MatchingAcls").of(&[
+                int16("ErrorCode"),
+                string("ErrorMessage").nullable(),
+                int8("ResourceType"),
+                string("ResourceName"),
+                int8("PatternType"),
+                string("Principal"),
+                string("Host"),
+                int8("Operation"),
+                int8("PermissionType"),
+            ]),
+        ]),
+    ]),
     api(32, "DescribeConfigs")
         .version_range(1, 4)
         .flexible_since(4)
@@ -313,6 +335,17 @@ pub(super) const APIS: &[Api] = &[
                 int16("ErrorCode"),
                 string("ErrorMessage").nullable(),
                 array("CredentialInfos").of(&[int8("Mechanism"), int32("Iterations")]),
+            ]),
+        ]),
+    api(51, "AlterUserScramCredentials")
+        .version_range(0, 0)
+        .flexible_since(0)
+        .of(&[
+            int32("ThrottleTimeMs"),
+            array("Results").of(&[
+                string("User"),
+                int16("ErrorCode"),
+                string("ErrorMessage").nullable(),
             ]),
         ]),
     api(64, "UnregisterBroker")
