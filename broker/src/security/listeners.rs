@@ -26,6 +26,8 @@ pub struct SecuredListener {
     pub sasl: Option<Mechanisms>,
     /// `ottla.security.migration` lets plaintext connections in, as the anonymous user.
     pub accepts_plaintext: bool,
+    /// False for a controller listener.
+    pub serves_clients: bool,
     /// The largest frame of a login.
     pub frame_bytes: usize,
     /// `connection.failed.authentication.delay.ms`.
@@ -58,6 +60,7 @@ impl SecuredListener {
             tls: tls.transpose()?,
             sasl: sasl.transpose()?,
             accepts_plaintext: protocol.uses_tls() && config.migration() != Migration::Off,
+            serves_clients: config.listeners.broker.iter().any(|l| l.name == *name),
             frame_bytes: frame_bytes.min(LOGIN_FRAME_BYTES),
             failure_delay: Duration::from_millis(delay_ms as u64),
             audit: audit.clone(),

@@ -104,6 +104,12 @@ async fn refusal(address: SocketAddr, login: &Login) -> String {
     }
 }
 
+/// Whether the broker closes the connection without an error response, so that a client retries.
+async fn is_disconnected(address: SocketAddr, login: &Login) -> bool {
+    let opened = Connection::open_as(address, login).await;
+    opened.is_err_and(|error| error.is_disconnect())
+}
+
 async fn eventually_connects(address: SocketAddr, login: &Login) -> Connection {
     wait_for("the login", async || {
         Connection::open_as(address, login)
@@ -379,7 +385,7 @@ async fn tokens_follow_the_keys_of_the_identity_provider() {
     .await;
     let bearer = |token| security.tls().with_sasl(Sasl::Bearer(token));
     let [old, new, forged] = ["old", "new", "old"].map(SigningKey::es256);
-    refusal(broker.address, &bearer(old.token("alice"))).await;
+    assert!(is_disconnected(broker.address, &bearer(old.token("alice"))).await);
 
     *document.lock().unwrap() = Some(jwks(&[&old]));
     let mut connection = eventually_connects(broker.address, &bearer(old.token("alice"))).await;
@@ -411,6 +417,18 @@ async fn tokens_follow_the_keys_of_the_identity_provider() {
         .unwrap();
     let log = broker.log();
     assert!(log.contains("HTTP 503") && !log.contains("eyJ"), "{log}");
+}
+
+#[tokio::test]
+async fn a_starting_node_does_not_refuse_a_user_that_it_has_not_loaded() {
+    let (security, mut cluster) = (Security::generate(), Cluster::prepare(&[]));
+    cluster.secure(&security);
+    // Without a quorum, the node never finishes starting.
+    cluster.node(1).spawn();
+    let address = cluster.node(1).address;
+    eventually_connects(address, &security.user(ADMIN)).await;
+    let sasl = Sasl::scram(Scram::Sha512, "alice", "secret");
+    assert!(is_disconnected(address, &security.tls().with_sasl(sasl)).await);
 }
 
 /// The nodes are in the middle of a password rotation, and their user has no stored credential.

@@ -130,6 +130,7 @@ impl Logins {
                 mechanisms.clone(),
                 address,
             ));
+            sasl.lacks_users = listener.serves_clients && self.served.borrow().is_none();
             connection.principal = self.exchange(&mut sasl, &mut connection.stream).await?;
             connection.sasl = Some(sasl);
         } else {
@@ -183,6 +184,7 @@ impl Logins {
         let outcome = sasl.step(&frame).await;
         if let Outcome::ApiVersions = outcome {
             let services = services(&self.served).await?;
+            sasl.lacks_users = false;
             let response = api::start(&services, &sasl.peer, frame).await;
             send(stream, response.map_err(io::Error::other)?).await?;
         }

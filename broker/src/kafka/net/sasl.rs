@@ -9,7 +9,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_proto::limits::{ACCESS_RECHECK_MS, LOGIN_SIZE_LIMIT, REAUTHENTICATION_INTERVAL_MS};
 use ottla_security::Principal;
-use ottla_security::sasl::{Exchange, Failure, Login, Mechanisms, Step};
+use ottla_security::sasl::oauth::TokenError;
+use ottla_security::sasl::{Exchange, Failure, Login, Mechanism, Mechanisms, Step};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -28,6 +29,8 @@ pub(super) struct Sasl {
     reauthenticated_at: Option<Instant>,
     /// A failure that the client has been told of in a challenge. Most clients then close the connection.
     rejected: Option<Failure>,
+    /// The login began before this node had loaded the current SCRAM users.
+    pub lacks_users: bool,
 }
 
 enum State {
@@ -67,6 +70,7 @@ impl Sasl {
             session: None,
             reauthenticated_at: None,
             rejected: None,
+            lacks_users: false,
         }
     }
 
@@ -182,8 +186,21 @@ impl Sasl {
     }
 
     fn respond(&mut self, request: &LoginRequest, step: Step) -> Outcome {
+        let is_scram = matches!(
+            &self.state,
+            State::AwaitingToken { exchange, .. } if matches!(exchange.mechanism(), Mechanism::Scram(_))
+        );
         match step {
             Step::Challenge(token) => Outcome::Respond(request.token(token, 0)),
+            // In these two cases the credentials may be valid. Clients treat an error response as fatal, but they retry
+            // after a disconnect.
+            Step::Rejected { failure, .. } if failure.cause == TokenError::NoKeys.to_string() => {
+                self.fail(None, failure.user, failure.cause)
+            }
+            Step::Failed(failure) if is_scram && self.lacks_users => {
+                let cause = format!("{} (this node is still starting)", failure.cause);
+                self.fail(None, failure.user, cause)
+            }
             Step::Rejected { challenge, failure } => {
                 self.rejected = Some(failure);
                 Outcome::Respond(request.token(challenge, 0))
@@ -248,6 +265,7 @@ impl Sasl {
         let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
         self.session = Some(Session { login, expires_at });
         self.state = State::LoggedIn;
+        self.lacks_users = false;
         lifetime
     }
 
