@@ -14,7 +14,7 @@ pub fn survivor(me: NodeId, plan: &Plan, contents: &Contents) -> String {
     let mut text = match plan.taken.contains(&METADATA_GROUP) {
         true => format!(
             "Node {me} becomes the only voter of the metadata quorum, and must be configured as a controller.\n\
-             Its metadata ends at offset {offset}. Later changes to topics and configs are lost.\n"
+             Its metadata ends at offset {offset}. Later changes to topics, configs, users and ACLs are lost.\n"
         ),
         false => format!("This node's metadata ends at offset {offset} and is not changed.\n"),
     };

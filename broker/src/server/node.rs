@@ -198,6 +198,14 @@ impl Node {
             listeners,
         } = security;
         authorizer.load(metadata.watch());
+        let acls = metadata.current().acls().len();
+        if acls > 0 && !config.has_authorizer() {
+            tracing::warn!(
+                acls,
+                "the cluster has ACLs, but this node does not enforce them: every client may do everything. Set \
+                 authorizer.class.name"
+            );
+        }
 
         let topics = Arc::new(Topics::new(
             groups.clone(),

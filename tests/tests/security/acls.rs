@@ -440,3 +440,23 @@ async fn an_upgraded_cluster_stores_acls_once_its_level_is_raised() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_broker_without_an_authorizer_warns_of_stored_acls() {
+    within(TEST_SECONDS, "ACLs without an authorizer", async {
+        let (mut broker, security) = Broker::start_secured(&[]).await;
+        let mut admin = security.connect(broker.address, ADMIN).await;
+        let acls = [on_topic("alice", Read, "orders")];
+        admin.create_acls(&acls).await.unwrap();
+        drop(admin);
+        broker.terminate().await;
+        let warning = "this node does not enforce them";
+        assert!(!broker.log().contains(warning));
+
+        broker.set("authorizer.class.name", "");
+        broker.restart().await;
+        broker.terminate().await;
+        assert!(broker.log().contains(warning));
+    })
+    .await;
+}
