@@ -92,7 +92,7 @@ security:
   tls:
     # A cert-manager issuer that provides ca.crt, such as { name: my-ca, kind: ClusterIssuer }.
     issuerRef: {}
-    # Or a Secret with tls.crt, tls.key and ca.crt.
+    # Or a Secret with tls.crt, tls.key and ca.crt. docs/security.md lists the host names that it needs.
     existingSecret: ""
     # More host names and IP addresses for the certificates.
     extraHosts: []
@@ -239,7 +239,8 @@ networkPolicy:
   # Lists of NetworkPolicyPeer objects. An empty list allows all sources. If you use KEDA, include it in clients.
   clients: []
   metrics: []
-  # More rules, for sidecars. Ingress rules apply to brokers, controllers and workers. Workers' egress is not restricted.
+  # More rules, for sidecars or the brokers' JWKS endpoint. Ingress rules apply to brokers, controllers and workers.
+  # Workers' egress is not restricted.
   extraIngress: []
   extraEgress: []
 

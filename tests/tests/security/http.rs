@@ -351,6 +351,30 @@ async fn kafka_connects_own_settings_work() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_as_the_only_login_is_logged() {
+    within(TEST_SECONDS, "a worker with client certificates", async {
+        let (broker, security, rest) =
+            (Broker::start().await, Security::generate(), free_address());
+        let own = settings(&[
+            ("listeners", &format!("https://{rest}")),
+            ("ssl.client.auth", "required"),
+        ]);
+        let all = [own, security.tls_settings(rest.ip())].concat();
+        let mut worker = Worker::prepare(broker.address, &borrowed(&all), &[]);
+        worker.start();
+        let identity = security.authority.issue("CN=ops", &[]);
+        let holder = Caller::new(security.tls().with_certificate(&identity));
+        until(404, &holder, rest, "DELETE /connectors/absent", "").await;
+        let look = async || match worker.log() {
+            log if log.contains("User:CN=ops") => Ok(()),
+            log => Err(log),
+        };
+        wait_for("the request is logged with its user", look).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_metrics_route_checks_every_caller() {
     within(TEST_SECONDS, "the metrics matrix", async {
         let (mut broker, security, metrics) =

@@ -97,6 +97,12 @@ impl Policy {
                 )));
             }
         };
+        // Likewise, an empty path must not leave the listener open.
+        if raw("password.file").is_some() && get("password.file").is_none() {
+            return Err(SettingsError(format!(
+                "{prefix}password.file is empty: set the file's path, or remove the key"
+            )));
+        }
         let mut policy = Policy {
             user,
             files: Vec::new(),

@@ -104,7 +104,8 @@ async fn check(
 ) -> Response {
     let client = request.extensions_mut().remove::<Client>();
     let client = client.expect("the listener adds it");
-    if !policy.requires_login() {
+    // A client certificate can be the only login, and its requests are reported like any other user's.
+    if !policy.requires_login() && client.certificate.is_none() {
         client.admit();
         return next.run(request).await;
     }

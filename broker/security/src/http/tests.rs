@@ -131,6 +131,7 @@ fn incomplete_settings_fail_closed() {
     for (settings, named) in [
         (&[("username", "ann")][..], "p.password"),
         (&[("password", "")], "p.username"),
+        (&[("password.file", " ")], "p.password.file"),
         (&[("oauth.issuer", "idp")], "p.oauth.jwks.url"),
         (&[("oauth.jwks.url", "file:///keys")], "p.oauth.issuer"),
     ] {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read;
+use std::net::IpAddr;
 use std::path::Path;
 
 use ottla_proto::config::properties;
@@ -147,11 +148,12 @@ impl Acl {
         if name.is_empty() || self.operations.is_empty() {
             return Err("an ACL needs a resource name and operations".into());
         }
-        if name.ends_with('*') && (self.prefixed || name != "*") && kind == ResourceType::Topic {
+        if name.ends_with('*') && (self.prefixed || name != "*") {
             return Err(format!(
-                "{name:?} matches no topic; use \"*\" alone, or a prefix with prefixed: true"
+                "{name:?} is not a pattern; use \"*\" alone, or a prefix with prefixed: true"
             ));
         }
+        let host = host(self.host.as_deref().unwrap_or("*"))?;
         let binding = |word: &String| {
             let operation = operation(word)
                 .filter(|op| *op == Operation::All || kind.operations().contains(*op));
@@ -162,12 +164,24 @@ impl Acl {
                 resource_type: kind as i8,
                 name: name.clone(),
                 pattern_type: if self.prefixed { PREFIXED } else { LITERAL },
-                host: self.host.clone().unwrap_or_else(|| "*".into()),
+                host: host.clone(),
                 operation: operation as i8,
                 permission: if self.deny { DENY } else { ALLOW },
             })
         };
         self.operations.iter().map(binding).collect()
+    }
+}
+
+/// An address as Java prints it. An ACL with any other host matches no client, so it would deny nothing.
+fn host(text: &str) -> Result<String, String> {
+    match text.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        Ok(IpAddr::V4(address)) => Ok(address.to_string()),
+        Ok(IpAddr::V6(address)) => Ok(address.segments().map(|s| format!("{s:x}")).join(":")),
+        Err(_) if text == "*" => Ok(text.to_owned()),
+        Err(_) => Err(format!(
+            "the host {text:?} is not an IP address; names and ranges are not supported"
+        )),
     }
 }
 
@@ -230,6 +244,11 @@ mod tests {
     }
 
     #[test]
+    fn an_ipv6_host_is_spelled_as_the_authorizer_compares_it() {
+        assert_eq!(host("FD00::1").unwrap(), "fd00:0:0:0:0:0:0:1");
+    }
+
+    #[test]
     fn a_mistake_is_named() {
         for (from, to, expected) in [
             ("SHOP", "OTHER", "\"OTHER\" is unset"),
@@ -239,7 +258,13 @@ mod tests {
                 "ClusterAction",
                 "not an operation on a TOPIC",
             ),
-            ("orders-", "orders-*", "matches no topic"),
+            ("orders-", "orders-*", "is not a pattern"),
+            (
+                "\"topic\": \"orders-",
+                "\"group\": \"orders-*",
+                "is not a pattern",
+            ),
+            ("10.0.0.1", "10.0.0.0/8", "is not an IP address"),
             ("\"prefixed\"", "\"cluster\"", "exactly one of"),
             ("\"shop\"", "\"User:shop\"", "without \"User:\""),
             ("[\"All\"]", "[]", "needs a resource name and operations"),

@@ -13,9 +13,12 @@ request() {
 
 exchange() {
   if [[ -f $users ]]; then
-    local user password login
-    IFS='=' read -r user password < "$users" || true
-    login=$(printf '%s:%s' "$user" "${password%$'\r'}" | openssl base64 -A)
+    local line login entry='^[[:space:]]*([^#![:space:]=:][^[:space:]=:]*)[[:space:]]*[=:][[:space:]]*(.*[^[:space:]])'
+    # A properties file can have a byte order mark, comments, blank lines and spaces.
+    while read -r line || [[ -n $line ]]; do
+      [[ ! ${line#$'\xef\xbb\xbf'} =~ $entry ]] || break
+    done < "$users"
+    login=$(printf '%s:%s' "${BASH_REMATCH[1]-}" "${BASH_REMATCH[2]-}" | openssl base64 -A)
     request "$@" "Authorization: Basic $login"$'\r\n' |
       timeout 30 openssl s_client -quiet -verify_quiet -connect "$REST_HOST:$REST_PORT" \
         -CAfile /etc/ottla-tls/ca.crt -verify_hostname "$REST_HOST" -verify_return_error

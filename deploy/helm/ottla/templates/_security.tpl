@@ -38,6 +38,8 @@
 {{- end -}}
 {{- $_ := set $config "super.users" (compact $superUsers | join ";") -}}
 {{- $_ := set $config "config.providers" (list "chart" (get $config "config.providers") | compact | join ",") -}}
+{{- $mechanisms := print "SCRAM-SHA-512," (get $config "sasl.enabled.mechanisms") | nospace | splitList "," -}}
+{{- $_ := set $config "sasl.enabled.mechanisms" (compact $mechanisms | uniq | join ",") -}}
 {{- $_ := merge $config (include "ottla.security.defaults" . | fromYaml) -}}
 {{- end -}}
 {{- end -}}
@@ -46,7 +48,6 @@
 authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 config.providers.chart.class: org.apache.kafka.common.config.provider.EnvVarConfigProvider
 config.providers.chart.param.allowlist.pattern: ^NODE_(ALTERNATE_)?PASSWORD$
-sasl.enabled.mechanisms: SCRAM-SHA-512
 sasl.mechanism.inter.broker.protocol: SCRAM-SHA-512
 sasl.mechanism.controller.protocol: SCRAM-SHA-512
 sasl.jaas.config: >-
@@ -124,6 +125,8 @@ ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- $acls = append $acls (dict "topic" (get $worker (printf "%s.storage.topic" .)) "operations" $data) -}}
 {{- end -}}
 {{- $_ := set $users "ottla-connect" (dict "passwordSecret" (dict "name" $passwords "key" "connect-password") "acls" $acls) -}}
+{{- else if include "ottla.installed" . | fromYaml | dig "users" "ottla-connect" false -}}
+{{- $_ := set $users "ottla-connect" (dict "deleted" true) -}}
 {{- end -}}
 {{- range $name, $user := .Values.security.users -}}
 {{- if has $name (list "admin" "ottla-node" "ottla-connect") }}{{ fail (printf "security.users.%s: the chart creates this user; choose another name" $name) }}{{ end -}}
@@ -173,6 +176,11 @@ ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- fail "security.enabled: security.migration and security.users have no effect without it" -}}
 {{- end -}}
 {{- if and $tls.issuerRef $tls.existingSecret }}{{ fail "security.tls: set issuerRef or existingSecret, not both" }}{{ end -}}
+{{- range $key := list "super.users" "config.providers" "sasl.enabled.mechanisms" -}}
+{{- if and $given.enabled (hasKey $.Values.configFromSecrets $key) -}}
+{{- fail (printf "configFromSecrets.%s: it would replace the entries that the nodes need; set it under config" $key) -}}
+{{- end -}}
+{{- end -}}
 {{- $installed := include "ottla.installed" . | fromYaml -}}
 {{- if $installed.voters -}}
 {{- $before := $installed.security | default "off" -}}

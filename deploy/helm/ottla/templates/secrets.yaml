@@ -15,10 +15,14 @@
 {{- end }}
 
 {{- range $name, $user := $given.users }}
-{{- if not (or ($user).passwordSecret ($user).deleted) }}
 {{- $secret := include "ottla.security.userSecret" (list $ $name) }}
+{{- if ($user).passwordSecret }}
+{{- else if not ($user).deleted }}
 {{- $password := dig $secret "data" "password" (randAlphaNum 32 | b64enc) $installed }}
 {{- $_ := set $secrets $secret (dict "data" (dict "username" (b64enc $name) "password" $password)) }}
+{{- else if hasKey $installed $secret }}
+{{- /* Without this, the kept Secret would give a later user of the same name the old password. */}}
+{{- $_ := set $secrets $secret (dict "data" dict) }}
 {{- end }}
 {{- end }}
 
@@ -59,9 +63,9 @@ spec:
 {{- end }}
 
 {{- range $name, $secret := $secrets }}
-{{- /* Retained volumes are still protected by the same passwords and CA after a reinstall. */}}
-{{- $isKept := has $name (list $security.passwords (printf "%s-ca" $full)) }}
-{{- $annotations := ternary (dict "helm.sh/resource-policy" "keep") $secret.annotations $isKept }}
+{{- /* Kept, so that clients still log in after a reinstall, and a value can name a Secret that the chart generated before. */}}
+{{- $annotations := $secret.annotations | default dict }}
+{{- if $secret.data }}{{ $_ := set $annotations "helm.sh/resource-policy" "keep" }}{{ end }}
 ---
 apiVersion: v1
 kind: Secret
