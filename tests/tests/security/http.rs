@@ -49,6 +49,7 @@ fn rest_settings(security: &Security, rest: SocketAddr) -> Settings {
         ),
         ("ottla.rest.admin.users", "root"),
         ("ottla.rest.read.users", "viewer"),
+        ("listeners.https.ssl.allow.san.changes", "true"),
         ("ottla.connect.strict", "true"),
     ]);
     stores.chain(own).collect()

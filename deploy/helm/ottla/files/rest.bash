@@ -33,7 +33,11 @@ exchange() {
 rest() {
   local response
   status=none
-  if response=$(exchange "$1" "$2" "${3-}" 2>&1); then status=${response:9:3}; fi
+  if response=$(exchange "$1" "$2" "${3-}" 2>&1); then
+    # openssl can print notes before the response.
+    response=${response#*HTTP/1.? }
+    status=${response:0:3}
+  fi
   body=${response#*$'\r\n\r\n'}
   [[ $status == 2* ]] && return
   echo "$1 $2 failed (status $status): $body"

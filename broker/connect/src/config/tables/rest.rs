@@ -8,7 +8,9 @@ pub const HTTPS: &str = "listeners.https.";
 pub const ADMIN_HTTPS: &str = "admin.listeners.https.";
 
 /// What can follow such a prefix and `ssl.`.
-pub const SSL_KEYS: [&str; 21] = [
+pub const SSL_KEYS: [&str; 23] = [
+    "allow.dn.changes",
+    "allow.san.changes",
     "cipher.suites",
     "client.auth",
     "enabled.protocols",
