@@ -227,3 +227,19 @@ def test_a_plaintext_release_is_secured_by_rolling_upgrades(tmp_path, separate):
             load.close()
         pods.close()
         cluster.close()
+def test_generated_secrets_are_kept_until_their_user_is_deleted(tmp_path):
+    first = chart.render({"security": SECURITY, "connect": {"enabled": True, "mode": "distributed"}})
+    assert all(s["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep" for s in secret_data(first).values())
+    release = installed(first, "installed", users={"shop": {}, "ottla-connect": {"acls": []}})
+    second = chart.render_upgrade(tmp_path, release, {"security": SECURITY | {"users": {"shop": {"deleted": True}}}})
+    emptied = second["Secret", "ottla-user-shop"]
+    assert emptied["data"] == {} and "annotations" not in emptied["metadata"]
+    users = json.loads(second["ConfigMap", "ottla-access"]["data"]["users.json"])["users"]
+    assert users["shop"] == users["ottla-connect"] == {"deleted": True}
+
+
+def test_own_settings_do_not_lock_the_nodes_out():
+    objects = chart.render({"security": SECURITY, "config": {"sasl.enabled.mechanisms": "OAUTHBEARER, SCRAM-SHA-512"}})
+    assert chart.properties(objects)["sasl.enabled.mechanisms"] == "SCRAM-SHA-512,OAUTHBEARER"
+    with pytest.raises(chart.Refused, match="configFromSecrets.super.users"):
+        chart.render({"security": SECURITY, "configFromSecrets": {"super.users": {"name": "mine", "key": "users"}}})

@@ -1,5 +1,6 @@
 //! TLS, logins, ACLs, quotas and the security audit log.
 
+mod access;
 mod acls;
 mod audit;
 mod http;
