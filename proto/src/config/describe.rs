@@ -1,8 +1,8 @@
 //! What DescribeConfigs answers: every key with its value, where that comes from, and what else
 //! could have supplied it.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
 use super::check::canonical;
 use super::definitions::{ConfigDef, Kind, Update, broker, group, topic};
@@ -14,7 +14,7 @@ use super::values::{Setting, Source, Values, family};
 /// One config of a topic or broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    pub name: Cow<'static, str>,
+    pub name: &'static str,
     /// `None` is unset, or secret.
     pub value: Option<String>,
     pub source: Source,
@@ -29,7 +29,7 @@ pub struct ConfigEntry {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    pub name: Cow<'static, str>,
+    pub name: &'static str,
     /// As it was written, in the unit of that key; `None` if it is secret.
     pub value: Option<String>,
     pub source: Source,
@@ -93,14 +93,26 @@ pub fn describe_broker(server: &ServerConfig) -> Vec<ConfigEntry> {
 /// A `listener.name.` setting; `None` for other keys.
 fn listener_entry(key: &str, settings: &[Setting], values: &Values) -> Option<ConfigEntry> {
     let def = broker::find_with_prefix(key).filter(|_| is_listener_override(key))?;
-    let own =
-        |setting: &Setting| synonym(def, key.to_owned(), &setting.value, setting.origin.source());
+    let name = interned(key);
+    let own = |setting: &Setting| synonym(def, name, &setting.value, setting.origin.source());
     let synonyms = settings.iter().map(own).chain(broker_synonyms(def, values));
     let value = settings.first().map(|setting| setting.value.clone());
     let read_only = def.update == Update::ReadOnly;
     Some(ConfigEntry {
-        name: key.to_owned().into(),
+        name,
         ..new_entry(def, value, read_only, synonyms.collect())
+    })
+}
+
+/// Entries have static names, so the key of each listener setting that a broker has had is kept once.
+fn interned(key: &str) -> &'static str {
+    static KEYS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    let mut keys = KEYS.lock().expect("never poisoned");
+    let known: Option<&'static str> = keys.get(key).copied();
+    known.unwrap_or_else(|| {
+        let key: &'static str = key.to_owned().leak();
+        keys.insert(key);
+        key
     })
 }
 
@@ -122,7 +134,7 @@ fn new_entry(
     synonyms: Vec<ConfigSynonym>,
 ) -> ConfigEntry {
     ConfigEntry {
-        name: def.name.into(),
+        name: def.name,
         value: value.filter(|_| !def.is_sensitive()),
         source: synonyms
             .first()
@@ -137,13 +149,13 @@ fn new_entry(
 
 fn synonym(
     def: &'static ConfigDef,
-    name: impl Into<Cow<'static, str>>,
+    name: &'static str,
     value: &str,
     source: Source,
 ) -> ConfigSynonym {
     let value = (!def.is_sensitive()).then(|| canonical(def, value));
     ConfigSynonym {
-        name: name.into(),
+        name,
         value,
         source,
     }

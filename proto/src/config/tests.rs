@@ -226,11 +226,12 @@ fn entry(entries: &[ConfigEntry], name: &str) -> ConfigEntry {
 
 /// Name, value and source of each synonym.
 fn synonyms(entry: &ConfigEntry) -> Vec<(&str, &str, Source)> {
+    let each = |s: &ConfigSynonym| (s.name, s.source);
     let values = entry
         .synonyms
         .iter()
         .map(|s| s.value.as_deref().unwrap_or("null"));
-    let rest = entry.synonyms.iter().map(|s| (&*s.name, s.source));
+    let rest = entry.synonyms.iter().map(each);
     rest.zip(values)
         .map(|((name, source), value)| (name, value, source))
         .collect()

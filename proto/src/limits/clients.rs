@@ -158,3 +158,14 @@ pub const SMALL_READ_BYTES: usize = 512;
 pub const BATCH_OVERHEAD_BYTES: usize = 512;
 /// Connections a broker takes, whatever `max.connections` says: fewer than `OPEN_FILES`.
 pub const CONNECTIONS: u32 = 60_000;
+
+#[deprecated(note = "the listener no longer polls for the first bytes")]
+pub const PREFACE_WAIT_MS: u64 = 10;
+#[deprecated(note = "see HTTP_CONNECTIONS_MAX")]
+pub const METRICS_CONNECTIONS: usize = 16;
+#[deprecated(note = "see HTTP_LOGIN_WAIT_MS")]
+pub const METRICS_HEADER_WAIT_MS: u64 = 5_000;
+#[deprecated(note = "see HTTP_LOGIN_WAIT_MS")]
+pub const METRICS_CONNECTION_WAIT_MS: u64 = 10_000;
+#[deprecated(note = "see HTTP_HEADER_BYTES")]
+pub const METRICS_REQUEST_BYTES: usize = 16 << 10;

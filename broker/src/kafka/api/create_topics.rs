@@ -149,7 +149,7 @@ fn created(
 
 fn described(entry: ConfigEntry) -> CreatableTopicConfigs {
     CreatableTopicConfigs::default()
-        .with_name(StrBytes::from_string(entry.name.into()))
+        .with_name(StrBytes::from_static_str(entry.name))
         .with_value(entry.value.map(StrBytes::from_string))
         .with_read_only(entry.read_only)
         .with_config_source(entry.source as i8)

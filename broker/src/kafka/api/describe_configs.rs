@@ -3,7 +3,6 @@
 //!
 //! A resource that is named twice is answered once, so that a small request has no huge answer.
 
-use std::borrow::Cow;
 use std::collections::HashSet;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -121,20 +120,14 @@ fn result(
     };
     // Null asks for all, and so does, as in Kafka, an empty list.
     let keys: HashSet<StrBytes> = asked.configuration_keys.into_iter().flatten().collect();
-    let wanted =
-        |entry: &ConfigEntry| keys.is_empty() || keys.contains(&config_name(entry.name.clone()));
+    let wanted = |entry: &ConfigEntry| {
+        keys.is_empty() || keys.contains(&StrBytes::from_static_str(entry.name))
+    };
     let entries = entries
         .into_iter()
         .filter(wanted)
         .map(|entry| described(entry, shown));
     result.with_error_code(NONE).with_configs(entries.collect())
-}
-
-fn config_name(name: Cow<'static, str>) -> StrBytes {
-    match name {
-        Cow::Borrowed(name) => StrBytes::from_static_str(name),
-        Cow::Owned(name) => StrBytes::from_string(name),
-    }
 }
 
 fn described(entry: ConfigEntry, shown: &Shown) -> DescribeConfigsResourceResult {
@@ -144,12 +137,12 @@ fn described(entry: ConfigEntry, shown: &Shown) -> DescribeConfigsResourceResult
         .filter(|_| shown.synonyms)
         .map(|synonym| {
             DescribeConfigsSynonym::default()
-                .with_name(config_name(synonym.name))
+                .with_name(StrBytes::from_static_str(synonym.name))
                 .with_value(synonym.value.map(StrBytes::from_string))
                 .with_source(synonym.source as i8)
         });
     DescribeConfigsResourceResult::default()
-        .with_name(config_name(entry.name))
+        .with_name(StrBytes::from_static_str(entry.name))
         .with_value(entry.value.map(StrBytes::from_string))
         .with_read_only(entry.read_only)
         .with_config_source(entry.source as i8)
@@ -184,7 +177,7 @@ pub(super) mod tests {
         let name = || select(vec!["retention.ms", "log.retention.hours"]);
         let synonym = (name(), value(), source.clone());
         let synonym = synonym.prop_map(|(name, value, source)| ConfigSynonym {
-            name: name.into(),
+            name,
             value,
             source,
         });
@@ -193,7 +186,7 @@ pub(super) mod tests {
         let entry = (name(), value(), source, flags, kind, list(synonym));
         list(
             entry.prop_map(|(name, value, source, flags, kind, synonyms)| ConfigEntry {
-                name: name.into(),
+                name,
                 value,
                 source,
                 is_sensitive: flags.0,
@@ -243,7 +236,7 @@ pub(super) mod tests {
     fn entry(name: &'static str) -> ConfigEntry {
         let source = Source::DynamicTopic;
         ConfigEntry {
-            name: name.into(),
+            name,
             value: Some("5".to_owned()),
             source,
             is_sensitive: false,
@@ -251,7 +244,7 @@ pub(super) mod tests {
             kind: Kind::Long,
             doc: "How long.",
             synonyms: vec![ConfigSynonym {
-                name: name.into(),
+                name,
                 value: None,
                 source,
             }],

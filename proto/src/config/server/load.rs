@@ -226,8 +226,17 @@ impl Gathered {
         if let Some(names) = provider_settings.get(PROVIDERS) {
             self.providers = list(names).map(str::to_owned).collect();
         }
+        let is_secured = entries
+            .iter()
+            .any(|e| unknown::secures_listeners(&e.key, &e.value));
         for (index, mut entry) in entries.into_iter().enumerate() {
             if last[&entry.key] != index || entry.key.starts_with("config.providers.") {
+                continue;
+            }
+            // Without the broker's own security settings, these keys are a mistake that leaves it open.
+            if is_secured && ["sasl.mechanism", "security.protocol"].contains(&entry.key.as_str()) {
+                let text = format!("{} is ignored: it is a client setting", entry.key);
+                self.warn(entry.origin, text);
                 continue;
             }
             let used = self.providers_in(&entry.value);

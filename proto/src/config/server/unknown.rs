@@ -85,6 +85,12 @@ fn is_protection(key: &str) -> bool {
     switches.contains(&key) || key.ends_with("store.location")
 }
 
+/// Whether a setting enables SASL mechanisms or names a key store, for any listener.
+pub(super) fn secures_listeners(key: &str, value: &str) -> bool {
+    let keys = ["sasl.enabled.mechanisms", "ssl.keystore.location"];
+    keys.iter().any(|each| key.ends_with(each)) && !is_off(value)
+}
+
 /// Whether a value turns its key off, as in `KAFKA_SSL_ENABLED=false`.
 pub(super) fn is_off(value: &str) -> bool {
     let off = ["", "false", "no", "none"];

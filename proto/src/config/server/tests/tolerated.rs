@@ -145,3 +145,22 @@ fn dynamic_configs_keep_the_chosen_data_directory() {
     let none = BTreeMap::new();
     assert_eq!(config.with_dynamic(&none, &none).unwrap(), config);
 }
+
+#[test]
+fn client_keys_are_ignored_beside_the_security_settings_of_the_broker() {
+    let mut overrides = ["security.protocol=SASL_SSL", "sasl.mechanism=PLAIN"]
+        .map(String::from)
+        .to_vec();
+    assert_eq!(
+        ServerConfig::load(None, [], &overrides)
+            .unwrap_err()
+            .0
+            .len(),
+        2
+    );
+    overrides.push("sasl.enabled.mechanisms=PLAIN".into());
+    let (config, _) = ServerConfig::load(None, [], &overrides).unwrap();
+    let is_ignored =
+        |warning: &&crate::config::ConfigProblem| warning.text.contains("a client setting");
+    assert_eq!(config.warnings().iter().filter(is_ignored).count(), 2);
+}
