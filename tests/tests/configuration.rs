@@ -78,7 +78,7 @@ fn config_check_reads_every_encoding_and_writes_nothing() {
         "{said}"
     );
     let (code, said) = check(&["--override", "authorizer.class.name=Acl"]);
-    assert!(code == Some(1) && said.contains("authorization"), "{said}");
+    assert!(code == Some(1) && said.contains("Java classes"), "{said}");
     assert_eq!(std::fs::read_dir(path).unwrap().count(), 1);
 
     let (code, said) = config(path, &["compression.type"]);

@@ -52,7 +52,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-tests",
         ],
     ),
-    ("loadtest", &["ottla-client"]),
+    ("loadtest", &["ottla-client", "ottla-security"]),
     ("tests", &[]),
 ];
 

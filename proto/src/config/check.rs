@@ -81,7 +81,8 @@ fn check_effect(def: &ConfigDef, value: &str) -> Result<(), Fault> {
             if def.kind == Kind::Boolean && boolean(value).is_none() {
                 return Ok(());
             }
-            Err(Fault::Only(accepted.join(" or "), why))
+            let named = accepted.iter().copied().filter(|value| !value.is_empty());
+            Err(Fault::Only(named.collect::<Vec<_>>().join(" or "), why))
         }
     }
 }
