@@ -49,6 +49,7 @@ fn rest_settings(security: &Security, rest: SocketAddr) -> Settings {
         ),
         ("ottla.rest.admin.users", "root"),
         ("ottla.rest.read.users", "viewer"),
+        ("listeners.https.ssl.allow.san.changes", "true"),
         ("ottla.connect.strict", "true"),
     ]);
     stores.chain(own).collect()
@@ -346,6 +347,30 @@ async fn kafka_connects_own_settings_work() {
         ] {
             assert_eq!(status(caller, address, path).await, expected, "{address}{path}");
         }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_as_the_only_login_is_logged() {
+    within(TEST_SECONDS, "a worker with client certificates", async {
+        let (broker, security, rest) =
+            (Broker::start().await, Security::generate(), free_address());
+        let own = settings(&[
+            ("listeners", &format!("https://{rest}")),
+            ("ssl.client.auth", "required"),
+        ]);
+        let all = [own, security.tls_settings(rest.ip())].concat();
+        let mut worker = Worker::prepare(broker.address, &borrowed(&all), &[]);
+        worker.start();
+        let identity = security.authority.issue("CN=ops", &[]);
+        let holder = Caller::new(security.tls().with_certificate(&identity));
+        until(404, &holder, rest, "DELETE /connectors/absent", "").await;
+        let look = async || match worker.log() {
+            log if log.contains("User:CN=ops") => Ok(()),
+            log => Err(log),
+        };
+        wait_for("the request is logged with its user", look).await;
     })
     .await;
 }
