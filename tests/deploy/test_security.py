@@ -6,6 +6,7 @@ import re
 import subprocess
 
 import pytest
+
 from harness import chart, tools
 from harness.cluster import ADDRESS, DOMAIN, Cluster, Hosts, Load
 from harness.pod import Pod, config_maps, isolated, node
@@ -227,6 +228,8 @@ def test_a_plaintext_release_is_secured_by_rolling_upgrades(tmp_path, separate):
             load.close()
         pods.close()
         cluster.close()
+
+
 def test_generated_secrets_are_kept_until_their_user_is_deleted(tmp_path):
     first = chart.render({"security": SECURITY, "connect": {"enabled": True, "mode": "distributed"}})
     assert all(s["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep" for s in secret_data(first).values())
@@ -241,5 +244,5 @@ def test_generated_secrets_are_kept_until_their_user_is_deleted(tmp_path):
 def test_own_settings_do_not_lock_the_nodes_out():
     objects = chart.render({"security": SECURITY, "config": {"sasl.enabled.mechanisms": "OAUTHBEARER, SCRAM-SHA-512"}})
     assert chart.properties(objects)["sasl.enabled.mechanisms"] == "SCRAM-SHA-512,OAUTHBEARER"
-    with pytest.raises(chart.Refused, match="configFromSecrets.super.users"):
+    with pytest.raises(chart.Refused, match=r"configFromSecrets\.super\.users"):
         chart.render({"security": SECURITY, "configFromSecrets": {"super.users": {"name": "mine", "key": "users"}}})

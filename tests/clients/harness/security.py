@@ -26,7 +26,7 @@ def folder() -> Path | None:
 
 
 def create(path: Path) -> None:
-    """Writes a CA, the brokers' key store and the clients' files, and selects them for this process and its children."""
+    """Writes a CA, the brokers' key store and the clients' files, for this process and its children."""
     path.mkdir()
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
     for command in (

@@ -3,8 +3,9 @@
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
 from conftest import BOOTSTRAP, REPLICAS, wait_for
-from harness import security
 from java_tools import SERVER, kafka  # noqa: F401
+
+from harness import security
 
 # ruff: noqa: F811
 
