@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{SAMPLE, errors, load};
-use crate::config::notices_line;
+use crate::config::{ConfigProblem, ServerConfig, notices_line};
 
 #[test]
 fn each_ignored_key_gives_one_warning() {
@@ -160,7 +160,6 @@ fn client_keys_are_ignored_beside_the_security_settings_of_the_broker() {
     );
     overrides.push("sasl.enabled.mechanisms=PLAIN".into());
     let (config, _) = ServerConfig::load(None, [], &overrides).unwrap();
-    let is_ignored =
-        |warning: &&crate::config::ConfigProblem| warning.text.contains("a client setting");
+    let is_ignored = |warning: &&ConfigProblem| warning.text.contains("a client setting");
     assert_eq!(config.warnings().iter().filter(is_ignored).count(), 2);
 }
