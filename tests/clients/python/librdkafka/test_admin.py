@@ -240,7 +240,14 @@ def test_list_and_describe_groups(admin, make_topic, name, producer, consumer):
 
 
 def test_describe_unknown_group(admin, name):
-    group = admin.describe_consumer_groups([name])[name].result(20)
+    def describe():
+        # The first group request creates the offsets topic, and librdkafka's admin client does not wait for its leaders.
+        result = admin.describe_consumer_groups([name])[name]
+        error = result.exception(20)
+        is_starting = error and error.args[0].code() in (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_LOAD_IN_PROGRESS)
+        return not is_starting and result.result()
+
+    group = wait_for(describe, "the group's coordinator")
     assert (group.state, group.members) == (ConsumerGroupState.DEAD, [])
 
 
