@@ -5,6 +5,17 @@ use std::ops::RangeInclusive;
 
 use kafka_protocol::ResponseError;
 use ottla_security::SettingsError;
+use ottla_security::sasl::ClientError;
+
+/// Parts of OpenSSL's messages for a rejected certificate, on either side, and for incompatible TLS settings.
+const TLS_REFUSALS: [&str; 6] = [
+    "certificate",
+    "alert access denied",
+    "alert decrypt error",
+    "alert handshake failure",
+    "alert protocol version",
+    "alert unknown ca",
+];
 
 /// Invalid TLS or SASL settings. The text never contains a password or a key.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +34,22 @@ impl From<SettingsError> for ConfigError {
 pub struct Error {
     pub address: String,
     pub kind: ErrorKind,
+}
+
+impl Error {
+    /// Whether a certificate, password or token was refused, or no token is available. A connection that breaks during
+    /// a handshake is not a refusal.
+    pub fn is_refusal(&self) -> bool {
+        let is_tls_refusal = |text: &str| TLS_REFUSALS.iter().any(|part| text.contains(part));
+        match &self.kind {
+            ErrorKind::Authentication { .. } => true,
+            ErrorKind::Connect(error) => error.get_ref().is_some_and(|e| e.is::<ClientError>()),
+            ErrorKind::Tls(text) => is_tls_refusal(text),
+            // Under TLS 1.3 the alert arrives after the client has completed its handshake.
+            ErrorKind::Lost(error) => is_tls_refusal(&error.to_string()),
+            _ => false,
+        }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]

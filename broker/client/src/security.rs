@@ -30,6 +30,14 @@ impl Security {
                 .transpose()?,
         })
     }
+
+    pub fn tls(&self) -> Option<&tls::Connector> {
+        self.tls.as_ref()
+    }
+
+    pub fn sasl(&self) -> Option<&sasl::Client> {
+        self.sasl.as_ref()
+    }
 }
 
 #[cfg(test)]

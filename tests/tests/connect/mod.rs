@@ -10,6 +10,7 @@ mod bad_records;
 mod chain_life;
 mod changes;
 mod checkpoints;
+mod credentials;
 mod distributed;
 mod failures;
 mod files;

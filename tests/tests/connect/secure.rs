@@ -231,6 +231,7 @@ async fn workers_speak_tls_and_sasl() {
             ("ssl.truststore.location", pem("ca.pem")),
             ("ssl.keystore.type", "PEM".into()),
             ("ssl.keystore.location", pem("client.pem")),
+            ("ssl.cipher.suites", "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384".into()),
         ];
         let config = |name: &str| {
             json!({"name": name, "connector.class": "S3Sink", "topics": "events", "s3.bucket.name": seaweed.bucket,
@@ -283,12 +284,12 @@ async fn workers_speak_tls_and_sasl() {
             let verified = verify(&seaweed.target("audited"), &seaweed, &options);
             assert!(verified.code == code && verified.text.contains(phrase), "{verified}");
         }
-        // What is not built says so at once.
+        // Unsecured tokens are refused at once.
         let mut bearer = plain.clone();
         bearer[1].1 = "OAUTHBEARER".into();
         let mut bearer = distributed(kafka.sasl, "bearer", &bearer);
         assert_eq!(bearer.wait(), 1);
-        assert!(bearer.log().contains("sasl.mechanism=OAUTHBEARER is not built"), "{}", bearer.log());
+        assert!(bearer.log().contains("OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url"), "{}", bearer.log());
     })
     .await;
 }

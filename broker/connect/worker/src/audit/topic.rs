@@ -12,9 +12,10 @@ use rdkafka::client::ClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::metadata::Metadata;
-use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use rdkafka::{Message, Offset, TopicPartitionList};
 
 use super::{named, read_text};
+use crate::clients::client::{Client, KafkaConfig};
 use crate::clients::kafka::{Role, client_config, client_keys};
 
 const ATTEMPT_WAIT: Duration = Duration::from_secs(2);
@@ -46,9 +47,9 @@ impl ClientContext for LastError {
 impl ConsumerContext for LastError {}
 
 /// Uses only the connection and security settings of the file.
-pub fn client(servers: &str, file: Option<&Path>) -> Result<ClientConfig, String> {
+pub fn client(servers: &str, file: Option<&Path>) -> Result<KafkaConfig, String> {
     let mut config = match file {
-        None => ClientConfig::new(),
+        None => KafkaConfig::default(),
         Some(file) => {
             let props = parse_properties(&file.to_string_lossy(), &read_text(file)?);
             let keys = client_keys(
@@ -70,13 +71,13 @@ pub fn client(servers: &str, file: Option<&Path>) -> Result<ClientConfig, String
 }
 
 /// Reads to the end of the topic. A partial read is an error, because it could miss the newest checkpoints.
-pub fn read(client: ClientConfig, name: &str) -> Result<Topic, String> {
+pub fn read(client: KafkaConfig, name: &str) -> Result<Topic, String> {
     read_all(&client, name).map_err(|why| format!("checkpoint topic {name}: {why}"))
 }
 
-fn read_all(client: &ClientConfig, name: &str) -> Result<Topic, String> {
-    let consumer = client.create_with_context(LastError::default());
-    let consumer: BaseConsumer<LastError> = consumer.map_err(|e| e.to_string())?;
+fn read_all(client: &KafkaConfig, name: &str) -> Result<Topic, String> {
+    let consumer = client.create(LastError::default());
+    let consumer: Client<BaseConsumer<LastError>> = consumer.map_err(|e| e.to_string())?;
     let mut assignment = TopicPartitionList::new();
     let mut unfinished = HashSet::new();
     for topic in metadata(&consumer, name)?.topics() {

@@ -19,10 +19,11 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetForLeaderEpochRequest, TopicName,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use ottla_client::{Config, ConfigError, Connection, Security};
+use ottla_client::{Config, Connection};
 use ottla_connect::sink::TopicPartition;
-use rdkafka::ClientConfig;
 use tokio::runtime::Handle;
+
+use super::client::KafkaConfig;
 
 /// Timeout of each step of a request.
 const WAIT: Duration = Duration::from_secs(5);
@@ -42,9 +43,7 @@ impl BrokerError {
     /// Whether the brokers reject this client, so that a retry does not help.
     pub fn is_denied(&self) -> bool {
         match self {
-            BrokerError::Client(error) => {
-                matches!(error.kind, ottla_client::ErrorKind::Authentication { .. })
-            }
+            BrokerError::Client(error) => error.is_refusal(),
             BrokerError::Code(_, code) => *code == ResponseError::GroupAuthorizationFailed,
             BrokerError::NoAddress => true,
         }
@@ -84,28 +83,15 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// `HOST:PORT` of each entry of `bootstrap.servers`, which may have a listener name and lack the port.
-fn addresses(servers: &str) -> Vec<String> {
-    let entries = servers.split([',', ' ']).filter(|s| !s.is_empty());
-    let entries = entries.map(|entry| {
-        let address = entry.rsplit("://").next().unwrap_or(entry);
-        match address.contains(':') && !address.ends_with(']') {
-            true => address.to_owned(),
-            false => format!("{address}:9092"),
-        }
-    });
-    entries.collect()
-}
-
 impl Brokers {
     /// Uses the addresses and credentials of this client. Connects on the first request.
-    pub fn new(client: &ClientConfig, runtime: Handle) -> Result<Brokers, ConfigError> {
+    pub fn new(client: &KafkaConfig, runtime: Handle) -> Result<Brokers, String> {
         Ok(Brokers {
-            addresses: addresses(client.get("bootstrap.servers").unwrap_or_default()),
+            addresses: client.servers(),
             next: 0,
             config: Config {
                 client_id: client.get("client.id").unwrap_or("connect").to_owned(),
-                security: Security::from_properties(|key| client.get(key))?,
+                security: client.security()?,
                 max_response_bytes: RESPONSE_BYTES_MAX,
             },
             runtime,
@@ -287,18 +273,5 @@ impl Brokers {
         let (_, response) = self.ask(&coordinator, 5..=7, &request)?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.try_for_each(|partition| check("OffsetCommit", partition.error_code))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bootstrap_servers_are_read_as_librdkafka_reads_them() {
-        assert_eq!(
-            addresses("a:1, SSL://b:2,c,[::1]:3 [::1],"),
-            ["a:1", "b:2", "c:9092", "[::1]:3", "[::1]:9092"]
-        );
     }
 }

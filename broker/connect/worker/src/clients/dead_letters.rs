@@ -6,14 +6,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_connect::error::ConnectError;
 use ottla_connect::errors::DeadLetter;
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
-use rdkafka::producer::{FutureProducer, FutureRecord};
+use rdkafka::producer::FutureRecord;
 use tokio::runtime::Handle;
 
+use crate::clients::client::{KafkaConfig, Producer};
 use crate::clients::kafka::idempotent;
 
 /// A dead letter that is not acknowledged by then has failed.
@@ -27,7 +26,7 @@ const TOGETHER: usize = 500;
 const TOGETHER_BYTES: usize = 4 << 20;
 
 pub struct DeadLetters {
-    producer: FutureProducer,
+    producer: Producer,
     runtime: Handle,
     waiting: Vec<DeadLetter>,
     waiting_bytes: usize,
@@ -47,15 +46,15 @@ fn is_rejection(error: &KafkaError) -> bool {
 impl DeadLetters {
     /// Makes the topic if it is missing, with one partition as Kafka Connect does, and with these configurations.
     pub fn start(
-        mut producer: ClientConfig,
-        admin: &ClientConfig,
+        mut producer: KafkaConfig,
+        admin: &KafkaConfig,
         topic: &str,
         replication: i16,
         configs: &[(&str, &str)],
         runtime: Handle,
     ) -> Result<DeadLetters, ConnectError> {
         let wrong = |e: KafkaError| ConnectError::config(format!("dead letters: {e}"));
-        let admin: AdminClient<DefaultClientContext> = admin.create().map_err(wrong)?;
+        let admin = admin.admin().map_err(wrong)?;
         let new = NewTopic::new(topic, 1, TopicReplication::Fixed(replication.into()));
         let new = new.set("max.message.bytes", LETTER_BYTES_MAX);
         let new = configs.iter().fold(new, |new, (k, v)| new.set(k, v));
@@ -78,7 +77,7 @@ impl DeadLetters {
             producer.set("linger.ms", "0");
         }
         idempotent(&mut producer);
-        let producer = producer.create().map_err(wrong)?;
+        let producer = producer.producer().map_err(wrong)?;
         Ok(DeadLetters {
             producer,
             runtime,

@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use ottla_connect::config::{Props, whole_match};
 use ottla_connect::sink::TopicPartition;
-use rdkafka::admin::{AdminClient, AdminOptions};
-use rdkafka::client::DefaultClientContext;
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::admin::AdminOptions;
+use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{Offset, TopicPartitionList};
@@ -15,6 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::base::error::WorkerError;
 use crate::clients::brokers::{Brokers, Described};
+use crate::clients::client::Consumer;
 use crate::clients::kafka::{Role, client_config, client_keys};
 use crate::clients::mark::{MARK_PREFIX, Mark};
 use crate::clients::native;
@@ -35,7 +35,7 @@ fn brokers(
 ) -> Result<(Brokers, String), String> {
     let keys = client_keys(Role::Consumer, worker, connector).map_err(|e| e.to_string())?;
     let config = client_config(Role::Consumer, &keys).map_err(|e| e.to_string())?;
-    let brokers = Brokers::new(&config, runtime.clone()).map_err(|e| e.to_string())?;
+    let brokers = Brokers::new(&config, runtime.clone())?;
     Ok((brokers, group(&keys, connector)))
 }
 
@@ -43,7 +43,7 @@ fn brokers(
 /// because it is relative to its offset. What the old offset and its leader epoch say about the delivered records
 /// moves into the mark. That needs `brokers`, which comes with the group's name.
 fn kept_metadata(
-    client: &BaseConsumer,
+    client: &Consumer,
     list: TopicPartitionList,
     brokers: Option<&mut (Brokers, String)>,
 ) -> Result<HashMap<TopicPartition, String>, String> {
@@ -100,11 +100,11 @@ pub struct Lag {
     pub end: i64,
 }
 
-fn client(worker: &Props, connector: &Props) -> Result<BaseConsumer, String> {
+fn client(worker: &Props, connector: &Props) -> Result<Consumer, String> {
     let keys = client_keys(Role::Consumer, worker, connector).map_err(|e| e.to_string())?;
     let mut config = client_config(Role::Consumer, &keys).map_err(|e| e.to_string())?;
     config.set("group.id", group(&keys, connector));
-    config.create().map_err(|e: KafkaError| e.to_string())
+    config.consumer().map_err(|e| e.to_string())
 }
 
 /// The group of a connector; `keys` are its consumer's.
@@ -170,7 +170,7 @@ pub fn alter(
 pub fn reset(worker: &Props, connector: &Props, runtime: &Handle) -> Result<(), String> {
     let keys = client_keys(Role::Admin, worker, connector).map_err(|e| e.to_string())?;
     let config = client_config(Role::Admin, &keys).map_err(|e| e.to_string())?;
-    let admin: AdminClient<DefaultClientContext> = config.create().map_err(|e| e.to_string())?;
+    let admin = config.admin().map_err(|e| e.to_string())?;
     let consumer = client_keys(Role::Consumer, worker, connector).map_err(|e| e.to_string())?;
     let group = group(&consumer, connector);
     let client = client(worker, connector)?;
@@ -211,7 +211,7 @@ pub fn cluster_id(worker: &Props) -> Option<String> {
     client.client().fetch_cluster_id(ASK_WAIT)
 }
 
-fn partitions(client: &BaseConsumer, connector: &Props) -> Result<Vec<(String, i32)>, String> {
+fn partitions(client: &Consumer, connector: &Props) -> Result<Vec<(String, i32)>, String> {
     let metadata = client
         .fetch_metadata(None, ASK_WAIT)
         .map_err(|e| e.to_string())?;
@@ -233,7 +233,7 @@ fn partitions(client: &BaseConsumer, connector: &Props) -> Result<Vec<(String, i
     Ok(found)
 }
 
-fn listed(client: &BaseConsumer, connector: &Props) -> Result<TopicPartitionList, String> {
+fn listed(client: &Consumer, connector: &Props) -> Result<TopicPartitionList, String> {
     let mut list = TopicPartitionList::new();
     for (topic, partition) in partitions(client, connector)? {
         list.add_partition(&topic, partition);

@@ -8,6 +8,10 @@ use ottla_connect::error::ConnectError;
 use ottla_security::tls::{KEY_LOCATION, STORE_KEYS};
 use rdkafka::ClientConfig;
 
+use super::certificates::Keys;
+use super::client::KafkaConfig;
+use super::login::{CIPHER_SUITES, Login};
+
 /// Keys that go to every client as they are.
 const COMMON: &[&str] = &[
     "bootstrap.servers",
@@ -32,6 +36,10 @@ const SECURITY: &[&str] = &[
     "security.protocol",
     "ssl.endpoint.identification.algorithm",
 ];
+
+const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+/// Token URLs that connectors may use. Kafka has a system property for this.
+const ALLOWED_URLS: &str = "sasl.oauthbearer.allowed.urls";
 
 const CONSUMER: &[&str] = &[
     "allow.auto.create.topics",
@@ -180,6 +188,22 @@ fn check_policy(worker: &Props, key: &str) -> Result<(), ConnectError> {
     )))
 }
 
+/// With a URL of its own, a connector could send any file to a broker, or the worker's client secret to any server.
+fn check_token_url(worker: &Props, url: &str) -> Result<(), ConnectError> {
+    let own = worker.iter().filter(|(key, _)| key.ends_with(TOKEN_URL));
+    let listed = worker
+        .get(ALLOWED_URLS)
+        .into_iter()
+        .flat_map(|list| list.split(','));
+    let mut allowed = own.map(|(_, own)| own.as_str()).chain(listed);
+    match allowed.any(|allowed| allowed.trim() == url.trim()) {
+        true => Ok(()),
+        false => Err(ConnectError::config(format!(
+            "A connector can override '{TOKEN_URL}' only with the worker's own URL, or one in its '{ALLOWED_URLS}'."
+        ))),
+    }
+}
+
 /// The keys of a client: the worker's, then those under the role's prefix, then the connector's.
 pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Props, ConnectError> {
     let mut keys = Props::new();
@@ -197,6 +221,9 @@ pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Prop
     keys.extend(with_prefix(worker, role.prefix()));
     for (key, value) in with_prefix(connector, role.overrides()) {
         check_policy(worker, &key)?;
+        if key == TOKEN_URL {
+            check_token_url(worker, &value)?;
+        }
         keys.insert(key, value);
     }
     Ok(keys)
@@ -253,6 +280,7 @@ fn is_harmless(key: &str, value: &str) -> bool {
     match key {
         // These configure servers.
         "ssl.client.auth" => true,
+        ALLOWED_URLS => true,
         // Java's defaults, which some tools write into every file.
         "ssl.keymanager.algorithm" => value == "SunX509",
         "ssl.trustmanager.algorithm" => value == "PKIX",
@@ -264,7 +292,7 @@ fn is_harmless(key: &str, value: &str) -> bool {
 }
 
 /// A record is written once, however often it is sent; unless the keys say otherwise, or do not go with it.
-pub fn idempotent(producer: &mut ClientConfig) {
+pub fn idempotent(producer: &mut KafkaConfig) {
     let number = |key| producer.get(key).and_then(|n| n.parse::<i64>().ok());
     let (retries, in_flight) = (
         number("retries"),
@@ -277,39 +305,51 @@ pub fn idempotent(producer: &mut ClientConfig) {
     }
 }
 
+/// Whether [`Login`] reads this key.
+fn is_login_key(key: &str, is_oauth: bool) -> bool {
+    let of_oauth = ["sasl.oauthbearer.", "sasl.login.", "sasl.client.callback."];
+    SECURITY.contains(&key)
+        || STORE_KEYS.contains(&key)
+        || key == CIPHER_SUITES
+        || is_oauth && of_oauth.iter().any(|prefix| key.starts_with(prefix))
+}
+
 /// The client library's configuration, or the key that it cannot follow.
-pub fn client_config(role: Role, keys: &Props) -> Result<ClientConfig, ConnectError> {
-    let mut config = ClientConfig::new();
-    for (key, value) in keys {
-        let value = value.trim();
-        let is_translated = SECURITY.contains(&key.as_str()) || STORE_KEYS.contains(&key.as_str());
-        if is_translated || is_left_over(key, keys) {
-            continue;
-        }
-        if COMMON.contains(&key.as_str()) || role.own().contains(&key.as_str()) {
-            config.set(key, value);
+pub fn client_config(role: Role, keys: &Props) -> Result<KafkaConfig, ConnectError> {
+    let mechanism = keys.get("sasl.mechanism").map_or("", |name| name.trim());
+    let uses_sasl = !is_left_over("sasl.", keys);
+    let is_oauth = uses_sasl && mechanism.eq_ignore_ascii_case("OAUTHBEARER");
+    let (mut config, mut login_keys) = (ClientConfig::new(), Keys::new());
+    for (key, value) in keys.iter().filter(|(key, _)| !is_left_over(key, keys)) {
+        if is_login_key(key, is_oauth) {
+            login_keys.insert(key.clone(), value.clone());
+        } else if COMMON.contains(&key.as_str()) || role.own().contains(&key.as_str()) {
+            config.set(key, value.trim());
         } else {
-            translate(role, key, value, &mut config)?;
+            translate(role, key, value.trim(), &mut config)?;
         }
     }
-    let refused = |cause| ConnectError::config(format!("{}{cause}", role.prefix()));
-    let security = ottla_client::librdkafka_settings(|key| keys.get(key).map(String::as_str));
-    let security = security.map_err(|error| ConnectError::config(error.to_string()))?;
-    let mechanism = security.get("sasl.mechanism");
-    if mechanism.is_some_and(|name| name.eq_ignore_ascii_case("OAUTHBEARER")) {
-        return Err(refused(
-            "sasl.mechanism=OAUTHBEARER is not built into workers: use PLAIN, SCRAM or a client certificate",
-        ));
+    let login = Login::of(login_keys)?;
+    for (key, value) in &login.settings {
+        config.set(*key, value);
     }
-    let has_login =
-        security.contains_key("sasl.username") && security.contains_key("sasl.password");
-    if !has_login && keys.contains_key("sasl.jaas.config") && !is_left_over("sasl.", keys) {
-        return Err(refused("sasl.jaas.config needs a username and a password"));
+    if is_oauth {
+        let security = login.security.as_ref();
+        security.map_err(|error| ConnectError::config(error.to_string()))?;
+    } else if uses_sasl
+        && keys.contains_key("sasl.jaas.config")
+        && config
+            .get("sasl.username")
+            .and(config.get("sasl.password"))
+            .is_none()
+    {
+        return Err(ConnectError::config(format!(
+            "{}sasl.jaas.config needs a username and a password",
+            role.prefix()
+        )));
     }
-    for (key, value) in security {
-        config.set(key, value);
-    }
-    Ok(config)
+    let is_secured = config.get("security.protocol") != Some("PLAINTEXT");
+    Ok(KafkaConfig::new(config, is_secured.then_some(login)))
 }
 
 /// Keys whose name or value differs.
@@ -441,7 +481,8 @@ mod tests {
             ("SSL", "no.such.key", "x", true),
             ("SSL", "ssl.enabled.protocols", "TLSv1.2,TLSv1.3", true),
             ("SSL", "ssl.enabled.protocols", "TLSv1.3", false),
-            ("SSL", "ssl.cipher.suites", "TLS_AES_256_GCM_SHA384", false),
+            ("SSL", "ssl.cipher.suites", "TLS_AES_256_GCM_SHA384", true),
+            ("SSL", "ssl.cipher.suites", "TLS_NO_SUCH_SUITE", false),
             ("SSL", "ssl.truststore.location", "/a.jks", false),
             ("SSL", "ssl.truststore.type", "JKS", true),
             ("SASL_SSL", "sasl.username", "me", true),
@@ -476,18 +517,30 @@ mod tests {
         let mut config = client_config(Role::Producer, &keys).unwrap();
         assert_eq!(config.get("socket.send.buffer.bytes"), Some("0"));
         idempotent(&mut config);
-        let made: Result<rdkafka::producer::BaseProducer, _> = config.create();
-        assert!(made.is_ok());
+        assert!(config.producer().is_ok());
         let idle = without_effect("producer.", &worker);
         assert_eq!(idle[0].0, "producer.max.block.ms");
 
         // What does not go with idempotence is not refused: it was not asked for.
-        let mut many = ClientConfig::new();
+        let mut many = KafkaConfig::default();
         many.set("max.in.flight.requests.per.connection", "10");
         idempotent(&mut many);
         assert_eq!(many.get("enable.idempotence"), None);
-        let made: Result<rdkafka::producer::BaseProducer, _> = many.create();
-        assert!(made.is_ok());
+        assert!(many.producer().is_ok());
+    }
+
+    #[test]
+    fn java_cipher_suites_become_an_openssl_list() {
+        let list = |suites| {
+            let keys = props(&[("security.protocol", "SSL"), ("ssl.cipher.suites", suites)]);
+            let config = client_config(Role::Producer, &keys).unwrap();
+            assert!(config.producer().is_ok(), "{suites}");
+            config.get("ssl.cipher.suites").map(str::to_owned)
+        };
+        let both = list("TLS_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384");
+        assert_eq!(both.unwrap(), "ECDHE-RSA-AES256-GCM-SHA384:!aNULL:!eNULL");
+        assert!(list("TLS_AES_128_GCM_SHA256").unwrap().starts_with("PSK-"));
+        assert_eq!(list(""), None);
     }
 
     #[test]

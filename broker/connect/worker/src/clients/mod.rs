@@ -2,10 +2,15 @@
 
 pub mod aws;
 pub mod brokers;
+pub mod certificates;
+pub mod client;
+pub mod credentials;
 pub mod dead_letters;
 pub mod egress_policy;
 pub mod group_offsets;
 pub mod http;
 pub mod kafka;
+pub mod login;
 pub mod mark;
 pub mod native;
+mod tokens;

@@ -13,6 +13,40 @@ use rdkafka::client::{Client, ClientContext};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR;
 
+/// The expiry that librdkafka is told, in the year 2255. It only schedules refresh events, which are not used.
+const TOKEN_EXPIRY_MS: i64 = 9_000_000_000_000;
+
+/// Sets the OAUTHBEARER token for the client's next logins. `extensions` are `name=value`.
+pub fn set_token<C: ClientContext>(client: &Client<C>, token: &str, extensions: &[String]) {
+    let parts = extensions.iter().flat_map(|pair| pair.splitn(2, '='));
+    let parts: Result<Vec<_>, _> = parts.map(CString::new).collect();
+    let is_set = CString::new(token)
+        .ok()
+        .zip(parts.ok())
+        .is_some_and(|(token, parts)| {
+            let mut pointers: Vec<_> = parts.iter().map(|part| part.as_ptr()).collect();
+            let mut message = [0; 256];
+            // SAFETY: all pointers are valid for the duration of the call, which copies the strings.
+            let code = unsafe {
+                sys::rd_kafka_oauthbearer_set_token(
+                    client.native_ptr(),
+                    token.as_ptr(),
+                    TOKEN_EXPIRY_MS,
+                    c"".as_ptr(),
+                    pointers.as_mut_ptr(),
+                    pointers.len(),
+                    message.as_mut_ptr(),
+                    message.len(),
+                )
+            };
+            code == NO_ERROR
+        });
+    if !is_set {
+        // librdkafka's message would quote the token.
+        tracing::error!("the OAUTHBEARER token or a SASL extension contains an invalid character");
+    }
+}
+
 /// The headers of a message. Invalid UTF-8 in a name becomes U+FFFD, as in the Java client.
 pub fn headers(message: &BorrowedMessage<'_>) -> Vec<RawHeader> {
     let mut all = Vec::new();

@@ -16,12 +16,13 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{ErrorHandler, ErrorPolicy, Pipeline};
 use ottla_connect::transform::Chain;
-use rdkafka::ClientConfig;
 use tokio::runtime::Handle;
 
 use crate::base::spool::Spool;
 use crate::base::system::{self, System};
 use crate::base::{masking, secrets};
+use crate::clients::client::KafkaConfig;
+use crate::clients::credentials::Credentials;
 use crate::clients::dead_letters::DeadLetters;
 use crate::clients::egress_policy::Guard;
 use crate::clients::kafka::{self, Role, client_config, client_keys};
@@ -64,6 +65,8 @@ pub struct Worker {
     /// By connector and task.
     subscriptions: Mutex<HashMap<(String, u32), LastSubscription>>,
     around: Surroundings,
+    /// Keeps the worker's last valid certificates and its token while no client uses them.
+    _clients: Vec<KafkaConfig>,
     /// The group's `session.timeout.ms`, if there is a group: for the tasks' consumers too, so that a dead
     /// worker's topic-partitions are given away as soon as its tasks.
     session_timeout_ms: Option<i64>,
@@ -182,7 +185,13 @@ impl Worker {
             is_replay: false,
             kafka: None,
         };
+        let clients = [Role::Consumer, Role::Producer, Role::Admin].into_iter();
+        let clients = clients.filter_map(|role| {
+            let keys = client_keys(role, &props, &Props::new());
+            keys.and_then(|keys| client_config(role, &keys)).ok()
+        });
         Ok(Worker {
+            _clients: clients.collect(),
             props,
             settings,
             providers,
@@ -259,7 +268,7 @@ impl Worker {
     }
 
     /// The configuration of a connector's client. Its brokers may be others than the worker's, if they may be talked to.
-    fn client(&self, role: Role, connector: &Props) -> Result<ClientConfig, ConnectError> {
+    fn client(&self, role: Role, connector: &Props) -> Result<KafkaConfig, ConnectError> {
         let key = format!("{}bootstrap.servers", role.overrides());
         let servers = connector.get(&key).map_or("", String::as_str);
         for server in servers.split(',').map(str::trim).filter(|s| !s.is_empty()) {
@@ -378,6 +387,7 @@ impl Worker {
         Ok(Spec {
             connector: name.to_owned(),
             index,
+            credentials: Credentials::of(&[&consumer, &producer, &admin], &props),
             consumer,
             admin: admin.clone(),
             runtime: runtime.clone(),

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use ottla_connect::config::classes::{self, ConnectorClass};
 use ottla_connect::config::{DefaultValue, Definition, Importance, Kind, Props, Settings};
 use ottla_connect::error::ConnectError;
-use rdkafka::ClientConfig;
 use tokio::runtime::Handle;
 
 use crate::base::spool::Spool;
+use crate::clients::client::KafkaConfig;
 use crate::clients::egress_policy::Guard;
 
 /// What a worker lends to its sinks.
@@ -33,9 +33,9 @@ pub struct Surroundings {
 /// The configurations of a task's Kafka clients.
 #[derive(Clone)]
 pub struct KafkaClients {
-    pub consumer: ClientConfig,
-    pub producer: ClientConfig,
-    pub admin: ClientConfig,
+    pub consumer: KafkaConfig,
+    pub producer: KafkaConfig,
+    pub admin: KafkaConfig,
 }
 
 #[cfg(test)]

@@ -13,12 +13,11 @@ use kafka_protocol::messages::{
     sync_group_request::SyncGroupRequestAssignment,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::{Config, Connection, ErrorKind, Security};
+use ottla_client::{Config, Connection, Security};
 use ottla_connect::cluster::protocol;
 
 /// Largest answer: that of JoinGroup to the leader names what every worker runs.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
-const LOGIN_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
@@ -136,26 +135,6 @@ impl Coordinator {
         let answer = self.connection.call(3..=3, &request, wait).await?;
         check("LeaveGroup", answer.error_code)
     }
-}
-
-/// Fails if a broker rejects the worker's credentials, which librdkafka would only report as a timeout. Brokers that
-/// cannot be reached are waited for later.
-pub async fn check_login(bootstrap: &[String], security: &Security) -> Result<(), GroupError> {
-    let config = Config {
-        client_id: "connect".to_owned(),
-        security: security.clone(),
-        max_response_bytes: ANSWER_BYTES_MAX,
-    };
-    for address in bootstrap {
-        match Connection::open(address, &config, LOGIN_WAIT).await {
-            Ok(_) => break,
-            Err(error) if matches!(error.kind, ErrorKind::Authentication { .. }) => {
-                return Err(error.into());
-            }
-            Err(error) => tracing::warn!("{error}"),
-        }
-    }
-    Ok(())
 }
 
 pub fn check(what: &'static str, code: i16) -> Result<(), GroupError> {

@@ -18,6 +18,7 @@ use super::runner::Order;
 use super::shared::Shared;
 use super::store::Store;
 use crate::base::system::now_ms;
+use crate::clients::login::refused;
 
 /// The first and the longest delay between retries.
 const RETRY: Duration = Duration::from_millis(200);
@@ -136,7 +137,9 @@ impl Member {
     /// be done when it ends.
     fn heard(&mut self, sent: Instant) {
         self.valid_until = sent + self.keys.session * 2 / 3;
-        self.shared.view().valid_until = Some(self.valid_until);
+        let mut view = self.shared.view();
+        view.valid_until = Some(self.valid_until);
+        view.refusal = None;
     }
 
     /// Longest wait for an answer.
@@ -154,6 +157,9 @@ impl Member {
         let code = match error {
             GroupError::Code { code, .. } => *code,
             _ => {
+                if matches!(error, GroupError::Client(error) if error.is_refusal()) {
+                    self.shared.view().refusal = Some(refused(&error.to_string()).trace());
+                }
                 self.coordinator = None;
                 return;
             }

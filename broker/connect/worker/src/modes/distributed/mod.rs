@@ -26,7 +26,6 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ottla_client::Security;
 use ottla_connect::cluster::Unit;
 use ottla_connect::cluster::configs::{
     self, TASKS_MAX, Target, connector_entry, restart_entry, target_entry, task_entries,
@@ -35,12 +34,7 @@ use ottla_connect::config::files::InitialState;
 use ottla_connect::config::tables::DISTRIBUTED;
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::error::ConnectError;
-use rdkafka::ClientConfig;
-use rdkafka::admin::AdminClient;
-use rdkafka::client::DefaultClientContext;
-use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::KafkaError;
-use rdkafka::producer::FutureProducer;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
@@ -49,10 +43,13 @@ use self::runner::{Order, Runner};
 use self::shared::Shared;
 use self::states::States;
 use self::store::Store;
-use self::topics::Wanted;
+use self::topics::{Wanted, Writer};
 use crate::base::error::WorkerError;
+use crate::clients::client::KafkaConfig;
 use crate::clients::kafka::{Role, client_config, client_keys};
+use crate::clients::login;
 use crate::runtime::herder::{Herder, Info, Place, Restart, TaskInfo};
+use crate::runtime::task::State;
 use crate::runtime::worker::Worker;
 
 const NO_LEADER: &str = "Cannot complete request momentarily due to no known leader URL, likely because a \
@@ -120,24 +117,24 @@ impl Distributed {
             .collect();
         let own_keys = client_keys(Role::Admin, &own_keys, &Props::new())?;
         let own_config = client_config(Role::Admin, &own_keys)?;
-        let security = Security::from_properties(|key| own_config.get(key))
-            .map_err(|error| ConnectError::config(error.to_string()))?;
-        let config = |role: Role| -> Result<ClientConfig, WorkerError> {
+        let security = own_config.security().map_err(ConnectError::config)?;
+        let config = |role: Role| -> Result<KafkaConfig, WorkerError> {
             let keys = client_keys(role, worker.props(), &Props::new())?;
             Ok(client_config(role, &keys)?)
         };
         let client = |e: KafkaError| WorkerError::Client(e.to_string());
         let bootstrap = worker.settings().list("bootstrap.servers");
-        let logged_in = runtime.block_on(client::check_login(bootstrap, &security));
+        // librdkafka would report a refusal as a timeout. Brokers that cannot be reached are waited for later.
+        let logged_in = runtime.block_on(login::log_in_to_any(bootstrap, &security));
         logged_in.map_err(|error| WorkerError::Client(error.to_string()))?;
         let mut consumer = config(Role::Consumer)?;
         // The client needs a group, although it assigns partitions by hand and commits nothing. The worker's own
         // group needs no further ACL.
         consumer.set("group.id", own.text("group.id").unwrap_or_default());
-        let admin: AdminClient<DefaultClientContext> =
-            config(Role::Admin)?.create().map_err(client)?;
-        let looker: BaseConsumer = config(Role::Admin)?.create().map_err(client)?;
-        let producer: FutureProducer = config(Role::Producer)?
+        let admin = config(Role::Admin)?.admin().map_err(client)?;
+        let looker = config(Role::Admin)?.consumer().map_err(client)?;
+        let mut producer = config(Role::Producer)?;
+        producer
             .set("acks", "all")
             // Whatever keys of connectors' producers say.
             .set("enable.idempotence", "true")
@@ -145,9 +142,8 @@ impl Distributed {
             .set("max.in.flight.requests.per.connection", "5")
             .set("linger.ms", "0")
             // As Kafka's, so that a key stays in its partition when a topic is taken over.
-            .set("partitioner", "murmur2_random")
-            .create()
-            .map_err(client)?;
+            .set("partitioner", "murmur2_random");
+        let producer = Arc::new(Writer::new(producer).map_err(client)?);
         let configs = wanted(&own, "config", "connector configurations");
         let offsets = wanted(&own, "offset", "source connector offsets");
         let states = wanted(&own, "status", "connector and task statuses");
@@ -318,6 +314,7 @@ impl Herder for Distributed {
 
     fn info(&self, name: &str) -> Result<Info, WorkerError> {
         let connector = self.found(name)?;
+        let refusal = self.shared.view().refusal.clone();
         let statuses = self.shared.statuses();
         let of = |unit: &Unit| match statuses.get(unit) {
             Some(status) => status.clone(),
@@ -332,7 +329,12 @@ impl Herder for Distributed {
         let counts = self.shared.counts().clone();
         let tasks = (0..connector.task_count()).map(|id| {
             let unit = Unit::Task(name.to_owned(), id);
-            let status = of(&unit);
+            let mut status = of(&unit);
+            // A worker that the brokers refuse has stopped its tasks, and cannot write that to the status topic.
+            if refusal.is_some() && status.worker_id == self.id {
+                status.state = State::Failed.name().into();
+                status.trace.clone_from(&refusal);
+            }
             TaskInfo {
                 id,
                 state: status.state,

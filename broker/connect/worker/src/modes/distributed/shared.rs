@@ -20,6 +20,8 @@ pub struct View {
     pub leader_url: Option<String>,
     /// Until when this worker counts as a member, by what it has heard.
     pub valid_until: Option<Instant>,
+    /// The trace of a refused login, until the coordinator answers again.
+    pub refusal: Option<String>,
 }
 
 impl View {

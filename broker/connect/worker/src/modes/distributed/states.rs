@@ -1,21 +1,21 @@
 //! What this worker has said of its units in the topic of states.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_connect::cluster::statuses::{self, Status};
 use ottla_connect::cluster::{Entry, Unit};
-use rdkafka::producer::FutureProducer;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use super::topics;
+use super::topics::Writer;
 
 /// Longest wait for states before a unit is given away.
 const WAIT: Duration = Duration::from_secs(3);
 
 pub struct States {
-    producer: FutureProducer,
+    producer: Arc<Writer>,
     topic: String,
     runtime: Handle,
     said: BTreeMap<Unit, Status>,
@@ -24,7 +24,7 @@ pub struct States {
 }
 
 impl States {
-    pub fn new(producer: FutureProducer, topic: String, runtime: Handle) -> States {
+    pub fn new(producer: Arc<Writer>, topic: String, runtime: Handle) -> States {
         States {
             producer,
             topic,
@@ -35,7 +35,7 @@ impl States {
     }
 
     fn send(&mut self, unit: &Unit, entry: &Entry) {
-        match topics::send(&self.producer, &self.topic, None, entry) {
+        match self.producer.send(&self.topic, None, entry) {
             Ok(sent) => {
                 let key = entry.key.clone();
                 let durable = self.runtime.spawn(async move {
@@ -81,6 +81,7 @@ impl States {
 
     /// What did not become durable is said again.
     pub fn look(&mut self) {
+        self.producer.renew();
         let (done, open) = std::mem::take(&mut self.sent)
             .into_iter()
             .partition(|(_, sent)| sent.is_finished());

@@ -5,12 +5,11 @@ use std::time::{Duration, Instant};
 
 use ottla_connect::cluster::configs::task_entries;
 use ottla_connect::cluster::{Entry, Unit, statuses};
-use rdkafka::producer::FutureProducer;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::shared::Shared;
-use super::topics;
+use super::topics::Writer;
 use crate::base::error::WorkerError;
 
 /// Longest wait for what was written to be read, as in Kafka Connect.
@@ -18,7 +17,7 @@ const WRITE_WAIT: Duration = Duration::from_secs(30);
 
 pub struct Store {
     pub shared: Arc<Shared>,
-    pub producer: FutureProducer,
+    pub producer: Arc<Writer>,
     pub configs: String,
     pub states: String,
     pub runtime: Handle,
@@ -29,7 +28,7 @@ pub struct Store {
 impl Store {
     pub fn new(
         shared: Arc<Shared>,
-        producer: FutureProducer,
+        producer: Arc<Writer>,
         configs: String,
         states: String,
         runtime: Handle,
@@ -59,7 +58,7 @@ impl Store {
         let failed = |why: String| WorkerError::Client(format!("{}: {why}", self.configs));
         let mut sent = Vec::with_capacity(entries.len());
         for entry in entries {
-            let one = topics::send(&self.producer, &self.configs, Some(0), entry);
+            let one = self.producer.send(&self.configs, Some(0), entry);
             sent.push(one.map_err(WorkerError::Client)?);
         }
         let written = async {
@@ -99,7 +98,9 @@ impl Store {
     /// Takes away the states of a connector that is deleted.
     pub async fn remove_states(&self, units: &[Unit]) -> Result<(), WorkerError> {
         for unit in units {
-            let sent = topics::send(&self.producer, &self.states, None, &statuses::removal(unit));
+            let sent = self
+                .producer
+                .send(&self.states, None, &statuses::removal(unit));
             let sent = sent.map_err(WorkerError::Client)?.await;
             if let Ok(Err((error, _))) = sent {
                 return Err(WorkerError::Client(error.to_string()));

@@ -1,19 +1,20 @@
 //! The workers' three topics: made or checked at the start, read as long as the worker lives, written.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ottla_connect::cluster::Entry;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
-use rdkafka::client::{ClientContext, DefaultClientContext};
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::admin::{AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
+use rdkafka::consumer::Consumer as _;
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
-use rdkafka::producer::{DeliveryFuture, FutureProducer, FutureRecord};
-use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use rdkafka::producer::{DeliveryFuture, FutureRecord, Producer as _};
+use rdkafka::{Offset, TopicPartitionList};
+
+use crate::clients::client::{Admin, Client, Consumer, KafkaConfig, Producer};
 
 /// How long brokers may be away when a worker starts.
 const START_WAIT: Duration = Duration::from_secs(60);
@@ -21,6 +22,10 @@ const ASK_WAIT: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Longest wait of a reader: how soon it hears of the end.
 const POLL_WAIT: Duration = Duration::from_millis(100);
+/// Longest wait for the records of a producer that is being replaced.
+const FLUSH_WAIT: Duration = Duration::from_secs(2);
+/// Between two attempts to replace a client.
+const RENEW_AGAIN: Duration = Duration::from_secs(30);
 
 /// One topic as the worker's keys describe it.
 pub struct Wanted {
@@ -37,11 +42,7 @@ pub struct Wanted {
 
 impl Wanted {
     /// Makes the topic if it is missing; what is there must be compacted. Its number of partitions.
-    pub async fn ensure(
-        &self,
-        admin: &AdminClient<DefaultClientContext>,
-        client: &BaseConsumer,
-    ) -> Result<i32, String> {
+    pub async fn ensure(&self, admin: &Admin, client: &Consumer) -> Result<i32, String> {
         let began = Instant::now();
         loop {
             match self.try_ensure(admin, client).await {
@@ -55,11 +56,7 @@ impl Wanted {
         }
     }
 
-    async fn try_ensure(
-        &self,
-        admin: &AdminClient<DefaultClientContext>,
-        client: &BaseConsumer,
-    ) -> Result<i32, Trouble> {
+    async fn try_ensure(&self, admin: &Admin, client: &Consumer) -> Result<i32, Trouble> {
         let passing = |e: KafkaError| Trouble::Passing(format!("{}: {e}", self.name));
         let options = AdminOptions::new().request_timeout(Some(ASK_WAIT));
         let new = NewTopic::new(
@@ -125,7 +122,7 @@ impl Wanted {
 
     async fn check_policy(
         &self,
-        admin: &AdminClient<DefaultClientContext>,
+        admin: &Admin,
         options: &AdminOptions,
         may_create: bool,
     ) -> Result<(), Trouble> {
@@ -186,24 +183,50 @@ fn is_passing(code: RDKafkaErrorCode) -> bool {
     .contains(&code)
 }
 
-/// The end of a partition is no error to log.
-struct Quiet;
+/// Replaces a client whose certificates have changed.
+struct Renewal {
+    config: KafkaConfig,
+    not_before: Instant,
+}
 
-impl ClientContext for Quiet {
-    fn error(&self, error: KafkaError, reason: &str) {
-        if error.rdkafka_error_code() != Some(RDKafkaErrorCode::PartitionEOF) {
-            tracing::warn!("Kafka client: {error}: {reason}");
+impl Renewal {
+    fn new(config: KafkaConfig) -> Renewal {
+        let not_before = Instant::now();
+        Renewal { config, not_before }
+    }
+
+    fn successor<T>(
+        &mut self,
+        client: &Client<T>,
+        create: impl FnOnce(&KafkaConfig) -> KafkaResult<Client<T>>,
+    ) -> Option<Client<T>> {
+        if !client.is_outdated() || Instant::now() < self.not_before {
+            return None;
         }
+        let created = create(&self.config).inspect_err(|error| {
+            tracing::error!("cannot use the new certificates: {error}");
+            self.not_before = Instant::now() + RENEW_AGAIN;
+        });
+        created.ok()
     }
 }
 
-impl ConsumerContext for Quiet {}
+/// A consumer of all partitions, each at its offset.
+fn reader(config: &KafkaConfig, topic: &str, offsets: &[Offset]) -> KafkaResult<Consumer> {
+    let consumer = config.consumer()?;
+    let mut list = TopicPartitionList::new();
+    for (partition, offset) in (0..).zip(offsets) {
+        list.add_partition_offset(topic, partition, *offset)?;
+    }
+    consumer.assign(&list)?;
+    Ok(consumer)
+}
 
 /// Reads a topic from its beginning, in a thread of its own, until told to stop.
 ///
 /// `each` gets offset, key and value; `caught_up` is called once, when all that was there has been read.
 pub fn follow(
-    mut config: ClientConfig,
+    mut config: KafkaConfig,
     topic: &str,
     partitions: i32,
     stop: Arc<AtomicBool>,
@@ -215,20 +238,22 @@ pub fn follow(
         .set("enable.auto.commit", "false")
         .set("enable.partition.eof", "true")
         .set("isolation.level", "read_committed");
-    let wrong = |e: KafkaError| format!("{topic}: {e}");
-    let consumer: BaseConsumer<Quiet> = config.create_with_context(Quiet).map_err(wrong)?;
-    let mut list = TopicPartitionList::new();
-    for partition in 0..partitions {
-        let added = list.add_partition_offset(topic, partition, Offset::Beginning);
-        added.map_err(wrong)?;
-    }
-    consumer.assign(&list).map_err(wrong)?;
+    let mut next = vec![Offset::Beginning; partitions as usize];
+    let mut consumer = reader(&config, topic, &next).map_err(|e| format!("{topic}: {e}"))?;
+    let mut renewal = Renewal::new(config);
     let name = topic.to_owned();
     let body = move || {
         let mut caught_up = Some(caught_up);
         let mut ended = HashSet::new();
         while !stop.load(Ordering::Relaxed) {
-            match consumer.poll(POLL_WAIT) {
+            if let Some(new) = renewal.successor(&consumer, |c| reader(c, &name, &next)) {
+                consumer = new;
+            }
+            let polled = consumer.poll(POLL_WAIT);
+            if let Some(Ok(message)) = &polled {
+                next[message.partition() as usize] = Offset::Offset(message.offset() + 1);
+            }
+            match polled {
                 None => {}
                 Some(Ok(message)) => match message.key().map(std::str::from_utf8) {
                     Some(Ok(key)) => each(message.offset(), key, message.payload()),
@@ -258,16 +283,37 @@ pub fn follow(
         .map_err(|e| format!("failed to start a thread: {e}"))
 }
 
-/// Sends an entry; it is durable when the future says so.
-pub fn send(
-    producer: &FutureProducer,
-    topic: &str,
-    partition: Option<i32>,
-    entry: &Entry,
-) -> Result<DeliveryFuture, String> {
-    let mut record = FutureRecord::<str, [u8]>::to(topic).key(&entry.key);
-    record.partition = partition;
-    record.payload = entry.value.as_deref();
-    let sent = producer.send_result(record);
-    sent.map_err(|(error, _)| format!("{topic}: {error}"))
+/// The producer of the config and status topics.
+pub struct Writer(Mutex<(Producer, Renewal)>);
+
+impl Writer {
+    pub fn new(config: KafkaConfig) -> KafkaResult<Writer> {
+        let producer = config.producer()?;
+        Ok(Writer(Mutex::new((producer, Renewal::new(config)))))
+    }
+
+    /// Changes to new certificates. Records keep their order: the old producer's are delivered or have failed before
+    /// the new one gets any.
+    pub fn renew(&self) {
+        let (producer, renewal) = &mut *self.0.lock().expect("no panic while it is held");
+        if let Some(new) = renewal.successor(producer, KafkaConfig::producer) {
+            let _ = producer.flush(FLUSH_WAIT);
+            *producer = new;
+        }
+    }
+
+    /// Sends an entry; it is durable when the future says so.
+    pub fn send(
+        &self,
+        topic: &str,
+        partition: Option<i32>,
+        entry: &Entry,
+    ) -> Result<DeliveryFuture, String> {
+        let mut record = FutureRecord::<str, [u8]>::to(topic).key(&entry.key);
+        record.partition = partition;
+        record.payload = entry.value.as_deref();
+        let (producer, _) = &*self.0.lock().expect("no panic while it is held");
+        let sent = producer.send_result(record);
+        sent.map_err(|(error, _)| format!("{topic}: {error}"))
+    }
 }

@@ -13,13 +13,13 @@ use std::time::Duration;
 use ottla_connect::audit::hex;
 use ottla_connect::errors::DeadLetter;
 use ottla_connect::errors::replay::{self, Replayed, Selection};
-use rdkafka::ClientConfig;
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::Consumer as _;
 use rdkafka::{Offset, TopicPartitionList};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use crate::base::error::WorkerError;
+use crate::clients::client::{Consumer, KafkaConfig};
 use crate::clients::dead_letters::DeadLetters;
 use crate::clients::kafka::{Role, client_config, client_keys};
 use crate::runtime::herder::Herder;
@@ -213,7 +213,7 @@ fn run(
 
 /// Copies the chosen letters that are not in the replay topic yet.
 fn copy(
-    consumer: &ClientConfig,
+    consumer: &KafkaConfig,
     name: &str,
     dead: &str,
     topic: &str,
@@ -247,15 +247,15 @@ fn copy(
 
 /// How far the replay topic's group is behind the end that it had.
 struct Position {
-    client: BaseConsumer,
+    client: Consumer,
     list: TopicPartitionList,
     end: i64,
 }
 
 impl Position {
-    fn of(consumer: &ClientConfig, topic: &str) -> Result<Position, WorkerError> {
+    fn of(consumer: &KafkaConfig, topic: &str) -> Result<Position, WorkerError> {
         let wrong = |e: rdkafka::error::KafkaError| WorkerError::Client(e.to_string());
-        let client: BaseConsumer = consumer.create().map_err(wrong)?;
+        let client = consumer.consumer().map_err(wrong)?;
         let mut list = TopicPartitionList::new();
         list.add_partition(topic, 0);
         let marks = client.fetch_watermarks(topic, 0, ASK_WAIT).map_err(wrong)?;

@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use ottla_connect::data::RawRecord;
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
-use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use rdkafka::{Message, Offset, TopicPartitionList};
 
 use crate::base::error::WorkerError;
+use crate::clients::client::KafkaConfig;
 use crate::runtime::task;
 
 const ASK_WAIT: Duration = Duration::from_secs(30);
@@ -17,7 +18,7 @@ const POLL_WAIT: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 pub fn read_all(
-    mut config: ClientConfig,
+    mut config: KafkaConfig,
     topic: &str,
     mut each: impl FnMut(RawRecord) -> Result<(), String>,
 ) -> Result<(), WorkerError> {
@@ -27,7 +28,7 @@ pub fn read_all(
         .set("enable.auto.commit", "false")
         .set("enable.partition.eof", "true");
     let wrong = |e: KafkaError| WorkerError::Client(format!("{topic}: {e}"));
-    let consumer: BaseConsumer = config.create().map_err(wrong)?;
+    let consumer = config.consumer().map_err(wrong)?;
     let metadata = consumer.fetch_metadata(Some(topic), ASK_WAIT);
     let metadata = metadata.map_err(wrong)?;
     let partitions = metadata.topics().iter().flat_map(|t| t.partitions());

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
-use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::{AdminOptions, ResourceSpecifier};
 use rdkafka::error::KafkaError;
 use tokio::runtime::Handle;
+
+use crate::clients::client::KafkaConfig;
 
 const ASK_WAIT: Duration = Duration::from_secs(30);
 
 /// An error if one of these topics is compacted. Brokers that do not say are only warned about: they may not allow
 /// the question.
-pub fn refuse(admin: &ClientConfig, runtime: &Handle, topics: &[&str]) -> Result<(), ConnectError> {
+pub fn refuse(admin: &KafkaConfig, runtime: &Handle, topics: &[&str]) -> Result<(), ConnectError> {
     let policies = match policies(admin, runtime, topics) {
         Ok(policies) => policies,
         Err(error) => {
@@ -42,11 +42,11 @@ pub fn refuse(admin: &ClientConfig, runtime: &Handle, topics: &[&str]) -> Result
 
 /// Values of `cleanup.policy`, in the order of the topics.
 fn policies(
-    admin: &ClientConfig,
+    admin: &KafkaConfig,
     runtime: &Handle,
     topics: &[&str],
 ) -> Result<Vec<Result<String, String>>, KafkaError> {
-    let admin: AdminClient<DefaultClientContext> = admin.create()?;
+    let admin = admin.admin()?;
     let asked: Vec<_> = topics.iter().map(|t| ResourceSpecifier::Topic(t)).collect();
     let options = AdminOptions::new().request_timeout(Some(ASK_WAIT));
     let answers = runtime.block_on(admin.describe_configs(&asked, &options))?;

@@ -21,6 +21,7 @@ use super::sources::Sources;
 use super::start::{Reset, StartError, StartPolicy, list_offsets};
 use super::subscription::{LastSubscription, Subscription};
 use crate::clients::brokers::{BrokerError, Brokers};
+use crate::clients::client::Client;
 use crate::clients::native;
 
 /// Longest wait for an answer of the brokers.
@@ -45,9 +46,9 @@ const LOOK: Duration = Duration::from_secs(30);
 /// A task fails once it has been unable to subscribe, or to confirm its topics, for this long.
 const BLOCKED_MAX: Duration = Duration::from_secs(120);
 
-/// Errors after which the consumer makes no progress, or has skipped a batch that it cannot read.
-const FATAL: [RDKafkaErrorCode; 12] = [
-    RDKafkaErrorCode::Authentication,
+/// Errors after which the consumer makes no progress, or has skipped a batch that it cannot read. A refused
+/// login is left to the supervisor: librdkafka reports the same error when a broker stops during a login.
+const FATAL: [RDKafkaErrorCode; 11] = [
     RDKafkaErrorCode::AutoOffsetReset,
     RDKafkaErrorCode::BadCompression,
     RDKafkaErrorCode::BadMessage,
@@ -62,7 +63,7 @@ const FATAL: [RDKafkaErrorCode; 12] = [
 ];
 
 pub struct TaskConsumer {
-    inner: BaseConsumer<Context>,
+    inner: Client<BaseConsumer<Context>>,
     group: String,
     pub session_timeout: Duration,
     /// Of the last record: most follow one of the same topic.
@@ -137,6 +138,7 @@ impl TaskConsumer {
             ready: Mutex::default(),
             lag: AtomicI64::new(0),
             reason: Mutex::default(),
+            reporter: config.reporter(),
             policy: StartPolicy { start, reset },
             history: Mutex::new(History {
                 recreated,
@@ -144,7 +146,7 @@ impl TaskConsumer {
             }),
             sources: Mutex::new(Sources::new(brokers.ok())),
         };
-        let inner = config.create_with_context(context);
+        let inner = config.create(context);
         let inner = inner.map_err(|e| ConnectError::config(format!("consumer: {e}")))?;
         let session_ms = config.get("session.timeout.ms");
         let session_ms = session_ms.and_then(|ms| ms.parse().ok());

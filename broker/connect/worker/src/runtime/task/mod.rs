@@ -13,13 +13,14 @@ mod run;
 mod sources;
 mod start;
 mod subscription;
+mod supervisor;
 
 pub use consumer::record;
 pub use subscription::LastSubscription;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicU64;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -29,11 +30,13 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::errors::ErrorHandler;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::sink::SinkTask;
-use rdkafka::ClientConfig;
 use tokio::runtime::Handle;
 
 use self::restarts::Restarts;
+use self::supervisor::{Ended, Supervisor};
 use crate::base::secrets;
+use crate::clients::client::KafkaConfig;
+use crate::clients::credentials::Credentials;
 use crate::clients::dead_letters::DeadLetters;
 use crate::sinks::in_flight::panic_error;
 
@@ -114,8 +117,10 @@ pub enum Control {
 pub struct Spec {
     pub connector: String,
     pub index: u32,
-    pub consumer: ClientConfig,
-    pub admin: ClientConfig,
+    pub consumer: KafkaConfig,
+    pub admin: KafkaConfig,
+    /// The task is restarted when these change, and fails when the brokers refuse them.
+    pub credentials: Credentials,
     pub runtime: Handle,
     pub props: Arc<Props>,
     pub handler: ErrorHandler,
@@ -139,6 +144,8 @@ pub struct Spec {
 pub struct Task {
     control: Sender<Control>,
     status: Arc<Mutex<Status>>,
+    /// The trace of a refused login, until the run that it ends is over.
+    refusal: Arc<Mutex<Option<String>>>,
     thread: Option<JoinHandle<()>>,
     stop_wait: Duration,
     /// When it was first told to stop.
@@ -153,10 +160,11 @@ impl Task {
             counts: Counts::default(),
         }));
         let (control, commands) = mpsc::channel();
-        let seen = status.clone();
+        let refusal = Arc::<Mutex<Option<String>>>::default();
+        let (seen, refused) = (status.clone(), refusal.clone());
         let name = format!("{}-{}", spec.connector, spec.index);
         let stop_wait = Duration::from_millis(spec.stop_ms as u64) + CLOSE_WAIT;
-        let body = move || run_on(&spec, &commands, &seen);
+        let body = move || run_on(&spec, commands, &seen, &refused);
         let thread = std::thread::Builder::new().name(name).spawn(body);
         if let Err(error) = &thread {
             let mut status = status.lock().expect("no panic while it is held");
@@ -166,6 +174,7 @@ impl Task {
         Task {
             control,
             status,
+            refusal,
             thread: thread.ok(),
             stop_wait,
             stopping: OnceLock::new(),
@@ -173,10 +182,15 @@ impl Task {
     }
 
     pub fn status(&self) -> Status {
-        self.status
-            .lock()
-            .expect("no panic while it is held")
-            .clone()
+        let status = self.status.lock().expect("no panic while it is held");
+        match &*self.refusal.lock().expect("no panic while it is held") {
+            None => status.clone(),
+            Some(trace) => Status {
+                state: State::Failed,
+                trace: Some(trace.clone()),
+                counts: status.counts,
+            },
+        }
     }
 
     /// Stops tasks side by side, and waits for them.
@@ -200,19 +214,34 @@ pub fn catching<T>(work: impl FnOnce() -> T) -> Result<T, ConnectError> {
 }
 
 /// Runs the task until it is told to stop. If it fails it is started again, after a pause that grows.
-fn run_on(spec: &Spec, commands: &Receiver<Control>, seen: &Mutex<Status>) {
+fn run_on(
+    spec: &Spec,
+    mut commands: Receiver<Control>,
+    seen: &Mutex<Status>,
+    refusal: &Mutex<Option<String>>,
+) {
     let (connector, index) = (&spec.connector, spec.index);
     let mut paused = spec.paused;
     let mut restarts = Restarts::new(spec.restart);
     loop {
         let began = Instant::now();
-        let ended =
-            catching(|| run::run(spec, &mut paused, commands, seen)).and_then(|ended| ended);
+        let supervisor = Supervisor::new(&spec.credentials, &spec.runtime);
+        let ended = supervisor.run(&mut commands, &mut paused, refusal, |commands, paused| {
+            catching(|| run::run(spec, paused, commands, seen)).and_then(|ended| ended)
+        });
         let mut status = seen.lock().expect("no panic while it is held");
+        *refusal.lock().expect("no panic while it is held") = None;
         status.counts.partitions = 0;
-        let Err(error) = ended else {
-            status.state = State::Unassigned;
-            return;
+        let error = match ended {
+            Ok(Ended::Stopped) => {
+                status.state = State::Unassigned;
+                return;
+            }
+            Ok(Ended::Renewed) => {
+                tracing::info!("task {connector}-{index} restarts with new certificates");
+                continue;
+            }
+            Err(error) => error,
         };
         let error = secrets::hide_error(error);
         let pause = restarts.after(&error, began.elapsed());
@@ -222,24 +251,11 @@ fn run_on(spec: &Spec, commands: &Receiver<Control>, seen: &Mutex<Status>) {
         status.trace = Some(error.trace());
         drop(status);
         let Some(pause) = pause else { return };
-        if is_stopped(commands, Instant::now() + pause, &mut paused) {
+        if supervisor.pause(&commands, pause, &mut paused) {
             return;
         }
         let mut status = seen.lock().expect("no panic while it is held");
         status.counts.restarts += 1;
-    }
-}
-
-/// Whether the task is to stop before then.
-fn is_stopped(commands: &Receiver<Control>, until: Instant, paused: &mut bool) -> bool {
-    loop {
-        let left = until.saturating_duration_since(Instant::now());
-        match commands.recv_timeout(left) {
-            Ok(Control::Pause) => *paused = true,
-            Ok(Control::Resume) => *paused = false,
-            Ok(Control::Stop) | Err(RecvTimeoutError::Disconnected) => return true,
-            Err(RecvTimeoutError::Timeout) => return false,
-        }
     }
 }
 
@@ -283,8 +299,9 @@ mod tests {
         Task::start(Spec {
             connector: "c".into(),
             index: 0,
-            consumer: ClientConfig::new(),
-            admin: ClientConfig::new(),
+            consumer: KafkaConfig::default(),
+            admin: KafkaConfig::default(),
+            credentials: Credentials::default(),
             runtime: Handle::current(),
             props: Arc::new(props),
             handler: ErrorHandler {

@@ -16,6 +16,7 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::sources::Sources;
 use super::start::{StartPolicy, list_offsets};
+use crate::clients::client::Reporter;
 use crate::clients::group_offsets::partition_of;
 use crate::clients::mark::{MARK_PREFIX, Mark};
 use crate::clients::native;
@@ -67,6 +68,7 @@ pub struct Context {
     pub lag: AtomicI64,
     /// The client's explanation of its latest error.
     pub reason: Mutex<String>,
+    pub reporter: Reporter,
     pub policy: StartPolicy,
     pub history: Mutex<History>,
     pub sources: Mutex<Sources>,
@@ -81,7 +83,7 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl ClientContext for Context {
     fn error(&self, error: KafkaError, reason: &str) {
-        tracing::warn!("Kafka client: {error}: {reason}");
+        self.reporter.error(error, reason);
         reason.clone_into(&mut lock(&self.reason));
     }
 

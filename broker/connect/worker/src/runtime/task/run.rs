@@ -10,7 +10,6 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{ErrorHandler, Pipeline};
 use ottla_connect::sink::{Replaced, SinkError, SinkTask, Source, TopicPartition};
-use rdkafka::ClientConfig;
 use tokio::runtime::Handle;
 
 use super::consumer::{Committed, Polled, TaskConsumer};
@@ -18,6 +17,7 @@ use super::partitions::Position;
 use super::rebalance::Progress;
 use super::{Control, Counts, Spec, State, Status};
 use crate::base::system::now_ms;
+use crate::clients::client::KafkaConfig;
 use crate::clients::dead_letters::DeadLetters;
 
 /// Longest wait for records: how soon a task hears of a stop.
@@ -45,7 +45,7 @@ fn confirmation_age(offset: i64) -> Duration {
 
 pub(super) struct Running<'a> {
     pub consumer: TaskConsumer,
-    pub admin: ClientConfig,
+    pub admin: KafkaConfig,
     pub runtime: Handle,
     pub sink: Box<dyn SinkTask>,
     pub pipeline: Pipeline,

@@ -7,15 +7,15 @@ use std::time::Duration;
 use ottla_connect::audit::{CHECKPOINT_VERSION, Checkpoint, DEFAULT_CHECKPOINT_TOPIC, Head};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
+use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::producer::{FutureProducer, FutureRecord};
+use rdkafka::producer::FutureRecord;
 use tokio::sync::{Mutex, OnceCell};
 
 use super::Audit;
 use super::archive::Archive;
+use crate::clients::client::{Consumer, Producer};
 use crate::sinks::context::KafkaClients;
 
 /// Keeps a checkpoint below Kafka's default record size.
@@ -45,8 +45,8 @@ pub struct Publisher {
     archive: Archive,
     kafka: Option<KafkaClients>,
     /// Only for metadata: it joins no group.
-    consumer: OnceCell<Arc<BaseConsumer>>,
-    producer: Mutex<Option<FutureProducer>>,
+    consumer: OnceCell<Arc<Consumer>>,
+    producer: Mutex<Option<Producer>>,
 }
 
 impl Publisher {
@@ -135,7 +135,7 @@ impl Publisher {
             for key in ["group.id", "group.instance.id", "auto.offset.reset"] {
                 config.remove(key);
             }
-            config.create::<BaseConsumer>().map(Arc::new)
+            config.consumer().map(Arc::new)
         };
         let consumer = self.consumer.get_or_try_init(create).await?.clone();
         let audit = self.audit.clone();
@@ -178,8 +178,8 @@ impl Publisher {
         Ok(())
     }
 
-    async fn connect(&self, kafka: &KafkaClients) -> KafkaResult<FutureProducer> {
-        let admin: AdminClient<DefaultClientContext> = kafka.admin.create()?;
+    async fn connect(&self, kafka: &KafkaClients) -> KafkaResult<Producer> {
+        let admin = kafka.admin.admin()?;
         let topic = NewTopic::new(self.topic(), 1, TopicReplication::Fixed(-1))
             .set("cleanup.policy", "compact")
             .set("max.message.bytes", RECORD_BYTES_MAX);
@@ -200,7 +200,7 @@ impl Publisher {
             .set("message.max.bytes", RECORD_BYTES_MAX)
             // An automatically created topic would expire the checkpoints.
             .set("allow.auto.create.topics", "false");
-        config.create()
+        config.producer()
     }
 }
 

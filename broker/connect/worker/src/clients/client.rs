@@ -1,0 +1,264 @@
+//! Creates librdkafka clients. Every Kafka client of a worker comes from a [`KafkaConfig`], which gives it the current
+//! certificates, keeps its OAUTHBEARER token current, and notices when the brokers refuse it.
+//!
+//! A client keeps the certificates that it was created with. A task is restarted when they change, if its
+//! configurations are in its [`Credentials`](super::credentials::Credentials). Any other long-lived client must be
+//! replaced when [`Client::is_outdated`].
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use ottla_client::Security;
+use rdkafka::ClientConfig;
+use rdkafka::admin::AdminClient;
+use rdkafka::client::ClientContext;
+use rdkafka::config::FromClientConfigAndContext;
+use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::producer::{FutureProducer, Producer as _};
+use tokio::runtime::Handle;
+
+use super::certificates::lock;
+use super::login::{Login, Verdict};
+use super::native;
+
+pub type Admin = Client<AdminClient<Reporter>>;
+pub type Consumer = Client<BaseConsumer<Reporter>>;
+pub type Producer = Client<FutureProducer<Reporter>>;
+
+/// The configuration of a client, from [`client_config`](super::kafka::client_config). Clones share their [`Reporter`].
+#[derive(Clone, Default)]
+pub struct KafkaConfig {
+    config: ClientConfig,
+    /// `None` for plaintext.
+    login: Option<Arc<Login>>,
+    trouble: Arc<Mutex<Trouble>>,
+}
+
+#[derive(Default)]
+struct Trouble {
+    /// A client was created or has reported an error, and no probe has been requested since.
+    is_suspected: bool,
+    /// When the pending probe was requested.
+    requested: Option<Instant>,
+    /// librdkafka rejects a broker's certificate under this version of the stores. It is stricter than the probe.
+    distrust: Option<(u64, String)>,
+}
+
+impl KafkaConfig {
+    pub(super) fn new(config: ClientConfig, login: Option<Arc<Login>>) -> KafkaConfig {
+        KafkaConfig {
+            config,
+            login,
+            trouble: Arc::default(),
+        }
+    }
+
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.config.get(key)
+    }
+
+    /// Sets a key under librdkafka's name.
+    pub fn set(&mut self, key: impl Into<String>, value: impl Into<String>) -> &mut KafkaConfig {
+        self.config.set(key, value);
+        self
+    }
+
+    pub fn remove(&mut self, key: &str) {
+        self.config.remove(key);
+    }
+
+    pub fn admin(&self) -> KafkaResult<Admin> {
+        self.create(self.reporter())
+    }
+
+    pub fn consumer(&self) -> KafkaResult<Consumer> {
+        self.create(self.reporter())
+    }
+
+    pub fn producer(&self) -> KafkaResult<Producer> {
+        self.create(self.reporter())
+    }
+
+    /// A client with its own context, whose `error` callback should call that of [`KafkaConfig::reporter`].
+    pub fn create<T, C>(&self, context: C) -> KafkaResult<Client<T>>
+    where
+        T: FromClientConfigAndContext<C> + Native,
+        C: ClientContext,
+    {
+        self.security().map_err(KafkaError::ClientCreation)?;
+        let (mut config, login) = (self.config.clone(), self.login.clone());
+        let version = login.as_ref().map_or(0, |l| l.apply_stores(&mut config));
+        let inner = Arc::new(config.create_with_context::<C, T>(context)?);
+        if let Some(tokens) = login.as_ref().and_then(|login| login.tokens.as_ref()) {
+            let failed = |e| KafkaError::ClientCreation(format!("failed to start a thread: {e}"));
+            tokens.add(inner.clone()).map_err(failed)?;
+        }
+        // Admin clients report no errors, nor does a client that has no token.
+        lock(&self.trouble).is_suspected = true;
+        Ok(Client {
+            inner,
+            login,
+            version,
+        })
+    }
+
+    pub fn reporter(&self) -> Reporter {
+        Reporter {
+            trouble: self.trouble.clone(),
+            version: self.version(),
+        }
+    }
+
+    /// The same credentials for `ottla_client`, whose connections always use the current certificates.
+    pub fn security(&self) -> Result<Security, String> {
+        match self.login.as_ref().map(|login| &login.security) {
+            None => Ok(Security::default()),
+            Some(Ok(security)) => Ok(security.clone()),
+            Some(Err(error)) => Err(error.to_string()),
+        }
+    }
+
+    /// `HOST:PORT` of each bootstrap server.
+    pub fn servers(&self) -> Vec<String> {
+        addresses(self.get("bootstrap.servers").unwrap_or_default())
+    }
+
+    pub(super) fn is_secured(&self) -> bool {
+        self.login.is_some()
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        version(self.login.as_deref())
+    }
+
+    /// Whether the brokers refuse the clients that were created from this configuration. Never blocks.
+    pub(super) fn verdict(&self, runtime: &Handle) -> Verdict {
+        let Some(login) = &self.login else {
+            return Verdict::NotRefused;
+        };
+        let mut trouble = lock(&self.trouble);
+        if let Some((version, cause)) = trouble.distrust.take()
+            && version == self.version()
+        {
+            return Verdict::Refused(cause);
+        }
+        if trouble.requested.is_none() && std::mem::take(&mut trouble.is_suspected) {
+            trouble.requested = Some(Instant::now());
+        }
+        let Some(since) = trouble.requested else {
+            return Verdict::NotRefused;
+        };
+        let verdict = login.verdict(self.servers(), since, runtime);
+        trouble.requested.take_if(|_| verdict != Verdict::Pending);
+        trouble.is_suspected |= matches!(verdict, Verdict::Refused(_));
+        verdict
+    }
+}
+
+fn version(login: Option<&Login>) -> u64 {
+    let certificates = login.and_then(|login| login.certificates.as_ref());
+    certificates.map_or(0, |certificates| certificates.current().version)
+}
+
+/// An entry may have a listener name and lack the port.
+fn addresses(servers: &str) -> Vec<String> {
+    let entries = servers.split([',', ' ']).filter(|s| !s.is_empty());
+    let entries = entries.map(|entry| {
+        let address = entry.rsplit("://").next().unwrap_or(entry);
+        match address.contains(':') && !address.ends_with(']') {
+            true => address.to_owned(),
+            false => format!("{address}:9092"),
+        }
+    });
+    entries.collect()
+}
+
+/// The context that logs a client's errors and has its credentials checked after them.
+pub struct Reporter {
+    trouble: Arc<Mutex<Trouble>>,
+    version: u64,
+}
+
+impl ClientContext for Reporter {
+    fn error(&self, error: KafkaError, reason: &str) {
+        if error.rdkafka_error_code() == Some(RDKafkaErrorCode::PartitionEOF) {
+            return;
+        }
+        tracing::warn!("Kafka client: {error}: {reason}");
+        let mut trouble = lock(&self.trouble);
+        trouble.is_suspected = true;
+        if reason.contains("certificate verify failed") {
+            trouble.distrust = Some((self.version, reason.to_owned()));
+        }
+    }
+}
+
+impl ConsumerContext for Reporter {}
+
+/// A consumer, producer or admin client of the `rdkafka` crate.
+pub struct Client<T> {
+    inner: Arc<T>,
+    login: Option<Arc<Login>>,
+    version: u64,
+}
+
+impl<T> Client<T> {
+    /// Whether the certificates have changed since it was created.
+    pub fn is_outdated(&self) -> bool {
+        version(self.login.as_deref()) != self.version
+    }
+}
+
+impl<T> Deref for Client<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.inner
+    }
+}
+
+impl<T> Drop for Client<T> {
+    fn drop(&mut self) {
+        if let Some(tokens) = self.login.as_ref().and_then(|login| login.tokens.as_ref()) {
+            tokens.remove(&self.inner);
+        }
+    }
+}
+
+/// The client types that [`KafkaConfig::create`] supports.
+pub trait Native: Send + Sync + 'static {
+    fn set_token(&self, token: &str, extensions: &[String]);
+}
+
+impl<C: ClientContext + 'static> Native for AdminClient<C> {
+    fn set_token(&self, token: &str, extensions: &[String]) {
+        native::set_token(self.inner(), token, extensions);
+    }
+}
+
+impl<C: ConsumerContext + 'static> Native for BaseConsumer<C> {
+    fn set_token(&self, token: &str, extensions: &[String]) {
+        native::set_token(self.client(), token, extensions);
+    }
+}
+
+impl<C: ClientContext + 'static> Native for FutureProducer<C> {
+    fn set_token(&self, token: &str, extensions: &[String]) {
+        native::set_token(self.client(), token, extensions);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bootstrap_servers_are_read_as_librdkafka_reads_them() {
+        assert_eq!(
+            addresses("a:1, SSL://b:2,c,[::1]:3 [::1],"),
+            ["a:1", "b:2", "c:9092", "[::1]:3", "[::1]:9092"]
+        );
+    }
+}

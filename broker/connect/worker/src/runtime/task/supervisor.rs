@@ -1,0 +1,143 @@
+//! Ends a run of a task when its certificates change or the brokers refuse its credentials.
+//!
+//! The task's own loop takes no part: it gets [`Control::Stop`], and finishes and commits as for any other stop.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+use ottla_connect::error::{ConnectError, ErrorKind};
+use tokio::runtime::Handle;
+
+use super::Control;
+use super::rebalance::lock;
+use crate::clients::credentials::Credentials;
+use crate::clients::login::{Verdict, refused};
+
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// Why a run ended without a failure.
+pub enum Ended {
+    Stopped,
+    /// The task must start again, with new clients.
+    Renewed,
+}
+
+/// Supervises one run, and the pause after it.
+pub struct Supervisor<'a> {
+    credentials: &'a Credentials,
+    runtime: &'a Handle,
+    /// Of the certificates, before the run created any client.
+    version: u64,
+}
+
+impl<'a> Supervisor<'a> {
+    pub fn new(credentials: &'a Credentials, runtime: &'a Handle) -> Supervisor<'a> {
+        Supervisor {
+            credentials,
+            runtime,
+            version: credentials.version(),
+        }
+    }
+
+    /// Runs `body`, which must not panic, with the commands that it is to follow. `refusal` gets the trace of a refusal
+    /// at once, because a refused client can block the body for a long time.
+    pub fn run(
+        &self,
+        commands: &mut Receiver<Control>,
+        paused: &mut bool,
+        refusal: &Mutex<Option<String>>,
+        body: impl FnOnce(&Receiver<Control>, &mut bool) -> Result<(), ConnectError>,
+    ) -> Result<Ended, ConnectError> {
+        if self.credentials.is_empty() {
+            return body(commands, paused).map(|()| Ended::Stopped);
+        }
+        // A task that is still refused stays FAILED, without being RUNNING in between.
+        let mut wait = Duration::ZERO;
+        loop {
+            if is_stopped(commands, wait, paused) {
+                return Ok(Ended::Stopped);
+            }
+            match self.credentials.verdict(self.runtime) {
+                Verdict::NotRefused => break,
+                Verdict::Pending => wait = CHECK_EVERY,
+                Verdict::Refused(cause) => return Err(refused(&cause)),
+            }
+        }
+        let (forward, forwarded) = mpsc::channel();
+        let is_over = &AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            let watch = move || {
+                let ended = self.watch(commands, &forward, is_over);
+                *lock(refusal) = ended.as_ref().err().map(ConnectError::trace);
+                let _ = forward.send(Control::Stop);
+                ended
+            };
+            let thread = std::thread::Builder::new().name("supervisor".into());
+            let watcher = thread.spawn_scoped(scope, watch).map_err(|error| {
+                let message = format!("failed to start a thread: {error}");
+                ConnectError::new(ErrorKind::Connect, message)
+            })?;
+            let outcome = body(&forwarded, paused);
+            is_over.store(true, Ordering::Relaxed);
+            let ended = watcher.join().unwrap_or(Ok(Ended::Renewed));
+            // A pause that the body has not seen applies to the next run.
+            is_stopped(&forwarded, Duration::ZERO, paused);
+            ended.and_then(|ended| outcome.map(|()| ended))
+        })
+    }
+
+    /// Forwards commands until the run must end.
+    fn watch(
+        &self,
+        commands: &mut Receiver<Control>,
+        forward: &Sender<Control>,
+        is_over: &AtomicBool,
+    ) -> Result<Ended, ConnectError> {
+        while !is_over.load(Ordering::Relaxed) {
+            if self.is_renewed() {
+                return Ok(Ended::Renewed);
+            }
+            if let Verdict::Refused(cause) = self.credentials.verdict(self.runtime) {
+                return Err(refused(&cause));
+            }
+            match commands.recv_timeout(CHECK_EVERY) {
+                Ok(Control::Stop) | Err(RecvTimeoutError::Disconnected) => break,
+                Ok(command) => _ = forward.send(command),
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+        }
+        Ok(Ended::Stopped)
+    }
+
+    fn is_renewed(&self) -> bool {
+        self.credentials.version() != self.version
+    }
+
+    /// Waits after a failure, and says whether the task is to stop. New certificates end the pause.
+    pub fn pause(&self, commands: &Receiver<Control>, pause: Duration, paused: &mut bool) -> bool {
+        let began = Instant::now();
+        while began.elapsed() < pause && !self.is_renewed() {
+            let left = pause.saturating_sub(began.elapsed());
+            if is_stopped(commands, left.min(CHECK_EVERY), paused) {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Follows the commands for this long, or until one says to stop.
+fn is_stopped(commands: &Receiver<Control>, wait: Duration, paused: &mut bool) -> bool {
+    let until = Instant::now() + wait;
+    loop {
+        let left = until.saturating_duration_since(Instant::now());
+        match commands.recv_timeout(left) {
+            Ok(Control::Pause) => *paused = true,
+            Ok(Control::Resume) => *paused = false,
+            Ok(Control::Stop) | Err(RecvTimeoutError::Disconnected) => return true,
+            Err(RecvTimeoutError::Timeout) => return false,
+        }
+    }
+}
