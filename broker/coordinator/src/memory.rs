@@ -21,6 +21,8 @@ pub(crate) const SUBSCRIBED_TOPIC_BYTES: usize = 96;
 pub(crate) const PATTERN_BYTES: usize = 1024;
 pub(crate) const TARGET_BYTES: usize = 32;
 pub(crate) const OWNED_PARTITION_BYTES: usize = 96;
+/// A topic of a distinct subscription, while an assignment is computed.
+pub(crate) const ASSIGNOR_TOPIC_BYTES: usize = 24;
 
 /// The memory that a shard holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -235,7 +235,7 @@ impl Node {
             metadata.clone(),
             controllers.clone(),
             clock.clone(),
-            memory.budget_bytes,
+            memory,
             stopped.clone(),
         );
         control.serve_share_groups(Arc::downgrade(&share_groups));

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use ottla_coordinator::share::Rules;
 use ottla_proto::config::{ShareSettings, share_settings};
-use ottla_proto::limits::SHARE_MEMORY_DIVISOR;
+use ottla_proto::memory::MemoryShares;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -57,15 +57,14 @@ impl ShareGroups {
         metadata: Arc<Metadata>,
         controllers: Arc<Controllers>,
         clock: ottla_raft::Clock,
-        memory_budget_bytes: u64,
+        memory: &MemoryShares,
         stopping: watch::Receiver<bool>,
     ) -> Arc<ShareGroups> {
-        let memory_bytes =
-            usize::try_from(memory_budget_bytes / SHARE_MEMORY_DIVISOR).unwrap_or(usize::MAX);
+        let state_bytes = memory.share_state_bytes;
         Arc::new(ShareGroups {
-            store: StateStore::new(topics, metadata.clone(), controllers, clock, memory_bytes),
+            store: StateStore::new(topics, metadata.clone(), controllers, clock, state_bytes),
             metadata,
-            budget: Budget::new(memory_bytes),
+            budget: Budget::new(memory.share_delivery_bytes),
             metrics: Meters::new(),
             sessions: Mutex::default(),
             partitions: Mutex::default(),

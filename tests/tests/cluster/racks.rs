@@ -1,15 +1,22 @@
 //! Fetches from a follower in the consumer's rack (KIP-392), and leader hints (KIP-951).
 
-use ottla_tests::batch::Batch;
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use ottla_tests::batch::{Batch, Record, now_ms, read_all};
 use ottla_tests::client::{FETCH, FetchAsk, Topic, checked, code, fetch_request, text};
 use ottla_tests::cluster::{Cluster, NODES, wait_for};
+use ottla_tests::damage::{files, find, flip, flush};
 use ottla_tests::places::settled;
+use ottla_tests::random::Random;
 
 use super::alone;
 use crate::protocol::fetch_committed::{Producer, aborted, extent};
 
 const TOPIC: &str = "payments";
 const SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+const THROTTLE: &str = "leader.replication.throttled.rate";
 
 /// The error code, high watermark and preferred read replica that a consumer in the node's rack gets from that node.
 async fn fetch(cluster: &Cluster, node: i32, offset: i64) -> (i16, i64, i32) {
@@ -42,7 +49,12 @@ async fn produce(cluster: &Cluster) -> i64 {
 
 /// Three brokers, each in its own rack, with the topic.
 async fn start() -> Cluster {
-    let mut cluster = Cluster::prepare(&[("replica.selector.class", SELECTOR)]);
+    start_with(&[], &[]).await
+}
+
+async fn start_with(settings: &[(&str, &str)], configs: &[(&str, &str)]) -> Cluster {
+    let mut cluster =
+        Cluster::prepare(&[settings, &[("replica.selector.class", SELECTOR)]].concat());
     for id in NODES {
         cluster.node(id).set("broker.rack", &format!("rack-{id}"));
     }
@@ -51,7 +63,7 @@ async fn start() -> Cluster {
     let topic = Topic {
         name: TOPIC,
         partitions: 1,
-        configs: &[],
+        configs,
     };
     cluster
         .connect(1)
@@ -130,6 +142,123 @@ async fn a_follower_serves_read_committed() {
         expect(((first + 1, first, 1), vec![])).await;
         producer.end(false).await;
         expect(((first + 2, first + 2, 3), vec![(producer.id, first)])).await;
+        cluster.stop_all().await;
+    })
+    .await;
+}
+
+async fn lift_throttle(cluster: &Cluster, node: i32) {
+    const BROKER: i8 = 4;
+    let config = AlterableConfig::default()
+        .with_name(text(THROTTLE))
+        .with_value(Some(text(&i64::MAX.to_string())));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(BROKER)
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    settled("a config change", async || {
+        let response = cluster.connect(node).await.call(1, &request).await?;
+        checked(
+            "IncrementalAlterConfigs",
+            response.responses[0].error_code,
+            (),
+        )
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_under_repair_refers_consumers_to_the_leader() {
+    alone(300, "a follower under repair", async |_| {
+        // The throttle lets the first piece of a repair pass, and holds the second.
+        let settings = [(THROTTLE, "1000"), ("log.cleaner.backoff.ms", "50")];
+        let configs = [
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "0"),
+            ("segment.ms", "1"),
+            ("delete.retention.ms", "1"),
+        ];
+        let mut cluster = start_with(&settings, &configs).await;
+        // A repair copies each in a piece of its own.
+        let values = [0, 1, 2].map(|seed| Random::new(seed).bytes(600_000));
+        let places = cluster.places();
+        for (key, value) in values.iter().enumerate() {
+            let record = Record {
+                key: Some(key.to_string().into()),
+                ..Record::of(value.clone(), now_ms())
+            };
+            let batch = Batch::plain(vec![record]).encode();
+            settled("produce", async || {
+                let mut leader = places.leader(TOPIC, 0).await?;
+                checked(
+                    "Produce",
+                    leader.produce(TOPIC, 0, batch.clone()).await?.error_code,
+                    (),
+                )
+            })
+            .await;
+        }
+        let mut producer = Producer::start(cluster.places(), TOPIC).await;
+        let first = producer.send("key", 10).await;
+        producer.end(false).await;
+        producer.send("key", 10).await;
+        producer.end(true).await;
+        let leader = cluster.leader(1, TOPIC, 0).await;
+        wait_for("the removal of the abort marker", async || {
+            let data = cluster
+                .connect(leader)
+                .await
+                .fetch(FetchAsk::of(TOPIC, 0, first))
+                .await;
+            let batches = read_all(data.unwrap().records.unwrap_or_default()).unwrap();
+            (batches.len() == 2)
+                .then_some(())
+                .ok_or(format!("{} batches", batches.len()))
+        })
+        .await;
+        let (follower, end) = (leader % 3 + 1, first + 4);
+        let until = async |cluster: &Cluster, (node, offset), expected| {
+            let request = fetch_request(&[FetchAsk::of(TOPIC, 0, offset)])
+                .with_rack_id(text(&format!("rack-{follower}")))
+                .with_isolation_level(1);
+            wait_for("a response", async || {
+                let response = cluster.connect(node).await.call(FETCH, &request).await;
+                let data = response.unwrap().responses.remove(0).partitions.remove(0);
+                let seen = (
+                    data.error_code,
+                    data.high_watermark,
+                    data.preferred_read_replica.0,
+                );
+                (seen == expected)
+                    .then_some(())
+                    .ok_or(format!("node {node}: {seen:?}"))
+            })
+            .await;
+        };
+        until(&cluster, (leader, 1), (0, end, follower)).await;
+        until(&cluster, (follower, 1), (0, end, -1)).await;
+
+        flush(cluster.node(follower)).await;
+        let blobs = files(&cluster.node(follower).data(), ".blob");
+        let (file, at) = find(&blobs, &values[0][100..164]).expect("the record is in a file");
+        cluster.node(follower).kill9();
+        flip(&file, at, 5);
+        cluster.node(follower).restart().await;
+        cluster.wait_until_whole().await;
+        until(&cluster, (follower, 0), (0, -1, leader)).await;
+        until(&cluster, (leader, 1), (0, end, -1)).await;
+        until(&cluster, (follower, end), (0, end, -1)).await;
+
+        // Nothing reads the damaged record after this restart.
+        cluster.node(follower).kill9();
+        cluster.node(follower).restart().await;
+        cluster.wait_until_whole().await;
+        until(&cluster, (follower, 1), (0, -1, leader)).await;
+
+        lift_throttle(&cluster, leader).await;
+        until(&cluster, (follower, 1), (0, end, -1)).await;
+        until(&cluster, (follower, 0), (0, end, -1)).await;
+        until(&cluster, (leader, 1), (0, end, follower)).await;
         cluster.stop_all().await;
     })
     .await;

@@ -126,6 +126,51 @@ async fn an_operator_aborts_a_transaction_in_one_partition() {
     bench.expect(bench.committed(0, 0).await, "a");
 }
 
+/// What `kafka-transactions find-hanging` and `abort` do.
+#[tokio::test]
+async fn an_operator_aborts_a_transaction_whose_state_topic_was_deleted() {
+    if is_reference() {
+        // The other tests share that broker.
+        return;
+    }
+    let broker = start_broker().await;
+    let mut bench = Bench::on(&broker).await;
+    let mut producer = bench.producer(Versions::CLASSIC).await;
+    write(&mut producer, 0, "hanging").await;
+    let mut connection = bench.connection().await;
+    let deleted = connection.delete_topic("__transaction_state").await;
+    deleted.expect("the topic is deleted");
+    wait_for("no listed transaction", async || {
+        let request = ListTransactionsRequest::default();
+        let listed = bench.connection().await.call(1, &request).await.unwrap();
+        let is_empty = listed.error_code == 0 && listed.transaction_states.is_empty();
+        is_empty.then_some(()).ok_or(format!("{listed:?}"))
+    })
+    .await;
+    let state = producer_state(&bench).await;
+    bench.expect(state.current_txn_start_offset, 0);
+    let mut successor = bench.uninitialized(Versions::CLASSIC);
+    successor.transactional_id = producer.transactional_id.clone();
+    bench.expect(successor.init().await, 0);
+    write(&mut successor, 0, "later").await;
+    finish(&mut successor, COMMIT).await;
+    bench.expect(bench.ends(0).await, (0, 3));
+
+    let topic = WritableTxnMarkerTopic::default()
+        .with_name(text(&bench.topic).into())
+        .with_partition_indexes(vec![0]);
+    let marker = WritableTxnMarker::default()
+        .with_producer_id(state.producer_id)
+        .with_producer_epoch(state.producer_epoch as i16)
+        .with_coordinator_epoch(state.coordinator_epoch.max(0))
+        .with_topics(vec![topic]);
+    let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
+    let response = connection.call(1, &request).await.expect("a response");
+    bench.expect(response.markers[0].topics[0].partitions[0].error_code, 0);
+    bench.expect(bench.ends(0).await, (4, 4));
+    bench.expect(bench.committed(0, 0).await, "later");
+}
+
 #[tokio::test]
 async fn a_partition_that_is_named_many_times_gets_one_marker() {
     let broker = start_broker().await;

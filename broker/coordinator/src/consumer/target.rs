@@ -2,13 +2,15 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::rc::Rc;
 
 use super::assignor::Subscriber;
 use super::{
     Assignor, ConsumerChange, ConsumerConfig, ConsumerGroup, Edit, GroupEpoch, Matched,
     TargetEpoch, TopicInfo, pattern,
 };
-use crate::memory::{OWNED_PARTITION_BYTES, TARGET_BYTES};
+use crate::memory::{ASSIGNOR_TOPIC_BYTES, OWNED_PARTITION_BYTES, TARGET_BYTES};
 use crate::{Event, Refusal};
 
 impl ConsumerGroup {
@@ -23,6 +25,37 @@ impl ConsumerGroup {
         };
         let best = config.assignors.iter().copied().min_by_key(votes);
         best.unwrap_or(Assignor::Uniform)
+    }
+
+    /// The members with their topics as indexes into `names`. `None` if an assignor would need more than `max_bytes` for
+    /// their distinct subscriptions.
+    fn subscribers(
+        &self,
+        names: Vec<&String>,
+        mut max_bytes: usize,
+    ) -> Option<Vec<Subscriber<'_>>> {
+        let indexes: HashMap<&String, usize> = names.into_iter().zip(0..).collect();
+        let mut distinct: HashMap<_, Rc<[usize]>> = HashMap::new();
+        let mut subscribers = Vec::with_capacity(self.members.len());
+        for (id, member) in &self.members {
+            let topics = match distinct.entry((&member.pattern, &member.topics)) {
+                Entry::Occupied(known) => known.get().clone(),
+                Entry::Vacant(new) => {
+                    let topics = self.topics_of(member).filter_map(|t| indexes.get(t));
+                    let mut topics: Vec<usize> = topics.copied().collect();
+                    topics.sort_unstable();
+                    topics.dedup();
+                    max_bytes = max_bytes.checked_sub(topics.len() * ASSIGNOR_TOPIC_BYTES)?;
+                    new.insert(topics.into()).clone()
+                }
+            };
+            subscribers.push(Subscriber {
+                instance_id: member.instance_id.as_deref(),
+                topics,
+                previous: self.target(id),
+            });
+        }
+        Some(subscribers)
     }
 }
 
@@ -116,20 +149,13 @@ impl Edit<'_> {
         if bytes.saturating_sub(self.checked.partition_bytes) > self.shard.room_bytes() {
             return self.refuse_memory();
         }
-        let indexes: HashMap<&String, usize> = names.into_iter().zip(0..).collect();
-        let subscribers = group.members.iter().map(|(id, member)| {
-            let topics = group.topics_of(member).filter_map(|t| indexes.get(t));
-            let mut topics: Vec<usize> = topics.copied().collect();
-            topics.sort_unstable();
-            topics.dedup();
-            Subscriber {
-                instance_id: member.instance_id.as_deref(),
-                topics,
-                previous: group.target(id),
-            }
-        });
+        // Names and expressions are in the group's weight. Only the same expression beside different names can exceed it.
+        let max_bytes = group.weight().saturating_add(self.shard.room_bytes());
+        let Some(subscribers) = group.subscribers(names, max_bytes) else {
+            return self.refuse_memory();
+        };
         let assignor = group.assignor(&self.shard.config.consumer);
-        let targets = assignor.assign(&topics, &subscribers.collect::<Vec<_>>());
+        let targets = assignor.assign(&topics, &subscribers);
         let changes: Vec<_> = (group.members.keys().zip(targets))
             .filter(|(id, target)| group.targets.get(*id) != Some(target))
             .map(|(id, target)| ConsumerChange::Target(id.clone(), Some(target)))

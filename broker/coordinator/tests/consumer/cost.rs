@@ -75,3 +75,41 @@ fn a_waiting_member_looks_up_only_the_topics_of_its_own_partitions() {
     assert_eq!(reply.heartbeat_interval_ms, 500, "the member waits");
     assert_eq!(lookups.load(Ordering::Relaxed), 20);
 }
+
+/// Forty members match 500 topics, and each also names the topics that `named` gives. One leaves while the shard has no
+/// memory to spare. Returns the refusals of the next heartbeat, and whether it has reached a new assignment.
+fn leave_without_memory(named: fn(usize) -> BTreeSet<String>) -> (Vec<Refusal>, bool) {
+    let catalog = Numbered {
+        topics: 500,
+        lookups: Arc::default(),
+    };
+    let mut shard = Shard::new(GroupConfig::uncapped()).with_catalog(Box::new(catalog));
+    let mut epoch = 0;
+    for id in 0..40 {
+        let request = ConsumerHeartbeat {
+            topics: Some(named(id)),
+            pattern: Some(".*".into()),
+            ..join(&id.to_string())
+        };
+        epoch = heartbeat(&mut shard, request).member_epoch;
+    }
+    shard.may_pin(0);
+    heartbeat(&mut shard, beat("1", -1));
+    let request = Command::ConsumerHeartbeat(beat("39", epoch));
+    let decision = shard.handle(Now::default(), 0, request);
+    let (_, Response::ConsumerHeartbeat(reply)) = &decision.replies[0] else {
+        panic!("{:?}", decision.replies);
+    };
+    let is_reassigned = reply.member_epoch > epoch;
+    (decision.refusals, is_reassigned)
+}
+
+#[test]
+fn an_assignment_needs_memory_only_for_distinct_subscriptions() {
+    assert_eq!(leave_without_memory(|_| names(&[])), (vec![], true));
+    let group_id = "g".to_owned();
+    assert_eq!(
+        leave_without_memory(|id| names(&[&id.to_string()])),
+        (vec![Refusal::Memory { group_id }], false)
+    );
+}

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_log::{Op, StateKey, Store, StoreError, Tag};
 use ottla_proto::ids::{GroupId, PartitionId};
 
-fn decode(row: &[u8]) -> Result<i64, StoreError> {
+pub(crate) fn decode(row: &[u8]) -> Result<i64, StoreError> {
     let end = row.try_into().map(i64::from_be_bytes);
     end.map_err(|_| StoreError::Damaged {
         what: "the end of tombstones".to_owned(),

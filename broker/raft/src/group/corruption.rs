@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_log::{StoreError, batch_span};
+use ottla_proto::ids::NodeId;
 use ottla_proto::limits::HEAL_SUSPECT_MS;
 use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::partition::Partition;
+use crate::transport::node_of;
 
 /// An error that is about the data, and not about the store.
 pub(crate) fn unreadable(error: StoreError) -> Result<(), StoreError> {
@@ -46,6 +48,19 @@ impl Group {
                 Ok(behind.first().map(|row| (row.base_offset, 0)))
             }
         }
+    }
+
+    /// The offset before which an unfinished repair may have left aborted records without their marker; 0 if there is
+    /// no such repair.
+    pub fn repair_end(&self, partition: &Partition) -> i64 {
+        self.log.repairs.end(partition.id)
+    }
+
+    /// Whether the replica on that node has recently asked this one for data to repair itself with.
+    pub fn is_repairing(&self, node: NodeId) -> bool {
+        let suspects = self.suspects.lock().expect("never poisoned");
+        let mut of_node = suspects.iter().filter(|(id, _)| node_of(**id) == node);
+        of_node.any(|(_, at)| at.elapsed() < Duration::from_millis(HEAL_SUSPECT_MS))
     }
 
     /// Notes that another replica's data is damaged.

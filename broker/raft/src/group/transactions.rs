@@ -16,6 +16,7 @@ impl Group {
     ///
     /// # Errors
     /// The index cannot be read, or these offsets were deleted meanwhile. A retry gets the new log start offset.
+    /// [`StoreError::Healing`] before [`Group::repair_end`], where the index may be incomplete.
     pub async fn aborted_transactions(
         &self,
         partition: &Partition,
@@ -24,10 +25,16 @@ impl Group {
         if offsets.is_empty() {
             return Ok(Vec::new());
         }
+        let from = offsets.start;
         let mut found = match partition.cached_aborts(&offsets) {
             Some(found) => found,
             None => self.stored_aborts(partition, offsets).await?,
         };
+        // Checked after the read, during which a repair may have begun.
+        if from < self.repair_end(partition) {
+            let message = format!("partition {} is being repaired", partition.id);
+            return Err(StoreError::Healing(message.into()));
+        }
         found.sort_unstable_by_key(|row| row.first_offset);
         Ok(found)
     }

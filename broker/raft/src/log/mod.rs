@@ -9,6 +9,7 @@ pub mod loss_recovery;
 pub mod partitions;
 pub mod producers;
 pub mod read;
+pub mod repairs;
 pub mod skip_corrupt;
 pub mod snapshot_install;
 pub mod storage;
@@ -33,6 +34,7 @@ use crate::format::producer_rows::ProducerRows;
 use crate::format::restored::Restored;
 use crate::format::rows::{self, Checkpoint};
 use crate::log::history::History;
+use crate::log::repairs::Repairs;
 use crate::log::snapshot_install::Staging;
 use crate::model::command::{Command, GroupEntry, Outcome};
 use crate::model::id_set::IdSet;
@@ -115,6 +117,7 @@ pub(crate) struct GroupLog {
     /// The highest entry that could not be read back with its record data, plus one; 0: none.
     pub(crate) unreadable: AtomicU64,
     pub(crate) history: History,
+    pub(crate) repairs: Repairs,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -151,6 +154,7 @@ impl GroupLog {
         } = restored;
         let producer_rows = ProducerRows::read(id, &*store)?;
         producer_rows.delete_staged(&*store)?;
+        let repairs = Repairs::read(id, &*store)?;
         let producers = producers.open_account();
         let new = |p, state| Arc::new(Partition::new(p, id, state, producers.clone()));
         let live = partitions.into_iter().map(|(p, state)| (p, new(p, state)));
@@ -190,6 +194,7 @@ impl GroupLog {
             installing: watch::Sender::new(None),
             unreadable: AtomicU64::new(0),
             history: History::default(),
+            repairs,
         };
         log.replay_tail()?;
         log.restore_staging()?;

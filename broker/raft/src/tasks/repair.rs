@@ -9,7 +9,8 @@
 //!
 //! Where compaction has removed tombstones behind the damage, here or there, a piece alone could bring older
 //! records of their keys back: everything before those tombstones is replaced, the damaged piece last, so that a
-//! replica which stops in between finds the damage again.
+//! replica which stops in between finds the damage again. A partition with transactions is also marked meanwhile
+//! (`log/repairs.rs`), and a marked partition is copied again whether or not its damage is found.
 
 mod pieces;
 
@@ -93,13 +94,22 @@ impl Drop for Healer {
 
 impl Healer {
     async fn look(&mut self, group: &Arc<Group>) {
+        drop_obsolete_marks(group).await;
         // Alone it could ask nobody.
         if group.is_alone() {
             return;
         }
         let log = &group.log;
         let now = Instant::now();
-        for (id, offset) in log.store().take_unreadable(&|id| log.has_partition(id)) {
+        let mut found = log.store().take_unreadable(&|id| log.has_partition(id));
+        let marked = log.repairs.partitions().into_iter();
+        // A mark does not say where the damage is.
+        found.extend(
+            marked
+                .filter(|id| log.has_partition(*id))
+                .map(|id| (id, i64::MAX)),
+        );
+        for (id, offset) in found {
             let known = self.damaged.entry(id).or_insert_with(|| {
                 gauge().increment(1.0);
                 Damage {
@@ -129,7 +139,8 @@ impl Healer {
         };
         let (offset, only_tell) = (damage.offset, damage.is_beyond_help);
         let log = group.log.clone();
-        let healed = match off_reactor(move || first_unreadable(&log, id, offset)).await {
+        let from = off_reactor(move || first_unreadable(&log, id, offset)).await;
+        let healed = match from.map(|from| from.or_else(|| unfinished_from(&group.log, id))) {
             // It can be read after all, or is gone.
             Ok(None) => Ok(0),
             Ok(Some(from)) => {
@@ -188,6 +199,30 @@ impl Healer {
             }
         }
         false
+    }
+}
+
+/// The log start offset, if a repair has left the partition partly replaced.
+fn unfinished_from(log: &GroupLog, id: PartitionId) -> Option<i64> {
+    let start = log.partition(id).bounds().log_start_offset;
+    (start < log.repairs.end(id)).then_some(start)
+}
+
+/// A mark ends with its offsets, or when no other replica is left and the operator accepts a loss.
+async fn drop_obsolete_marks(group: &Group) {
+    let log = &group.log;
+    for id in log.repairs.partitions() {
+        let is_deleted = match log.has_partition(id) {
+            true => unfinished_from(log, id).is_none(),
+            false => !log.partition_ids().contains(&id),
+        };
+        let is_given_up = group.is_alone() && log.store().accepts_loss();
+        if (is_deleted || is_given_up) && log.write(vec![log.repairs.deletion(id)]).await.is_ok() {
+            log.repairs.finish(id);
+            if !is_deleted {
+                tracing::warn!(group = %group.id, partition = %id, "gave up an unfinished repair; consumers may read aborted records");
+            }
+        }
     }
 }
 
@@ -274,12 +309,17 @@ async fn take_from(
     let (log, mut next) = (group.log.clone(), damaged.end);
     let gone = off_reactor(move || tombstones_end(&**log.store(), log.id, id)).await?;
     let gone = gone.max(damaged.tombstones_end);
+    let gone = gone.max(group.log.repairs.end(id));
     if gone > from {
+        taking.mark(gone).await?;
         let start = taking.partition.bounds().log_start_offset;
         taking.copy(start, from).await?;
         next = taking.copy(next, gone).await?;
     }
     taking.put(damaged).await?;
+    if gone > from {
+        taking.unmark(next).await?;
+    }
     loop {
         let log = group.log.clone();
         if next >= end || off_reactor(move || is_readable(&log, id, next, end)).await? {

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_log::{BatchFacts, abort_marker};
+use ottla_log::{BatchFacts, Op, Store, StoreError, abort_marker, batch_span};
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_raft::{
     BatchMeta, Command, Group, Outcome, Piece, ProducerMeta, TransactionMeta, aborted_rows,
+    put_tombstones_end,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::harness::{Cluster, WAIT, batch, producers, read, replica};
+use crate::harness::{Cluster, GROUP, WAIT, batch, producers, read, replica, sized_batch};
 
 const P: PartitionId = PartitionId(1);
 const PRODUCERS: i64 = 4;
@@ -312,7 +313,10 @@ async fn a_reader_at_the_tail_does_not_need_the_stored_rows() {
     let commands = [Kind::Records, Kind::Abort].map(|kind| command(P, 7, kind));
     let outcomes = cluster.append(commands.into()).await;
     assert_eq!(outcomes[1], Outcome::Appended { base_offset: 1 });
-    ottla_log::Store::write(&*cluster.store(1), vec![aborted_rows::delete(P, 1)]).unwrap();
+    cluster
+        .store(1)
+        .write(vec![aborted_rows::delete(P, 1)])
+        .unwrap();
     let group = cluster.group(1);
     let partition = group.partition(P);
     assert_eq!(
@@ -329,4 +333,117 @@ async fn a_reader_at_the_tail_does_not_need_the_stored_rows() {
         group.aborted_transactions(&partition, 0..2).await.unwrap(),
         []
     );
+}
+
+const ABORTED: i64 = 1;
+const MARKER: i64 = 5;
+/// Compaction has removed markers or tombstones before this offset.
+const GONE: i64 = 9;
+
+/// Stops a follower's repair where it has the aborted record without its row. The others have compacted the
+/// transaction away, or only the follower has. Returns the follower.
+async fn half_repaired(others_compacted: bool) -> (Cluster, NodeId) {
+    let cluster = Cluster::start(1, 3).await;
+    for offset in 0..=GONE {
+        let command = match offset {
+            0 | GONE => batch(P.0, 1, 0, None),
+            ABORTED => command(P, 7, Kind::Records),
+            MARKER => command(P, 7, Kind::Abort),
+            // No two fit into one piece.
+            _ => sized_batch(P.0, 1, 0, None, 600 << 10),
+        };
+        cluster.append(vec![command]).await;
+    }
+    cluster.agree().await;
+    let follower = cluster.leader().await % 3 + 1;
+    for node in 1..=3 {
+        cluster.groups(node).set_old_records_rate(Some(1 << 20));
+        if (node != follower) == others_compacted {
+            let removed = [ABORTED, MARKER].map(|from| Op::DeleteBatches {
+                partition: P,
+                from,
+                to: from + 1,
+                bytes: 0,
+            });
+            let mut ops = Vec::from(removed);
+            ops.push(put_tombstones_end(GROUP, P, GONE));
+            cluster.store(node).write(ops).unwrap();
+            cluster.group(node).partition(P).forget_cached_before(GONE);
+        }
+    }
+    // The damaged piece is replaced last. It has the record in the first case, and precedes the marker in the second.
+    let damaged = if others_compacted { 0 } else { MARKER - 1 };
+    let (store, group) = (cluster.store(follower), cluster.group(follower));
+    store.damage(P, damaged);
+    group.examine(&group.partition(P), damaged, 1).unwrap();
+    let is_mixed = || {
+        let record = store.batches(P, ABORTED, ABORTED + 1, 1);
+        let rows = aborted_rows::overlapping(&*store, P, 0..GONE, i64::MAX);
+        record.is_ok_and(|found| !found.is_empty()) && rows.unwrap().is_empty()
+    };
+    cluster.until("a record without its row", is_mixed).await;
+    (cluster, follower)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_under_repair_shows_no_aborted_record() {
+    for (others_compacted, restarts) in [(true, false), (true, true), (false, false), (false, true)]
+    {
+        println!("others compacted: {others_compacted}, restarts: {restarts}");
+        let (mut cluster, follower) = half_repaired(others_compacted).await;
+        assert!(cluster.group(cluster.leader().await).is_repairing(follower));
+        if restarts {
+            // The simulated damage ends with the process, so only the mark resumes the repair.
+            cluster.crash(follower).await;
+            cluster.restart(follower).await;
+        }
+        let group = cluster.group(follower);
+        let partition = group.partition(P);
+        let aborted = async |offset| {
+            group
+                .aborted_transactions(&partition, offset..offset + 1)
+                .await
+        };
+        assert_eq!(group.repair_end(&partition), GONE);
+        assert!(matches!(
+            aborted(ABORTED).await,
+            Err(StoreError::Healing(_))
+        ));
+        assert_eq!(aborted(GONE).await.unwrap(), []);
+
+        cluster
+            .until("the repair", || group.repair_end(&partition) == 0)
+            .await;
+        let batches = group.read(&partition, ABORTED, GONE, 1).unwrap().concat();
+        let has_record = batch_span(&batches) == Some((ABORTED, ABORTED));
+        let has_row = !aborted(ABORTED).await.unwrap().is_empty();
+        assert_eq!(
+            (has_record, has_row),
+            (!others_compacted, !others_compacted)
+        );
+        cluster.agree().await;
+        cluster.crash(follower).await;
+        cluster.restart(follower).await;
+        let group = cluster.group(follower);
+        assert_eq!(group.repair_end(&group.partition(P)), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unfinished_repair_ends_with_its_offsets() {
+    let trim = Command::Trim {
+        partition: P,
+        log_start_offset: GONE,
+    };
+    for deletion in [trim, Command::Remove { partition: P }] {
+        let (mut cluster, follower) = half_repaired(true).await;
+        cluster.append(vec![deletion]).await;
+        cluster.crash(follower).await;
+        cluster.restart(follower).await;
+        let group = cluster.group(follower);
+        let partition = group.partition(P);
+        cluster
+            .until("no mark", || group.repair_end(&partition) == 0)
+            .await;
+    }
 }

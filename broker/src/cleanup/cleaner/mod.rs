@@ -324,6 +324,10 @@ impl Shared {
         };
         let id = job.replica.partition.id;
         let life = job.replica.partition.life();
+        // An aborted record without its marker would supersede committed ones. A later repair ends this life.
+        if job.replica.group.repair_end(&job.replica.partition) > 0 {
+            return Ok(None);
+        }
         let known = {
             let work = self.work();
             if work.rests(id, Instant::now()) {

@@ -78,7 +78,7 @@ impl<'a> Roles<'a> {
     }
 }
 
-/// The in-sync replicas in the consumer's rack. Empty if the leader is in that rack too.
+/// The in-sync replicas in the consumer's rack that are not under repair. Empty if the leader is in that rack too.
 fn nearer(image: &Image, replica: &Replica, rack: &str) -> Vec<NodeId> {
     let is_there = |id: &NodeId| {
         let broker = image.broker(*id).filter(|broker| broker.is_active());
@@ -88,7 +88,8 @@ fn nearer(image: &Image, replica: &Replica, rack: &str) -> Vec<NodeId> {
         .group(replica.group.id)
         .map(|group| &group.in_sync[..]);
     let in_sync = in_sync.unwrap_or_default().iter().copied();
-    let there: Vec<NodeId> = in_sync.filter(is_there).collect();
+    let is_intact = |id: &NodeId| !replica.group.is_repairing(*id);
+    let there: Vec<NodeId> = in_sync.filter(is_there).filter(is_intact).collect();
     match there.contains(&replica.group.node()) {
         true => Vec::new(),
         false => there,
@@ -101,9 +102,23 @@ pub(super) fn other_leader(replica: &Replica) -> Option<NodeId> {
     Some(node_of(leader)).filter(|node| *node != replica.group.node())
 }
 
-/// The error for a fetch at `offset`, if any. OFFSET_OUT_OF_RANGE makes a consumer reset its position, so it is
+/// The error for a fetch at `offset`, if any. A follower leaves the offsets that it is repairing to the leader.
+pub(super) fn offset_error(
+    role: Role,
+    replica: &Replica,
+    offset: i64,
+    bounds: Bounds,
+) -> Option<ResponseError> {
+    let partition = &replica.partition;
+    range_error(role, offset, bounds, || partition.log_end_offset()).or_else(|| {
+        let is_under_repair = role == Role::Nearest && offset < replica.group.repair_end(partition);
+        is_under_repair.then_some(ResponseError::NotLeaderOrFollower)
+    })
+}
+
+/// The error for an offset outside the log. OFFSET_OUT_OF_RANGE makes a consumer reset its position, so it is
 /// never the response for an offset that may have been acknowledged.
-pub(super) fn range_error(
+fn range_error(
     role: Role,
     offset: i64,
     bounds: Bounds,

@@ -17,7 +17,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use metrics::{counter, gauge};
 use ottla_proto::config::ServerConfig;
-use ottla_proto::limits::{FETCH_SESSION_MEMORY_DIVISOR, FETCH_SESSION_MEMORY_LIMIT};
+use ottla_proto::limits::FETCH_SESSION_MEMORY_LIMIT;
 use ottla_proto::memory::MemoryShares;
 use ottla_security::Principal;
 use ottla_wire::fetch;
@@ -80,10 +80,9 @@ impl Fetching {
 
 impl FetchSessions {
     pub fn new(config: &ServerConfig, memory: &MemoryShares) -> FetchSessions {
-        let max_bytes = memory.budget_bytes / FETCH_SESSION_MEMORY_DIVISOR;
         let cache = Cache::new(
             config.fetch.session_slots as usize,
-            max_bytes as usize,
+            memory.fetch_session_bytes,
             rand::random(),
         );
         counter!(EVICTIONS).increment(0);

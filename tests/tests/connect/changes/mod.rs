@@ -1,6 +1,7 @@
 //! The S3 sink delivers each record once across changes of its configuration, its topic and the release.
 
 pub mod gate;
+mod isolation;
 pub mod scene;
 mod upgrade;
 

@@ -4,6 +4,8 @@ mod range;
 mod simple;
 mod uniform;
 
+use std::rc::Rc;
+
 use super::{Assignment, TopicInfo};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,8 +21,8 @@ pub enum Assignor {
 /// A member as an assignor sees it. Members come in the order of their ids.
 pub(super) struct Subscriber<'a> {
     pub(super) instance_id: Option<&'a str>,
-    /// Indexes into the list of topics, ascending.
-    pub(super) topics: Vec<usize>,
+    /// Indexes into the list of topics, ascending. Members with the same subscription share them.
+    pub(super) topics: Rc<[usize]>,
     pub(super) previous: &'a Assignment,
 }
 
@@ -112,7 +114,7 @@ mod tests {
         let (topics, none) = (topics(&[5, 5]), Assignment::new());
         let members = [None, Some("b"), Some("a")].map(|instance_id| Subscriber {
             instance_id,
-            topics: vec![0, 1],
+            topics: [0, 1].into(),
             previous: &none,
         });
         let indexes = |a: &Assignment| a.iter().map(|(_, index)| *index).collect::<Vec<_>>();

@@ -6,19 +6,20 @@ pub(super) fn assign(topics: &[TopicInfo], members: &[Subscriber<'_>]) -> Vec<As
     // Static members come first, by instance id, so that they keep their ranges when they restart.
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.sort_by_key(|&m| (members[m].instance_id.is_none(), members[m].instance_id));
-    let mut subscribers = vec![Vec::new(); topics.len()];
-    for member in order {
-        for &topic in &members[member].topics {
-            subscribers[topic].push(member);
-        }
+    let mut counts = vec![0; topics.len()];
+    for &topic in members.iter().flat_map(|member| member.topics.iter()) {
+        counts[topic] += 1;
     }
+    let mut ranks = vec![0; topics.len()];
     let mut assignments = vec![Assignment::new(); members.len()];
-    for (topic, subscribers) in topics.iter().zip(subscribers) {
-        let (count, mut next) = (subscribers.len() as i32, 0);
-        for (rank, member) in (0..).zip(subscribers) {
-            let share = topic.partitions / count + i32::from(rank < topic.partitions % count);
-            assignments[member].extend((next..next + share).map(|index| (topic.id, index)));
-            next += share;
+    for member in order {
+        for &topic in members[member].topics.iter() {
+            let TopicInfo { id, partitions } = topics[topic];
+            let (share, extra) = (partitions / counts[topic], partitions % counts[topic]);
+            let start = |rank: i32| rank * share + rank.min(extra);
+            let range = start(ranks[topic])..start(ranks[topic] + 1);
+            assignments[member].extend(range.map(|index| (id, index)));
+            ranks[topic] += 1;
         }
     }
     assignments

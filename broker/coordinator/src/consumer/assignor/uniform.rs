@@ -59,7 +59,7 @@ impl<'a> Balance<'a> {
         let (mut classes, mut shares) = (Vec::new(), Vec::new());
         let mut known: HashMap<&[usize], usize> = HashMap::new();
         for (member, Subscriber { topics, .. }) in members.iter().enumerate() {
-            let class = *known.entry(topics).or_insert(classes.len());
+            let class = *known.entry(&topics[..]).or_insert(classes.len());
             if class == classes.len() {
                 let members = BTreeSet::new();
                 classes.push(Class { topics, members });

@@ -106,6 +106,49 @@ impl<'a> Taking<'a> {
         let (log, id) = (self.group.log.clone(), self.partition.id);
         let batches = piece.batches.len() as u64;
         let ops = off_reactor(move || piece.ops(&log, id)).await?;
+        self.write(ops).await?;
+        self.batches += batches;
+        if self.partition.with_state(|state| state.removed) {
+            let everything = Op::DeleteBatches {
+                partition: id,
+                from: 0,
+                to: i64::MAX,
+                bytes: 0,
+            };
+            self.group.log.write(vec![everything]).await?;
+            return Err(HealError::Replaced);
+        }
+        Ok(())
+    }
+
+    /// Records durably that the offsets before `end` are about to be replaced piece by piece. Only transactions need
+    /// that.
+    pub async fn mark(&mut self, end: i64) -> Result<(), HealError> {
+        let has_transactions = self.partition.stage(|state| {
+            state.transactions.aborted_end > 0 || state.transactions.oldest().is_some()
+        });
+        if !has_transactions {
+            return Ok(());
+        }
+        let row = self.group.log.repairs.begin(self.partition.id, end);
+        self.write(vec![row]).await
+    }
+
+    /// Everything before `end` has been replaced.
+    pub async fn unmark(&mut self, end: i64) -> Result<(), HealError> {
+        let (group, id) = (self.group, self.partition.id);
+        let repairs = &group.log.repairs;
+        if repairs.end(id) > 0 {
+            // The tail cache may hold aborted records whose rows are gone now.
+            self.partition.forget_cached_before(end);
+            // This also begins a new life, so that a fetch discards what it read during the repair.
+            self.write(vec![repairs.deletion(id)]).await?;
+            repairs.finish(id);
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, ops: Vec<Op>) -> Result<(), HealError> {
         let (sender, receiver) = oneshot::channel();
         let write = Write {
             ops,
@@ -123,19 +166,7 @@ impl<'a> Taking<'a> {
                 .replace(self.life, || log.store().submit(write));
             self.life = replaced.ok_or(HealError::Replaced)?;
         }
-        receiver.await.unwrap_or(Err(StoreError::Closed))?;
-        self.batches += batches;
-        if self.partition.with_state(|state| state.removed) {
-            let everything = Op::DeleteBatches {
-                partition: id,
-                from: 0,
-                to: i64::MAX,
-                bytes: 0,
-            };
-            log.write(vec![everything]).await?;
-            return Err(HealError::Replaced);
-        }
-        Ok(())
+        Ok(receiver.await.unwrap_or(Err(StoreError::Closed))?)
     }
 }
 
@@ -258,6 +289,9 @@ async fn answer_one(
     let id = PartitionId(ask.partition);
     if !group.log.has_partition(id) {
         return Err(TransferError::Unexpected("an unknown partition"));
+    }
+    if ask.offset < group.log.repairs.end(id) {
+        return Err(TransferError::Unexpected("an offset under repair"));
     }
     let end = group.partition(id).bounds().high_watermark;
     let end = end.min(ask.end_offset);

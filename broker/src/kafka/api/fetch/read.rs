@@ -1,5 +1,5 @@
 //! Reads the partitions of a fetch. Reads from disk share one memory quota; when it is short, a response has fewer
-//! records, or none. Only the leader reports an offset beyond the log's end as out of range: see [`range_error`].
+//! records, or none. Only the leader reports an offset beyond the log's end as out of range: see [`offset_error`].
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::Fetch;
 use super::committed::{Lookup, list_aborted};
 use crate::kafka::api::errors::Refusal;
-use crate::kafka::api::fetch_role::{Role, Roles, other_leader, range_error};
+use crate::kafka::api::fetch_role::{Role, Roles, offset_error, other_leader};
 use crate::kafka::api::fetch_sessions::{Position, Wanted};
 use crate::partitions::topics::Replica;
 
@@ -141,8 +141,7 @@ impl Fetch<'_> {
             log_start_offset: bounds.log_start_offset,
             ..Default::default()
         };
-        let log_end_offset = || replica.partition.log_end_offset();
-        if let Some(error) = range_error(role, wanted.offset, bounds, log_end_offset) {
+        if let Some(error) = offset_error(role, replica, wanted.offset, bounds) {
             // Older librdkafka clients leave their preferred replica only when they are given another one.
             if error == ResponseError::NotLeaderOrFollower
                 && let Some(leader) = other_leader(replica)

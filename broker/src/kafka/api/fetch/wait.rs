@@ -7,7 +7,7 @@ use ottla_raft::{Partition, Waiter};
 
 use super::Fetch;
 use super::committed::Extent;
-use crate::kafka::api::fetch_role::{Role, Roles, range_error};
+use crate::kafka::api::fetch_role::{Role, Roles, offset_error};
 use crate::kafka::api::fetch_sessions::Wanted;
 use crate::partitions::topics::Replica;
 
@@ -61,8 +61,8 @@ impl Fetch<'_> {
         }
         let (partition, offset) = (&replica.partition, wanted.offset);
         let bounds = partition.bounds();
-        match range_error(role, offset, bounds, || partition.log_end_offset()) {
-            // The follower may catch up while the fetch waits.
+        match offset_error(role, replica, offset, bounds) {
+            // The follower may catch up, or finish a repair, while the fetch waits.
             Some(ResponseError::NotLeaderOrFollower) => return Some(0),
             Some(_) => return None,
             None if offset >= bounds.high_watermark => return Some(0),
