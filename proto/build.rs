@@ -9,7 +9,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         // `metadata/security.rs` implements Debug without the secrets.
-        .skip_debug([".ottla.metadata.v1.ScramKeys"])
+        .skip_debug([
+            ".ottla.metadata.v1.ScramKeys",
+            ".ottla.metadata.v1.ScramDecoyKey",
+        ])
         .compile_fds(files)?;
     Ok(())
 }

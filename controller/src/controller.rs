@@ -77,6 +77,13 @@ impl<L: MetadataLog> Controller<L> {
         self.log.image()
     }
 
+    /// The offset of an image that holds everything committed so far. A newly elected controller first catches up with
+    /// what its predecessors committed.
+    pub async fn committed_offset(&self) -> Result<i64, ControllerError> {
+        self.run(|image, _| Decision::reply(image.applied_offset()))
+            .await
+    }
+
     /// Makes the cluster, if the log is empty.
     pub async fn bootstrap(
         &self,

@@ -2,9 +2,10 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use ottla_proto::metadata::records::{ScramCredential, ScramKeys, ScramMechanism};
+use ottla_proto::metadata::records::{ScramCredential, ScramDecoyKey, ScramKeys, ScramMechanism};
 use ottla_proto::metadata::{Image, MetadataRecord, OTTLA_VERSION};
 use thiserror::Error;
+use uuid::Uuid;
 
 use crate::{Controller, ControllerError, Decision, MetadataLog};
 
@@ -45,7 +46,8 @@ pub type Reply = BTreeMap<String, Result<(), ScramError>>;
 impl<L: MetadataLog> Controller<L> {
     /// A change without keys is a deletion. Deletions come first, as in Kafka's request.
     pub async fn alter_scram(&self, changes: &[ScramCredential]) -> Result<Reply, ControllerError> {
-        self.run(|image, _| decide(image, changes)).await
+        self.run(|image, _| with_decoy_key(image, decide(image, changes)))
+            .await
     }
 
     /// Stores `users` if the cluster [`needs_initial_users`], and says whether it did.
@@ -53,9 +55,23 @@ impl<L: MetadataLog> Controller<L> {
         &self,
         users: &[ScramCredential],
     ) -> Result<bool, ControllerError> {
-        self.run(|image, _| decide_initial_users(image, users))
+        self.run(|image, _| with_decoy_key(image, decide_initial_users(image, users)))
             .await
     }
+}
+
+/// Adds the decoy key to the batch of the first credential, so that no node has a user without having the key.
+fn with_decoy_key<R>(image: &Image, mut decision: Decision<R>) -> Decision<R> {
+    if !decision.records.is_empty() && image.scram_decoy_key().is_none() {
+        // 244 bits from the operating system's random source.
+        let key = [Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()]
+            .concat()
+            .into();
+        decision
+            .records
+            .insert(0, MetadataRecord::ScramDecoyKey(ScramDecoyKey { key }));
+    }
+    decision
 }
 
 /// True while the cluster can store credentials and has none.

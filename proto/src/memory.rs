@@ -2,7 +2,10 @@
 //! a share here is the most that its owner holds, and the shares leave a rest for what is fixed
 //! (code, stacks, some kilobytes per partition and connection).
 
-use crate::limits::{DECOMPRESSED_BATCH_BYTES, GROUP_MEMBERS, PEER_IN_FLIGHT_BYTES};
+use crate::limits::{
+    DECOMPRESSED_BATCH_BYTES, FETCH_SESSION_MEMORY_DIVISOR, GROUP_MEMBERS, PEER_IN_FLIGHT_BYTES,
+    SHARE_MEMORY_DIVISOR,
+};
 
 const MB: u64 = 1 << 20;
 /// Less is not accepted as a budget.
@@ -34,6 +37,12 @@ pub struct MemoryShares {
     pub group_bytes: usize,
     /// Transactional ids and their open transactions.
     pub transaction_bytes: usize,
+    /// The cache of incremental fetch sessions.
+    pub fetch_session_bytes: usize,
+    /// The stored state of the share groups that this broker coordinates.
+    pub share_state_bytes: usize,
+    /// Share sessions and their record locks.
+    pub share_delivery_bytes: usize,
     /// Idempotent producers of all partitions.
     pub producer_bytes: usize,
     /// What one record batch may decompress to; see [`MemoryShares::DECOMPRESSIONS`].
@@ -74,6 +83,9 @@ impl MemoryShares {
             request_bytes: share(3, 32),
             group_bytes: share(1, 16),
             transaction_bytes: share(1, 64),
+            fetch_session_bytes: share(1, FETCH_SESSION_MEMORY_DIVISOR),
+            share_state_bytes: share(1, SHARE_MEMORY_DIVISOR),
+            share_delivery_bytes: share(1, SHARE_MEMORY_DIVISOR),
             producer_bytes: share(1, 32),
             decompressed_bytes: share(1, 64).min(DECOMPRESSED_BATCH_BYTES),
             dedupe_bytes: share(1, 32),
@@ -99,6 +111,9 @@ impl MemoryShares {
             self.request_bytes,
             self.group_bytes,
             self.transaction_bytes,
+            self.fetch_session_bytes,
+            self.share_state_bytes,
+            self.share_delivery_bytes,
             self.producer_bytes,
             self.dedupe_bytes,
         ];
@@ -116,7 +131,12 @@ mod tests {
     fn the_shares_fit_the_budget() {
         for budget in [MIN_MEMORY_BYTES, 512 * MB, 2048 * MB, 4096 * MB, 1 << 40] {
             let shares = MemoryShares::of(budget);
-            assert!(shares.total_bytes() <= budget - budget / 16, "{shares:?}");
+            let rest = budget - shares.total_bytes();
+            // Above 1 GiB the memtables stop growing.
+            match budget <= 1024 * MB {
+                true => assert_eq!(rest, budget / 128 * 3, "{shares:?}"),
+                false => assert!(rest >= budget / 8, "{shares:?}"),
+            }
             assert!(shares.small_memtable_bytes >= 2 * MB as usize, "{shares:?}");
         }
     }

@@ -111,6 +111,14 @@ def test_an_upgrade_that_would_split_the_cluster_or_leave_a_user_is_refused(tmp_
         chart.render_upgrade(tmp_path, release, {"security": security})
 
 
+def test_a_migration_names_the_listeners_of_the_release(tmp_path):
+    external = {"enabled": True, "host": "kafka-{index}.example.com", "sourceRanges": ["10.0.0.0/8"]}
+    values = {"security": {"enabled": True, "migration": "switch"}, "externalAccess": external}
+    settings = chart.properties(chart.render_upgrade(tmp_path, installed({}, "prepare"), values))
+    mapped = [entry.split(":")[0] for entry in settings["listener.security.protocol.map"].split(",")]
+    assert settings["ottla.security.migration.listeners"].split(",") == mapped
+
+
 class Pods:
     """Starts pods on hosts of their own, and ends them."""
 

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use kafka_protocol::protocol::Request;
+use kafka_protocol::ResponseError;
+use kafka_protocol::protocol::{Request, StrBytes};
 use ottla_client::{Config, Connection, ErrorKind, Security};
 use ottla_proto::config::properties::{self, MAX_FILE_BYTES, PropertiesError};
 use ottla_proto::limits::{ADMIN_ANSWER_BYTES, ADMIN_CALL_WAIT_MS};
@@ -44,8 +45,11 @@ pub enum AdminError {
     #[error(transparent)]
     Client(#[from] ottla_client::Error),
     /// The broker returned an error code.
-    #[error("{0}")]
-    Refused(String),
+    #[error("{message}")]
+    Refused {
+        error: ResponseError,
+        message: String,
+    },
 }
 
 impl AdminError {
@@ -54,9 +58,21 @@ impl AdminError {
         match self {
             AdminError::Unreachable(_) => true,
             AdminError::Client(error) => matches!(error.kind, ErrorKind::Lost(_)),
+            AdminError::Refused { error, .. } => error.is_retriable(),
             _ => false,
         }
     }
+}
+
+/// Turns the error code and message of a response into an error that says which action failed.
+pub fn accepted(action: &str, code: i16, message: Option<StrBytes>) -> Result<(), AdminError> {
+    let Some(error) = ResponseError::try_from_code(code) else {
+        return Ok(());
+    };
+    let message = message.filter(|message| !message.is_empty());
+    let reason = message.map_or_else(|| error.to_string(), |message| message.to_string());
+    let message = format!("cannot {action}: {reason}");
+    Err(AdminError::Refused { error, message })
 }
 
 /// Opens a connection for each request, so a long-running command survives broker restarts.

@@ -24,7 +24,7 @@ use ottla_client::Backoff;
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{ADMIN_BACKOFF_MAX_MS, ADMIN_BACKOFF_TOTAL_MS, ADMIN_LOOK_MS};
 
-use super::admin_client::{AdminClient, AdminError, ClientOptions};
+use super::admin_client::{AdminClient, AdminError, ClientOptions, accepted};
 
 const METADATA_VERSIONS: RangeInclusive<i16> = 4..=9;
 const ALTER_CONFIGS_VERSIONS: RangeInclusive<i16> = 0..=1;
@@ -319,7 +319,8 @@ fn forget(client: &AdminClient, brokers: &[NodeId]) -> Result<ExitCode, AdminErr
         let unmarked = set_drain(client, *broker, None);
         let answer = client.call(UNREGISTER_VERSIONS, &request)?;
         if answer.error_code != ResponseError::BrokerIdNotRegistered.code() {
-            accepted(answer.error_code, answer.error_message)?;
+            let action = format!("unregister broker {broker}");
+            accepted(&action, answer.error_code, answer.error_message)?;
             unmarked?;
         }
         println!("broker {broker} is forgotten");
@@ -354,7 +355,11 @@ fn cluster(client: &AdminClient) -> Result<Cluster, AdminError> {
 fn leaving(client: &AdminClient) -> Result<BTreeMap<(TopicName, i32), Vec<BrokerId>>, AdminError> {
     let all = ListPartitionReassignmentsRequest::default().with_topics(None);
     let answer = client.call(REASSIGNMENTS_VERSIONS, &all)?;
-    accepted(answer.error_code, answer.error_message)?;
+    accepted(
+        "list the reassignments",
+        answer.error_code,
+        answer.error_message,
+    )?;
     let mut leaving = BTreeMap::new();
     for topic in answer.topics {
         for partition in topic.partitions {
@@ -388,15 +393,8 @@ fn set_drain(
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let answer = client.call(ALTER_CONFIGS_VERSIONS, &request)?;
     let mut altered = answer.responses.into_iter();
-    altered.try_for_each(|altered| accepted(altered.error_code, altered.error_message))
-}
-
-fn accepted(error_code: i16, message: Option<StrBytes>) -> Result<(), AdminError> {
-    let Some(error) = ResponseError::try_from_code(error_code) else {
-        return Ok(());
-    };
-    let told = message.map(|text| text.to_string());
-    Err(AdminError::Refused(told.unwrap_or(error.to_string())))
+    let action = format!("change {DRAIN} of broker {broker}");
+    altered.try_for_each(|altered| accepted(&action, altered.error_code, altered.error_message))
 }
 
 #[cfg(test)]

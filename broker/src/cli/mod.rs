@@ -4,6 +4,7 @@ mod access;
 mod admin_client;
 pub mod broker;
 mod data_directory;
+mod image_secrets;
 mod migrate;
 mod settings;
 

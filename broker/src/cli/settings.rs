@@ -9,7 +9,7 @@ use ottla_proto::config::definitions::broker::{Recognised, recognise};
 use ottla_proto::config::properties::{self, MAX_FILE_BYTES};
 use ottla_proto::config::{self, ConfigErrors, ServerConfig};
 
-use super::{data_directory, fail};
+use super::{data_directory, fail, image_secrets};
 use crate::security::credentials::InitialUsers;
 use crate::server::{check_security, providers};
 
@@ -41,6 +41,12 @@ impl Settings {
             .map(|(name, text)| (name.as_str(), text.as_str()));
         let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         let environment = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
+        let mut environment = environment.collect();
+        let text = file.map_or("", |(_, text)| text);
+        let mut warnings = image_secrets::expand(&mut environment, text, image_secrets::DIRECTORY)?;
+        if self.strict && !warnings.is_empty() {
+            return Err(warnings.join("\n"));
+        }
         let (mut config, mut notices) = ServerConfig::load_with_providers(
             file,
             environment,
@@ -55,7 +61,7 @@ impl Settings {
         data_directory::choose(&mut config)?;
         // These have a warning each.
         notices.retain(|notice| !matches!(recognise(&notice.key), Recognised::Foreign(_)));
-        let mut warnings: Vec<_> = config.warnings().iter().map(ToString::to_string).collect();
+        warnings.extend(config.warnings().iter().map(ToString::to_string));
         warnings.extend(data_directory::usage_line(&config));
         if config.quorum_voters.len() == 2 {
             warnings.push(TWO_VOTERS.to_owned());
@@ -72,7 +78,7 @@ const TWO_VOTERS: &str = "controller.quorum.voters: a quorum of two tolerates no
     controllers; three tolerate one";
 
 /// The file's name and text. More than a configuration can be is not read.
-fn read(path: &Path) -> Result<(String, String), String> {
+pub(super) fn read(path: &Path) -> Result<(String, String), String> {
     let name = path.display().to_string();
     let mut bytes = Vec::new();
     let limit = MAX_FILE_BYTES as u64 + 1;

@@ -269,7 +269,7 @@ impl ControlService {
                 None => Err(Refused::Unknown("the voters are changing".into())),
             },
             Some(Kind::MetadataOffset(_)) => {
-                let offset = self.metadata.current().applied_offset();
+                let offset = self.controller.committed_offset().await?;
                 Ok(control_reply::Kind::MetadataOffset(offset))
             }
             Some(

@@ -36,6 +36,10 @@ impl ScramStore for Credentials {
                 server_key: keys.server_key.to_vec(),
             })
     }
+
+    fn decoy_key(&self) -> Option<Vec<u8>> {
+        self.0.get()?.borrow().scram_decoy_key().map(<[u8]>::to_vec)
+    }
 }
 
 fn mechanism(hash: Hash) -> ScramMechanism {

@@ -3,11 +3,12 @@
 mod dialer;
 mod handshakes;
 mod peer_access;
+pub mod saved_stores;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_proto::config::{Listener, Migration, ServerConfig};
+use ottla_proto::config::{Listener, Migration, ServerConfig, Setting};
 use ottla_proto::limits::LOGIN_FRAME_BYTES;
 use ottla_security::SettingsError;
 use ottla_security::sasl::Mechanisms;
@@ -59,7 +60,7 @@ impl SecuredListener {
             name: name.as_str().into(),
             tls: tls.transpose()?,
             sasl: sasl.transpose()?,
-            accepts_plaintext: protocol.uses_tls() && config.migration() != Migration::Off,
+            accepts_plaintext: protocol.uses_tls() && config.migration(name) != Migration::Off,
             serves_clients: config.listeners.broker.iter().any(|l| l.name == *name),
             frame_bytes: frame_bytes.min(LOGIN_FRAME_BYTES),
             failure_delay: Duration::from_millis(delay_ms as u64),
@@ -162,36 +163,48 @@ impl SecuredListeners {
         }
     }
 
-    /// Applies dynamic changes of the stores, for as long as the metadata is followed. `applied` is the configuration
-    /// that the listeners were built from.
+    /// Applies the dynamic settings of the stores now, and then in the background whenever they change. `applied` is the
+    /// configuration that the listeners were built from.
     pub async fn follow(
         self,
         dialer: Arc<Dialer>,
         metadata: Arc<Metadata>,
-        mut applied: Arc<ServerConfig>,
+        applied: Arc<ServerConfig>,
     ) {
         let mut images = metadata.watch();
-        loop {
-            let config = metadata.config();
-            if !Arc::ptr_eq(&config, &applied) && !tls_settings(&config).eq(tls_settings(&applied))
-            {
-                let (listeners, dialer, config) = (self.clone(), dialer.clone(), config.clone());
-                let update = move || {
-                    listeners.update(&config);
-                    dialer.update(&config);
-                };
-                let _ = tokio::task::spawn_blocking(update).await;
+        let mut applied = self.apply(&dialer, &metadata, applied).await;
+        tokio::spawn(async move {
+            while images.changed().await.is_ok() {
+                if !Arc::ptr_eq(&metadata.config(), &applied) {
+                    applied = self.apply(&dialer, &metadata, applied).await;
+                }
             }
-            applied = config;
-            if images.changed().await.is_err() {
-                return;
+        });
+    }
+
+    /// Returns the configuration that is now applied.
+    async fn apply(
+        &self,
+        dialer: &Arc<Dialer>,
+        metadata: &Metadata,
+        applied: Arc<ServerConfig>,
+    ) -> Arc<ServerConfig> {
+        let config = metadata.config();
+        let (listeners, dialer, new) = (self.clone(), dialer.clone(), config.clone());
+        let update = move || {
+            saved_stores::save(&new);
+            if !tls_settings(&new).eq(tls_settings(&applied)) {
+                listeners.update(&new);
+                dialer.update(new);
             }
-        }
+        };
+        let _ = tokio::task::spawn_blocking(update).await;
+        config
     }
 }
 
-fn tls_settings(config: &ServerConfig) -> impl Iterator<Item = (&str, &str)> {
+fn tls_settings(config: &ServerConfig) -> impl Iterator<Item = (&str, &Setting)> {
     let settings = config.values().settings();
     let settings = settings.filter(|(key, _)| key.contains("ssl."));
-    settings.filter_map(|(key, settings)| Some((key, settings.first()?.value.as_str())))
+    settings.filter_map(|(key, settings)| Some((key, settings.first()?)))
 }

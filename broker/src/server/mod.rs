@@ -189,7 +189,7 @@ impl Server {
             &registered,
         )
         .await?;
-        security.peer_access.set_current();
+        security.set_current(node.services.metadata.clone()).await;
         let services = node.services.clone();
         services.coordinators.evict_to(store.clone()).await;
         services.transactions.evict_to(store.clone()).await;

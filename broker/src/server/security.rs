@@ -13,7 +13,7 @@ use crate::metadata::Metadata;
 use crate::security::audit::Audit;
 use crate::security::authorizer::Authorizer;
 use crate::security::credentials::Credentials;
-use crate::security::listeners::{Dialer, PeerAccess, SecuredListeners};
+use crate::security::listeners::{Dialer, PeerAccess, SecuredListeners, saved_stores};
 use crate::server::node::{NodeSecurity, is_clustered};
 
 pub struct Security {
@@ -25,8 +25,26 @@ pub struct Security {
 }
 
 impl Security {
-    /// Reads the stores and JAAS settings that the configuration uses. Writes nothing.
+    /// Reads the stores and JAAS settings that the configuration uses. The dynamic TLS settings of the last run take
+    /// precedence, unless they are unusable. Writes nothing.
     pub fn new(config: &ServerConfig, metadata: LateMetadata) -> Result<Security, SettingsError> {
+        let build = |config: &ServerConfig| Security::build(config, metadata.clone());
+        let error = match saved_stores::apply(config) {
+            Ok(None) => return build(config),
+            Ok(Some(dynamic)) => match build(&dynamic) {
+                Ok(security) => return Ok(security),
+                Err(error) => error.0,
+            },
+            Err(error) => error,
+        };
+        tracing::warn!(
+            error,
+            "cannot start with the dynamic TLS settings; trying the static configuration"
+        );
+        build(config)
+    }
+
+    fn build(config: &ServerConfig, metadata: LateMetadata) -> Result<Security, SettingsError> {
         let config = Arc::new(config.clone());
         let (audit, credentials) = (Audit::new(&config), Credentials::default());
         let lookup = |key: &str| config.values().get(key).map(str::to_owned);
@@ -62,8 +80,15 @@ impl Security {
         peers.check_peers_with(Box::new(move |peer| {
             quorum.is_leader() && access.vouches_for(peer)
         }));
+    }
+
+    /// The node's metadata is current, and it is about to serve clients.
+    pub async fn set_current(&self, metadata: Arc<Metadata>) {
+        self.peer_access.set_current();
         let listeners = self.node.listeners.clone();
-        tokio::spawn(listeners.follow(self.dialer.clone(), metadata.clone(), self.config.clone()));
+        listeners
+            .follow(self.dialer.clone(), metadata, self.config.clone())
+            .await;
     }
 }
 
@@ -80,10 +105,13 @@ pub fn warn_of_open_listeners(config: &ServerConfig, bound: &[Bound]) {
              data. See docs/security.md"
         );
     }
-    if config.migration() != Migration::Off {
+    let names = config.listeners.bound().map(|l| l.name.as_str());
+    let migrating = Vec::from_iter(names.filter(|name| config.migration(name) != Migration::Off));
+    if !migrating.is_empty() {
         tracing::warn!(
-            "ottla.security.migration is set: TLS listeners also accept plaintext connections, without a login. Remove \
-             it once ottla_plaintext_connections is 0 on every node"
+            listeners = migrating.join(","),
+            "ottla.security.migration is set: these listeners also accept plaintext connections, without a login. \
+             Remove it once ottla_plaintext_connections is 0 on every node"
         );
     }
 }

@@ -120,6 +120,18 @@ async fn an_append_without_an_answer_is_waited_for() {
 }
 
 #[tokio::test]
+async fn the_committed_offset_of_a_new_leader_covers_what_it_had_not_replayed() {
+    let (log, controller) = controller(Instant::now()).await;
+    log.time_out_next();
+    controller.create_topics(&topic("a", 1)).await.unwrap_err();
+    let stale = controller.image().applied_offset();
+    log.set_leader_epoch(Some(2));
+    let elected = Controller::new(log, server(&[]));
+    assert!(elected.committed_offset().await.unwrap() > stale);
+    assert!(elected.image().topic("a").is_some());
+}
+
+#[tokio::test]
 async fn decides_only_while_it_leads() {
     let now = Instant::now();
     let (log, controller) = controller(now).await;

@@ -29,6 +29,8 @@ pub fn reference_markdown() -> String {
          | File | A Java properties file in UTF-8, UTF-16 or ISO-8859-1, with or without a byte order mark |\n\
          | Environment | `KAFKA_NUM_PARTITIONS` or `KAFKA_CFG_NUM_PARTITIONS` sets `num.partitions`; the second form \
          wins. `__` stands for an underscore and `___` for a hyphen |\n\
+         | Secrets | `KAFKA_SSL_*_FILENAME` and `KAFKA_SSL_*_CREDENTIALS` name \
+         [files in `/etc/kafka/secrets`](security-tls.md#container-images) |\n\
          | Cluster id | `CLUSTER_ID`, `KAFKA_CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID` names a new cluster. Without \
          one, the id is random |\n\n\
          An unknown or removed key, or a stray `KAFKA_*` variable, is ignored with a warning that suggests the \

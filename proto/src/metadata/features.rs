@@ -76,7 +76,7 @@ pub fn required_level(record: &MetadataRecord) -> i16 {
         // Release 0.1.0 replays this record, but keeps the group running and its rows on disk.
         Group(group) if group.removed => 1,
         Config(config) if config.resource_type() == ConfigResource::Group => 1,
-        Acl(_) | ScramCredential(_) | ClientQuota(_) => 1,
+        Acl(_) | ScramCredential(_) | ScramDecoyKey(_) | ClientQuota(_) => 1,
         Cluster(_) | RegisterBroker(_) | BrokerChange(_) | UnregisterBroker(_) | Group(_)
         | LeaderChange(_) | Topic(_) | Partition(_) | PartitionChange(_) | RemoveTopic(_)
         | Config(_) | ProducerIds(_) | Feature(_) | Counters(_) | PartitionMove(_) => 0,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::SharedMap;
-use super::records::SecurityProtocol;
+use super::records::{ScramDecoyKey, SecurityProtocol};
 use super::security::{Acls, ClientQuotas, ScramUsers};
 use crate::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId, replica_id};
 
@@ -168,6 +168,7 @@ pub struct Image {
     pub(super) features: SharedMap<String, i16>,
     pub(super) acls: Acls,
     pub(super) scram_users: ScramUsers,
+    pub(super) scram_decoy_key: Option<ScramDecoyKey>,
     pub(super) client_quotas: ClientQuotas,
     pub(super) next_partition_id: u64,
     pub(super) next_group_id: u32,
@@ -194,6 +195,7 @@ impl Default for Image {
             features: SharedMap::default(),
             acls: Acls::default(),
             scram_users: ScramUsers::default(),
+            scram_decoy_key: None,
             client_quotas: ClientQuotas::default(),
             next_partition_id: 1,
             next_group_id: 1,

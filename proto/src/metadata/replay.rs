@@ -68,6 +68,7 @@ impl Image {
             MetadataRecord::PartitionMove(r) => self.replay_partition_move(r),
             MetadataRecord::Acl(r) => self.replay_acl(r),
             MetadataRecord::ScramCredential(r) => self.replay_scram_credential(r),
+            MetadataRecord::ScramDecoyKey(r) => self.replay_scram_decoy_key(r),
             MetadataRecord::ClientQuota(r) => self.replay_client_quota(r),
         }
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::SharedMap;
 use super::image::Image;
 use super::record::MetadataRecord;
-use super::records::{self, ScramKeys, ScramMechanism};
+use super::records::{self, ScramDecoyKey, ScramKeys, ScramMechanism};
 use super::replay::{Replayed, impossible};
 
 /// One ACL. ACLs sort by resource type and name first.
@@ -119,6 +119,12 @@ impl fmt::Debug for ScramKeys {
     }
 }
 
+impl fmt::Debug for ScramDecoyKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScramDecoyKey").finish_non_exhaustive()
+    }
+}
+
 /// One part of a quota's entity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaName {
@@ -217,6 +223,19 @@ impl Image {
         self.scram_users.iter().map(|(user, _)| &**user)
     }
 
+    /// The secret for the salts of unknown users. `None` until the cluster has had a SCRAM user.
+    pub fn scram_decoy_key(&self) -> Option<&[u8]> {
+        self.scram_decoy_key.as_ref().map(|record| &record.key[..])
+    }
+
+    pub(super) fn replay_scram_decoy_key(&mut self, r: &ScramDecoyKey) -> Replayed {
+        if r.key.is_empty() {
+            return Err(impossible("SCRAM decoy key", ""));
+        }
+        self.scram_decoy_key = Some(r.clone());
+        Ok(())
+    }
+
     pub(super) fn replay_acl(&mut self, r: &records::Acl) -> Replayed {
         let code = |field, code: u32, known: RangeInclusive<i8>| {
             let valid = i8::try_from(code).ok().filter(|code| known.contains(code));
@@ -283,7 +302,11 @@ impl Image {
             values.map(|(key, value)| entity.record(key, Some(*value)))
         });
         let acls = self.acls.iter().map(|acl| acl.added());
-        acls.chain(credentials).chain(quotas)
+        let decoy_key = self
+            .scram_decoy_key
+            .clone()
+            .map(MetadataRecord::ScramDecoyKey);
+        acls.chain(decoy_key).chain(credentials).chain(quotas)
     }
 }
 
@@ -337,6 +360,10 @@ mod tests {
         })
     }
 
+    fn decoy_key(key: &'static str) -> MetadataRecord {
+        MetadataRecord::ScramDecoyKey(ScramDecoyKey { key: key.into() })
+    }
+
     fn user(name: QuotaName) -> QuotaEntity {
         QuotaEntity {
             user: Some(name),
@@ -355,6 +382,7 @@ mod tests {
         let (default, unnamed) = (user(QuotaName::Default), user(QuotaName::Named("".into())));
         let added = [
             acl(1).added(),
+            decoy_key("k"),
             credential(ScramMechanism::Sha256, Some("a")),
             credential(ScramMechanism::Sha512, Some("b")),
             default.record("producer_byte_rate", Some(1.5)),
@@ -390,6 +418,7 @@ mod tests {
         for record in [
             unknown_operation.added(),
             Acl::default().added(),
+            decoy_key(""),
             credential(ScramMechanism::Unspecified, Some("a")),
             user(QuotaName::Default).record("request_percentage", Some(f64::NAN)),
         ] {
@@ -400,9 +429,12 @@ mod tests {
 
     #[test]
     fn debug_output_has_no_keys() {
-        let record = credential(ScramMechanism::Sha256, Some("hunter2"));
-        let image = after(&Arc::default(), std::slice::from_ref(&record)).unwrap();
-        let text = format!("{record:?} {image:?}");
+        let records = [
+            credential(ScramMechanism::Sha256, Some("hunter2")),
+            decoy_key("hunter2"),
+        ];
+        let image = after(&Arc::default(), &records).unwrap();
+        let text = format!("{records:?} {image:?}");
         assert!(
             text.contains("alice") && !text.contains("hunter2"),
             "{text}"

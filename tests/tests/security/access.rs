@@ -13,15 +13,18 @@ use serde_json::{Value, json};
 async fn a_file_creates_and_deletes_a_user_with_its_acls() {
     within(180, "ottla access apply", async {
         let (broker, security) = Broker::start_secured(&[]).await;
-        let apply = |user: Value| {
+        let run = |user: Value, properties: &str| {
             let file = security.write("users.json", json!({"users": {"shop": user}}).to_string());
-            let output = Command::new(binary())
+            Command::new(binary())
                 .args(["access", "apply", &file])
                 .args(["--bootstrap-server", &broker.address.to_string()])
-                .args(["--command-config", &security.java_properties(ADMIN)])
+                .args(["--command-config", properties, "--timeout-seconds", "60"])
                 .env("SHOP", "shop-secret")
                 .output()
-                .unwrap();
+                .unwrap()
+        };
+        let apply = |user: Value| {
+            let output = run(user, &security.java_properties(ADMIN));
             assert!(output.status.success(), "{output:?}");
             String::from_utf8(output.stdout).unwrap()
         };
@@ -41,8 +44,29 @@ async fn a_file_creates_and_deletes_a_user_with_its_acls() {
         wait_for("the user can log in", async || logs_in(true).await).await;
 
         let printed = apply(json!({"deleted": true}));
-        assert!(printed.contains("0 created, 2 deleted"), "{printed}");
+        assert!(
+            printed.contains("0 set, 1 deleted. ACLs: 0 created, 2 deleted"),
+            "{printed}"
+        );
         wait_for("the user is refused", async || logs_in(false).await).await;
+        let printed = apply(json!({"deleted": true}));
+        assert!(
+            printed.contains("0 set, 0 deleted. ACLs: 0 created, 0 deleted"),
+            "{printed}"
+        );
+
+        // Permanent errors are not retried.
+        for (user, expected) in [
+            ("alice", "cannot list the ACLs"),
+            ("nobody", "authentication as nobody failed"),
+        ] {
+            let output = run(json!({}), &security.java_properties(user));
+            let error = String::from_utf8_lossy(&output.stderr);
+            assert!(
+                !output.status.success() && error.contains(expected) && !error.contains("retrying"),
+                "{error}"
+            );
+        }
     })
     .await;
 }

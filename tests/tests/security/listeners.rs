@@ -45,7 +45,7 @@ pub(super) async fn metric(address: SocketAddr, name: &str, labels: &[(&str, &st
     Scrape::parse(&body).unwrap().value(name, labels)
 }
 
-async fn socket_metric(address: SocketAddr, name: &str) -> f64 {
+pub(super) async fn socket_metric(address: SocketAddr, name: &str) -> f64 {
     metric(
         address,
         &format!("{SOCKET_METRICS}_{name}"),
@@ -54,7 +54,9 @@ async fn socket_metric(address: SocketAddr, name: &str) -> f64 {
     .await
 }
 
-async fn start_with_metrics(overrides: &[(&str, &str)]) -> (Broker, Security, SocketAddr) {
+pub(super) async fn start_with_metrics(
+    overrides: &[(&str, &str)],
+) -> (Broker, Security, SocketAddr) {
     let metrics = free_address();
     let address = metrics.to_string();
     let overrides = [&[("ottla.metrics.listener", &*address)], overrides].concat();
@@ -162,6 +164,23 @@ async fn a_login_takes_its_requests_in_kafkas_order() {
         8.0
     );
     assert!(!broker.log().contains("alice-secret"));
+
+    let mut connection = open().await;
+    connection.sasl_handshake("SCRAM-SHA-512").await.unwrap();
+    connection
+        .write(&(65u32 << 10).to_be_bytes())
+        .await
+        .unwrap();
+    connection.wait_until_closed().await.unwrap();
+    assert_eq!(
+        metric(
+            metrics,
+            "ottla_limit_reached_total",
+            &[("limit", "login_size")]
+        )
+        .await,
+        2.0
+    );
 }
 
 #[tokio::test]
@@ -291,7 +310,7 @@ async fn sasl_ssl_requires_certificates_only_with_the_listener_prefix() {
         .unwrap();
 }
 
-async fn connect_from(source: Ipv4Addr, address: SocketAddr) -> TcpStream {
+pub(super) async fn connect_from(source: Ipv4Addr, address: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((source, 0).into()).unwrap();
     socket.connect(address).await.unwrap()
@@ -327,7 +346,10 @@ async fn stalled_logins_neither_keep_others_out_nor_stay_open() {
     connection.api_versions().await.unwrap();
 }
 
-async fn set_dynamic(connection: &mut Connection, settings: &[(&str, &str)]) -> (i16, String) {
+pub(super) async fn set_dynamic(
+    connection: &mut Connection,
+    settings: &[(&str, &str)],
+) -> (i16, String) {
     let config = |(key, value): &(&str, &str)| {
         AlterableConfig::default()
             .with_name(text(key))

@@ -3,6 +3,7 @@
 mod access;
 mod acls;
 mod audit;
+mod floods;
 mod http;
 mod listeners;
 mod logins;
@@ -11,4 +12,5 @@ mod peers;
 mod quotas;
 mod records;
 mod rules;
+mod startup;
 mod tls;

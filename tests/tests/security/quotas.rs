@@ -1,6 +1,6 @@
 //! Client quotas. The exact rates are tested in simulated time, in the broker's unit tests.
 
-mod admin;
+pub(super) mod admin;
 
 use std::time::{Duration, Instant};
 

@@ -75,10 +75,13 @@ impl<T: Default> ByName<T> {
     }
 
     /// The values that apply to `name`, most specific first, each with the name that its bucket is specific to.
+    /// As in Kafka, an empty name counts as no name.
     fn matches<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a T, Option<&'a str>)> {
         let exact = self.exact.get(name).map(|value| (value, Some(name)));
-        let general = [(&self.default, Some(name)), (&self.absent, None)];
-        exact.into_iter().chain(general)
+        let named = exact.into_iter().chain([(&self.default, Some(name))]);
+        named
+            .filter(move |_| !name.is_empty())
+            .chain([(&self.absent, None)])
     }
 }
 

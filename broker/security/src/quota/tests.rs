@@ -42,6 +42,20 @@ fn the_most_specific_level_applies() {
 }
 
 #[test]
+fn an_empty_client_id_has_only_the_quotas_of_its_user() {
+    for (user, client_id, ..) in LEVELS {
+        let mut rates = Rates::default();
+        rates.set(user, Name::Exact(""), Kind::Produce, 2.0);
+        rates.set(user, client_id, Kind::Produce, 1.0);
+        let quota = |client_id| rates.of_client(Kind::Produce, "alice", client_id);
+        assert_eq!(
+            quota(""),
+            quota("app").filter(|_| client_id == Name::Absent)
+        );
+    }
+}
+
+#[test]
 fn a_level_decides_who_shares_a_bucket() {
     for (user, client_id, users_share, client_ids_share) in LEVELS {
         let mut rates = Rates::default();

@@ -113,6 +113,20 @@ impl Client {
         }
     }
 
+    /// The current token and the SASL extensions (`name=value`), for a library that runs the exchange itself.
+    pub async fn token(&self) -> Result<(String, &[String]), ClientError> {
+        let Secret::Token(source) = &self.secret else {
+            return Err(ClientError(format!(
+                "{} uses no token",
+                self.mechanism.name()
+            )));
+        };
+        Ok((
+            source.token().await.map_err(ClientError)?,
+            source.extensions(),
+        ))
+    }
+
     /// Begins a login and returns its first message.
     pub async fn start(&self) -> Result<(ClientExchange, Vec<u8>), ClientError> {
         let (state, message) = match (&self.secret, self.mechanism) {

@@ -84,6 +84,10 @@ impl Store {
 }
 
 impl ScramStore for Store {
+    fn decoy_key(&self) -> Option<Vec<u8>> {
+        Some(b"decoy".to_vec())
+    }
+
     fn credential(&self, hash: Hash, user: &str) -> Option<Credential> {
         self.0
             .lock()

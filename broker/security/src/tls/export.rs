@@ -10,12 +10,14 @@ use super::store::Material;
 use crate::{Lookup, SettingsError};
 
 /// The stores that the `ssl.*` keys name, as PEM.
+#[derive(PartialEq, Eq)]
 pub struct Stores {
     /// `None` stands for the system's CAs.
     pub trusted: Option<String>,
     pub identity: Option<PemIdentity>,
 }
 
+#[derive(PartialEq, Eq)]
 pub struct PemIdentity {
     /// The certificate, followed by its issuers.
     pub chain: String,
@@ -25,7 +27,10 @@ pub struct PemIdentity {
 
 impl Stores {
     pub fn load(lookup: Lookup) -> Result<Stores, SettingsError> {
-        let material = Material::load(&StoreSettings::read(lookup)?)?;
+        Stores::of(Material::load(&StoreSettings::read(lookup)?)?)
+    }
+
+    pub(super) fn of(material: Material) -> Result<Stores, SettingsError> {
         Stores::encode(material).map_err(|error| {
             SettingsError(format!(
                 "cannot convert a store to PEM: {}",

@@ -99,6 +99,11 @@ impl Connector {
         self.0.update(lookup)
     }
 
+    /// The stores in use, which change when the files are reloaded.
+    pub fn stores(&self) -> Result<super::Stores, SettingsError> {
+        super::Stores::of(self.0.current().material.clone())
+    }
+
     /// Runs the handshake, without a timeout. `host` is the name or IP address that the certificate must have.
     pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         &self,

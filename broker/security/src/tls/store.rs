@@ -21,12 +21,14 @@ const DER_SEQUENCE: u8 = 0x30;
 const KEY_STORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUST_STORE_PASSWORD: &str = "ssl.truststore.password";
 
+#[derive(Clone)]
 pub struct Identity {
     pub key: PKey<Private>,
     pub leaf: X509,
     pub issuers: Vec<X509>,
 }
 
+#[derive(Clone)]
 pub struct Material {
     /// `None` stands for the system's CAs.
     pub trusted: Option<Vec<X509>>,

@@ -14,7 +14,7 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{
-    AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest,
+    AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::Backoff;
@@ -22,7 +22,8 @@ use ottla_proto::limits::{ADMIN_BACKOFF_MAX_MS, ADMIN_LOOK_MS};
 use ottla_security::sasl::scram::{self, Hash};
 
 use self::file::{Binding, Wanted};
-use super::admin_client::{AdminClient, AdminError, ClientOptions};
+use super::admin_client::{AdminClient, AdminError, ClientOptions, accepted};
+use crate::migrate::all_acls;
 
 /// Well below the 10,000 records that a controller writes for one request.
 const ITEMS_PER_REQUEST: usize = 500;
@@ -36,7 +37,7 @@ pub enum Command {
         file: PathBuf,
         #[command(flatten)]
         options: ClientOptions,
-        /// Retry for this long, for a cluster that is starting.
+        /// Retry temporary errors for this long, for a cluster that is starting.
         #[arg(long, value_name = "SECONDS", default_value_t = 0)]
         timeout_seconds: u32,
     },
@@ -53,9 +54,16 @@ pub fn run(command: Command) -> Result<(), String> {
     let deadline = Instant::now() + Duration::from_secs(timeout_seconds.into());
     let ms = Duration::from_millis;
     let mut backoff = Backoff::new(ms(ADMIN_LOOK_MS), ms(ADMIN_BACKOFF_MAX_MS));
-    // During a rolling restart, even a refused login or a disabled authorizer can be temporary.
     while let Err(error) = apply(&client, &wanted) {
-        if Instant::now() >= deadline {
+        // A rolling restart may be turning the authorizer on.
+        let lacks_authorizer = matches!(
+            error,
+            AdminError::Refused {
+                error: ResponseError::SecurityDisabled,
+                ..
+            }
+        );
+        if !(error.is_retriable() || lacks_authorizer) || Instant::now() >= deadline {
             return Err(error.to_string());
         }
         eprintln!("ottla: {error}; retrying");
@@ -72,13 +80,14 @@ fn apply(client: &AdminClient, wanted: &Wanted) -> Result<(), AdminError> {
     for acls in missing.chunks(ITEMS_PER_REQUEST) {
         create_acls(client, acls)?;
     }
+    let (mut deleted_users, mut deleted_acls) = (BTreeSet::new(), 0);
     for users in wanted.deleted.chunks(ITEMS_PER_REQUEST) {
-        delete_users(client, users, Hash::Sha256)?;
-        delete_users(client, users, Hash::Sha512)?;
+        deleted_users.extend(delete_users(client, users, Hash::Sha256)?);
+        deleted_users.extend(delete_users(client, users, Hash::Sha512)?);
     }
     let obsolete: Vec<_> = existing.difference(&wanted.acls).collect();
     for acls in obsolete.chunks(ITEMS_PER_REQUEST) {
-        delete_acls(client, acls)?;
+        deleted_acls += delete_acls(client, acls)?;
     }
     for users in wanted.passwords.chunks(ITEMS_PER_REQUEST) {
         set_passwords(client, users)?;
@@ -86,9 +95,9 @@ fn apply(client: &AdminClient, wanted: &Wanted) -> Result<(), AdminError> {
     println!(
         "Users: {} set, {} deleted. ACLs: {} created, {} deleted.",
         wanted.passwords.len(),
-        wanted.deleted.len(),
+        deleted_users.len(),
         missing.len(),
-        obsolete.len()
+        deleted_acls
     );
     Ok(())
 }
@@ -97,26 +106,8 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn accepted(action: &str, code: i16, message: Option<StrBytes>) -> Result<(), AdminError> {
-    let Some(error) = ResponseError::try_from_code(code) else {
-        return Ok(());
-    };
-    let message = message.filter(|message| !message.is_empty());
-    let reason = message.map_or_else(|| error.to_string(), |message| message.to_string());
-    Err(AdminError::Refused(format!("cannot {action}: {reason}")))
-}
-
 fn describe_acls(client: &AdminClient) -> Result<BTreeSet<Binding>, AdminError> {
-    const ANY: i8 = 1;
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(ANY)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(ANY)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(ANY)
-        .with_permission_type(ANY);
-    let response = client.call(1..=3, &request)?;
+    let response = client.call(1..=3, &all_acls())?;
     accepted("list the ACLs", response.error_code, response.error_message)?;
     let acls = response.resources.iter().flat_map(|resource| {
         resource.acls.iter().map(|acl| Binding {
@@ -151,7 +142,8 @@ fn create_acls(client: &AdminClient, acls: &[&Binding]) -> Result<(), AdminError
     Ok(())
 }
 
-fn delete_acls(client: &AdminClient, acls: &[&Binding]) -> Result<(), AdminError> {
+/// Returns how many of them existed.
+fn delete_acls(client: &AdminClient, acls: &[&Binding]) -> Result<usize, AdminError> {
     let filters = acls.iter().map(|acl| {
         DeleteAclsFilter::default()
             .with_principal_filter(Some(text(&acl.principal)))
@@ -163,14 +155,19 @@ fn delete_acls(client: &AdminClient, acls: &[&Binding]) -> Result<(), AdminError
             .with_permission_type(acl.permission)
     });
     let request = DeleteAclsRequest::default().with_filters(filters.collect());
+    let mut deleted = 0;
     for (acl, result) in acls
         .iter()
         .zip(client.call(1..=3, &request)?.filter_results)
     {
         let action = format!("delete an ACL of {}", acl.principal);
         accepted(&action, result.error_code, result.error_message)?;
+        for matched in result.matching_acls {
+            accepted(&action, matched.error_code, matched.error_message)?;
+            deleted += 1;
+        }
     }
-    Ok(())
+    Ok(deleted)
 }
 
 fn set_passwords(client: &AdminClient, users: &[(String, String)]) -> Result<(), AdminError> {
@@ -192,18 +189,25 @@ fn set_passwords(client: &AdminClient, users: &[(String, String)]) -> Result<(),
     Ok(())
 }
 
-fn delete_users(client: &AdminClient, users: &[String], hash: Hash) -> Result<(), AdminError> {
+/// Returns the users that had a credential for this hash.
+fn delete_users(
+    client: &AdminClient,
+    users: &[String],
+    hash: Hash,
+) -> Result<Vec<StrBytes>, AdminError> {
     let deletions = users.iter().map(|name| {
         ScramCredentialDeletion::default()
             .with_name(text(name))
             .with_mechanism(hash.code())
     });
     let request = AlterUserScramCredentialsRequest::default().with_deletions(deletions.collect());
+    let mut deleted = Vec::new();
     for result in client.call(0..=0, &request)?.results {
         if result.error_code != ResponseError::ResourceNotFound.code() {
             let action = format!("delete {}", result.user);
             accepted(&action, result.error_code, result.error_message)?;
+            deleted.push(result.user);
         }
     }
-    Ok(())
+    Ok(deleted)
 }

@@ -18,6 +18,9 @@ use super::login_events as events;
 use crate::kafka::api::{LoginMessage, LoginRequest, Peer, Pending};
 use crate::security::listeners::SecuredListener;
 
+/// A SCRAM exchange keeps its first message in memory, so its frames get less. No valid message is larger than 40 KiB.
+const SCRAM_FRAME_BYTES: usize = 64 << 10;
+
 pub(super) struct Sasl {
     listener: Arc<SecuredListener>,
     mechanisms: Mechanisms,
@@ -122,7 +125,10 @@ impl Sasl {
 
     /// Checks the announced length of a frame of a login.
     pub fn check_length(&mut self, length: usize) -> Result<(), Outcome> {
-        let limit = self.listener.frame_bytes;
+        let limit = match self.is_scram() {
+            true => self.listener.frame_bytes.min(SCRAM_FRAME_BYTES),
+            false => self.listener.frame_bytes,
+        };
         if length <= limit {
             return Ok(());
         }
@@ -185,11 +191,15 @@ impl Sasl {
         }
     }
 
-    fn respond(&mut self, request: &LoginRequest, step: Step) -> Outcome {
-        let is_scram = matches!(
+    fn is_scram(&self) -> bool {
+        matches!(
             &self.state,
             State::AwaitingToken { exchange, .. } if matches!(exchange.mechanism(), Mechanism::Scram(_))
-        );
+        )
+    }
+
+    fn respond(&mut self, request: &LoginRequest, step: Step) -> Outcome {
+        let is_scram = self.is_scram();
         match step {
             Step::Challenge(token) => Outcome::Respond(request.token(token, 0)),
             // In these two cases the credentials may be valid. Clients treat an error response as fatal, but they retry

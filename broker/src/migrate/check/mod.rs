@@ -4,6 +4,8 @@ mod limits;
 mod settings;
 mod usage;
 
+pub use usage::all_acls;
+
 use std::collections::BTreeMap;
 
 use super::cluster::Cluster;

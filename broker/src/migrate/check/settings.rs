@@ -53,6 +53,7 @@ pub fn findings(
     }
     let protocols: BTreeSet<String> = brokers.values().flat_map(protocols).collect();
     findings.extend(protocols.iter().filter_map(|protocol| listener(protocol)));
+    findings.extend(brokers.values().find_map(controller_login));
     findings
 }
 
@@ -201,16 +202,51 @@ fn of_broker(key: &str, value: &str) -> Verdict {
     }
 }
 
+/// The `name:rest` entries of a list.
+fn pairs<'a>(
+    settings: &'a Settings,
+    key: &str,
+) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+    let entries = value(settings, key).unwrap_or_default().split(',');
+    entries.filter_map(|entry| entry.trim().split_once(':'))
+}
+
+fn protocol(settings: &Settings, listener: &str) -> Option<String> {
+    let mut map = pairs(settings, "listener.security.protocol.map");
+    let (_, protocol) = map.find(|(name, _)| name.eq_ignore_ascii_case(listener))?;
+    Some(protocol.to_ascii_uppercase())
+}
+
 /// The security protocols of a broker's listeners.
 fn protocols(settings: &Settings) -> Vec<String> {
-    let entries = |key| value(settings, key).unwrap_or_default().split(',');
-    let pairs = |key| entries(key).filter_map(|entry| entry.trim().split_once(':'));
-    let protocol = |(name, _): (&str, &str)| {
-        let mapped =
-            pairs("listener.security.protocol.map").find(|(n, _)| n.eq_ignore_ascii_case(name));
-        mapped.map(|(_, protocol)| protocol.to_ascii_uppercase())
-    };
-    pairs("listeners").filter_map(protocol).collect()
+    let listeners = pairs(settings, "listeners");
+    listeners
+        .filter_map(|(name, _)| protocol(settings, name))
+        .collect()
+}
+
+/// A broker that is not a controller, with a secured inter-broker listener.
+fn controller_login(settings: &Settings) -> Option<Finding> {
+    let set = |key| value(settings, key).filter(|value| !value.is_empty());
+    set("process.roles").filter(|roles| !roles.contains("controller"))?;
+    let name = set("inter.broker.listener.name").or(set("security.inter.broker.protocol"))?;
+    let protocol = protocol(settings, name).filter(|protocol| protocol != "PLAINTEXT")?;
+    let prefix = format!("listener.name.{}", name.to_lowercase());
+    let sasl = protocol.starts_with("SASL").then(|| {
+        format!("sasl.mechanism.inter.broker.protocol and {prefix}.MECHANISM.sasl.jaas.config")
+    });
+    let tls = protocol.ends_with("SSL").then(|| {
+        format!("{prefix}.ssl.truststore.*, and {prefix}.ssl.keystore.* if it requires client certificates")
+    });
+    let keys = Vec::from_iter(sasl.into_iter().chain(tls)).join("; ");
+    let message = format!(
+        "unlike Kafka's, Ottla's dedicated controllers connect to the brokers' listener {name} ({protocol})"
+    );
+    let action = format!(
+        "Unless the brokers accept the credentials of the controller listener, give the controllers a broker's values of \
+         {keys}. See docs/security-peers.md."
+    );
+    Some(Finding::difference("controller_login", message).action(action))
 }
 
 fn listener(protocol: &str) -> Option<Finding> {
@@ -303,6 +339,32 @@ mod tests {
             assert!(finding.message.contains(text), "{finding:?}");
         }
         assert!(!format!("{found:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn dedicated_controllers_need_a_login_on_a_secured_inter_broker_listener() {
+        let finding = |roles, listener| {
+            let settings = [
+                ("process.roles", roles, Origin::Broker),
+                ("inter.broker.listener.name", listener, Origin::Broker),
+                (
+                    "listener.security.protocol.map",
+                    "A:SASL_PLAINTEXT,B:PLAINTEXT",
+                    Origin::Broker,
+                ),
+            ];
+            format!("{:?}", findings(&BTreeMap::new(), &one("1", &settings)))
+        };
+        let text = finding("broker", "A");
+        assert!(
+            text.contains("listener.name.a.MECHANISM.sasl.jaas.config")
+                && !text.contains("truststore"),
+            "{text}"
+        );
+        assert_eq!(
+            [finding("broker", "B"), finding("broker,controller", "A")],
+            ["[]", "[]"]
+        );
     }
 
     #[test]

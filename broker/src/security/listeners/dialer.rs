@@ -28,6 +28,8 @@ const BACKOFF_RESET: Duration = Duration::from_secs(5);
 
 pub struct Dialer {
     config: Arc<ServerConfig>,
+    /// `config` with the latest dynamic settings of the stores.
+    stores: Mutex<Arc<ServerConfig>>,
     metadata: LateMetadata,
     /// Built on first use: a node that runs alone needs no client settings.
     logins: Mutex<Vec<(Target, Login)>>,
@@ -59,6 +61,7 @@ struct Failures {
 impl Dialer {
     pub fn new(config: Arc<ServerConfig>, metadata: LateMetadata) -> Dialer {
         Dialer {
+            stores: Mutex::new(config.clone()),
             config,
             metadata,
             logins: Mutex::default(),
@@ -70,17 +73,42 @@ impl Dialer {
     /// Checks the settings for the controller and inter-broker listeners.
     pub fn check(&self) -> Result<(), SettingsError> {
         self.login(&self.controller())?;
-        if self.config.roles.broker {
-            self.login(&self.named(&self.config.listeners.inter_broker_name))?;
+        if self.config.knows_inter_broker_listener() {
+            let target = self.named(&self.config.listeners.inter_broker_name);
+            self.login(&target)
+                .map_err(|error| match self.advice(&target) {
+                    Some(advice) => SettingsError(format!("{error}. {advice}")),
+                    None => error,
+                })?;
         }
         Ok(())
     }
 
+    /// The keys that a dedicated controller needs for a broker's listener. A file written for Kafka lacks them.
+    fn advice(&self, target: &Target) -> Option<String> {
+        let Target { listener, protocol } = target;
+        if self.config.roles.broker || *target == self.controller() {
+            return None;
+        }
+        let prefix = format!("listener.name.{}", listener.to_lowercase());
+        let sasl = protocol
+            .uses_sasl()
+            .then(|| format!("{INTER_BROKER_MECHANISM} and {prefix}.MECHANISM.sasl.jaas.config"));
+        let tls = protocol.uses_tls().then(|| {
+            format!("{prefix}.ssl.truststore.*, and {prefix}.ssl.keystore.* if it requires client certificates")
+        });
+        let keys = Vec::from_iter(sasl.into_iter().chain(tls)).join("; ");
+        Some(format!(
+            "Unlike Kafka's, this controller connects to the brokers' listener {listener}. Give it a broker's values of {keys}"
+        ))
+    }
+
     /// Applies changed stores.
-    pub(super) fn update(&self, config: &ServerConfig) {
+    pub(super) fn update(&self, config: Arc<ServerConfig>) {
+        *self.stores.lock().expect("never poisoned") = config.clone();
         let logins = self.logins.lock().expect("never poisoned").clone();
         for (Target { listener, .. }, login) in logins {
-            let lookup = lookup(config, &listener);
+            let lookup = lookup(&config, &listener);
             if let Some(Err(error)) = login.tls.map(|tls| tls.update(&lookup)) {
                 tracing::error!(listener, %error, "ignoring a dynamic TLS configuration for connections to peers");
             }
@@ -147,14 +175,13 @@ impl Dialer {
             }
         };
         // Built even so: a mistake in these settings shows one rolling restart before they are needed.
-        Ok((self.config.migration() != Migration::Prepare).then_some(login))
+        Ok((self.config.migration(listener) != Migration::Prepare).then_some(login))
     }
 
     fn build(&self, target: &Target) -> Result<Login, SettingsError> {
         let Target { listener, protocol } = target;
-        let current = self.metadata.get().map(|metadata| metadata.config());
-        let config = current.as_ref().unwrap_or(&self.config);
-        let lookup = lookup(config, listener);
+        let config = self.stores.lock().expect("never poisoned").clone();
+        let lookup = lookup(&config, listener);
         let uses_controller_mechanism = config.listeners.controller_names.contains(listener)
             || !(config.roles.broker || config.values().is_set(INTER_BROKER_MECHANISM));
         let mechanism = lookup(match uses_controller_mechanism {
@@ -205,6 +232,7 @@ impl Dialer {
                 host = address.host,
                 port = address.port,
                 cause,
+                advice = self.advice(&self.target(address)),
                 "failed to authenticate to a peer; retrying. The peer's log has its side; see docs/security-peers.md"
             );
         }

@@ -16,6 +16,7 @@ broker.rack: rack.podLabel
 ottla.metrics.listener: listenAddress and ports.metrics
 ottla.shutdown.wait.ms: shutdown.waitSeconds
 ottla.security.migration: security.migration
+ottla.security.migration.listeners: security.migration
 ottla.memory.bytes: resources.limits.memory and memory.budgetPercent
 {{- end -}}
 
@@ -128,6 +129,9 @@ listeners={{ join "," $listeners }}
 advertised.listeners={{ join "," . }}
 {{- end }}
 listener.security.protocol.map={{ $client }}:{{ $protocol }},CONTROLLER:{{ $protocol }}{{ if $values.externalAccess.enabled }},EXTERNAL:{{ $protocol }}{{ end }}{{ if $stage }},INTERNAL:{{ $protocol }}{{ end }}
+{{- if hasKey $config "ottla.security.migration" }}
+ottla.security.migration.listeners={{ $client }},CONTROLLER{{ if $values.externalAccess.enabled }},EXTERNAL{{ end }}{{ if $stage }},INTERNAL{{ end }}
+{{- end }}
 {{- if ge $stage 2 }}
 inter.broker.listener.name=INTERNAL
 {{- else if or $isBroker (ne $protocol "PLAINTEXT") }}

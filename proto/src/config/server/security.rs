@@ -5,14 +5,15 @@ use super::{Problems, SecurityProtocol, ServerConfig};
 use crate::config::definitions::broker;
 
 const MIGRATION: &str = "ottla.security.migration";
+const MIGRATION_LISTENERS: &str = "ottla.security.migration.listeners";
 
-/// The step of a rolling change from plaintext to TLS.
+/// The step of a listener's rolling change from plaintext to TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Migration {
     Off,
-    /// TLS listeners also accept plaintext, and this node connects to its peers in plaintext.
+    /// The listener also accepts plaintext, and this node connects to it on other nodes in plaintext.
     Prepare,
-    /// TLS listeners also accept plaintext.
+    /// The listener also accepts plaintext.
     Switch,
 }
 
@@ -27,7 +28,16 @@ impl ServerConfig {
         self.has_authorizer() || listeners.any(|l| l.protocol != SecurityProtocol::Plaintext)
     }
 
-    pub fn migration(&self) -> Migration {
+    /// `Off` for a listener that `ottla.security.migration.listeners` does not name.
+    pub fn migration(&self, listener: &str) -> Migration {
+        let named = self.values.list(MIGRATION_LISTENERS);
+        match named.iter().any(|name| name.eq_ignore_ascii_case(listener)) {
+            true => self.migration_step(),
+            false => Migration::Off,
+        }
+    }
+
+    fn migration_step(&self) -> Migration {
         match self.values.get(MIGRATION) {
             Some("prepare") => Migration::Prepare,
             Some("switch") => Migration::Switch,
@@ -81,15 +91,26 @@ pub(super) fn check(config: &ServerConfig, problems: &mut Problems) {
         let text = format!("has no protocol for the controller listener {name}");
         problems.add(&[PROTOCOL_MAP], text);
     }
-    let dialled = listeners.controller_names.iter().take(1);
-    for name in dialled.chain([&listeners.inter_broker_name]) {
-        if config.migration() == Migration::Prepare
-            && listeners.protocols.get(name) == Some(&SecurityProtocol::SaslPlaintext)
-        {
-            let text = format!(
-                "{name} uses SASL_PLAINTEXT, and only SSL and SASL_SSL listeners can also accept plaintext peers"
-            );
-            problems.add(&[MIGRATION], text);
-        }
+    if config.migration_step() != Migration::Off {
+        check_migration(config, problems);
+    }
+}
+
+fn check_migration(config: &ServerConfig, problems: &mut Problems) {
+    let names = config.values.list(MIGRATION_LISTENERS);
+    if names.is_empty() {
+        let text = format!(
+            "set {MIGRATION_LISTENERS} to the listeners that are changing from plaintext to TLS"
+        );
+        problems.add(&[MIGRATION, MIGRATION_LISTENERS], text);
+    }
+    for name in names {
+        let text = match config.listeners.protocols.get(&name.to_uppercase()) {
+            Some(protocol) if protocol.uses_tls() => continue,
+            // It may be the listener that the brokers register.
+            None if !config.knows_inter_broker_listener() => continue,
+            _ => format!("{name} must be mapped to SSL or SASL_SSL in {PROTOCOL_MAP}"),
+        };
+        problems.add(&[MIGRATION_LISTENERS, PROTOCOL_MAP], text);
     }
 }

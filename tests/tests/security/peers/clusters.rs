@@ -132,6 +132,32 @@ async fn scram_from_empty_disks_through_a_failover_and_a_restart() {
 }
 
 #[tokio::test]
+async fn sasl_plaintext_from_empty_disks_through_a_failover_and_a_restart() {
+    let (mut cluster, security) = (Cluster::prepare(&[]), Security::generate());
+    let login =
+        |password: &str| Login::default().with_sasl(Sasl::scram(Scram::Sha512, ADMIN, password));
+    for id in NODES {
+        use_scram(cluster.node(id), &security);
+        cluster.node(id).set(
+            PROTOCOLS,
+            "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        );
+        cluster.node(id).set_login(login(&password(ADMIN)));
+    }
+    cluster.spawn_all();
+    cluster.wait_until_whole().await;
+    for address in [cluster.node(1).address, cluster.voters()[0]] {
+        let wrong = Connection::open_as(address, &login("wrong")).await;
+        assert_eq!(refusal(wrong), Some(code::SASL_AUTHENTICATION_FAILED));
+        let mut anonymous = Connection::open_as(address, &Login::default())
+            .await
+            .unwrap();
+        assert_eq!(refusal(anonymous.metadata("load").await), None);
+    }
+    fail_over_and_restart(cluster).await;
+}
+
+#[tokio::test]
 async fn mutual_tls_from_empty_disks_through_a_renewal_a_failover_and_a_restart() {
     let (mut cluster, security) = (Cluster::prepare(&[]), Security::generate());
     cluster.name_addresses_only();
@@ -280,6 +306,7 @@ async fn a_plaintext_cluster_is_secured_in_three_rolling_restarts() {
         node.set_all([
             ("super.users", "User:admin;User:ANONYMOUS"),
             (MIGRATION, "prepare"),
+            ("ottla.security.migration.listeners", "PLAINTEXT,CONTROLLER"),
         ]);
     })
     .await;

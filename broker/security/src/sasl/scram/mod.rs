@@ -118,6 +118,9 @@ impl Credential {
 /// The stored credentials of a cluster.
 pub trait ScramStore: Send + Sync {
     fn credential(&self, hash: Hash, user: &str) -> Option<Credential>;
+
+    /// The cluster's secret for the salts of unknown users. A store that has a credential must have one.
+    fn decoy_key(&self) -> Option<Vec<u8>>;
 }
 
 pub fn random_salt() -> Vec<u8> {

@@ -16,8 +16,9 @@ use crate::sasl::{Failure, Login, Mechanism, Step, off_reactor, secrets_equal, s
 /// Limits the memory that an exchange keeps between its two steps. A user name has at most 32,767 bytes.
 const MAX_MESSAGE_BYTES: usize = 40 << 10;
 
-/// Derives the salts of unknown users, so that repeated attempts see the same salt.
-static DECOY_KEY: LazyLock<String> = LazyLock::new(random_text);
+/// Stands in for [`ScramStore::decoy_key`] while no user is stored. Every name then gets a decoy salt, so differences
+/// between nodes reveal nothing.
+static LOCAL_DECOY_KEY: LazyLock<String> = LazyLock::new(random_text);
 
 pub struct Server {
     hash: Hash,
@@ -107,7 +108,9 @@ impl Server {
             ));
         }
         let stored = self.store.credential(hash, &first.user);
-        let decoy_salt = base36(&hash.hmac(DECOY_KEY.as_bytes(), first.user.as_bytes()));
+        let decoy_key = self.store.decoy_key();
+        let decoy_key = decoy_key.as_deref().unwrap_or(LOCAL_DECOY_KEY.as_bytes());
+        let decoy_salt = base36(&hash.hmac(decoy_key, first.user.as_bytes()));
         let (salt, iterations) = match &stored {
             Some(stored) => (&stored.salt[..], stored.iterations),
             None => (decoy_salt.as_bytes(), MIN_ITERATIONS),

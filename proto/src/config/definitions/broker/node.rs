@@ -306,11 +306,17 @@ pub(super) static DEFS: &[ConfigDef] = &[
     text(
         "ottla.security.migration",
         "off",
-        "Secures a running cluster in rolling restarts. Under `prepare` and `switch`, SSL and SASL_SSL listeners also \
-         accept plaintext connections, as User:ANONYMOUS. Under `prepare`, this node still connects to its peers in \
-         plaintext. Specific to Ottla.",
+        "Secures a running cluster in rolling restarts. Under `prepare` and `switch`, the listeners in \
+         ottla.security.migration.listeners also accept plaintext connections, as User:ANONYMOUS. Under `prepare`, this \
+         node still connects to those listeners of its peers in plaintext. Specific to Ottla.",
     )
     .valid(Valid::OneOf(&["off", "prepare", "switch"])),
+    list(
+        "ottla.security.migration.listeners",
+        "",
+        "The SSL and SASL_SSL listeners that ottla.security.migration applies to. All others stay closed to plaintext. \
+         Specific to Ottla.",
+    ),
     boolean(
         "unstable.api.versions.enable",
         "false",

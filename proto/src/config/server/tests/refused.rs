@@ -57,9 +57,14 @@ fn what_does_not_fit_together_is_refused() {
         (
             &[
                 "ottla.security.migration=prepare",
+                "ottla.security.migration.listeners=CONTROLLER,PLAINTEXT",
                 "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL",
             ],
-            "PLAINTEXT uses SASL_PLAINTEXT",
+            "PLAINTEXT must be mapped to SSL or SASL_SSL",
+        ),
+        (
+            &["ottla.security.migration=switch"],
+            "set ottla.security.migration.listeners",
         ),
         (
             &["listeners=PLAINTEXT://:1,plaintext://:2,CONTROLLER://:3"],
