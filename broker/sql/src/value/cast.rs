@@ -1,0 +1,181 @@
+//! Conversions between types.
+
+use super::number::Numeral;
+use super::{DataError, Datum, Decimal, Rounding, ShortText, Type, time};
+
+impl Datum {
+    /// `CAST(self AS ty)`. A number loses its fraction when it becomes an integer, and is read as epoch
+    /// milliseconds when it becomes a timestamp.
+    pub fn cast(&self, ty: Type) -> Result<Datum, DataError> {
+        let value = match (self, ty) {
+            (Datum::Null, _) | (_, Type::Any) => Some(self.clone()),
+            (_, Type::Null) => None,
+            (_, Type::Boolean) => self.boolean().map(Datum::Boolean),
+            (_, Type::Integer) => self.integer().map(Datum::Integer),
+            (_, Type::Decimal { precision, scale }) => self
+                .decimal(scale)
+                .filter(|value| value.fits(precision))
+                .map(Datum::Decimal),
+            (_, Type::Double) => self.double().map(Datum::Double),
+            (Datum::Text(text) | Datum::Json(text), Type::Text) => Some(Datum::Text(text.clone())),
+            (_, Type::Text) => Some(Datum::text(ShortText::of(format_args!("{self}")).as_str())),
+            (_, Type::Timestamp) => self.timestamp().map(Datum::Timestamp),
+            (_, Type::Date) => self
+                .timestamp()
+                .map(|millis| Datum::Date(millis.div_euclid(time::DAY) as i32)),
+            (Datum::Interval(_), Type::Interval) | (Datum::Json(_), Type::Json) => {
+                Some(self.clone())
+            }
+            (Datum::Text(text), Type::Json) => Datum::from_json(text)
+                .ok()
+                .filter(|value| matches!(value, Datum::Json(_))),
+            (_, Type::Interval | Type::Json) => None,
+        };
+        value.ok_or_else(|| self.not_convertible(ty))
+    }
+
+    /// The conversion for a declared column or an operand. Unlike [`Datum::cast`], it does not drop the
+    /// fraction of a number, does not mix booleans with numbers other than 0 and 1, and makes the doubles
+    /// of an undeclared column decimals.
+    pub fn convert(self, ty: Type) -> Result<Datum, DataError> {
+        let refused = match (&self, ty) {
+            (Datum::Double(value), _) if !value.is_finite() => true,
+            (Datum::Double(value), Type::Any) => {
+                return Ok(Decimal::from_f64(*value).map_or(self, Datum::exact));
+            }
+            (Datum::Null, _)
+            | (_, Type::Any)
+            | (Datum::Text(_), Type::Text)
+            | (Datum::Integer(_), Type::Integer) => {
+                return Ok(self);
+            }
+            (Datum::Boolean(value), Type::Text) => {
+                return Ok(Datum::text(if *value { "true" } else { "false" }));
+            }
+            (Datum::Boolean(_), _) => ty.is_numeric(),
+            (_, Type::Integer) => self.unrounded().and_then(Decimal::to_i64).is_none(),
+            (_, Type::Boolean) => self
+                .as_f64()
+                .is_some_and(|value| value != 0.0 && value != 1.0),
+            (_, Type::Date) => self.is_number(),
+            _ => false,
+        };
+        if refused {
+            Err(self.not_convertible(ty))
+        } else {
+            self.cast(ty)
+        }
+    }
+
+    /// A number as it is, or the number that a text contains.
+    pub fn to_number(&self) -> Result<Datum, DataError> {
+        self.number().ok_or_else(|| match self {
+            Datum::Text(text) if Numeral::parse(text).is_some() => too_many_digits(text),
+            _ => DataError::new(format!("{} is not a number", self.excerpt())),
+        })
+    }
+
+    /// Epoch milliseconds from a timestamp, a date, a number or text. NULL is an error.
+    pub fn to_timestamp(&self) -> Result<i64, DataError> {
+        self.timestamp()
+            .ok_or_else(|| self.not_convertible(Type::Timestamp))
+    }
+
+    pub(crate) fn number(&self) -> Option<Datum> {
+        match self {
+            Datum::Text(text) => Datum::parse_number(text),
+            _ => self.is_number().then(|| self.clone()),
+        }
+    }
+
+    #[cold]
+    fn not_convertible(&self, ty: Type) -> DataError {
+        let advice = match ty {
+            Type::Timestamp => {
+                ": expected epoch milliseconds or a time such as 2026-01-31T10:00:00Z, in the years 0000 to 9999"
+            }
+            Type::Date => ": expected a date such as 2026-01-31",
+            Type::Decimal { .. } if self.double().is_some() => {
+                ": it has too many digits before the decimal point"
+            }
+            _ => "",
+        };
+        DataError::new(format!("cannot convert {} to {ty}{advice}", self.excerpt()))
+    }
+
+    fn boolean(&self) -> Option<bool> {
+        match self {
+            Datum::Boolean(value) => Some(*value),
+            Datum::Text(text) => {
+                let is = |word: &&str| word.eq_ignore_ascii_case(text.trim_ascii());
+                if ["true", "t", "yes", "y", "1"].iter().any(is) {
+                    return Some(true);
+                }
+                ["false", "f", "no", "n", "0"]
+                    .iter()
+                    .any(is)
+                    .then_some(false)
+            }
+            _ => self.as_f64().map(|value| value != 0.0),
+        }
+    }
+
+    fn unrounded(&self) -> Option<Decimal> {
+        match self {
+            Datum::Text(text) => Decimal::parse(text),
+            Datum::Double(value) => Decimal::from_f64(*value),
+            _ => self.as_decimal(),
+        }
+    }
+
+    fn integer(&self) -> Option<i64> {
+        const LIMIT: f64 = -(i64::MIN as f64);
+        match self {
+            Datum::Integer(value) => Some(*value),
+            Datum::Boolean(value) => Some((*value).into()),
+            Datum::Double(value) => (-LIMIT..LIMIT).contains(value).then_some(*value as i64),
+            _ => self.unrounded()?.rescale(0, Rounding::TowardZero)?.to_i64(),
+        }
+    }
+
+    fn decimal(&self, scale: u8) -> Option<Decimal> {
+        match self {
+            Datum::Text(text) => Numeral::parse(text)?.rounded(scale),
+            Datum::Double(value) => {
+                Numeral::parse(ShortText::of(format_args!("{value:e}")).as_str())?.rounded(scale)
+            }
+            Datum::Boolean(value) => {
+                Decimal::from(i64::from(*value)).rescale(scale, Rounding::HalfUp)
+            }
+            _ => self.as_decimal()?.rescale(scale, Rounding::HalfUp),
+        }
+    }
+
+    fn double(&self) -> Option<f64> {
+        let value = match self {
+            Datum::Text(text) => text.trim_ascii().parse().ok(),
+            Datum::Boolean(value) => Some(u8::from(*value).into()),
+            _ => self.as_f64(),
+        };
+        value.filter(|value| value.is_finite())
+    }
+
+    fn timestamp(&self) -> Option<i64> {
+        let epoch = || self.unrounded()?.rescale(0, Rounding::Floor)?.to_i64();
+        let millis = match self {
+            Datum::Timestamp(millis) | Datum::Integer(millis) => Some(*millis),
+            Datum::Date(days) => Some(i64::from(*days) * time::DAY),
+            Datum::Text(text) => time::parse_timestamp(text).or_else(epoch),
+            _ => epoch(),
+        };
+        millis.filter(|millis| time::RANGE.contains(millis))
+    }
+}
+
+#[cold]
+pub(super) fn too_many_digits(number: &str) -> DataError {
+    DataError::new(format!(
+        "the number {} does not fit 38 digits; declare the column as DOUBLE or STRING",
+        super::shorten(number.trim_ascii(), 48)
+    ))
+}

@@ -1,0 +1,102 @@
+//! Values that a Connect converter has produced.
+
+use ottla_connect::data::Value;
+
+use super::writer::write_string;
+use super::{DataError, Datum, Decimal, ObjectWriter, ShortText, json};
+
+impl Datum {
+    /// Maps and structs become JSON objects. Bytes become text, in hexadecimal unless they are UTF-8.
+    pub fn from_connect(value: &Value) -> Result<Datum, DataError> {
+        Ok(match value {
+            Value::Null => Datum::Null,
+            Value::Boolean(value) => Datum::Boolean(*value),
+            Value::Int8(_) | Value::Int16(_) | Value::Int32(_) | Value::Int64(_) => {
+                value.as_i64().map_or(Datum::Null, Datum::Integer)
+            }
+            // By its shortest text, so that 0.1 does not become 0.10000000149011612.
+            Value::Float32(value) => {
+                let text = ShortText::of(format_args!("{value:e}"));
+                Datum::Double(text.as_str().parse().unwrap_or(f64::NAN))
+            }
+            Value::Float64(value) => Datum::Double(*value),
+            Value::String(text) => Datum::text(text),
+            Value::Bytes(bytes) => match std::str::from_utf8(bytes) {
+                Ok(text) => Datum::text(text),
+                Err(_) => bytes
+                    .iter()
+                    .map(|byte| format!("{byte:02x}"))
+                    .collect::<String>()
+                    .into(),
+            },
+            Value::Decimal(value) => {
+                let parts = i128::try_from(value.unscaled())
+                    .ok()
+                    .zip(u8::try_from(value.scale()).ok());
+                match parts.and_then(|(unscaled, scale)| Decimal::new(unscaled, scale)) {
+                    Some(decimal) => Datum::Decimal(decimal),
+                    None => Datum::from(value.to_string()).to_number()?,
+                }
+            }
+            Value::Date(days) => Datum::Date(*days),
+            Value::Time(millis) => Datum::Interval((*millis).into()),
+            Value::Timestamp(millis) => Datum::Timestamp(*millis),
+            Value::Array(_) | Value::Map(_) | Value::Pairs(_) | Value::Struct(_) => {
+                let mut out = Vec::new();
+                write(value, &mut out, 0)?;
+                Datum::Json(String::from_utf8_lossy(&out).as_ref().into())
+            }
+        })
+    }
+}
+
+/// Calls `visit` with each field of a map or a struct. Returns false for any other value.
+pub(super) fn for_each_field(
+    value: &Value,
+    mut visit: impl FnMut(&str, &Value) -> Result<(), DataError>,
+) -> Result<bool, DataError> {
+    match value {
+        Value::Map(map) => map
+            .iter()
+            .try_for_each(|(name, value)| visit(name, value))?,
+        Value::Struct(fields) => fields
+            .iter()
+            .try_for_each(|(name, _, value)| visit(name, value))?,
+        Value::Pairs(pairs) => pairs
+            .iter()
+            .try_for_each(|(key, value)| visit(&key.java_string(), value))?,
+        _ => return Ok(false),
+    }
+    Ok(true)
+}
+
+fn write(value: &Value, out: &mut Vec<u8>, depth: usize) -> Result<(), DataError> {
+    match value {
+        Value::Array(_) | Value::Map(_) | Value::Pairs(_) | Value::Struct(_)
+            if depth == json::MAX_DEPTH =>
+        {
+            return Err(json::too_deep());
+        }
+        Value::Array(elements) => {
+            out.push(b'[');
+            for (i, element) in elements.iter().enumerate() {
+                if i > 0 {
+                    out.push(b',');
+                }
+                write(element, out, depth + 1)?;
+            }
+            out.push(b']');
+        }
+        Value::Map(_) | Value::Pairs(_) | Value::Struct(_) => {
+            let mut object = ObjectWriter::new(out);
+            for_each_field(value, |name, value| {
+                write(value, object.name(name), depth + 1)
+            })?;
+            object.finish();
+        }
+        Value::String(text) => write_string(out, text),
+        Value::Decimal(value) => out.extend_from_slice(value.to_string().as_bytes()),
+        _ => Datum::from_connect(value)?.write_json(out),
+    }
+    Ok(())
+}
