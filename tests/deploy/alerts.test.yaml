@@ -603,6 +603,35 @@ tests:
               summary: "Records were deleted before connector search on w:8083 delivered them"
               runbook_url: docs/runbooks/OttlaConnectorLostRecords.md
 
+  - name: the state of a rule grows, and records become late
+    interval: 1m
+    input_series:
+      - series: 'ottla_connect_sql_state_bytes{job="ottla-connect", instance="w:8083", ottla_cluster="x", connector="velocity", task="0"}'
+        values: '500x10 900x30'
+      - series: 'ottla_connect_sql_state_max_bytes{job="ottla-connect", instance="w:8083", ottla_cluster="x", connector="velocity", task="0"}'
+        values: '1000x41'
+      - series: 'ottla_connect_sql_late_records_total{job="ottla-connect", instance="w:8083", ottla_cluster="x", connector="velocity", task="0"}'
+        values: '0+1x20 120+100x20'
+      - series: 'kafka_connect_sink_task_metrics_sink_record_read_total{job="ottla-connect", instance="w:8083", ottla_cluster="x", connector="velocity", task="0"}'
+        values: '0+1000x41'
+    alert_rule_test:
+      - { alertname: OttlaSqlStateNearLimit, eval_time: 12m, exp_alerts: [] }
+      - alertname: OttlaSqlStateNearLimit
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ottla-connect, instance: "w:8083", ottla_cluster: x, connector: velocity, task: "0" }
+            exp_annotations:
+              summary: "Task 0 of connector velocity uses 90% of sql.state.max.bytes"
+              runbook_url: docs/runbooks/OttlaSqlStateNearLimit.md
+      - { alertname: OttlaSqlRecordsLate, eval_time: 20m, exp_alerts: [] }
+      - alertname: OttlaSqlRecordsLate
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, connector: velocity }
+            exp_annotations:
+              summary: "Connector velocity ignores 10% of its records because they are late"
+              runbook_url: docs/runbooks/OttlaSqlRecordsLate.md
+
   - name: a replica diverges and rejoins
     interval: 1m
     input_series:

@@ -15,6 +15,7 @@ from harness.prometheus import CLUSTER, Load, Prometheus, Worker, exported, rule
 shares_servers = pytest.mark.xdist_group("monitoring")
 
 DASHBOARDS = sorted((chart.CHART / "files" / "dashboards").glob("*.json"))
+WORKER_PAGES = ("connect-tasks.md", "sql.md")
 RUNBOOKS = tools.ROOT / "docs" / "runbooks"
 ALERTS = chart.CHART / "files" / "alerts.yaml"
 
@@ -30,7 +31,7 @@ LABELS = {"ottla_cluster"}
 SECURITY_METRICS = set(METRIC.findall((tools.ROOT / "docs" / "security.md").read_text()))
 # Panels of what a healthy broker has none of, and of what a worker whose target is not there has not done: their queries
 # return nothing here.
-SILENT = {"Partitions answered with an error", "Age of what is delivered"}
+SILENT = {"Partitions answered with an error", "Age of what is delivered", "SQL watermark age"}
 
 
 def panels():
@@ -150,7 +151,8 @@ def test_each_alert_has_a_runbook_and_each_runbook_an_alert():
 
 def test_pages_speak_of_metrics_that_exist():
     """docs/metrics.md is held against the endpoint by tests/telemetry.rs, the worker's in docs/connect-tasks.md here."""
-    known = {name for page in ("metrics.md", "security.md", "connect-tasks.md") for name in METRIC.findall((tools.ROOT / "docs" / page).read_text())}
+    pages = ("metrics.md", "security.md", *WORKER_PAGES)
+    known = {name for page in pages for name in METRIC.findall((tools.ROOT / "docs" / page).read_text())}
     for page in [*RUNBOOKS.glob("*.md"), tools.ROOT / "docs" / "operations.md"]:
         named = set(re.findall(r"`((?:ottla|kafka)_[a-z0-9_]+)", page.read_text())) - LABELS
         assert not named - known, page.name
@@ -158,7 +160,8 @@ def test_pages_speak_of_metrics_that_exist():
 
 @shares_servers
 def test_a_workers_metrics_are_as_documented(prometheus, worker):
-    told = set(METRIC.findall((tools.ROOT / "docs" / "connect-tasks.md").read_text().split("## Metrics")[1].split("\n## ")[0]))
+    sections = [(tools.ROOT / "docs" / page).read_text().split("## Metrics")[1].split("\n## ")[0] for page in WORKER_PAGES]
+    told = set(METRIC.findall("\n".join(sections)))
     assert told == exported(worker.metrics)
 
 

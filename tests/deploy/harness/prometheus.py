@@ -80,7 +80,7 @@ def three_brokers(folder):
 
 
 class Worker:
-    """`ottla connect-standalone` beside a broker, with a connector that has nothing to put yet."""
+    """`ottla connect-standalone` beside a broker, with a sink that has nothing to put yet and a SQL rule that never matches."""
 
     def __init__(self, folder, broker):
         self.folder, self.broker = folder, broker
@@ -109,13 +109,23 @@ class Worker:
                 "aws.access.key.id": "x",
                 "aws.secret.access.key": "x",
             },
+            "rule": {
+                "name": "rule",
+                "connector.class": "io.ottla.connect.SqlConnector",
+                "topics": "payments",
+                "sql": "INSERT INTO alerts SELECT line FROM payments WHERE line = 'fraud'",
+                "value.converter": "org.apache.kafka.connect.storage.StringConverter",
+                "transforms": "line",
+                "transforms.line.type": "org.apache.kafka.connect.transforms.HoistField$Value",
+                "transforms.line.field": "line",
+            },
         }
         for name, keys in files.items():
             (self.folder / f"{name}.properties").write_text("".join(f"{key}={value}\n" for key, value in keys.items()))
         paths = [self.folder / f"{name}.properties" for name in files]
         log = (self.folder / "worker.log").open("wb")
         self.process = subprocess.Popen([tools.ottla(), "connect-standalone", *paths], stdout=log, stderr=log)
-        wait_for("a worker", lambda: exported(self.metrics, quietly=True))
+        wait_for("a worker", lambda: "ottla_connect_sql_state_bytes" in exported(self.metrics, quietly=True))
 
     def stop(self):
         self.process.send_signal(signal.SIGTERM)

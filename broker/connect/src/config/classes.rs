@@ -8,6 +8,7 @@ pub enum PluginKind {
     HeaderConverter,
     Transformation,
     Predicate,
+    Source,
 }
 
 impl PluginKind {
@@ -18,6 +19,7 @@ impl PluginKind {
             PluginKind::HeaderConverter => "header_converter",
             PluginKind::Transformation => "transformation",
             PluginKind::Predicate => "predicate",
+            PluginKind::Source => "source",
         }
     }
 }
@@ -28,6 +30,7 @@ pub enum SinkKind {
     S3,
     OpenSearch,
     Webhook,
+    Sns,
 }
 
 /// Whose configuration keys a connector class speaks.
@@ -113,19 +116,62 @@ pub const CONNECTORS: &[ConnectorClass] = &[
         SinkKind::Webhook,
         Vendor::Ottla,
     ),
+    class(
+        "io.ottla.connect.SnsSinkConnector",
+        SinkKind::Sns,
+        Vendor::Ottla,
+    ),
 ];
+
+/// A built-in connector of any kind.
+#[derive(Clone, Copy)]
+pub enum Class {
+    Sink(&'static ConnectorClass),
+    Sql,
+    HttpSource,
+}
+
+impl Class {
+    pub fn all() -> impl Iterator<Item = Class> {
+        let sinks = CONNECTORS.iter().map(Class::Sink);
+        sinks.chain([Class::Sql, Class::HttpSource])
+    }
+
+    /// Accepts the same spellings as [`connector`].
+    pub fn named(name: &str) -> Option<Class> {
+        let name = name.trim();
+        let by_simple_name = |class: &Class| {
+            let simple = simple_name(class.name());
+            simple == name || simple.strip_suffix("Connector") == Some(name)
+        };
+        let by_full_name = Class::all().find(|class| class.name() == name);
+        by_full_name.or_else(|| Class::all().find(by_simple_name))
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Class::Sink(sink) => sink.class,
+            Class::Sql => "io.ottla.connect.SqlConnector",
+            Class::HttpSource => "io.ottla.connect.HttpSourceConnector",
+        }
+    }
+
+    /// Connect's tools know only sinks and sources. The SQL connector has a sink's keys and offsets.
+    pub fn kind(self) -> PluginKind {
+        match self {
+            Class::Sink(_) | Class::Sql => PluginKind::Sink,
+            Class::HttpSource => PluginKind::Source,
+        }
+    }
+}
 
 /// By full name; by simple name, with or without `Connector` at its end. Of several with one simple name,
 /// the one that most files mean: Confluent's, then Aiven's.
 pub fn connector(name: &str) -> Option<&'static ConnectorClass> {
-    let name = name.trim();
-    if let Some(found) = CONNECTORS.iter().find(|c| c.class == name) {
-        return Some(found);
+    match Class::named(name)? {
+        Class::Sink(sink) => Some(sink),
+        Class::Sql | Class::HttpSource => None,
     }
-    CONNECTORS.iter().find(|c| {
-        let simple = simple_name(c.class);
-        simple == name || simple.strip_suffix("Connector") == Some(name)
-    })
 }
 
 pub fn simple_name(class: &str) -> &str {
@@ -135,7 +181,7 @@ pub fn simple_name(class: &str) -> &str {
 
 /// The nearest connector class, for a message.
 pub fn nearest_connector(name: &str) -> Option<&'static str> {
-    ottla_proto::config::nearest(name, CONNECTORS.iter().map(|c| c.class))
+    ottla_proto::config::nearest(name, Class::all().map(Class::name))
 }
 
 /// What to use in place of a connector class that is not built in.
@@ -151,7 +197,9 @@ pub fn alternative(name: &str) -> String {
     if simple.contains("source")
         || name.starts_with("io.debezium.connector") && !simple.contains("sink")
     {
-        "Source connectors are not supported.".into()
+        "Source connectors are not supported, except io.ottla.connect.HttpSourceConnector, which receives records \
+         over HTTP."
+            .into()
     } else if mentions(&["s3", "minio"]) {
         sink("S3", "io.ottla.connect.S3SinkConnector", "s3")
     } else if mentions(&["elastic", "opensearch"]) {
@@ -166,8 +214,11 @@ pub fn alternative(name: &str) -> String {
             "io.ottla.connect.WebhookSinkConnector",
             "webhook",
         )
+    } else if simple.contains("sns") {
+        sink("SNS", "io.ottla.connect.SnsSinkConnector", "sns")
     } else {
-        "Java plugins cannot be loaded; the built-in sinks write to S3, OpenSearch and HTTP.".into()
+        "Java plugins cannot be loaded; the built-in sinks write to S3, OpenSearch, HTTP and SNS."
+            .into()
     }
 }
 

@@ -336,6 +336,29 @@ pub fn connector<'a>(shown: &'a Props, resolved: &'a Resolved) -> Validation<'a>
     v
 }
 
+/// As [`connector`], for a source that writes the bytes it receives. It consumes no topic and converts nothing.
+pub fn source<'a>(shown: &'a Props, resolved: &'a Resolved) -> Validation<'a> {
+    let mut v = Validation::new(shown, resolved);
+    let is_common = |def: &&Definition| {
+        let prefixes = ["name", "connector.", "tasks.", "config."];
+        prefixes.iter().any(|prefix| def.name.starts_with(prefix))
+    };
+    let common: Vec<_> = CONNECTOR.iter().filter(is_common).copied().collect();
+    v.table("", &common, None);
+    for prefix in CLIENT_PREFIXES {
+        v.pass(prefix);
+    }
+    // Ignoring a transform could store a field that it was meant to mask.
+    if shown
+        .get("transforms")
+        .is_some_and(|t| !t.trim().is_empty())
+    {
+        let message = "transforms is not supported: a source stores records as it receives them";
+        v.error("transforms", message);
+    }
+    v
+}
+
 fn topics(v: &mut Validation<'_>, props: &Props) {
     let given = |key: &str| props.get(key).is_some_and(|text| !text.trim().is_empty());
     let dead_letters = props.get("errors.deadletterqueue.topic.name");

@@ -1,7 +1,7 @@
 //! Checks a worker's configuration.
 
 use super::tables::connector::CONVERTER;
-use super::tables::rest::{ADMIN_HTTPS, HTTPS, KEY_LOCATION, REST, SSL_KEYS};
+use super::tables::rest::{ADMIN_HTTPS, HTTPS, INGEST_HTTPS, KEY_LOCATION, REST, SSL_KEYS};
 use super::tables::worker::CLIENT_PREFIXES;
 use super::tables::{DISTRIBUTED, STANDALONE, WORKER};
 use super::unknown::{self, Findings};
@@ -70,7 +70,7 @@ fn known(mode: &[Definition], props: &Props) -> Vec<String> {
         .chain(mode)
         .map(|def| def.name.to_owned())
         .collect();
-    for prefix in [HTTPS, ADMIN_HTTPS] {
+    for prefix in [HTTPS, ADMIN_HTTPS, INGEST_HTTPS] {
         known.extend(SSL_KEYS.map(|key| format!("{prefix}ssl.{key}")));
         known.push(format!("{prefix}{KEY_LOCATION}"));
     }

@@ -249,3 +249,21 @@ groups:
         annotations:
           summary: "Records were deleted before connector {{ $labels.connector }} on {{ $labels.instance }} delivered them"
           runbook_url: docs/runbooks/OttlaConnectorLostRecords.md
+
+      - alert: OttlaSqlStateNearLimit
+        expr: ottla_connect_sql_state_bytes / ottla_connect_sql_state_max_bytes > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Task {{ $labels.task }} of connector {{ $labels.connector }} uses {{ $value | humanizePercentage }} of sql.state.max.bytes"
+          runbook_url: docs/runbooks/OttlaSqlStateNearLimit.md
+
+      - alert: OttlaSqlRecordsLate
+        expr: >-
+          sum by (ottla_cluster, connector) (rate(ottla_connect_sql_late_records_total[5m]))
+          / sum by (ottla_cluster, connector) (rate(kafka_connect_sink_task_metrics_sink_record_read_total[5m])) > 0.01
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Connector {{ $labels.connector }} ignores {{ $value | humanizePercentage }} of its records because they are late"
+          runbook_url: docs/runbooks/OttlaSqlRecordsLate.md

@@ -2,6 +2,7 @@
 
 pub mod error;
 pub mod http;
+pub mod job;
 pub mod loggers;
 pub mod masking;
 pub mod secrets;

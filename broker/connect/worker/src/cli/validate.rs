@@ -8,8 +8,8 @@ use ottla_connect::config::worker::STRICT;
 
 use super::{Outcome, named_text, runtime};
 use crate::base::error::WorkerError;
+use crate::runtime::classes;
 use crate::runtime::worker::{Mode, Worker};
-use crate::sinks::registry;
 
 pub(super) fn run(file: &Path, strict: bool) -> Outcome {
     let (name, text) = named_text(file)?;
@@ -61,7 +61,7 @@ fn report(worker: &Worker, place: &str, connector: &ConnectorFile) -> Result<boo
     for key in &connector.without_effect {
         println!("{place}: {key} has no effect here");
     }
-    for (key, why) in registry::without_effect(&connector.config) {
+    for (key, why) in classes::without_effect(&connector.config) {
         println!("{place}: {key} has no effect here: {why}");
     }
     for warning in &warnings {

@@ -15,8 +15,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
-    BrokerId, DescribeGroupsRequest, FindCoordinatorRequest, GroupId, MetadataRequest,
-    OffsetCommitRequest, OffsetForLeaderEpochRequest, TopicName,
+    BrokerId, DescribeGroupsRequest, FindCoordinatorRequest, GroupId, InitProducerIdRequest,
+    MetadataRequest, OffsetCommitRequest, OffsetForLeaderEpochRequest, TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 use ottla_client::{Config, Connection};
@@ -59,7 +59,10 @@ fn check(what: &'static str, code: i16) -> Result<(), BrokerError> {
 pub struct Described {
     pub cluster_id: Option<String>,
     pub topic_ids: HashMap<String, String>,
+    pub partition_counts: HashMap<String, i32>,
     pub leaders: HashMap<TopicPartition, Leader>,
+    /// Those that the ACLs hide.
+    pub denied: HashSet<String>,
     /// Those that do not exist. A topic with any other error is in no field.
     pub unknown: HashSet<String>,
 }
@@ -140,6 +143,25 @@ impl Brokers {
         Ok(format!("{}:{}", found.host, found.port))
     }
 
+    /// Fences the producer that has this transactional id, which aborts its open transaction.
+    pub fn fence(&mut self, id: &str) -> Result<(), BrokerError> {
+        const TRANSACTION_KEY: i8 = 1;
+        let request = FindCoordinatorRequest::default()
+            .with_key(text(id))
+            .with_key_type(TRANSACTION_KEY);
+        let found = self.ask_any(1..=2, &request)?;
+        check("FindCoordinator", found.error_code)?;
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(TransactionalId(text(id))))
+            .with_transaction_timeout_ms(WAIT.as_millis() as i32);
+        let coordinator = format!("{}:{}", found.host, found.port);
+        match self.ask(&coordinator, 0..=2, &request)?.1.error_code {
+            // The abort has begun.
+            code if code == ResponseError::ConcurrentTransactions.code() => Ok(()),
+            code => check("InitProducerId", code),
+        }
+    }
+
     pub fn describe<'a>(
         &mut self,
         topics: impl Iterator<Item = &'a str>,
@@ -166,9 +188,14 @@ impl Brokers {
             if topic.error_code == ResponseError::UnknownTopicOrPartition.code() {
                 described.unknown.insert(name.to_string());
             }
+            if topic.error_code == ResponseError::TopicAuthorizationFailed.code() {
+                described.denied.insert(name.to_string());
+            }
             if topic.error_code != 0 {
                 continue;
             }
+            let count = topic.partitions.len() as i32;
+            described.partition_counts.insert(name.to_string(), count);
             if !topic.topic_id.is_nil() {
                 let id = URL_SAFE_NO_PAD.encode(topic.topic_id.as_bytes());
                 described.topic_ids.insert(name.to_string(), id);

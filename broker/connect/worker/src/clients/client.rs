@@ -16,7 +16,7 @@ use rdkafka::client::ClientContext;
 use rdkafka::config::FromClientConfigAndContext;
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::producer::{FutureProducer, Producer as _};
+use rdkafka::producer::{FutureProducer, Producer as _, ProducerContext, ThreadedProducer};
 use tokio::runtime::Handle;
 
 use super::certificates::lock;
@@ -245,6 +245,12 @@ impl<C: ConsumerContext + 'static> Native for BaseConsumer<C> {
 }
 
 impl<C: ClientContext + 'static> Native for FutureProducer<C> {
+    fn set_token(&self, token: &str, extensions: &[String]) {
+        native::set_token(self.client(), token, extensions);
+    }
+}
+
+impl<C: ProducerContext + 'static> Native for ThreadedProducer<C> {
     fn set_token(&self, token: &str, extensions: &[String]) {
         native::set_token(self.client(), token, extensions);
     }

@@ -13,4 +13,5 @@ pub mod kafka;
 pub mod login;
 pub mod mark;
 pub mod native;
+pub mod start;
 mod tokens;

@@ -3,14 +3,16 @@
 
 use std::ffi::{CStr, CString};
 use std::ptr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_connect::data::RawHeader;
+use ottla_connect::data::{RawHeader, RawRecord, TimestampType};
 use ottla_connect::sink::TopicPartition;
 use rdkafka::TopicPartitionList;
 use rdkafka::bindings as sys;
 use rdkafka::client::{Client, ClientContext};
-use rdkafka::message::BorrowedMessage;
+use rdkafka::message::{BorrowedMessage, Message, Timestamp};
 use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR;
 
 /// The expiry that librdkafka is told, in the year 2255. It only schedules refresh events, which are not used.
@@ -74,6 +76,25 @@ pub fn headers(message: &BorrowedMessage<'_>) -> Vec<RawHeader> {
     }
 }
 
+/// What the client has, in memory of its own: a message would keep the whole answer that it came in.
+pub fn record(message: &BorrowedMessage<'_>, topic: Arc<str>) -> RawRecord {
+    let (timestamp, timestamp_type) = match message.timestamp() {
+        Timestamp::NotAvailable => (None, TimestampType::NoTimestamp),
+        Timestamp::CreateTime(ms) => (Some(ms), TimestampType::CreateTime),
+        Timestamp::LogAppendTime(ms) => (Some(ms), TimestampType::LogAppendTime),
+    };
+    RawRecord {
+        topic,
+        partition: message.partition(),
+        offset: message.offset(),
+        timestamp: timestamp.filter(|ms| *ms >= 0),
+        timestamp_type,
+        key: message.key().map(Bytes::copy_from_slice),
+        value: message.payload().map(Bytes::copy_from_slice),
+        headers: headers(message),
+    }
+}
+
 /// The leader epoch under which the message was appended.
 pub fn leader_epoch(message: &BorrowedMessage<'_>) -> Option<i32> {
     // SAFETY: the message is alive and comes from a consumer.
@@ -101,18 +122,30 @@ pub fn set_committed_epoch(list: &mut TopicPartitionList, index: usize, epoch: i
 
 /// The log start offset in the latest fetch response. Sends no request.
 pub fn fetched_log_start<C: ClientContext>(client: &Client<C>, tp: &TopicPartition) -> Option<i64> {
-    let topic = CString::new(&*tp.topic).ok()?;
+    let (low, _) = fetched_bounds(client, &tp.topic, tp.partition)?;
+    (low >= 0).then_some(low)
+}
+
+/// The log start offset and high watermark in the latest fetch response. An unknown one is negative.
+pub fn fetched_bounds<C: ClientContext>(
+    client: &Client<C>,
+    topic: &str,
+    partition: i32,
+) -> Option<(i64, i64)> {
+    let topic = CString::new(topic).ok()?;
     let (mut low, mut high) = (-1, -1);
     // SAFETY: all pointers are valid for the duration of the call.
     let found = unsafe {
         let client = client.native_ptr();
-        sys::rd_kafka_get_watermark_offsets(
-            client,
-            topic.as_ptr(),
-            tp.partition,
-            &mut low,
-            &mut high,
-        )
+        sys::rd_kafka_get_watermark_offsets(client, topic.as_ptr(), partition, &mut low, &mut high)
     };
-    (found == NO_ERROR && low >= 0).then_some(low)
+    (found == NO_ERROR).then_some((low, high))
+}
+
+/// Sends a producer's queued records, and returns whether all were settled in time. Another thread must poll the
+/// producer. The crate's own `flush` sleeps for 100 ms at a time.
+pub fn flush<C: ClientContext>(client: &Client<C>, wait: Duration) -> bool {
+    let millis = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
+    // SAFETY: the client is alive.
+    unsafe { sys::rd_kafka_flush(client.native_ptr(), millis) == NO_ERROR }
 }

@@ -16,7 +16,7 @@ use axum::extract::{Path, Query, State as Held};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_connect::cluster::configs::Target;
-use ottla_connect::config::classes::{CONNECTORS, PluginKind};
+use ottla_connect::config::classes::{Class, PluginKind};
 use ottla_connect::config::files::{self, InitialState};
 use ottla_connect::config::{HIDDEN, Props, tables::connector};
 use ottla_connect::transform::{PREDICATES, TRANSFORMS};
@@ -154,7 +154,9 @@ async fn exposition(Held(api): Held<Api>) -> Answer {
         let names = api.herder.names().into_iter();
         // One that is removed meanwhile is left out.
         let connectors = names.filter_map(|name| api.herder.info(&name).ok());
-        Ok(metrics::text(&connectors.collect::<Vec<_>>()))
+        let mut text = metrics::text(&connectors.collect::<Vec<_>>());
+        api.herder.worker().ingest_metrics().render(&mut text);
+        Ok(text)
     });
     let text = text.await?;
     let kind = "text/plain; version=0.0.4; charset=utf-8";
@@ -197,6 +199,11 @@ fn config_json(config: &Props) -> Value {
     Value::Object(entries.collect())
 }
 
+fn kind(config: &Props) -> PluginKind {
+    let class = config.get("connector.class").and_then(|c| Class::named(c));
+    class.map_or(PluginKind::Sink, Class::kind)
+}
+
 fn info_json(info: &Info) -> Value {
     let tasks = info.tasks.iter();
     let tasks = tasks.map(|task| json!({"connector": info.name, "task": task.id}));
@@ -204,7 +211,7 @@ fn info_json(info: &Info) -> Value {
         "name": info.name,
         "config": config_json(&info.config),
         "tasks": tasks.collect::<Vec<_>>(),
-        "type": "sink",
+        "type": kind(&info.config).name(),
     })
 }
 
@@ -217,7 +224,7 @@ fn status_json(info: &Info) -> Value {
             "version": env!("CARGO_PKG_VERSION"),
         },
         "tasks": info.tasks.iter().map(task_json).collect::<Vec<_>>(),
-        "type": "sink",
+        "type": kind(&info.config).name(),
     })
 }
 
@@ -396,8 +403,7 @@ async fn stop(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
 async fn plugins(Query(query): Arguments) -> Answer {
     let version = env!("CARGO_PKG_VERSION");
     let plugin = |class: &str, kind: PluginKind| json!({"class": class, "type": kind.name(), "version": version});
-    let sinks = CONNECTORS.iter();
-    let mut all: Vec<Value> = sinks.map(|c| plugin(c.class, PluginKind::Sink)).collect();
+    let mut all: Vec<Value> = Class::all().map(|c| plugin(c.name(), c.kind())).collect();
     if query.get("connectorsOnly").is_some_and(|v| v == "false") {
         let groups = [
             (connector::CONVERTERS, PluginKind::Converter),
@@ -422,12 +428,12 @@ async fn plugins(Query(query): Arguments) -> Answer {
 
 /// KIP-769: the keys of a connector.
 async fn keys(Held(api): Held<Api>, Path(class): Path<String>) -> Answer {
-    let Some(class) = ottla_connect::config::classes::connector(&class) else {
+    let Some(class) = Class::named(&class) else {
         let message = format!("Unknown plugin {class}.");
         return Err(RestError::new(StatusCode::NOT_FOUND, message));
     };
     blocking(move || {
-        let props = Props::from_iter([("connector.class".to_owned(), class.class.to_owned())]);
+        let props = Props::from_iter([("connector.class".to_owned(), class.name().to_owned())]);
         let infos = api.herder.worker().validate(&props)?;
         let keys = infos
             .configs
@@ -451,7 +457,7 @@ async fn validate(
             .to_owned();
         let props = props(&name, &body)?;
         let given = props.get("connector.class").cloned().unwrap_or_default();
-        let of = |name: &str| ottla_connect::config::classes::connector(name).map(|c| c.class);
+        let of = |name: &str| Class::named(name).map(Class::name);
         if of(&given) != of(&class) || of(&class).is_none() {
             return Err(RestError::bad(format!(
                 "Included connector type {given} does not match request type {class}"

@@ -6,11 +6,12 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State as Held};
 use axum::response::IntoResponse;
+use ottla_connect::config::classes::PluginKind;
 use ottla_connect::sink::TopicPartition;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{Answer, Api, RestError, blocking};
+use super::{Answer, Api, RestError, blocking, kind};
 use crate::base::error::WorkerError;
 use crate::clients::group_offsets::{self, Lag};
 use crate::runtime::herder::Herder;
@@ -57,6 +58,9 @@ fn client(error: String) -> RestError {
 
 fn lags(herder: &dyn Herder, name: &str) -> Result<Vec<Lag>, RestError> {
     let info = herder.info(name)?;
+    if kind(&info.config) == PluginKind::Source {
+        return Ok(Vec::new());
+    }
     group_offsets::lags(herder.worker().props(), &info.config).map_err(client)
 }
 
@@ -84,6 +88,9 @@ fn stopped(
     name: &str,
 ) -> Result<ottla_connect::config::Props, RestError> {
     let info = herder.info(name)?;
+    if kind(&info.config) == PluginKind::Source {
+        return Err(RestError::bad(format!("Connector {name} has no offsets")));
+    }
     if info.state != "STOPPED" {
         return Err(WorkerError::NotStopped(name.to_owned()).into());
     }

@@ -7,11 +7,15 @@ use axum::Json;
 use axum::extract::{Path, State as Held};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
+use ottla_connect::config::classes::Class;
 use serde_json::json;
 
 use super::{Answer, Api, RestError, blocking};
 use crate::base::error::WorkerError;
 use crate::clients::group_offsets;
+use crate::ingest;
+use crate::sinks::context::any_class;
+use crate::sql;
 
 /// As the worker's file says.
 fn allowed(api: &Api, key: &str, otherwise: &str) -> Result<(), RestError> {
@@ -29,8 +33,12 @@ pub async fn read(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
     tracked(&api)?;
     blocking(move || {
         let info = api.herder.info(&name)?;
-        let topics = group_offsets::topics(api.herder.worker().props(), &info.config);
-        let topics = topics.map_err(|e| RestError::from(WorkerError::Client(e)))?;
+        let topics = match any_class(&info.config) {
+            Ok(Class::HttpSource) => ingest::topics(&info.config),
+            Ok(Class::Sql) => sql::topics(&info.config),
+            _ => group_offsets::topics(api.herder.worker().props(), &info.config)
+                .map_err(|e| RestError::from(WorkerError::Client(e)))?,
+        };
         Ok(Json(json!({ name: {"topics": topics} })).into_response())
     })
     .await

@@ -60,6 +60,9 @@ pub trait Herder: Send + Sync + 'static {
 
     fn info(&self, name: &str) -> Result<Info, WorkerError>;
 
+    /// A connector's keys as they were given, and its target state. Never blocks for long.
+    fn configured(&self, name: &str) -> Option<(Props, Target)>;
+
     /// Starts a connector, or starts it anew with another configuration. Whether it is new.
     fn put(
         &self,

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use crate::base::job::SqlCounts;
 use crate::runtime::herder::Info;
 use crate::runtime::task::{Counts, State};
 
@@ -83,6 +84,24 @@ const GAUGES: [(&str, Count); 4] = [
     ("ottla_connect_task_lag_records", |counts| counts.lag),
 ];
 
+type SqlCount = fn(&SqlCounts) -> u64;
+/// Only SQL tasks have these. Names that end in `_total` are counters.
+const SQL: [(&str, SqlCount); 7] = [
+    ("ottla_connect_sql_late_records_total", |sql| sql.late),
+    ("ottla_connect_sql_recoveries_total", |sql| sql.recoveries),
+    ("ottla_connect_sql_missing_columns", |sql| {
+        sql.missing_columns
+    }),
+    ("ottla_connect_sql_restoring", |sql| sql.restoring),
+    ("ottla_connect_sql_state_bytes", |sql| sql.state_bytes),
+    ("ottla_connect_sql_state_max_bytes", |sql| {
+        sql.state_max_bytes
+    }),
+    ("ottla_connect_sql_watermark_timestamp_seconds", |sql| {
+        sql.watermark_seconds
+    }),
+];
+
 pub(crate) fn text(connectors: &[Info]) -> String {
     let mut text = String::new();
     let count = connectors.len();
@@ -107,11 +126,31 @@ pub(crate) fn text(connectors: &[Info]) -> String {
     let gauges = GAUGES.map(|(name, count)| (name, "gauge", count));
     for (name, kind, count) in counters.into_iter().chain(gauges) {
         begin(&mut text, name, kind);
-        for connector in connectors {
-            let label = label(&connector.name);
-            for task in &connector.tasks {
-                let Some(counts) = &task.counts else { continue };
-                let (id, value) = (task.id, count(counts));
+        text += &samples(connectors, name, |counts| Some(count(counts)));
+    }
+    for (name, count) in SQL {
+        let samples = samples(connectors, name, |counts| counts.sql.as_ref().map(count));
+        if !samples.is_empty() {
+            let is_counter = name.ends_with("_total");
+            begin(
+                &mut text,
+                name,
+                if is_counter { "counter" } else { "gauge" },
+            );
+            text += &samples;
+        }
+    }
+    text
+}
+
+/// One line for each task of this worker that has a value.
+fn samples(connectors: &[Info], name: &str, value: impl Fn(&Counts) -> Option<u64>) -> String {
+    let mut text = String::new();
+    for connector in connectors {
+        let label = label(&connector.name);
+        for task in &connector.tasks {
+            if let Some(value) = task.counts.as_ref().and_then(&value) {
+                let id = task.id;
                 let _ = writeln!(
                     text,
                     "{name}{{connector=\"{label}\",task=\"{id}\"}} {value}"

@@ -1,5 +1,6 @@
 //! Workers and their tasks.
 
+pub mod classes;
 pub mod herder;
 pub mod metrics;
 pub mod replay;

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ottla_connect::config::classes::Class;
 use ottla_connect::config::providers::{Providers, Resolved};
 use ottla_connect::config::tables::{DISTRIBUTED, STANDALONE, WORKER};
 use ottla_connect::config::validate::ConfigInfos;
@@ -18,6 +19,7 @@ use ottla_connect::errors::{ErrorHandler, ErrorPolicy, Pipeline};
 use ottla_connect::transform::Chain;
 use tokio::runtime::Handle;
 
+use crate::base::job::Idle;
 use crate::base::spool::Spool;
 use crate::base::system::{self, System};
 use crate::base::{masking, secrets};
@@ -26,10 +28,13 @@ use crate::clients::credentials::Credentials;
 use crate::clients::dead_letters::DeadLetters;
 use crate::clients::egress_policy::Guard;
 use crate::clients::kafka::{self, Role, client_config, client_keys};
-use crate::runtime::task::{LastSubscription, Spec};
+use crate::ingest;
+use crate::runtime::classes;
+use crate::runtime::task::{LastSubscription, Spec, Work};
 use crate::sinks::context;
-use crate::sinks::context::{KafkaClients, Surroundings};
-use crate::sinks::registry::{self};
+use crate::sinks::context::{JobContext, KafkaClients, Surroundings};
+use crate::sinks::registry;
+use crate::sql;
 
 pub use crate::base::error::WorkerError;
 
@@ -70,6 +75,7 @@ pub struct Worker {
     /// The group's `session.timeout.ms`, if there is a group: for the tasks' consumers too, so that a dead
     /// worker's topic-partitions are given away as soon as its tasks.
     session_timeout_ms: Option<i64>,
+    ingest_metrics: Arc<ingest::Metrics>,
 }
 
 /// What a worker's file means, if nothing in it is wrong. Nothing is begun by that.
@@ -96,6 +102,7 @@ fn check_with_warnings(
     };
     let serves_tls = has("listeners", "https:")
         || has("admin.listeners", "https:")
+        || has("ottla.ingest.listeners", "https:")
         || has("ottla.metrics.tls.enable", "true");
     if !props.keys().any(|key| key.ends_with("security.protocol")) {
         for key in props
@@ -200,6 +207,7 @@ impl Worker {
             subscriptions: Mutex::default(),
             around,
             session_timeout_ms,
+            ingest_metrics: Arc::default(),
         })
     }
 
@@ -214,6 +222,22 @@ impl Worker {
     /// The worker's keys, with secrets: for its clients.
     pub(crate) fn props(&self) -> &Props {
         &self.props
+    }
+
+    pub(crate) fn ingest_metrics(&self) -> &Arc<ingest::Metrics> {
+        &self.ingest_metrics
+    }
+
+    /// A connector's resolved keys and the configurations of its clients.
+    pub(crate) fn clients(&self, shown: &Props) -> Result<(Props, KafkaClients), WorkerError> {
+        let props = self.resolve(shown)?.reveal().clone();
+        secrets::remember_parts(masking::literals(shown).into_iter());
+        let clients = KafkaClients {
+            consumer: self.client(Role::Consumer, &props)?,
+            producer: self.client(Role::Producer, &props)?,
+            admin: self.client(Role::Admin, &props)?,
+        };
+        Ok((props, clients))
     }
 
     fn resolve(&self, shown: &Props) -> Result<Resolved, WorkerError> {
@@ -244,7 +268,7 @@ impl Worker {
     /// The errors and the warnings of a connector's configuration.
     pub(crate) fn review(&self, shown: &Props) -> Result<(ConfigInfos, Vec<Problem>), WorkerError> {
         let resolved = self.resolve(shown)?;
-        let mut validation = registry::validate(shown, &resolved, &self.around.guard);
+        let mut validation = classes::validate(shown, &resolved, &self.props, &self.around.guard);
         let mut findings = validation.unknown();
         // The clients' keys are known to the clients alone.
         unknown_client_keys(Role::overrides, shown, &mut findings);
@@ -285,7 +309,7 @@ impl Worker {
         let infos = self.validate(shown)?;
         if infos.error_count == 0 {
             let name = shown.get("name").map_or("", String::as_str);
-            for (key, why) in registry::without_effect(shown) {
+            for (key, why) in classes::without_effect(shown) {
                 tracing::info!("connector {name}: {key} has no effect here: {why}");
             }
             return Ok(());
@@ -349,15 +373,22 @@ impl Worker {
         shown: &Props,
         paused: bool,
     ) -> Result<Spec, WorkerError> {
-        let resolved = self.resolve(shown)?;
-        secrets::remember_parts(masking::literals(shown).into_iter());
-        let class = context::class(resolved.reveal())?;
-        let props = Arc::new(registry::effective(class, resolved.reveal())?);
-        let config = |role| self.client(role, &props);
-        let mut consumer = config(Role::Consumer)?;
-        let mut producer = config(Role::Producer)?;
-        let admin = config(Role::Admin)?;
-        for (client, kind) in [(&mut consumer, "consumer"), (&mut producer, "dlq-producer")] {
+        let (resolved, clients) = self.clients(shown)?;
+        let class = context::any_class(&resolved)?;
+        let props = Arc::new(match class {
+            Class::Sink(sink) => registry::effective(sink, &resolved)?,
+            Class::Sql | Class::HttpSource => resolved,
+        });
+        let KafkaClients {
+            mut consumer,
+            mut producer,
+            admin,
+        } = clients;
+        let writer = match class {
+            Class::Sink(_) => "dlq-producer",
+            Class::Sql | Class::HttpSource => "producer",
+        };
+        for (client, kind) in [(&mut consumer, "consumer"), (&mut producer, writer)] {
             if client.get("client.id").is_none() {
                 client.set("client.id", format!("connector-{kind}-{name}-{index}"));
             }
@@ -373,17 +404,30 @@ impl Worker {
             policy.dead_letter_topic.clone(),
             policy.dead_letter_replication_factor,
         );
-        let around = Surroundings {
-            retries: Arc::default(),
-            kafka: Some(KafkaClients {
+        let job = JobContext {
+            connector: name.to_owned(),
+            index,
+            props: props.clone(),
+            worker: Arc::new(self.props.clone()),
+            kafka: KafkaClients {
                 consumer: consumer.clone(),
                 producer: producer.clone(),
                 admin: admin.clone(),
-            }),
+            },
+            handler: ErrorHandler {
+                policy,
+                connector: name.to_owned(),
+                task: index,
+            },
+            runtime: around.runtime.clone(),
+        };
+        let around = Surroundings {
+            retries: Arc::default(),
+            kafka: Some(job.kafka.clone()),
             ..around
         };
         let (runtime, commit_interval_ms) = (around.runtime.clone(), around.commit_interval_ms);
-        let (for_sink, for_pipeline, worker) = (props.clone(), props.clone(), self.props.clone());
+        let (for_pipeline, worker) = (props.clone(), job.worker.clone());
         Ok(Spec {
             connector: name.to_owned(),
             index,
@@ -392,11 +436,7 @@ impl Worker {
             admin: admin.clone(),
             runtime: runtime.clone(),
             props,
-            handler: ErrorHandler {
-                policy,
-                connector: name.to_owned(),
-                task: index,
-            },
+            handler: job.handler.clone(),
             commit_interval_ms,
             stop_ms: self.settings.long("task.shutdown.graceful.timeout.ms"),
             restart: Some(self.settings.long("ottla.connect.restart.delay.ms"))
@@ -407,7 +447,7 @@ impl Worker {
             retries: around.retries.clone(),
             replayed: None,
             pipeline: Box::new(move || pipeline(&worker, &for_pipeline)),
-            sink: Box::new(move || registry::build(class, &for_sink, around.clone())),
+            work: work(class, job, around),
             dead_letters: Box::new(move || {
                 let (Some(topic), factor) = &letters else {
                     return Ok(None);
@@ -416,6 +456,22 @@ impl Worker {
                 DeadLetters::start(producer, &admin, topic, *factor, &[], runtime).map(Some)
             }),
         })
+    }
+}
+
+fn work(class: Class, job: JobContext, around: Surroundings) -> Work {
+    match class {
+        Class::Sink(sink) => Work::Sink(Box::new(move || {
+            registry::build(sink, &job.props, around.clone())
+        })),
+        Class::Sql => Work::Job(Box::new(move || {
+            let pipeline = pipeline(&sql::default_converters(), &job.props)?;
+            sql::start(job.clone(), pipeline)
+        })),
+        Class::HttpSource => Work::Job(Box::new(move || {
+            ingest::prepare(&job.props, &job.worker, &job.kafka, &job.runtime)?;
+            Ok(Box::new(Idle))
+        })),
     }
 }
 

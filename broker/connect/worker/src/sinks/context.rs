@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use ottla_connect::config::classes::{self, ConnectorClass};
+use ottla_connect::config::classes::{self, Class, ConnectorClass};
 use ottla_connect::config::{DefaultValue, Definition, Importance, Kind, Props, Settings};
 use ottla_connect::error::ConnectError;
+use ottla_connect::errors::ErrorHandler;
 use tokio::runtime::Handle;
 
 use crate::base::spool::Spool;
@@ -38,6 +39,21 @@ pub struct KafkaClients {
     pub admin: KafkaConfig,
 }
 
+/// What a task that is not a sink gets from its worker.
+#[derive(Clone)]
+pub struct JobContext {
+    pub connector: String,
+    pub index: u32,
+    /// The connector's keys, with secrets resolved.
+    pub props: Arc<Props>,
+    /// The worker's keys, with secrets resolved.
+    pub worker: Arc<Props>,
+    /// The task restarts when their certificates change, and fails when the brokers refuse them.
+    pub kafka: KafkaClients,
+    pub handler: ErrorHandler,
+    pub runtime: Handle,
+}
+
 #[cfg(test)]
 impl Surroundings {
     /// Of a test's runtime, with a mebibyte of memory and no spool.
@@ -57,9 +73,20 @@ impl Surroundings {
     }
 }
 
+/// The class of a connector that must be a sink.
 pub fn class(props: &Props) -> Result<&'static ConnectorClass, ConnectError> {
+    match any_class(props)? {
+        Class::Sink(sink) => Ok(sink),
+        other => Err(ConnectError::config(format!(
+            "{} is not a sink",
+            other.name()
+        ))),
+    }
+}
+
+pub fn any_class(props: &Props) -> Result<Class, ConnectError> {
     let name = props.get("connector.class").map_or("", String::as_str);
-    let found = classes::connector(name);
+    let found = Class::named(name);
     let found = found.ok_or_else(|| {
         let near = classes::nearest_connector(name);
         let near = near.map_or(String::new(), |n| format!(" Did you mean {n}?"));

@@ -23,7 +23,7 @@ use crate::clients::client::{Consumer, KafkaConfig};
 use crate::clients::dead_letters::DeadLetters;
 use crate::clients::kafka::{Role, client_config, client_keys};
 use crate::runtime::herder::Herder;
-use crate::runtime::task::{State, Task, catching};
+use crate::runtime::task::{State, Task, Work, catching};
 use read::read_all;
 
 /// Between two looks at how far the task is.
@@ -142,6 +142,11 @@ fn run(
     let worker = herder.worker();
     let topic = replay_topic(name);
     let plain = worker.spec(name, 0, shown, false)?;
+    if matches!(plain.work, Work::Job(_)) {
+        return Err(WorkerError::Other(format!(
+            "Connector {name} is not a sink, so its dead letters cannot be replayed: write the corrected records to its input"
+        )));
+    }
     let policy = &plain.handler.policy;
     let dead = policy.dead_letter_topic.as_deref().ok_or_else(|| {
         WorkerError::Other(format!(

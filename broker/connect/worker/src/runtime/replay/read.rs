@@ -10,7 +10,7 @@ use rdkafka::{Message, Offset, TopicPartitionList};
 
 use crate::base::error::WorkerError;
 use crate::clients::client::KafkaConfig;
-use crate::runtime::task;
+use crate::clients::native;
 
 const ASK_WAIT: Duration = Duration::from_secs(30);
 const POLL_WAIT: Duration = Duration::from_millis(500);
@@ -54,7 +54,7 @@ pub fn read_all(
                 )));
             }
             Some(Ok(message)) => {
-                let record = task::record(&message, message.topic().into());
+                let record = native::record(&message, message.topic().into());
                 let (partition, offset) = (record.partition, record.offset);
                 let Some(end) = ends.get(&partition).copied() else {
                     continue;

@@ -5,24 +5,23 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use ottla_client::Backoff;
-use ottla_connect::data::{RawRecord, TimestampType};
+use ottla_connect::data::RawRecord;
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{BorrowedMessage, Message, Timestamp};
+use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::Spec;
 use super::rebalance::{Context, Event, History, Progress, commit_list, lock};
 use super::sources::Sources;
-use super::start::{Reset, StartError, StartPolicy, list_offsets};
 use super::subscription::{LastSubscription, Subscription};
 use crate::clients::brokers::{BrokerError, Brokers};
 use crate::clients::client::Client;
 use crate::clients::native;
+use crate::clients::start::{Reset, StartError, StartPolicy, list_offsets};
 
 /// Longest wait for an answer of the brokers.
 const ASK_WAIT: Duration = Duration::from_secs(30);
@@ -303,7 +302,7 @@ impl TaskConsumer {
             self.topic = message.topic().into();
         }
         let epoch = native::leader_epoch(&message);
-        Ok(Some((record(&message, self.topic.clone()), epoch)))
+        Ok(Some((native::record(&message, self.topic.clone()), epoch)))
     }
 
     /// What to commit of these topic-partitions if they are taken away before the next commit.
@@ -398,23 +397,4 @@ fn listed(partitions: &HashSet<TopicPartition>) -> TopicPartitionList {
         list.add_partition(&tp.topic, tp.partition);
     }
     list
-}
-
-/// What the client has, in memory of its own: a message would keep the whole answer that it came in.
-pub fn record(message: &BorrowedMessage<'_>, topic: Arc<str>) -> RawRecord {
-    let (timestamp, timestamp_type) = match message.timestamp() {
-        Timestamp::NotAvailable => (None, TimestampType::NoTimestamp),
-        Timestamp::CreateTime(ms) => (Some(ms), TimestampType::CreateTime),
-        Timestamp::LogAppendTime(ms) => (Some(ms), TimestampType::LogAppendTime),
-    };
-    RawRecord {
-        topic,
-        partition: message.partition(),
-        offset: message.offset(),
-        timestamp: timestamp.filter(|ms| *ms >= 0),
-        timestamp_type,
-        key: message.key().map(Bytes::copy_from_slice),
-        value: message.payload().map(Bytes::copy_from_slice),
-        headers: native::headers(message),
-    }
 }

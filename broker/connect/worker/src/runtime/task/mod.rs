@@ -5,17 +5,17 @@ mod consumer;
 mod deleted;
 mod delivered;
 mod epochs;
+mod job;
 mod partitions;
 mod rebalance;
 mod records;
 mod restarts;
 mod run;
 mod sources;
-mod start;
 mod subscription;
 mod supervisor;
 
-pub use consumer::record;
+pub use crate::base::job::Counts;
 pub use subscription::LastSubscription;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -34,6 +34,7 @@ use tokio::runtime::Handle;
 
 use self::restarts::Restarts;
 use self::supervisor::{Ended, Supervisor};
+use crate::base::job::Job;
 use crate::base::secrets;
 use crate::clients::client::KafkaConfig;
 use crate::clients::credentials::Credentials;
@@ -61,42 +62,6 @@ impl State {
             State::Failed => "FAILED",
         }
     }
-}
-
-/// What a task has done since its start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
-    /// Read.
-    pub records: u64,
-    pub bytes: u64,
-    pub filtered: u64,
-    /// Given to the sink.
-    pub sent: u64,
-    /// Tries of a record that failed, the last one included.
-    pub failures: u64,
-    /// Records that failed.
-    pub errors: u64,
-    pub errors_logged: u64,
-    /// Of them, those that are tolerated.
-    pub skipped: u64,
-    pub dead_letters: u64,
-    pub last_error_ms: u64,
-    /// Tries of records and of the sink's requests, but for each first one.
-    pub retries: u64,
-    /// Of which the output was there already.
-    pub duplicates_skipped: u64,
-    pub manifests: u64,
-    /// Offsets that were deleted before the task delivered them.
-    pub retention_lost: u64,
-    pub commits: u64,
-    /// How often it was started again after it had failed.
-    pub restarts: u64,
-    /// That are assigned now.
-    pub partitions: u64,
-    /// Records that the brokers have above what is committed.
-    pub lag: u64,
-    /// Time of the newest record below a committed offset, in seconds since 1970.
-    pub delivered_seconds: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -136,8 +101,17 @@ pub struct Spec {
     /// What was in the topic, if it is one of letters that are replayed.
     pub replayed: Option<Replayed>,
     pub pipeline: Box<dyn Fn() -> Result<ottla_connect::errors::Pipeline, ConnectError> + Send>,
-    pub sink: Box<dyn Fn() -> Result<Box<dyn SinkTask>, ConnectError> + Send>,
+    pub work: Work,
     pub dead_letters: Box<dyn Fn() -> Result<Option<DeadLetters>, ConnectError> + Send>,
+}
+
+pub type Builder<T> = Box<dyn Fn() -> Result<Box<T>, ConnectError> + Send>;
+
+/// Creates what one run of a task works with.
+pub enum Work {
+    /// The runtime consumes records and gives them to the sink.
+    Sink(Builder<dyn SinkTask>),
+    Job(Builder<dyn Job>),
 }
 
 /// A task that was started. Dropping it stops the task and waits for a limited time.
@@ -227,7 +201,11 @@ fn run_on(
         let began = Instant::now();
         let supervisor = Supervisor::new(&spec.credentials, &spec.runtime);
         let ended = supervisor.run(&mut commands, &mut paused, refusal, |commands, paused| {
-            catching(|| run::run(spec, paused, commands, seen)).and_then(|ended| ended)
+            let run = || match &spec.work {
+                Work::Sink(sink) => run::run(spec, sink, paused, commands, seen),
+                Work::Job(job) => job::run(job, paused, commands, seen),
+            };
+            catching(run).and_then(|ended| ended)
         });
         let mut status = seen.lock().expect("no panic while it is held");
         *refusal.lock().expect("no panic while it is held") = None;
@@ -317,7 +295,7 @@ mod tests {
             retries: Arc::default(),
             replayed: None,
             pipeline: Box::new(pipeline),
-            sink: Box::new(|| unreachable!()),
+            work: Work::Sink(Box::new(|| unreachable!())),
             dead_letters: Box::new(|| Ok(None)),
         })
     }

@@ -15,11 +15,11 @@ use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::sources::Sources;
-use super::start::{StartPolicy, list_offsets};
 use crate::clients::client::Reporter;
 use crate::clients::group_offsets::partition_of;
 use crate::clients::mark::{MARK_PREFIX, Mark};
 use crate::clients::native;
+use crate::clients::start::{StartPolicy, list_offsets};
 
 /// Longest wait for an answer of the brokers.
 const ASK_WAIT: Duration = Duration::from_secs(30);

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use super::consumer::{Committed, Polled, TaskConsumer};
 use super::partitions::Position;
 use super::rebalance::Progress;
-use super::{Control, Counts, Spec, State, Status};
+use super::{Builder, Control, Counts, Spec, State, Status};
 use crate::base::system::now_ms;
 use crate::clients::client::KafkaConfig;
 use crate::clients::dead_letters::DeadLetters;
@@ -93,13 +93,14 @@ enum Ended {
 /// Until it is told to stop, or fails. `paused` outlives a failure.
 pub fn run(
     spec: &Spec,
+    sink: &Builder<dyn SinkTask>,
     paused: &mut bool,
     commands: &Receiver<Control>,
     status: &Mutex<Status>,
 ) -> Result<(), ConnectError> {
     let mut recreated = HashMap::new();
     loop {
-        let mut running = Running::start(spec, paused, status, recreated)?;
+        let mut running = Running::start(spec, sink, paused, status, recreated)?;
         let ended = running.work(commands);
         if ended.is_err() {
             running.wind_down();
@@ -117,13 +118,14 @@ pub fn run(
 impl<'a> Running<'a> {
     fn start(
         spec: &Spec,
+        sink: &Builder<dyn SinkTask>,
         paused: &'a mut bool,
         status: &'a Mutex<Status>,
         recreated: HashMap<TopicPartition, i64>,
     ) -> Result<Running<'a>, ConnectError> {
         let pipeline = (spec.pipeline)()?;
         let dead_letters = (spec.dead_letters)()?;
-        let mut sink = (spec.sink)()?;
+        let mut sink = sink()?;
         let consumer = TaskConsumer::start(spec, recreated)?;
         sink.set_session_timeout(consumer.session_timeout);
         Ok(Running {

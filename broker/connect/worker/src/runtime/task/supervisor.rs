@@ -129,7 +129,7 @@ impl<'a> Supervisor<'a> {
 }
 
 /// Follows the commands for this long, or until one says to stop.
-fn is_stopped(commands: &Receiver<Control>, wait: Duration, paused: &mut bool) -> bool {
+pub fn is_stopped(commands: &Receiver<Control>, wait: Duration, paused: &mut bool) -> bool {
     let until = Instant::now() + wait;
     loop {
         let left = until.saturating_duration_since(Instant::now());

@@ -1,0 +1,139 @@
+//! Connector classes of every kind: their keys, their validation, and what their tasks run.
+
+use ottla_connect::config::classes::{self, Class};
+use ottla_connect::config::providers::Resolved;
+use ottla_connect::config::tables::CONNECTOR;
+use ottla_connect::config::tables::connector::CONVERTER;
+use ottla_connect::config::validate::{self, Validation};
+use ottla_connect::config::{self, Definition, Kind, Props};
+
+use crate::clients::egress_policy::Guard;
+use crate::clients::kafka::{self, Role};
+use crate::ingest;
+use crate::sinks::context::{NULL, any_class, key};
+use crate::sinks::registry;
+use crate::sql;
+
+const NO_LICENSE: &str = "there is no license to check";
+/// Keys of licenses, which files for Confluent's connectors have. [`LICENSE_TOPIC`] stands before more of them.
+const LICENSE: &[Definition] = &[
+    key("confluent.license", Kind::Password, NULL, "License.").without_effect(NO_LICENSE),
+    key("confluent.topic", Kind::String, NULL, "Topic of licenses.").without_effect(NO_LICENSE),
+];
+const LICENSE_TOPIC: &str = "confluent.topic.";
+const WORKERS_CONVERTER: &str =
+    "the connector sets no converter class, so the worker's converter and its keys apply";
+const PLAIN_JSON: &str = "the connector sets no converter class, so it reads plain JSON";
+
+/// The tables of a class's own keys.
+fn tables(class: Class) -> Vec<&'static [Definition]> {
+    match class {
+        Class::Sink(sink) => registry::tables(sink),
+        Class::Sql => vec![sql::keys::KEYS],
+        Class::HttpSource => ingest::tables(),
+    }
+}
+
+/// Prefixes of keys that are accepted and ignored, each with the reason.
+fn ignored_prefixes(class: Class) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let own = match class {
+        Class::Sink(sink) => registry::ignored_prefix(sink),
+        Class::Sql | Class::HttpSource => None,
+    };
+    [(LICENSE_TOPIC, NO_LICENSE)].into_iter().chain(own)
+}
+
+/// Keys of a connector that mean nothing here, each with the reason.
+pub fn without_effect(given: &Props) -> Vec<(String, &'static str)> {
+    let Ok(class) = any_class(given) else {
+        return Vec::new();
+    };
+    let tables = [CONNECTOR, LICENSE].into_iter().chain(tables(class));
+    let idle = config::without_effect(tables.flatten(), given).into_iter();
+    let mut idle: Vec<_> = idle.map(|(key, why)| (key.to_owned(), why)).collect();
+    for role in [Role::Consumer, Role::Producer, Role::Admin] {
+        idle.extend(kafka::without_effect(role.overrides(), given));
+    }
+    for (prefix, why) in ignored_prefixes(class) {
+        let keys = given.keys().filter(|key| key.starts_with(prefix));
+        idle.extend(keys.map(|key| (key.clone(), why)));
+    }
+    let why = match class {
+        Class::Sink(_) => WORKERS_CONVERTER,
+        Class::Sql => PLAIN_JSON,
+        Class::HttpSource => return idle,
+    };
+    for converter in ["key.converter", "value.converter", "header.converter"] {
+        if !given.contains_key(converter) {
+            let keys = CONVERTER
+                .iter()
+                .map(|def| format!("{converter}.{}", def.name));
+            idle.extend(
+                keys.filter(|key| given.contains_key(key))
+                    .map(|key| (key, why)),
+            );
+        }
+    }
+    idle
+}
+
+/// What is wrong with a connector's configuration, key by key.
+pub fn validate<'a>(
+    shown: &'a Props,
+    resolved: &'a Resolved,
+    worker: &Props,
+    guard: &Guard,
+) -> Validation<'a> {
+    let class = any_class(shown);
+    let mut v = match class {
+        Ok(Class::HttpSource) => validate::source(shown, resolved),
+        _ => validate::connector(shown, resolved),
+    };
+    let class = match class {
+        Ok(class) => class,
+        Err(error) => {
+            // A missing class has been reported, and without one no key can be called unknown.
+            if let Some(name) = shown.get("connector.class") {
+                let message = match classes::nearest_connector(name) {
+                    Some(_) => error.to_string(),
+                    None => format!("{error} {}", classes::alternative(name)),
+                };
+                v.error("connector.class", message);
+            }
+            v.pass("");
+            return v;
+        }
+    };
+    let common_errors = v.errors("").count();
+    for table in tables(class) {
+        v.table("", table, None);
+    }
+    v.given("", LICENSE);
+    for (prefix, _) in ignored_prefixes(class) {
+        v.pass(prefix);
+    }
+    let props = resolved.reveal();
+    if matches!(class, Class::Sql) {
+        sql::keys::validate_tables(&mut v, props);
+    }
+    // What only several keys together get wrong, unless one of them has an error of its own.
+    if v.errors("").count() > common_errors {
+        return v;
+    }
+    let checked = match class {
+        Class::Sink(sink) => registry::check(sink, props, guard),
+        Class::HttpSource => ingest::check(props, worker),
+        Class::Sql => {
+            if let Err(problem) = sql::keys::Config::of(props) {
+                v.error(&problem.key, problem.message);
+            }
+            Ok(())
+        }
+    };
+    if let Err(error) = checked
+        && !v.errors("").any(|known| error.message.contains(known))
+    {
+        v.error("connector.class", error.to_string());
+    }
+    v
+}

@@ -1,0 +1,275 @@
+//! Processes the partitions of one assignment.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use rdkafka::consumer::Consumer as _;
+use rdkafka::{Message, Offset, TopicPartitionList};
+
+use super::consumers::{Polled, Reader};
+use super::decode::RecordDecoder;
+use super::fault::Fault;
+use super::partition::Partition;
+use super::process::{Halt, Processor};
+use super::restore::Stored;
+use super::session::Setup;
+use super::tables::Tables;
+use super::writer::Writer;
+use crate::base::job::{Counts, ROUND};
+use crate::base::system::now_ms;
+
+/// A round ends after this many records or bytes, so that commits stay on time.
+const ROUND_RECORDS: usize = 2000;
+const ROUND_BYTES: usize = 512 << 10;
+/// The longest wait for end offsets. Without them, no partition counts as idle.
+const END_WAIT: Duration = Duration::from_secs(1);
+/// The time between deletions of processed repartition records.
+const PURGE_EVERY: Duration = Duration::from_secs(5);
+
+pub struct Active {
+    writer: Writer,
+    reader: Reader,
+    partitions: BTreeMap<i32, Partition>,
+    commit_interval: Duration,
+    next_commit: Instant,
+    next_purge: Instant,
+    /// Whether there were commits since the last purge.
+    may_purge: bool,
+}
+
+impl Active {
+    pub fn start(
+        setup: &Setup,
+        writer: Writer,
+        partitions: BTreeMap<i32, Partition>,
+    ) -> Result<Active, Fault> {
+        let (input, repartition) = (
+            setup.topics.input.name.as_str(),
+            setup.topics.repartition.as_ref(),
+        );
+        let reads = repartition.map_or(input.to_owned(), |topic| {
+            format!("{input} or {}", topic.name)
+        });
+        let reader = Reader::new(&setup.consumer, &reads, &[])?;
+        reader.assign(partitions.values().flat_map(|partition| {
+            let progress = &partition.progress;
+            let offset = progress
+                .repartition_next
+                .map_or(Offset::Beginning, Offset::Offset);
+            let second = repartition.map(|topic| (topic.name.as_str(), partition.index, offset));
+            [(input, partition.index, Offset::Offset(progress.next))]
+                .into_iter()
+                .chain(second)
+        }))?;
+        Ok(Active {
+            writer,
+            reader,
+            partitions,
+            // A repartitioned event passes through two transactions.
+            commit_interval: setup.config.commit_interval
+                / if repartition.is_some() { 2 } else { 1 },
+            next_commit: Instant::now(),
+            next_purge: Instant::now() + PURGE_EVERY,
+            may_purge: true,
+        })
+    }
+
+    /// Keeps the state in memory, in case the next assignment has the same partitions. Nothing may be uncommitted.
+    pub fn suspend(self) -> BTreeMap<i32, Stored> {
+        let stored = self.partitions.into_iter().map(|(index, mut partition)| {
+            partition.sync();
+            let (state, checkpoint) = (partition.state, Some(partition.progress));
+            (
+                index,
+                Stored {
+                    state,
+                    is_complete: true,
+                    checkpoint,
+                },
+            )
+        });
+        stored.collect()
+    }
+
+    pub fn needs_commit(&self) -> bool {
+        self.partitions.values().any(Partition::needs_commit)
+    }
+
+    pub fn state_bytes(&self) -> usize {
+        self.partitions
+            .values()
+            .map(|partition| partition.state.bytes())
+            .sum()
+    }
+
+    pub fn is_replaying(&self) -> bool {
+        self.partitions
+            .values()
+            .any(|partition| partition.progress.is_replaying())
+    }
+
+    /// Processes the records that have arrived, after waiting for the first. While paused, it only waits.
+    pub fn process(
+        &mut self,
+        setup: &Setup,
+        tables: &mut Tables,
+        decoder: &mut RecordDecoder,
+        paused: bool,
+        counts: &mut Counts,
+    ) -> Result<(), Halt> {
+        let wait = match self.needs_commit() {
+            true => ROUND.min(self.next_commit.saturating_duration_since(Instant::now())),
+            false => ROUND,
+        };
+        let mut polled = if paused {
+            std::thread::sleep(wait);
+            Polled::Nothing
+        } else {
+            // The client busy-waits for less than a millisecond.
+            self.reader.poll(wait.max(Duration::from_millis(1)))?
+        };
+        tables.poll(Duration::ZERO, counts)?;
+        let mut processor = Processor {
+            config: &setup.config,
+            topics: &setup.topics,
+            handler: &setup.context.handler,
+            decoder,
+            lookups: &tables.lookups,
+            writer: &mut self.writer,
+            counts,
+            outputs: Vec::new(),
+            now: now_ms(),
+        };
+        let (mut records, mut bytes, mut outcome) = (0, 0, Ok(()));
+        while let Polled::Record(message) = polled {
+            if let Some(partition) = self.partitions.get_mut(&message.partition()) {
+                outcome = match partition.outbox.is_none() || message.topic() == setup.config.input
+                {
+                    true => processor.input(partition, &message),
+                    false => processor.repartitioned(partition, &message),
+                };
+            }
+            records += 1;
+            bytes += message.payload_len();
+            if outcome.is_err() || records >= ROUND_RECORDS || bytes >= ROUND_BYTES {
+                break;
+            }
+            drop(message);
+            polled = self.reader.poll(Duration::ZERO)?;
+        }
+        if !matches!(outcome, Err(Halt::Now(_))) {
+            for partition in self.partitions.values_mut() {
+                processor.settle(partition)?;
+            }
+        }
+        outcome
+    }
+
+    pub fn is_commit_due(&self) -> bool {
+        self.needs_commit() && Instant::now() >= self.next_commit
+    }
+
+    pub fn commit(&mut self, setup: &Setup, counts: &mut Counts) -> Result<(), Fault> {
+        let began = Instant::now();
+        let mut offsets = TopicPartitionList::new();
+        for partition in self.partitions.values_mut().filter(|p| p.needs_commit()) {
+            partition.save(&mut self.writer, &setup.topics, &mut offsets)?;
+        }
+        if offsets.count() == 0 {
+            return Ok(());
+        }
+        self.writer.commit(&offsets)?;
+        // Slow commits must leave time for processing.
+        self.next_commit =
+            (began + self.commit_interval).max(Instant::now() + self.commit_interval / 2);
+        self.may_purge = true;
+        counts.commits += 1;
+        let newest = self
+            .partitions
+            .values()
+            .map(|partition| partition.progress.newest);
+        counts.delivered_seconds = counts.delivered_seconds.max(seconds(newest.max()));
+        Ok(())
+    }
+
+    /// Measures the lag and advances idle partitions. Nothing may be uncommitted.
+    pub fn check_ends(&mut self, setup: &Setup, paused: bool, counts: &mut Counts) {
+        let input = &setup.topics.input.name;
+        self.purge(setup);
+        // The position also passes transaction markers and aborted records.
+        for element in self
+            .reader
+            .consumer()
+            .position()
+            .unwrap_or_default()
+            .elements_for_topic(input)
+        {
+            if let (Offset::Offset(next), Some(partition)) = (
+                element.offset(),
+                self.partitions.get_mut(&element.partition()),
+            ) {
+                partition.move_to(next);
+            }
+        }
+        let watermarks = self
+            .partitions
+            .values()
+            .map(|partition| partition.input.watermark());
+        let lowest = watermarks.filter(|watermark| *watermark != i64::MIN).min();
+        counts.sql.get_or_insert_default().watermark_seconds = seconds(lowest);
+        // A record that arrives during the request must not be late.
+        let now = now_ms();
+        let indexes = self.partitions.keys().copied();
+        let Ok(ends) = setup.probe.offsets(input, indexes, Offset::End, END_WAIT) else {
+            return;
+        };
+        counts.lag = 0;
+        for (index, partition) in &mut self.partitions {
+            let Some(end) = ends.get(index) else { continue };
+            let lag = u64::try_from(end - partition.progress.next).unwrap_or(0);
+            counts.lag += lag;
+            // Otherwise a higher watermark would only make records late.
+            let is_awaited = (partition.outbox.is_some() || setup.config.rule.has_windows())
+                && partition.input.watermark() < partition.progress.horizon;
+            if lag == 0 && !paused && is_awaited {
+                let input = &mut partition.input;
+                input.idle(now);
+                input.resume(
+                    input.watermark().min(partition.progress.horizon),
+                    input.lag(),
+                );
+            }
+        }
+    }
+
+    /// Deletes the repartition records whose processing is committed.
+    fn purge(&mut self, setup: &Setup) {
+        let Some(topic) = &setup.topics.repartition else {
+            return;
+        };
+        if !self.may_purge || Instant::now() < self.next_purge {
+            return;
+        }
+        (self.may_purge, self.next_purge) = (false, Instant::now() + PURGE_EVERY);
+        let mut offsets = TopicPartitionList::new();
+        for partition in self.partitions.values() {
+            if let Some(next) = partition.progress.repartition_next {
+                let _ = offsets.add_partition_offset(
+                    &topic.name,
+                    partition.index,
+                    Offset::Offset(next),
+                );
+            }
+        }
+        if offsets.count() == 0 {
+            return;
+        }
+        setup
+            .purger
+            .delete(&setup.context.runtime, &topic.name, &offsets);
+    }
+}
+
+fn seconds(millis: Option<i64>) -> u64 {
+    millis.map_or(0, |millis| u64::try_from(millis / 1000).unwrap_or(0))
+}

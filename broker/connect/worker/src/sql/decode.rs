@@ -1,0 +1,137 @@
+//! Turns input records into rows.
+
+use std::sync::Arc;
+
+use ottla_connect::config::Props;
+use ottla_connect::config::classes::simple_name;
+use ottla_connect::data::Value;
+use ottla_connect::error::ConnectError;
+use ottla_connect::errors::{Failure, Pipeline, Stage};
+use ottla_sql::plan::Plan;
+use ottla_sql::value::{DataError, Datum, Decoder, MissingColumn, Row};
+use rdkafka::Message;
+use rdkafka::message::BorrowedMessage;
+
+use crate::clients::native;
+
+const CLASS: &str = "io.ottla.connect.SqlConnector";
+
+/// The converters of a connector that names none. The worker's do not apply.
+pub fn default_converters() -> Props {
+    let keys = [
+        ("key.converter", "StringConverter"),
+        ("value.converter", "JsonConverter"),
+        ("value.converter.schemas.enable", "false"),
+    ];
+    keys.map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .into()
+}
+
+/// Whether the converters and transforms would only parse the value as JSON.
+pub fn is_plain_json(props: &Props) -> bool {
+    let value = |key: &str| props.get(key).map(|value| value.trim());
+    let class = |key| value(key).map(|class| simple_name(class).trim_end_matches("Converter"));
+    let is_plain = match class("value.converter") {
+        None | Some("String" | "ByteArray") => true,
+        Some("Json") => {
+            let envelope = value("value.converter.schemas.enable");
+            envelope.is_some_and(|enabled| enabled.eq_ignore_ascii_case("false"))
+                && value("value.converter.schema.content").is_none()
+        }
+        Some(_) => false,
+    };
+    let key_is_text = matches!(class("key.converter"), None | Some("String" | "ByteArray"));
+    is_plain && (key_is_text || value("sql.key.field").is_none())
+}
+
+/// Why a record is bad, before the record is attached.
+pub struct Rejection {
+    pub stage: Stage,
+    pub class: String,
+    pub error: ConnectError,
+}
+
+impl From<DataError> for Rejection {
+    fn from(error: DataError) -> Rejection {
+        Rejection {
+            stage: Stage::TaskPut,
+            class: CLASS.to_owned(),
+            error: ConnectError::data(error.to_string()),
+        }
+    }
+}
+
+pub struct RecordDecoder {
+    decoder: Decoder,
+    /// `None` for plain JSON without transforms, which is decoded in place.
+    pipeline: Option<Pipeline>,
+    /// The last record's key, if the pipeline has converted it.
+    converted_key: Option<Value>,
+    scratch: Vec<u8>,
+}
+
+impl RecordDecoder {
+    pub fn new(plan: &Plan, props: &Props, pipeline: Pipeline) -> RecordDecoder {
+        let is_direct = is_plain_json(props) && pipeline.transforms.is_empty();
+        RecordDecoder {
+            decoder: Decoder::new(&plan.input.columns, plan.input.keep_all),
+            pipeline: (!is_direct).then_some(pipeline),
+            converted_key: None,
+            scratch: Vec::new(),
+        }
+    }
+
+    /// `None` for a tombstone, and for a record that a transform drops.
+    pub fn decode(&mut self, message: &BorrowedMessage<'_>) -> Result<Option<Row>, Rejection> {
+        let Some(pipeline) = &mut self.pipeline else {
+            return Ok(message
+                .payload()
+                .map(|json| self.decoder.json(json))
+                .transpose()?);
+        };
+        let raw = Arc::new(native::record(message, message.topic().into()));
+        let record = pipeline.process(raw).map_err(|failure| {
+            let Failure {
+                stage,
+                class,
+                error,
+                ..
+            } = *failure;
+            Rejection {
+                stage,
+                class,
+                error,
+            }
+        })?;
+        let Some(record) = record else {
+            return Ok(None);
+        };
+        self.converted_key = Some(record.key.value);
+        Ok(Some(match &record.value.value {
+            Value::Null => return Ok(None),
+            Value::String(json) => self.decoder.json(json.as_bytes())?,
+            Value::Bytes(json) => self.decoder.json(json)?,
+            value => self.decoder.connect(value)?,
+        }))
+    }
+
+    /// Whether the key of the record that was decoded last is the value whose canonical bytes are `expected`.
+    pub fn key_equals(&mut self, key: &[u8], expected: &[u8]) -> bool {
+        let scratch = &mut self.scratch;
+        let mut equals = |datum: Datum| {
+            scratch.clear();
+            datum.write_key(scratch);
+            scratch == expected
+        };
+        let as_text = std::str::from_utf8(key).is_ok_and(|text| {
+            equals(Datum::text(text)) || Datum::from_json(text).is_ok_and(&mut equals)
+        });
+        as_text
+            || (self.converted_key.as_ref())
+                .is_some_and(|key| Datum::from_connect(key).is_ok_and(equals))
+    }
+
+    pub fn missing_columns(&self) -> Vec<MissingColumn> {
+        self.decoder.missing()
+    }
+}

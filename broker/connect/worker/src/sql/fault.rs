@@ -1,0 +1,80 @@
+//! Why a session ends.
+
+use std::fmt::Display;
+
+use ottla_connect::error::{ConnectError, ErrorKind};
+use ottla_connect::sink::SinkError;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+
+use crate::clients::brokers::BrokerError;
+
+#[derive(Debug)]
+pub enum Fault {
+    /// The task opens a new session after a backoff.
+    Retry(String),
+    /// The task fails.
+    Fail(ConnectError),
+}
+
+impl Fault {
+    /// A failure after which the worker restarts the task.
+    pub fn fail(message: impl Into<String>) -> Fault {
+        Fault::Fail(ConnectError::new(ErrorKind::Connect, message))
+    }
+
+    /// A failure that needs an operator.
+    pub fn permanent(message: impl Into<String>) -> Fault {
+        let (SinkError::Fatal(error) | SinkError::Retriable(error)) = SinkError::permanent(message);
+        Fault::Fail(error)
+    }
+
+    /// `what` completes "failed to".
+    pub fn kafka(what: impl Display, error: &KafkaError) -> Fault {
+        let message = format!("failed to {what}: {error}");
+        match is_lasting(error) {
+            true => Fault::fail(message),
+            false => Fault::Retry(message),
+        }
+    }
+
+    /// `what` completes "failed to".
+    pub fn broker(what: impl Display, error: &BrokerError) -> Fault {
+        let message = format!("failed to {what}: {error}");
+        match error.is_denied() {
+            true => Fault::fail(message),
+            false => Fault::Retry(message),
+        }
+    }
+}
+
+/// Whether an immediate retry would meet the same error.
+pub fn is_lasting(error: &KafkaError) -> bool {
+    use RDKafkaErrorCode as Code;
+    matches!(
+        error,
+        KafkaError::ClientConfig(..) | KafkaError::ClientCreation(_)
+    ) || matches!(
+        error.rdkafka_error_code(),
+        Some(
+            Code::AutoOffsetReset
+                | Code::BadCompression
+                | Code::BadMessage
+                | Code::ClusterAuthorizationFailed
+                | Code::GroupAuthorizationFailed
+                | Code::InconsistentGroupProtocol
+                | Code::InvalidConfig
+                | Code::InvalidGroupId
+                | Code::InvalidRecord
+                | Code::InvalidReplicationFactor
+                | Code::InvalidSessionTimeout
+                | Code::InvalidTopic
+                | Code::InvalidTransactionTimeout
+                | Code::MessageSizeTooLarge
+                | Code::NotImplemented
+                | Code::PolicyViolation
+                | Code::TopicAuthorizationFailed
+                | Code::TransactionalIdAuthorizationFailed
+                | Code::UnsupportedFeature
+        )
+    )
+}

@@ -1,0 +1,146 @@
+//! The task's membership of the consumer group.
+//!
+//! The member fetches nothing. It rejoins the group only when it is polled, and the task polls it only between
+//! transactions, so a rebalance never aborts a transaction of a healthy task.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use rdkafka::client::ClientContext;
+use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext, ConsumerGroupMetadata};
+use rdkafka::error::KafkaError;
+use rdkafka::types::RDKafkaRespErr;
+use rdkafka::{Offset, TopicPartitionList};
+
+use super::checkpoint::Mark;
+use super::consumers::{ASK_WAIT, ends_consumer};
+use super::fault::Fault;
+use crate::clients::client::{Client, KafkaConfig, Reporter};
+
+pub struct Assignment {
+    /// Sorted, and not empty.
+    pub partitions: Vec<i32>,
+    /// The generation of this assignment. The brokers refuse commits with it once the partitions may have moved.
+    pub generation: ConsumerGroupMetadata,
+}
+
+pub enum Change {
+    Assigned(Assignment),
+    /// The task has no partitions.
+    Revoked,
+}
+
+pub struct Context {
+    reporter: Reporter,
+    change: Mutex<Option<Change>>,
+}
+
+impl Context {
+    fn change(&self) -> MutexGuard<'_, Option<Change>> {
+        self.change.lock().expect("no panic while it is held")
+    }
+}
+
+impl ClientContext for Context {
+    fn error(&self, error: KafkaError, reason: &str) {
+        self.reporter.error(error, reason);
+    }
+}
+
+impl ConsumerContext for Context {
+    fn rebalance(
+        &self,
+        consumer: &BaseConsumer<Self>,
+        event: RDKafkaRespErr,
+        list: &mut TopicPartitionList,
+    ) {
+        let mut change = Change::Revoked;
+        let answered = if event == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
+            let mut partitions: Vec<_> = list.elements().iter().map(|e| e.partition()).collect();
+            partitions.sort_unstable();
+            if let Some(generation) = consumer.group_metadata()
+                && !partitions.is_empty()
+                && !consumer.assignment_lost()
+            {
+                change = Change::Assigned(Assignment {
+                    partitions,
+                    generation,
+                });
+            }
+            consumer.assign(&TopicPartitionList::new())
+        } else {
+            consumer.unassign()
+        };
+        if let Err(error) = answered {
+            tracing::warn!("failed to complete a rebalance: {error}");
+        }
+        *self.change() = Some(change);
+    }
+}
+
+pub struct Member {
+    pub consumer: Client<BaseConsumer<Context>>,
+}
+
+impl Member {
+    pub fn new(base: &KafkaConfig) -> Result<Member, Fault> {
+        let mut config = base.clone();
+        // An eager assignor keeps the generation constant for as long as an assignment lasts.
+        config.set("partition.assignment.strategy", "range");
+        let consumer = config.create(Context {
+            reporter: config.reporter(),
+            change: Mutex::default(),
+        });
+        let consumer = consumer.map_err(|error| Fault::kafka("create a consumer", &error))?;
+        Ok(Member { consumer })
+    }
+
+    pub fn join(&self, topic: &str) -> Result<(), Fault> {
+        let subscribed = self.consumer.subscribe(&[topic]);
+        subscribed.map_err(|error| Fault::kafka("join the group", &error))
+    }
+
+    pub fn poll(&self, wait: Duration) -> Result<Option<Change>, Fault> {
+        if let Some(Err(error)) = self.consumer.poll(wait)
+            && ends_consumer(&error)
+        {
+            return Err(Fault::kafka("join the group", &error));
+        }
+        Ok(self.consumer.context().change().take())
+    }
+}
+
+/// A committed input offset.
+#[derive(Clone, Copy, Debug)]
+pub struct Committed {
+    pub offset: i64,
+    /// `None` if an operator has set the offset.
+    pub mark: Option<Mark>,
+}
+
+/// The offsets of those partitions that have one. A `read_committed` consumer waits for pending transactions.
+pub fn committed<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    topic: &str,
+    partitions: impl Iterator<Item = i32>,
+) -> Result<BTreeMap<i32, Committed>, Fault> {
+    let failed = |error: KafkaError| Fault::kafka("fetch the committed offsets", &error);
+    let mut list = TopicPartitionList::new();
+    for partition in partitions {
+        list.add_partition(topic, partition);
+    }
+    let mut all = BTreeMap::new();
+    for element in consumer
+        .committed_offsets(list, ASK_WAIT)
+        .map_err(failed)?
+        .elements()
+    {
+        element.error().map_err(failed)?;
+        if let Offset::Offset(offset) = element.offset() {
+            let mark = Mark::decode(element.metadata());
+            all.insert(element.partition(), Committed { offset, mark });
+        }
+    }
+    Ok(all)
+}

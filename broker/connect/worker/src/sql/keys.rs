@@ -1,0 +1,288 @@
+//! The keys of the SQL connector, and the rule that they describe.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ottla_connect::config::validate::Validation;
+use ottla_connect::config::{self, Check, Definition, Kind, Problem, Props};
+use ottla_sql::engine::{Rule, Settings};
+use ottla_sql::plan::{self, Catalog, Plan, Table};
+
+use crate::sinks::context::{NULL, REQUIRED, key, text};
+
+/// Ten years. Sums of such durations and times cannot overflow.
+const DURATION: Check = Check::Between(0, 315_360_000_000);
+const TABLE_PREFIX: &str = "sql.table.";
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
+pub const KEYS: &[Definition] = &[
+    key("sql", Kind::String, REQUIRED, "The statement: INSERT INTO topic SELECT ... FROM input.").check(Check::NonEmpty),
+    key("sql.columns", Kind::String, NULL, "The input's columns, such as: card STRING, amount DECIMAL(12, 2). If not set, values are converted where they are used."),
+    key("sql.time.field", Kind::String, NULL, "The field that holds the event time. If not set, the column that the statement orders or windows by, or else the Kafka timestamp."),
+    key("sql.time.unit", Kind::String, text("milliseconds"), "The unit of an event time that is a number.").one_of(&["milliseconds", "seconds"]),
+    key("sql.lateness.ms", Kind::Long, text("5000"), "How far a record may be behind the latest event time of its partition before it is late.").check(DURATION),
+    key("sql.future.max.ms", Kind::Long, text("3600000"), "A record whose event time is further ahead of the worker's clock is a bad record.").check(DURATION),
+    key("sql.idle.timeout.ms", Kind::Long, text("10000"), "After this time without records, a partition's watermark advances with the clock. 0 disables that.").check(DURATION),
+    key("sql.late.topic", Kind::String, NULL, "The topic for late records. If not set, they are only counted."),
+    key("sql.key.field", Kind::String, NULL, "Declares that the record key equals this column, which the statement partitions or groups by. The input is then not repartitioned."),
+    key("sql.state.ttl.ms", Kind::Long, text("86400000"), "How long events are kept for LAG and for ROWS frames.").check(DURATION),
+    key("sql.state.max.bytes", Kind::Long, text("1073741824"), "The memory that one task may use for state and lookup tables. The task fails above it.").check(Check::AtLeast(1)),
+    key("sql.commit.interval.ms", Kind::Long, text("100"), "The time between commits. Output is visible after its commit.").check(Check::Between(1, 10_000)),
+    key("sql.replication.factor", Kind::Short, text("-1"), "The replication factor of the topics that the connector creates; -1 is the brokers' default.").check(Check::By(replication_factor)),
+];
+
+/// The keys after `sql.table.NAME.`
+const TABLE_KEYS: &[Definition] = &[
+    key(
+        "topic",
+        Kind::String,
+        NULL,
+        "The table's topic. If not set, the table's name.",
+    ),
+    key(
+        "columns",
+        Kind::String,
+        NULL,
+        "The columns of a lookup table.",
+    ),
+];
+
+fn replication_factor(text: &str) -> Result<(), String> {
+    match text.parse::<i16>() {
+        Ok(factor) if factor < 1 && factor != -1 => Err("Value must be -1, or at least 1".into()),
+        _ => Ok(()),
+    }
+}
+
+fn problem(key: &str, message: impl std::fmt::Display) -> Problem {
+    Problem {
+        key: key.to_owned(),
+        message: format!("{key}: {message}"),
+    }
+}
+
+/// A value that is not blank. It is not trimmed, so that the positions in SQL errors are right.
+fn given<'a>(props: &'a Props, key: &str) -> Option<&'a str> {
+    let value = props.get(key).filter(|value| !value.trim().is_empty());
+    value.map(String::as_str)
+}
+
+fn trimmed(props: &Props, key: &str) -> Option<String> {
+    given(props, key).map(|value| value.trim().to_owned())
+}
+
+fn values(props: &Props) -> Result<config::Settings, Problem> {
+    config::Settings::parse(KEYS, props).map_err(|mut problems| problems.remove(0))
+}
+
+/// The table name and the last part of each `sql.table.NAME.KEY`, with the whole key.
+fn table_keys(props: &Props) -> impl Iterator<Item = (&str, &str, &str)> {
+    props.keys().filter_map(|key| {
+        let (name, last) = key.strip_prefix(TABLE_PREFIX)?.rsplit_once('.')?;
+        Some((name, last, key.as_str()))
+    })
+}
+
+/// Makes the `sql.table.*` keys known to a validation.
+pub fn validate_tables(validation: &mut Validation<'_>, props: &Props) {
+    let names: BTreeSet<_> = table_keys(props).map(|(name, ..)| name).collect();
+    for name in names {
+        validation.given(&format!("{TABLE_PREFIX}{name}."), TABLE_KEYS);
+    }
+}
+
+fn topic_of(props: &Props, table: &str) -> String {
+    trimmed(props, &format!("{TABLE_PREFIX}{table}.topic")).unwrap_or_else(|| table.to_owned())
+}
+
+/// The declared columns and the time field.
+pub fn catalog(props: &Props) -> Result<Catalog, Problem> {
+    let table = |key: &str| {
+        let columns = given(props, key).map(plan::parse_columns).transpose();
+        let columns = columns.map_err(|error| problem(key, error))?;
+        Ok(Table { columns })
+    };
+    let declared = table_keys(props).filter(|(_, last, _)| *last == "columns");
+    let lookups = declared.map(|(name, _, key)| Ok((name.to_owned(), table(key)?)));
+    Ok(Catalog {
+        input: table("sql.columns")?,
+        time_field: trimmed(props, "sql.time.field"),
+        lookups: lookups.collect::<Result<_, Problem>>()?,
+    })
+}
+
+/// The engine's settings.
+pub fn settings(props: &Props) -> Result<Settings, Problem> {
+    let values = values(props)?;
+    Ok(Settings {
+        name: trimmed(props, "name").unwrap_or_default(),
+        topic: trimmed(props, "topics").unwrap_or_default(),
+        lateness_ms: values.long("sql.lateness.ms"),
+        ttl_ms: values.long("sql.state.ttl.ms"),
+        max_future_ms: values.long("sql.future.max.ms"),
+        idle_timeout_ms: Some(values.long("sql.idle.timeout.ms")).filter(|ms| *ms > 0),
+        epoch_seconds: values.required_text("sql.time.unit") == "seconds",
+    })
+}
+
+/// A lookup table and its topic.
+#[derive(Clone, Debug)]
+pub struct Lookup {
+    pub name: String,
+    pub topic: String,
+}
+
+/// What the connector and the backtest both take from the keys.
+pub struct Statement {
+    pub plan: Plan,
+    pub settings: Settings,
+    /// In the order of the plan's lookup tables.
+    pub tables: Vec<Lookup>,
+}
+
+impl Statement {
+    pub fn of(props: &Props) -> Result<Statement, Problem> {
+        let settings = settings(props)?;
+        let plan = plan::compile(given(props, "sql").unwrap_or_default(), &catalog(props)?);
+        let plan = plan.map_err(|error| problem("sql", error))?;
+        let tables = plan.lookups.iter().map(|table| Lookup {
+            name: table.source.name.clone(),
+            topic: topic_of(props, &table.source.name),
+        });
+        Ok(Statement {
+            tables: tables.collect(),
+            plan,
+            settings,
+        })
+    }
+}
+
+/// A connector's checked configuration.
+#[derive(Clone)]
+pub struct Config {
+    pub rule: Rule,
+    pub input: String,
+    pub output: String,
+    pub tables: Vec<Lookup>,
+    pub late_topic: Option<String>,
+    pub key_field: Option<String>,
+    pub state_max_bytes: usize,
+    pub commit_interval: Duration,
+    pub replication_factor: i32,
+}
+
+impl Config {
+    pub fn of(props: &Props) -> Result<Config, Problem> {
+        let statement = Statement::of(props)?;
+        let input = statement.settings.topic.clone();
+        if given(props, "topics.regex").is_some() {
+            return Err(problem(
+                "topics.regex",
+                "a statement has one input: name it in topics",
+            ));
+        }
+        if input.contains(',') {
+            return Err(problem(
+                "topics",
+                "a statement has one input: name one topic",
+            ));
+        }
+        let Some(target) = &statement.plan.target else {
+            let message = "the statement has no output topic. Hint: begin it with INSERT INTO and the topic's name";
+            return Err(problem("sql", message));
+        };
+        check_table_keys(props, &statement)?;
+        let key_field = trimmed(props, "sql.key.field");
+        check_key_field(key_field.as_deref(), &statement.plan)?;
+        let values = values(props)?;
+        let config = Config {
+            input,
+            output: topic_of(props, target),
+            late_topic: trimmed(props, "sql.late.topic"),
+            key_field: key_field.filter(|_| statement.plan.stage.is_some()),
+            state_max_bytes: values.long("sql.state.max.bytes") as usize,
+            commit_interval: Duration::from_millis(values.long("sql.commit.interval.ms") as u64),
+            replication_factor: values.long("sql.replication.factor") as i32,
+            tables: statement.tables,
+            rule: Rule::new(statement.plan, statement.settings),
+        };
+        config.check_topics(props)?;
+        Ok(config)
+    }
+
+    /// The input topic and the lookup topics.
+    pub fn sources(&self) -> impl Iterator<Item = &str> {
+        let lookups = self.tables.iter().map(|table| table.topic.as_str());
+        [self.input.as_str()].into_iter().chain(lookups)
+    }
+
+    fn check_topics(&self, props: &Props) -> Result<(), Problem> {
+        let dead_letters = trimmed(props, DEAD_LETTER_TOPIC);
+        let written = [
+            ("sql", Some(&self.output)),
+            ("sql.late.topic", self.late_topic.as_ref()),
+            (DEAD_LETTER_TOPIC, dead_letters.as_ref()),
+        ];
+        let written = written.map(|(key, topic)| topic.map(|topic| (key, topic)));
+        let lookups = self.tables.iter().map(|table| ("sql", &table.topic));
+        for (key, topic) in written.into_iter().flatten().chain(lookups) {
+            if !is_topic_name(topic) {
+                let message = "is not a topic name, which has up to 249 ASCII letters, digits, '.', '_' and '-'";
+                return Err(problem(key, format!("{topic:?} {message}")));
+            }
+        }
+        match written
+            .into_iter()
+            .flatten()
+            .find(|(_, topic)| **topic == self.input)
+        {
+            Some((key, topic)) => Err(problem(
+                key,
+                format!("the connector cannot write to {topic}, because that is its input"),
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+pub(super) fn is_topic_character(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "._-".contains(character)
+}
+
+fn is_topic_name(name: &str) -> bool {
+    (1..=249).contains(&name.len()) && name.chars().all(is_topic_character)
+}
+
+/// Refuses keys for a table that the statement lacks: a misspelt name would select the wrong topic.
+fn check_table_keys(props: &Props, statement: &Statement) -> Result<(), Problem> {
+    for (name, _, key) in table_keys(props) {
+        let is_lookup = statement.tables.iter().any(|table| table.name == name);
+        if is_lookup || statement.plan.target.as_deref() == Some(name) {
+            continue;
+        }
+        return Err(match name == statement.plan.input.name {
+            true => problem(
+                key,
+                "the FROM table is configured by topics and sql.columns",
+            ),
+            false => problem(key, format!("the statement has no table {name:?}")),
+        });
+    }
+    Ok(())
+}
+
+fn check_key_field(declared: Option<&str>, plan: &Plan) -> Result<(), Problem> {
+    let Some(declared) = declared.filter(|_| plan.stage.is_some()) else {
+        return Ok(());
+    };
+    let actual = match plan.key_field.as_deref() {
+        Some(field) if field == declared => return Ok(()),
+        Some(field) => format!("{field:?}"),
+        None => "not a single input column".to_owned(),
+    };
+    let message = format!(
+        "the statement's key is {actual}, so it cannot use records that are keyed by {declared:?}. \
+         Remove sql.key.field to repartition the input"
+    );
+    Err(problem("sql.key.field", message))
+}

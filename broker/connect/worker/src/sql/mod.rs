@@ -1,0 +1,161 @@
+//! The SQL connector: runs `ottla_sql`'s engine between topics, exactly once. `docs/sql.md` is its manual.
+//!
+//! The unit of work is an index: that partition of the input, repartition and changelog topics. The consumer group
+//! distributes the indexes. Everything that a task writes for them commits in one transaction with the input offsets.
+//! After any transient error the task discards its [`Session`], with all uncommitted state, and opens a new one.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | [`keys`] | the configuration |
+//! | `fault`, `topics`, `consumers`, `group`, `writer` | errors and Kafka clients |
+//! | `checkpoint`, `repartition` | stored formats |
+//! | `decode`, `partitioners`, `tables` | records to rows, the check of `sql.key.field`, lookup tables |
+//! | `partition`, `process` | the state of one index, and what a record does to it |
+//! | `restore`, `reconcile` | reading the changelog; deciding to keep, rebuild or clear the state |
+//! | `active`, `session` | the loop |
+
+mod active;
+mod checkpoint;
+mod consumers;
+mod decode;
+mod fault;
+mod group;
+pub mod keys;
+mod partition;
+mod partitioners;
+mod process;
+mod reconcile;
+mod repartition;
+mod restore;
+mod session;
+mod tables;
+mod topics;
+mod writer;
+
+use std::time::{Duration, Instant};
+
+use ottla_client::Backoff;
+use ottla_connect::config::Props;
+use ottla_connect::error::{ConnectError, ErrorKind};
+use ottla_connect::errors::Pipeline;
+
+use self::decode::RecordDecoder;
+pub use self::decode::{default_converters, is_plain_json};
+use self::fault::Fault;
+use self::keys::Config;
+use self::session::Session;
+use crate::base::job::{Counts, Job, ROUND};
+use crate::sinks::context::JobContext;
+
+/// A task fails when it has been unable to work for this long. The worker then restarts it.
+const BLOCKED_MAX: Duration = Duration::from_secs(120);
+/// A session that has processed input for this long resets the backoff.
+const HEALTHY_AFTER: Duration = Duration::from_secs(5);
+
+/// The topics that a connector's configuration names.
+pub fn topics(props: &Props) -> Vec<String> {
+    let Ok(config) = Config::of(props) else {
+        return Vec::new();
+    };
+    let mut topics: Vec<_> = config.sources().map(str::to_owned).collect();
+    topics.push(config.output);
+    topics.extend(config.late_topic);
+    topics.sort();
+    topics.dedup();
+    topics
+}
+
+pub fn start(context: JobContext, pipeline: Pipeline) -> Result<Box<dyn Job>, ConnectError> {
+    let config = Config::of(&context.props).map_err(|p| ConnectError::config(p.message))?;
+    Ok(Box::new(SqlJob {
+        decoder: RecordDecoder::new(config.rule.plan(), &context.props, pipeline),
+        context,
+        config,
+        session: None,
+        input_id: None,
+        backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(2)),
+        retry_at: Instant::now(),
+        blocked: None,
+    }))
+}
+
+struct SqlJob {
+    context: JobContext,
+    config: Config,
+    decoder: RecordDecoder,
+    session: Option<Session>,
+    /// The id of the input topic in the first session.
+    input_id: Option<String>,
+    backoff: Backoff,
+    retry_at: Instant,
+    /// Since when sessions have failed, and the last cause that was logged.
+    blocked: Option<(Instant, String)>,
+}
+
+impl SqlJob {
+    fn work(&mut self, paused: bool, counts: &mut Counts) -> Result<(), Fault> {
+        let Some(session) = &mut self.session else {
+            match self.retry_at.checked_duration_since(Instant::now()) {
+                Some(wait) => std::thread::sleep(wait.min(ROUND)),
+                None => {
+                    let session = Session::open(&self.context, &self.config, &mut self.input_id);
+                    self.session = Some(session?);
+                }
+            }
+            return Ok(());
+        };
+        session.round(&mut self.decoder, paused, counts)?;
+        if self.blocked.is_some() && session.has_worked_for(HEALTHY_AFTER) {
+            self.blocked = None;
+            self.backoff.reset();
+        }
+        Ok(())
+    }
+
+    fn retry_later(&mut self, cause: String, counts: &mut Counts) -> Result<(), ConnectError> {
+        if self.session.take().is_some() {
+            counts.sql.get_or_insert_default().recoveries += 1;
+        }
+        counts.partitions = 0;
+        let (since, logged) = self
+            .blocked
+            .get_or_insert_with(|| (Instant::now(), String::new()));
+        if since.elapsed() > BLOCKED_MAX {
+            return Err(ConnectError::new(ErrorKind::Connect, cause));
+        }
+        if *logged != cause {
+            let (name, index) = (&self.context.connector, self.context.index);
+            tracing::warn!("task {name}-{index}: {cause}; retrying from the last commit");
+            *logged = cause;
+        }
+        self.retry_at = Instant::now() + self.backoff.next_delay();
+        Ok(())
+    }
+}
+
+impl Job for SqlJob {
+    fn round(&mut self, paused: bool, counts: &mut Counts) -> Result<(), ConnectError> {
+        counts.sql.get_or_insert_default().state_max_bytes = self.config.state_max_bytes as u64;
+        match self.work(paused, counts) {
+            Ok(()) => Ok(()),
+            Err(Fault::Retry(cause)) => self.retry_later(cause, counts),
+            Err(Fault::Fail(error)) => Err(error),
+        }
+    }
+
+    fn stop(&mut self, counts: &mut Counts) -> Result<(), ConnectError> {
+        match self
+            .session
+            .take()
+            .map(|mut session| session.commit(counts))
+        {
+            Some(Err(Fault::Fail(error))) => Err(error),
+            Some(Err(Fault::Retry(cause))) => {
+                let (name, index) = (&self.context.connector, self.context.index);
+                tracing::warn!("task {name}-{index} stops without its last commit: {cause}");
+                Ok(())
+            }
+            Some(Ok(())) | None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! One index of a job: its input position, its state, and what it has not committed.
+
+use ottla_sql::engine::{Input, Rule, State};
+use rdkafka::{Offset, TopicPartitionList};
+
+use super::checkpoint::{CHECKPOINT_KEY, Checkpoint, Mark, STATE_PREFIX};
+use super::fault::Fault;
+use super::repartition::{Header, Outbox};
+use super::topics::Topics;
+use super::writer::{Record, Writer};
+
+pub struct Partition {
+    pub index: i32,
+    /// Its watermark, lag and floor are brought up to date by [`Partition::sync`].
+    pub progress: Checkpoint,
+    pub input: Input,
+    pub state: State,
+    /// Only a job that repartitions has one.
+    pub outbox: Option<Outbox>,
+    /// Whether the next commit must include this partition.
+    pub is_dirty: bool,
+}
+
+impl Partition {
+    /// `is_new` says that `progress` differs from what is committed.
+    pub fn new(
+        rule: &Rule,
+        topics: &Topics,
+        index: i32,
+        progress: Checkpoint,
+        state: State,
+        is_new: bool,
+    ) -> Partition {
+        let mut input = Input::new(rule);
+        input.resume(progress.watermark, progress.lag);
+        let outbox = |_| Outbox::new(rule.plan(), topics.input.partitions, is_new);
+        Partition {
+            index,
+            progress,
+            input,
+            state,
+            outbox: topics.repartition.as_ref().map(outbox),
+            is_dirty: is_new,
+        }
+    }
+
+    /// Records that all input below this offset is handled.
+    #[inline]
+    pub fn move_to(&mut self, next: i64) {
+        if next <= self.progress.next {
+            return;
+        }
+        let was_replaying = self.progress.is_replaying();
+        self.progress.next = next;
+        self.is_dirty = true;
+        if was_replaying && !self.progress.is_replaying() {
+            let watermark = self.input.watermark().max(self.progress.replay_watermark);
+            self.input.resume(watermark, self.input.lag());
+        }
+    }
+
+    pub fn needs_commit(&self) -> bool {
+        let must_broadcast =
+            |outbox: &Outbox| outbox.must_broadcast(self.input.watermark(), self.progress.horizon);
+        self.is_dirty || self.outbox.as_ref().is_some_and(must_broadcast)
+    }
+
+    pub fn sync(&mut self) {
+        self.progress.watermark = self.input.watermark();
+        self.progress.lag = self.input.lag();
+        self.progress.floor = self.progress.floor.max(self.state.watermark());
+    }
+
+    pub fn send_events(&mut self, writer: &mut Writer, topics: &Topics) -> Result<(), Fault> {
+        let (Some(outbox), Some(topic)) = (&mut self.outbox, &topics.repartition) else {
+            return Ok(());
+        };
+        let header = Header {
+            epoch: self.progress.epoch,
+            upstream: self.index,
+            watermark: self.input.watermark(),
+            horizon: self.progress.horizon,
+            replay_until: self.progress.replay_until,
+            first: -1,
+            last: -1,
+        };
+        outbox.send(writer, &topic.name, header)
+    }
+
+    /// Writes everything that is uncommitted to the transaction, and adds the input offset to `offsets`.
+    pub fn save(
+        &mut self,
+        writer: &mut Writer,
+        topics: &Topics,
+        offsets: &mut TopicPartitionList,
+    ) -> Result<(), Fault> {
+        self.send_events(writer, topics)?;
+        self.sync();
+        self.progress.stamp = rand::random();
+        let mut mark = Mark {
+            partitions: 0,
+            stamp: self.progress.stamp,
+            floor: self.progress.floor.max(self.progress.newest),
+        };
+        if let Some(changelog) = &topics.changelog {
+            (mark.partitions, mark.floor) = (topics.input.partitions, self.progress.floor);
+            self.save_state(writer, &changelog.name)?;
+        }
+        let mut element = offsets.add_partition(&topics.input.name, self.index);
+        element.set_metadata(mark.encode());
+        let set = element.set_offset(Offset::Offset(self.progress.committed()));
+        set.map_err(|error| Fault::kafka("commit offsets", &error))?;
+        self.is_dirty = false;
+        Ok(())
+    }
+
+    fn save_state(&mut self, writer: &mut Writer, changelog: &str) -> Result<(), Fault> {
+        for mut change in self.state.take_changes() {
+            change.key.insert(0, STATE_PREFIX);
+            let mut record = Record::to(changelog).partition(self.index).key(&change.key);
+            record.payload = change.value.as_deref();
+            writer.send(record)?;
+        }
+        let json = serde_json::to_vec(&self.progress).expect("a checkpoint is valid JSON");
+        let record = Record::to(changelog).partition(self.index);
+        writer.send(record.key(CHECKPOINT_KEY).payload(&json))
+    }
+}

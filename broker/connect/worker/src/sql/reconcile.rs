@@ -1,0 +1,291 @@
+//! Decides whether a partition's stored state fits the statement and the committed offset.
+//!
+//! | finding | action |
+//! | --- | --- |
+//! | no offset, or one that was set back | clear the state |
+//! | another statement's state, too little history, or no state for a task's offset | rebuild it by replay |
+//! | otherwise, including an offset that was set forward | keep it |
+
+use std::collections::BTreeMap;
+
+use ottla_connect::time::iso_timestamp;
+use ottla_sql::plan::Step;
+use rdkafka::Offset;
+use sha2::{Digest, Sha256};
+
+use super::checkpoint::{Checkpoint, Epoch};
+use super::consumers::ASK_WAIT;
+use super::fault::Fault;
+use super::group::{self, Committed};
+use super::partition::Partition;
+use super::partitioners::Partitioners;
+use super::restore::Stored;
+use super::session::Setup;
+
+/// A hash of everything that determines what the state and the repartition records hold.
+fn layout(setup: &Setup) -> u64 {
+    let (rule, topics) = (&setup.config.rule, &setup.topics);
+    let plan = rule.plan();
+    let lookups = plan.before.iter().filter_map(|step| match step {
+        Step::Lookup(lookup) => Some(topics.lookups[lookup.table].name.as_str()),
+        Step::Filter(_) => None,
+    });
+    let description = serde_json::json!([
+        plan.state_id,
+        rule.settings().epoch_seconds,
+        lookups.collect::<Vec<_>>(),
+        topics.input.partitions,
+        topics.changelog.as_ref().map(|topic| &topic.id),
+        topics
+            .repartition
+            .as_ref()
+            .map(|topic| [&topic.id, &plan.row_id]),
+    ]);
+    let digest = Sha256::digest(description.to_string());
+    digest[..8]
+        .iter()
+        .fold(0, |hash, byte| (hash << 8) | u64::from(*byte))
+}
+
+pub fn reconcile(
+    setup: &Setup,
+    stored: BTreeMap<i32, Stored>,
+    committed: &BTreeMap<i32, Committed>,
+) -> Result<BTreeMap<i32, Partition>, Fault> {
+    let input = &setup.topics.input;
+    let list = |at| {
+        setup
+            .probe
+            .offsets(&input.name, stored.keys().copied(), at, ASK_WAIT)
+    };
+    let (lows, highs) = (list(Offset::Beginning)?, list(Offset::End)?);
+    let mut partitions = BTreeMap::new();
+    for (index, stored) in stored {
+        let (Some(&low), Some(&high)) = (lows.get(&index), highs.get(&index)) else {
+            return Err(Fault::Retry(format!(
+                "{}-{index} has no leader",
+                input.name
+            )));
+        };
+        let log = Log {
+            setup,
+            index,
+            low,
+            high,
+        };
+        partitions.insert(
+            index,
+            log.reconcile(stored, committed.get(&index).copied())?,
+        );
+    }
+    Ok(partitions)
+}
+
+enum Action {
+    Keep,
+    Rebuild,
+    Clear,
+}
+
+/// An input partition and its offset range.
+struct Log<'a> {
+    setup: &'a Setup,
+    index: i32,
+    low: i64,
+    high: i64,
+}
+
+impl Log<'_> {
+    fn name(&self) -> String {
+        format!("{}-{}", self.setup.topics.input.name, self.index)
+    }
+
+    fn reconcile(&self, stored: Stored, committed: Option<Committed>) -> Result<Partition, Fault> {
+        let Stored {
+            mut state,
+            is_complete,
+            checkpoint,
+        } = stored;
+        let (rule, topics) = (&self.setup.config.rule, &self.setup.topics);
+        let input = &topics.input;
+        let before = checkpoint.clone();
+        let checkpoint = checkpoint.filter(|checkpoint| checkpoint.topic == input.name);
+        if checkpoint
+            .as_ref()
+            .is_some_and(|checkpoint| checkpoint.topic_id != input.id)
+        {
+            return Err(recreated(
+                &input.name,
+                topics.changelog.as_ref().map(|t| t.name.as_str()),
+            ));
+        }
+        if committed.is_none() && self.setup.requires_offset {
+            let name = self.name();
+            return Err(Fault::permanent(format!(
+                "{name} has no committed offset, and auto.offset.reset is none"
+            )));
+        }
+        let Committed { offset, mark } = committed.unwrap_or(Committed {
+            offset: self.low,
+            mark: None,
+        });
+        self.check_range(offset)?;
+
+        let layout = layout(self.setup);
+        let (mut progress, mut action) = match (checkpoint, mark) {
+            (Some(stored), Some(mark)) if stored.stamp == mark.stamp => (stored, Action::Keep),
+            (Some(mut stored), None) if committed.is_some() && offset >= stored.committed() => {
+                if stored.is_replaying() {
+                    (stored.next, stored.replay_until) = (stored.next.max(self.low), offset);
+                } else {
+                    stored.next = offset;
+                }
+                (stored, Action::Keep)
+            }
+            (_, Some(mark)) => {
+                let mut progress = Checkpoint::new(input, offset);
+                (progress.first, progress.floor) = (0, mark.floor);
+                (progress, Action::Rebuild)
+            }
+            (_, None) => (Checkpoint::new(input, offset), Action::Clear),
+        };
+        let fits =
+            is_complete && progress.epoch.layout == layout && progress.wanted_epoch.is_none();
+        if matches!(action, Action::Keep) && !fits {
+            action = Action::Rebuild;
+        }
+        let mut is_new = mark.is_none();
+        if rule.is_stateful() && !matches!(action, Action::Keep) {
+            if matches!(action, Action::Rebuild) {
+                // An operator who has set the offset accepts an incomplete history.
+                self.rewind(&mut progress, layout, mark.is_none())?;
+            }
+            let next = before
+                .as_ref()
+                .map_or(1, |c| c.wanted_epoch.unwrap_or(c.epoch.number + 1));
+            progress.epoch = Epoch {
+                number: next,
+                layout,
+            };
+            progress.wanted_epoch = None;
+            state.discard();
+            is_new = true;
+        }
+        self.check_range(progress.next)?;
+        progress.repartition_id = topics
+            .repartition
+            .as_ref()
+            .map(|t| t.id.clone())
+            .unwrap_or_default();
+        let same_topic = before.filter(|before| before.repartition_id == progress.repartition_id);
+        progress.repartition_next = same_topic.and_then(|before| before.repartition_next);
+        Ok(Partition::new(
+            rule, topics, self.index, progress, state, is_new,
+        ))
+    }
+
+    fn check_range(&self, offset: i64) -> Result<(), Fault> {
+        let cause = match offset {
+            _ if offset < self.low => "records were deleted before the connector read them",
+            _ if offset > self.high => "the topic was truncated or re-created",
+            _ => return Ok(()),
+        };
+        Err(Fault::permanent(format!(
+            "the connector needs offset {offset} of {}, which has offsets {} to {}: {cause}. Stop the connector, then \
+             set its offsets to continue, or reset them to start again",
+            self.name(),
+            self.low,
+            self.high
+        )))
+    }
+
+    /// The lowest watermark of any state that this input partition feeds.
+    fn lowest_floor(&self, own: i64) -> Result<i64, Fault> {
+        let topics = &self.setup.topics;
+        if topics.repartition.is_none() {
+            return Ok(own);
+        }
+        let all = group::committed(
+            self.setup.probe.consumer(),
+            &topics.input.name,
+            0..topics.input.partitions,
+        )?;
+        Ok(all
+            .values()
+            .filter_map(|c| c.mark)
+            .map(|mark| mark.floor)
+            .fold(own, i64::min))
+    }
+
+    /// Moves the position back to where the history that the statement reads begins.
+    fn rewind(
+        &self,
+        progress: &mut Checkpoint,
+        layout: u64,
+        accept_gap: bool,
+    ) -> Result<(), Fault> {
+        let (setup, until) = (self.setup, progress.committed());
+        // The lead was measured on the events of the old statement.
+        let is_measured = progress.lead != i64::MIN && progress.epoch.layout == layout;
+        let lead = if is_measured {
+            progress.lead
+        } else {
+            progress.lead.max(0)
+        };
+        let since = self
+            .lowest_floor(progress.floor)?
+            .saturating_sub(setup.config.rule.history_ms());
+        let since = since.saturating_sub(lead).max(0);
+        let at = Offset::Offset(since);
+        let found = setup.probe.offsets(
+            &setup.topics.input.name,
+            [self.index].into_iter(),
+            at,
+            ASK_WAIT,
+        )?;
+        let start = found
+            .get(&self.index)
+            .map_or(until, |offset| until.min(*offset));
+        let start = start.max(progress.first).max(self.low);
+
+        let is_all_older = progress.newest != i64::MIN && progress.newest < since;
+        let has_gap = start == self.low && self.low > progress.first && !is_all_older;
+        let (group, name) = (&setup.group, self.name());
+        if has_gap {
+            let gap = format!(
+                "rebuilding the state needs the records of {name} since {}, but those before offset {} are deleted",
+                iso_timestamp(since),
+                self.low
+            );
+            if !accept_gap {
+                return Err(Fault::permanent(format!(
+                    "{gap}. Restore the previous statement. Or accept an incomplete history: stop the connector, set \
+                     its offsets to their current values, and resume it"
+                )));
+            }
+            tracing::warn!("{group}: {gap}");
+        }
+        tracing::info!("{group}: rebuilding the state from offsets {start} to {until} of {name}");
+        progress.replay_until = until;
+        progress.replay_watermark = progress.replay_watermark.max(progress.watermark);
+        progress.emitted = progress.floor;
+        progress.next = start;
+        progress.watermark = if start < until {
+            i64::MIN
+        } else {
+            progress.replay_watermark
+        };
+        progress.partitioners = Partitioners::ALL;
+        Ok(())
+    }
+}
+
+pub fn recreated(topic: &str, changelog: Option<&str>) -> Fault {
+    let remedy = changelog.map_or("Restart".to_owned(), |name| {
+        format!("Delete topic {name} and restart")
+    });
+    Fault::permanent(format!(
+        "topic {topic} was deleted and re-created, so its offsets now mean other records. {remedy} the connector to \
+         process the new topic; its alerts can repeat earlier ids"
+    ))
+}

@@ -1,0 +1,144 @@
+//! Keeps the lookup tables equal to their topics. Every task reads all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_connect::error::ConnectError;
+use ottla_sql::engine::{Lookups, Rule};
+use ottla_sql::value::{DataError, Decoder};
+use rdkafka::message::BorrowedMessage;
+use rdkafka::{Message, Offset};
+
+use super::consumers::{Polled, Reader};
+use super::fault::Fault;
+use super::topics::Topic;
+use crate::base::job::Counts;
+use crate::base::secrets;
+use crate::base::system::now_ms;
+use crate::clients::client::KafkaConfig;
+
+/// The most records that one poll applies to a table.
+const POLL_RECORDS: usize = 10_000;
+
+struct Table {
+    reader: Reader,
+    /// `None` if the statement uses only the key, so the value can be anything.
+    decoder: Option<Decoder>,
+    /// The partitions that have not been read to their end once.
+    loading: BTreeSet<i32>,
+    /// The errors of the keys whose latest record is bad. A later record can still correct one.
+    bad: BTreeMap<Vec<u8>, String>,
+}
+
+pub struct Tables {
+    pub lookups: Lookups,
+    tables: Vec<Table>,
+    /// `errors.tolerance=all`
+    tolerate: bool,
+    has_logged: bool,
+}
+
+impl Tables {
+    pub fn open(
+        rule: &Rule,
+        topics: &[Topic],
+        base: &KafkaConfig,
+        tolerate: bool,
+    ) -> Result<Tables, Fault> {
+        let mut tables = Vec::new();
+        for (table, topic) in rule.plan().lookups.iter().zip(topics) {
+            let reader = Reader::of_table(base, &topic.name)?;
+            let partitions = 0..topic.partitions;
+            reader.assign(
+                partitions
+                    .clone()
+                    .map(|p| (topic.name.as_str(), p, Offset::Beginning)),
+            )?;
+            let source = &table.source;
+            tables.push(Table {
+                reader,
+                decoder: (source.width() > 0)
+                    .then(|| Decoder::new(&source.columns, source.keep_all)),
+                loading: partitions.collect(),
+                bad: BTreeMap::new(),
+            });
+        }
+        Ok(Tables {
+            lookups: Lookups::new(rule),
+            tables,
+            tolerate,
+            has_logged: false,
+        })
+    }
+
+    pub fn are_loaded(&self) -> bool {
+        self.tables.iter().all(|table| table.loading.is_empty())
+    }
+
+    /// Applies the records that have arrived. Waits only for tables that are still loading.
+    pub fn poll(&mut self, wait: Duration, counts: &mut Counts) -> Result<(), Fault> {
+        for (index, table) in self.tables.iter_mut().enumerate() {
+            let mut wait = if table.loading.is_empty() {
+                Duration::ZERO
+            } else {
+                wait
+            };
+            for _ in 0..POLL_RECORDS {
+                let message = match table.reader.poll(std::mem::take(&mut wait))? {
+                    Polled::Record(message) => message,
+                    Polled::End(partition) => {
+                        table.loading.remove(&partition);
+                        if table.loading.is_empty()
+                            && let Some((_, error)) = table.bad.pop_first()
+                        {
+                            return Err(Fault::Fail(ConnectError::data(error)));
+                        }
+                        continue;
+                    }
+                    Polled::Nothing => break,
+                };
+                let key = message.key().unwrap_or_default();
+                table.bad.remove(key);
+                let Err(error) = apply(&mut self.lookups, index, table.decoder.as_ref(), &message)
+                else {
+                    continue;
+                };
+                // Compaction would remove the key's earlier value too.
+                self.lookups.delete(index, key);
+                let (topic, partition, offset) =
+                    (message.topic(), message.partition(), message.offset());
+                let error =
+                    format!("lookup record {topic}-{partition} at offset {offset}: {error}");
+                counts.errors += 1;
+                counts.last_error_ms = now_ms() as u64;
+                if !self.tolerate {
+                    table.bad.insert(key.to_vec(), error);
+                    continue;
+                }
+                counts.skipped += 1;
+                if !std::mem::replace(&mut self.has_logged, true) {
+                    let error = secrets::hide(&error);
+                    tracing::warn!("skipped {error}. Further bad lookup records are only counted");
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn apply(
+    lookups: &mut Lookups,
+    table: usize,
+    decoder: Option<&Decoder>,
+    message: &BorrowedMessage<'_>,
+) -> Result<(), DataError> {
+    let key = message
+        .key()
+        .ok_or_else(|| DataError::new("the record has no key"))?;
+    let Some(json) = message.payload() else {
+        lookups.delete(table, key);
+        return Ok(());
+    };
+    let row = decoder.map(|decoder| decoder.json(json)).transpose()?;
+    lookups.upsert(table, key, row.unwrap_or_default())
+}

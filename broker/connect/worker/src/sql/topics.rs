@@ -1,0 +1,300 @@
+//! Finds the topics that a job reads, and creates and checks those that it writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ottla_connect::audit::hex;
+use rdkafka::TopicPartitionList;
+use rdkafka::admin::{AdminOptions, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use sha2::{Digest, Sha256};
+use tokio::runtime::Handle;
+
+use super::fault::Fault;
+use super::keys::{Config, is_topic_character};
+use crate::clients::brokers::{Brokers, Described};
+use crate::clients::client::Admin;
+use crate::sinks::context::JobContext;
+
+/// A record that the job writes can be larger than the record that it read.
+pub const RECORD_BYTES_MAX: &str = "67108864";
+const ADMIN_WAIT: Duration = Duration::from_secs(15);
+/// Leaves room for a suffix in the 249 bytes of a topic name.
+const PREFIX_BYTES_MAX: usize = 200;
+
+/// Small segments let compaction and deletion keep up with the job.
+const SEGMENT_BYTES: (&str, &str) = ("segment.bytes", "52428800");
+const CHANGELOG: &[(&str, &str)] = &[("cleanup.policy", "compact"), SEGMENT_BYTES];
+/// The job deletes these records when it has processed them, and nothing else may.
+const REPARTITION: &[(&str, &str)] = &[
+    ("cleanup.policy", "delete"),
+    ("retention.ms", "-1"),
+    ("retention.bytes", "-1"),
+    SEGMENT_BYTES,
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topic {
+    pub name: String,
+    /// Empty if the brokers have no topic ids.
+    pub id: String,
+    pub partitions: i32,
+}
+
+impl Topic {
+    fn find(described: &Described, name: &str) -> Result<Topic, Fault> {
+        if described.denied.contains(name) {
+            return Err(Fault::fail(format!(
+                "not authorized to describe topic {name}"
+            )));
+        }
+        let Some(&partitions) = described.partition_counts.get(name) else {
+            return Err(Fault::Retry(format!("topic {name} does not exist yet")));
+        };
+        Ok(Topic {
+            name: name.to_owned(),
+            id: described.topic_ids.get(name).cloned().unwrap_or_default(),
+            partitions,
+        })
+    }
+
+    /// The topic as the brokers describe it now.
+    pub fn describe(brokers: &mut Brokers, name: &str) -> Result<Topic, Fault> {
+        Topic::find(&describe(brokers, [name].into_iter())?, name)
+    }
+}
+
+/// The topics of a session.
+pub struct Topics {
+    pub input: Topic,
+    /// In the order of the plan's lookup tables.
+    pub lookups: Vec<Topic>,
+    /// A statement without state has none.
+    pub changelog: Option<Topic>,
+    pub repartition: Option<Topic>,
+}
+
+struct Wanted<'a> {
+    partitions: i32,
+    replication_factor: i32,
+    /// Only internal topics have any.
+    configs: &'a [(&'a str, &'a str)],
+}
+
+fn describe<'a>(
+    brokers: &mut Brokers,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<Described, Fault> {
+    let described = brokers.describe(names);
+    described.map_err(|error| Fault::broker("describe topics", &error))
+}
+
+/// The name of an internal topic. A group id can have any characters.
+fn internal_name(group: &str, suffix: &str) -> String {
+    let legal = group.chars().filter(|c| is_topic_character(*c));
+    let prefix: String = legal.take(PREFIX_BYTES_MAX).collect();
+    match prefix == group {
+        true => format!("{prefix}-{suffix}"),
+        false => format!("{prefix}-{}-{suffix}", hex(&Sha256::digest(group)[..8])),
+    }
+}
+
+impl Topics {
+    /// Creates the missing topics that the job writes.
+    pub fn prepare(
+        context: &JobContext,
+        config: &Config,
+        group: &str,
+        input: Topic,
+        brokers: &mut Brokers,
+        admin: &Admin,
+    ) -> Result<Topics, Fault> {
+        let is_stateful = config.rule.is_stateful();
+        let changelog = is_stateful.then(|| internal_name(group, "changelog"));
+        let is_repartitioned = is_stateful && input.partitions > 1 && config.key_field.is_none();
+        let repartition = is_repartitioned.then(|| internal_name(group, "repartition"));
+
+        let wanted = |partitions, configs| Wanted {
+            partitions,
+            replication_factor: config.replication_factor,
+            configs,
+        };
+        let mut written = BTreeMap::from([(&config.output, wanted(input.partitions, &[]))]);
+        written.extend(config.late_topic.iter().map(|name| (name, wanted(1, &[]))));
+        let policy = &context.handler.policy;
+        if let Some(name) = &policy.dead_letter_topic {
+            let mut topic = wanted(1, &[]);
+            let key = "errors.deadletterqueue.topic.replication.factor";
+            if context.props.contains_key(key) {
+                topic.replication_factor = policy.dead_letter_replication_factor.into();
+            }
+            written.insert(name, topic);
+        }
+        for (name, configs) in [(&changelog, CHANGELOG), (&repartition, REPARTITION)] {
+            written.extend(
+                name.iter()
+                    .map(|name| (name, wanted(input.partitions, configs))),
+            );
+        }
+
+        let names = || {
+            written
+                .keys()
+                .map(|name| name.as_str())
+                .chain(config.sources())
+        };
+        let unique = || BTreeSet::from_iter(names()).into_iter();
+        let mut described = describe(brokers, unique())?;
+        let mut has_changed = false;
+        for (name, wanted) in &written {
+            if described.unknown.contains(*name) {
+                create(admin, &context.runtime, name, wanted)?;
+                has_changed = true;
+            } else if !wanted.configs.is_empty() {
+                let topic = Topic::find(&described, name)?;
+                has_changed |= adopt(admin, &context.runtime, &topic, wanted)?;
+            }
+        }
+        if has_changed {
+            described = describe(brokers, unique())?;
+        }
+        for (name, wanted) in &written {
+            let topic = Topic::find(&described, name)?;
+            if !wanted.configs.is_empty() && topic.partitions < wanted.partitions {
+                return Err(Fault::Retry(format!(
+                    "topic {name} lacks its new partitions"
+                )));
+            }
+        }
+        let find = |name: &String| Topic::find(&described, name);
+        let lookups = config.tables.iter().map(|table| find(&table.topic));
+        Ok(Topics {
+            lookups: lookups.collect::<Result<_, _>>()?,
+            changelog: changelog.as_ref().map(find).transpose()?,
+            repartition: repartition.as_ref().map(find).transpose()?,
+            input,
+        })
+    }
+
+    /// Ends the session if a topic was re-created or has more partitions. The next session decides what that means.
+    pub fn confirm(&self, brokers: &mut Brokers) -> Result<(), Fault> {
+        let internal = self.changelog.iter().chain(&self.repartition);
+        let all = self.lookups.iter().chain(internal).chain([&self.input]);
+        // Unavailable brokers fail the next commit, if they stay so.
+        let Ok(described) = brokers.describe(all.clone().map(|topic| topic.name.as_str())) else {
+            return Ok(());
+        };
+        for topic in all {
+            let now = Topic::find(&described, &topic.name);
+            if now.is_ok_and(|now| now.id != topic.id || now.partitions > topic.partitions) {
+                let name = &topic.name;
+                return Err(Fault::Retry(format!(
+                    "topic {name} was re-created or has new partitions"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn admin_options() -> AdminOptions {
+    let options = AdminOptions::new().request_timeout(Some(ADMIN_WAIT));
+    options.operation_timeout(Some(ADMIN_WAIT / 2))
+}
+
+fn create(admin: &Admin, runtime: &Handle, name: &str, wanted: &Wanted<'_>) -> Result<(), Fault> {
+    let failed = |error: KafkaError| Fault::kafka(format_args!("create topic {name}"), &error);
+    let replication = TopicReplication::Fixed(wanted.replication_factor);
+    let topic = NewTopic::new(name, wanted.partitions, replication);
+    let topic = topic.set("max.message.bytes", RECORD_BYTES_MAX);
+    let topic = wanted
+        .configs
+        .iter()
+        .fold(topic, |topic, (key, value)| topic.set(key, value));
+    let results = runtime.block_on(admin.create_topics([&topic], &admin_options()));
+    match results.map_err(failed)?.pop() {
+        Some(Err((_, code))) if code != RDKafkaErrorCode::TopicAlreadyExists => {
+            Err(failed(KafkaError::Global(code)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks an existing internal topic. Returns whether partitions had to be added.
+fn adopt(
+    admin: &Admin,
+    runtime: &Handle,
+    topic: &Topic,
+    wanted: &Wanted<'_>,
+) -> Result<bool, Fault> {
+    let name = topic.name.as_str();
+    let failed = |error: KafkaError| Fault::kafka(format_args!("check topic {name}"), &error);
+    let resource = ResourceSpecifier::Topic(name);
+    let results = runtime.block_on(admin.describe_configs([&resource], &admin_options()));
+    for result in results.map_err(failed)? {
+        let found = result.map_err(|code| failed(KafkaError::Global(code)))?;
+        for &(key, needed) in wanted
+            .configs
+            .iter()
+            .filter(|config| **config != SEGMENT_BYTES)
+        {
+            // The client reports a refused request as an empty configuration.
+            let Some(value) = found.get(key).and_then(|entry| entry.value.as_deref()) else {
+                return Err(Fault::fail(format!(
+                    "failed to read {key} of topic {name}; the connector needs the DescribeConfigs permission on it"
+                )));
+            };
+            if value != needed {
+                return Err(Fault::fail(format!(
+                    "topic {name} has {key}={value}, which could lose state. Set {key}={needed} on the topic"
+                )));
+            }
+        }
+    }
+    if topic.partitions >= wanted.partitions {
+        return Ok(false);
+    }
+    let more = NewPartitions::new(name, wanted.partitions as usize);
+    let results = runtime.block_on(admin.create_partitions([&more], &admin_options()));
+    match results.map_err(failed)?.pop() {
+        // Another task has added them.
+        Some(Err((_, code))) if code != RDKafkaErrorCode::InvalidPartitions => {
+            Err(failed(KafkaError::Global(code)))
+        }
+        _ => Ok(true),
+    }
+}
+
+/// Deletes processed repartition records without blocking the task.
+pub struct Purger {
+    admin: Admin,
+    /// Whether the last request failed. Only the first of several failures is logged.
+    is_failing: Arc<AtomicBool>,
+}
+
+impl Purger {
+    pub fn new(admin: Admin) -> Purger {
+        Purger {
+            admin,
+            is_failing: Arc::default(),
+        }
+    }
+
+    pub fn delete(&self, runtime: &Handle, topic: &str, below: &TopicPartitionList) {
+        let request = self.admin.delete_records(below, &admin_options());
+        let (topic, is_failing) = (topic.to_owned(), self.is_failing.clone());
+        runtime.spawn(async move {
+            let outcome = request.await;
+            let outcome =
+                outcome.and_then(|list| list.elements().iter().try_for_each(|e| e.error()));
+            let was_failing = is_failing.swap(outcome.is_err(), Ordering::Relaxed);
+            if let (Err(error), false) = (outcome, was_failing) {
+                tracing::warn!(
+                    "topic {topic} grows, because its processed records cannot be deleted: {error}"
+                );
+            }
+        });
+    }
+}

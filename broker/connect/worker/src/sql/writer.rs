@@ -1,0 +1,193 @@
+//! The transactional producer of one assignment.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use ottla_connect::data::RawHeader;
+use rdkafka::TopicPartitionList;
+use rdkafka::client::ClientContext;
+use rdkafka::consumer::ConsumerGroupMetadata;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::{Header, Message, OwnedHeaders};
+use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
+
+use super::consumers::ASK_WAIT;
+use super::fault::{Fault, is_lasting};
+use super::topics::RECORD_BYTES_MAX;
+use crate::clients::client::{Client, KafkaConfig, Reporter};
+use crate::clients::native;
+
+/// How long the transaction of a dead task can block readers if no other task takes over.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
+const ABORT_WAIT: Duration = Duration::from_secs(2);
+
+/// Defaults that `producer.override.*` can change.
+const DEFAULTS: &[(&str, &str)] = &[
+    // A commit sends everything at once.
+    ("linger.ms", "20"),
+    ("message.max.bytes", RECORD_BYTES_MAX),
+    ("queue.buffering.max.kbytes", "65536"),
+];
+
+const FIXED: &[(&str, &str)] = &[
+    ("acks", "all"),
+    ("enable.idempotence", "true"),
+    ("allow.auto.create.topics", "false"),
+    ("delivery.report.only.error", "true"),
+    // The Java client's partitioner.
+    ("partitioner", "murmur2_random"),
+];
+
+/// A worker's values for these can contradict transactions.
+const REMOVED: &[&str] = &[
+    "delivery.timeout.ms",
+    "max.in.flight.requests.per.connection",
+    "retries",
+    "socket.timeout.ms",
+];
+
+pub type Record<'a> = BaseRecord<'a, [u8], [u8]>;
+
+pub fn headers(all: &[RawHeader]) -> OwnedHeaders {
+    all.iter().fold(OwnedHeaders::new(), |headers, header| {
+        headers.insert(Header {
+            key: &header.key,
+            value: header.value.as_deref(),
+        })
+    })
+}
+
+/// A task uses the id of its lowest partition. Assignments are disjoint, so live tasks never share an id, and the
+/// new owner of a partition knows which id to fence.
+pub fn transactional_id(group: &str, partition: i32) -> String {
+    format!("{group}-{partition}")
+}
+
+struct Context {
+    reporter: Reporter,
+    /// The topic and error of the first record that the brokers refused for good.
+    refusal: OnceLock<(String, KafkaError)>,
+}
+
+impl ClientContext for Context {
+    fn error(&self, error: KafkaError, reason: &str) {
+        self.reporter.error(error, reason);
+    }
+}
+
+impl ProducerContext for Context {
+    type DeliveryOpaque = ();
+
+    fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
+        if let Err((error, message)) = result
+            && is_lasting(error)
+        {
+            self.refusal
+                .get_or_init(|| (message.topic().to_owned(), error.clone()));
+        }
+    }
+}
+
+/// Dropping it aborts the open transaction.
+pub struct Writer {
+    producer: Client<ThreadedProducer<Context>>,
+    generation: ConsumerGroupMetadata,
+    is_open: bool,
+}
+
+impl Writer {
+    /// Fences earlier producers with this id, and completes or aborts their transaction.
+    pub fn start(
+        given: &KafkaConfig,
+        id: &str,
+        generation: ConsumerGroupMetadata,
+    ) -> Result<Writer, Fault> {
+        let mut config = given.clone();
+        let defaults = DEFAULTS.iter().filter(|(key, _)| given.get(key).is_none());
+        for (key, value) in defaults.chain(FIXED) {
+            config.set(*key, *value);
+        }
+        REMOVED.iter().for_each(|key| config.remove(key));
+        config.set("transactional.id", id);
+        config.set(
+            "transaction.timeout.ms",
+            TRANSACTION_TIMEOUT.as_millis().to_string(),
+        );
+        let producer: Client<ThreadedProducer<Context>> = config
+            .create(Context {
+                reporter: config.reporter(),
+                refusal: OnceLock::new(),
+            })
+            .map_err(|error| Fault::kafka("create a producer", &error))?;
+        let started = producer.init_transactions(ASK_WAIT);
+        started.map_err(|e| Fault::kafka(format_args!("initialize transactional id {id}"), &e))?;
+        Ok(Writer {
+            producer,
+            generation,
+            is_open: false,
+        })
+    }
+
+    /// A refused record explains more than the errors that follow from it.
+    fn failed(&self, what: &str, error: &KafkaError) -> Fault {
+        match self.producer.context().refusal.get() {
+            Some((topic, error)) => Fault::kafka(format_args!("write to {topic}"), error),
+            None => Fault::kafka(what, error),
+        }
+    }
+
+    fn begin(&mut self) -> Result<(), Fault> {
+        if !self.is_open {
+            let begun = self.producer.begin_transaction();
+            begun.map_err(|error| self.failed("begin a transaction", &error))?;
+            self.is_open = true;
+        }
+        Ok(())
+    }
+
+    fn flush(&self) -> Result<(), Fault> {
+        if native::flush(self.producer.client(), TRANSACTION_TIMEOUT) {
+            return Ok(());
+        }
+        let timeout = KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut);
+        Err(self.failed("write records", &timeout))
+    }
+
+    pub fn send(&mut self, record: Record<'_>) -> Result<(), Fault> {
+        self.begin()?;
+        let sent = match self.producer.send(record) {
+            Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), record)) => {
+                self.flush()?;
+                self.producer.send(record)
+            }
+            sent => sent,
+        };
+        sent.map_err(|(error, record)| self.failed(&format!("write to {}", record.topic), &error))
+    }
+
+    /// After an error the outcome is unknown until the next producer with this id has started.
+    pub fn commit(&mut self, offsets: &TopicPartitionList) -> Result<(), Fault> {
+        self.begin()?;
+        let sent = self.producer.send_offsets_to_transaction(
+            offsets,
+            &self.generation,
+            TRANSACTION_TIMEOUT,
+        );
+        sent.map_err(|error| self.failed("commit offsets", &error))?;
+        self.flush()?;
+        let committed = self.producer.commit_transaction(TRANSACTION_TIMEOUT);
+        committed.map_err(|error| self.failed("commit a transaction", &error))?;
+        self.is_open = false;
+        Ok(())
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        if self.is_open
+            && let Err(error) = self.producer.abort_transaction(ABORT_WAIT)
+        {
+            tracing::debug!("the next producer or the timeout will end the transaction: {error}");
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! The SQL connector, as a user runs it.
+//!
+//! `OTTLA_SQL_KILLS` rounds of kills (default 30) are drawn from `OTTLA_SEED`.
+
+mod changes;
+mod kills;
+mod modes;
+mod rules;
+mod scene;
+mod topics;

@@ -1,0 +1,5 @@
+//! Stream SQL: the connector and the backtest.
+
+mod backtest;
+mod duckdb;
+mod job;
