@@ -1,0 +1,287 @@
+//! One key's events in time order, and aggregates over ranges of them.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use super::keys::make_room;
+use super::packed::{Packed, allocation};
+use crate::expr::aggregate::{Accumulator, Aggregate};
+use crate::plan::{Frame, Over, OverCall};
+use crate::value::{DataError, Datum};
+
+/// A frame of up to this many events is scanned. A longer one gets running accumulators, which stay
+/// until the key has half as many events.
+const SCAN: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub time: i64,
+    /// The order of arrival among the key's events with this time.
+    pub rank: u32,
+    /// Its location in the changelog.
+    pub location: u32,
+    /// The stage's stored values.
+    pub values: Packed,
+}
+
+/// The aggregates that share a frame. `COUNT(*)` is not among them: it is the frame's length.
+#[derive(Debug)]
+pub(super) struct Group {
+    pub frame: Frame,
+    pub members: Vec<Member>,
+    /// The number of stored values that must be decoded.
+    width: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Member {
+    /// An index in the stage's calls.
+    pub call: usize,
+    aggregate: Aggregate,
+    argument: usize,
+}
+
+impl Group {
+    pub fn all(over: &Over) -> Vec<Group> {
+        let mut groups: Vec<Group> = Vec::new();
+        for (index, call) in over.calls.iter().enumerate() {
+            let OverCall::Aggregate { call, frame } = call else {
+                continue;
+            };
+            let Some(argument) = call.argument else {
+                continue;
+            };
+            let known = groups.iter().position(|group| group.frame == *frame);
+            let position = known.unwrap_or_else(|| {
+                groups.push(Group {
+                    frame: *frame,
+                    members: Vec::new(),
+                    width: 0,
+                });
+                groups.len() - 1
+            });
+            let group = &mut groups[position];
+            group.width = group.width.max(argument + 1);
+            group.members.push(Member {
+                call: index,
+                aggregate: call.aggregate.clone(),
+                argument,
+            });
+        }
+        groups
+    }
+
+    fn reset(&self, accumulators: &mut Vec<Accumulator>, removable: bool) {
+        accumulators.clear();
+        let members = self.members.iter();
+        accumulators.extend(members.map(|member| member.aggregate.accumulator(removable)));
+    }
+
+    /// Calls `change` on each accumulator with its argument from each entry.
+    fn feed<'a>(
+        &self,
+        accumulators: &mut [Accumulator],
+        entries: impl IntoIterator<Item = &'a Entry>,
+        change: impl Fn(&mut Accumulator, &Datum),
+        work: &mut Work,
+    ) {
+        for entry in entries {
+            work.operations += 1;
+            for (index, value) in entry.values.values().take(self.width).enumerate() {
+                for (member, accumulator) in self.members.iter().zip(&mut *accumulators) {
+                    if member.argument == index {
+                        change(accumulator, &value);
+                    }
+                }
+            }
+        }
+    }
+
+    fn results(&self, accumulators: &[Accumulator], out: &mut [Datum]) -> Result<(), DataError> {
+        for (member, accumulator) in self.members.iter().zip(accumulators) {
+            out[member.call] = member.aggregate.result(accumulator)?;
+        }
+        Ok(())
+    }
+}
+
+/// What all keys share while they compute.
+#[derive(Debug, Default)]
+pub(super) struct Work {
+    pub operations: u64,
+    scanned: Vec<Accumulator>,
+}
+
+/// A group's accumulators over the entries that its frame last covered.
+#[derive(Debug)]
+struct Running {
+    group: usize,
+    range: Range<usize>,
+    accumulators: Vec<Accumulator>,
+}
+
+impl Running {
+    /// Moves both ends, in either direction, or starts over if that reads fewer entries.
+    fn slide(
+        &mut self,
+        to: Range<usize>,
+        group: &Group,
+        entries: &VecDeque<Entry>,
+        work: &mut Work,
+    ) {
+        let mut from = std::mem::replace(&mut self.range, to.clone());
+        if from.start.abs_diff(to.start) + from.end.abs_diff(to.end) >= to.len() {
+            group.reset(&mut self.accumulators, true);
+            from = to.start..to.start;
+        }
+        let between = |start: usize, end: usize| entries.range(start..end.max(start));
+        let added = between(to.start, from.start).chain(between(from.end, to.end));
+        group.feed(&mut self.accumulators, added, Accumulator::add, work);
+        let removed = between(from.start, to.start).chain(between(to.end, from.end));
+        group.feed(&mut self.accumulators, removed, Accumulator::remove, work);
+    }
+}
+
+/// A key's events, ordered by time and then by arrival.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// Change it through `insert` and `remove` once frames have been computed.
+    pub entries: VecDeque<Entry>,
+    running: Vec<Running>,
+}
+
+impl History {
+    /// Inserts an event after those with the same time, and returns its position.
+    pub fn insert(&mut self, mut entry: Entry, groups: &[Group], work: &mut Work) -> usize {
+        let entries = &mut self.entries;
+        let position = match entries.back() {
+            Some(last) if last.time > entry.time => {
+                entries.partition_point(|other| other.time <= entry.time)
+            }
+            _ => entries.len(),
+        };
+        if position > 0 && entries[position - 1].time == entry.time {
+            entry.rank = entries[position - 1].rank.saturating_add(1);
+        }
+        for running in &mut self.running {
+            let range = &mut running.range;
+            if position <= range.start {
+                *range = range.start + 1..range.end + 1;
+            } else if position < range.end {
+                range.end += 1;
+                let accumulators = &mut running.accumulators;
+                groups[running.group].feed(accumulators, [&entry], Accumulator::add, work);
+            }
+        }
+        work.operations += 1 + position.min(entries.len() - position) as u64;
+        make_room(entries);
+        entries.insert(position, entry);
+        position
+    }
+
+    pub fn remove(&mut self, position: usize, groups: &[Group], work: &mut Work) -> Entry {
+        let entry = self.entries.remove(position).expect("the entry exists");
+        work.operations += 1;
+        if self.entries.len() <= SCAN / 2 {
+            self.running = Vec::new();
+        }
+        for running in &mut self.running {
+            let range = &mut running.range;
+            if position < range.start {
+                *range = range.start - 1..range.end - 1;
+            } else if position < range.end {
+                range.end -= 1;
+                let accumulators = &mut running.accumulators;
+                groups[running.group].feed(accumulators, [&entry], Accumulator::remove, work);
+            }
+        }
+        entry
+    }
+
+    /// The entries in a frame of the entry at `position`, which is the last one with its time.
+    pub fn frame(&self, position: usize, frame: Frame, ttl: i64) -> Range<usize> {
+        let time = self.entries[position].time;
+        let back = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX);
+        let (start, end) = match frame {
+            Frame::Range { start, end: 0 } => {
+                (self.first_at(time.saturating_sub(start)), position + 1)
+            }
+            Frame::Range { start, end } => (
+                self.first_at(time.saturating_sub(start)),
+                self.first_at(time.saturating_sub(end - 1)),
+            ),
+            Frame::Rows { start, end } => {
+                let (start, oldest) = (
+                    position.saturating_sub(back(start)),
+                    time.saturating_sub(ttl),
+                );
+                let expired = self.entries[start].time < oldest;
+                (
+                    if expired {
+                        self.first_at(oldest)
+                    } else {
+                        start
+                    },
+                    (position + 1).saturating_sub(back(end)),
+                )
+            }
+        };
+        start.min(end)..end
+    }
+
+    /// The position of the first entry at or after a time.
+    fn first_at(&self, time: i64) -> usize {
+        self.entries.partition_point(|entry| entry.time < time)
+    }
+
+    /// Computes the aggregates of `groups[index]` over a range, into their calls' places in `out`.
+    pub fn aggregate(
+        &mut self,
+        groups: &[Group],
+        index: usize,
+        range: Range<usize>,
+        out: &mut [Datum],
+        work: &mut Work,
+    ) -> Result<(), DataError> {
+        let group = &groups[index];
+        let known = self.running.iter().position(|other| other.group == index);
+        // A short frame leaves running accumulators as they are: it may belong to an event that is
+        // far out of order, and the next frame is then long again.
+        if range.len() <= SCAN && (known.is_none() || range.len() <= SCAN / 2) {
+            let mut scanned = std::mem::take(&mut work.scanned);
+            group.reset(&mut scanned, false);
+            group.feed(
+                &mut scanned,
+                self.entries.range(range),
+                Accumulator::add,
+                work,
+            );
+            let result = group.results(&scanned, out);
+            work.scanned = scanned;
+            return result;
+        }
+        let position = known.unwrap_or_else(|| {
+            self.running.reserve_exact(1);
+            self.running.push(Running {
+                group: index,
+                range: 0..0,
+                accumulators: Vec::with_capacity(group.members.len()),
+            });
+            self.running.len() - 1
+        });
+        let running = &mut self.running[position];
+        running.slide(range, group, &self.entries, work);
+        group.results(&running.accumulators, out)
+    }
+
+    /// The heap memory, without that of the entries' values.
+    pub fn heap_size(&self) -> usize {
+        let running = self.running.iter().map(|running| {
+            let inner = running.accumulators.iter().map(Accumulator::heap_size);
+            allocation::<Accumulator>(running.accumulators.capacity()) + inner.sum::<usize>()
+        });
+        allocation::<Entry>(self.entries.capacity())
+            + allocation::<Running>(self.running.capacity())
+            + running.sum::<usize>()
+    }
+}

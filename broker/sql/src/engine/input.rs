@@ -1,0 +1,153 @@
+//! The stateless steps and the watermark of one input partition.
+
+use super::packed::Packed;
+use super::{Event, Lookups, Origin, Rule};
+use crate::plan::Stage;
+use crate::value::{DataError, Datum, Row};
+
+/// What becomes of a record.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Accepted {
+    /// A filter or an inner join dropped it.
+    Filtered,
+    /// Its time is behind the partition's watermark.
+    Late,
+    Event(Event),
+}
+
+/// Reads one input partition. Lateness is decided here only, so it does not depend on other partitions.
+#[derive(Debug)]
+pub struct Input {
+    rule: Rule,
+    watermark: i64,
+    lag: i64,
+    /// The clock at the last record, or else at the first call of `idle`.
+    active: Option<i64>,
+    key: Vec<u8>,
+}
+
+impl Input {
+    pub fn new(rule: &Rule) -> Input {
+        Input {
+            rule: rule.clone(),
+            watermark: i64::MIN,
+            lag: 0,
+            active: None,
+            key: Vec::new(),
+        }
+    }
+
+    /// Takes a row that was decoded with the plan's input columns. `now` is the clock. Filtered
+    /// records move the watermark too; bad records do not.
+    pub fn accept(
+        &mut self,
+        mut row: Row,
+        origin: Origin,
+        now: i64,
+        lookups: &Lookups,
+    ) -> Result<Accepted, DataError> {
+        let plan = self.rule.plan();
+        if row.len() != plan.input.width() {
+            return Err(DataError::new("the row was decoded for another statement"));
+        }
+        let time = self.event_time(&row, origin, now)?;
+        if let Some(index) = plan.time {
+            row[index] = Datum::Timestamp(time);
+        }
+        row.reserve_exact(self.rule.added_values());
+        row.push(match origin.timestamp {
+            ..0 => Datum::Null,
+            timestamp => Datum::Timestamp(timestamp),
+        });
+        let accepted = if !lookups.apply(&plan.before, &mut row)? {
+            Accepted::Filtered
+        } else if self.rule.is_stateful() && time < self.watermark {
+            Accepted::Late
+        } else {
+            Accepted::Event(self.event(row, time, origin)?)
+        };
+        self.active = Some(now);
+        let watermark = time.saturating_sub(self.rule.settings().lateness_ms);
+        if watermark > self.watermark {
+            self.watermark = watermark;
+            let produced = match origin.timestamp {
+                ..0 => now,
+                timestamp => timestamp.min(now),
+            };
+            self.lag = produced.saturating_sub(time).max(0);
+        }
+        Ok(accepted)
+    }
+
+    fn event_time(&self, row: &Row, origin: Origin, now: i64) -> Result<i64, DataError> {
+        let time = self.rule.time_of(row, origin)?;
+        let limit = self.rule.settings().max_future_ms;
+        if self.rule.is_stateful() && time > now.saturating_add(limit) {
+            return Err(DataError::new(format!(
+                "the event time {} is more than {limit} ms ahead of the clock",
+                Datum::Timestamp(time)
+            )));
+        }
+        Ok(time)
+    }
+
+    /// Evaluates the key and the stored values here, where a failure still has its source record.
+    fn event(&mut self, mut row: Row, time: i64, origin: Origin) -> Result<Event, DataError> {
+        self.key.clear();
+        match &self.rule.plan().stage {
+            None => {}
+            Some(Stage::Over(over)) => {
+                for key in &over.key {
+                    key.eval(&row)?.write_key(&mut self.key);
+                }
+                for stored in &over.stored {
+                    row.push(stored.eval(&row)?);
+                }
+            }
+            Some(Stage::Window(window)) => {
+                let width = row.len();
+                for expr in window.key.iter().chain(&window.stored) {
+                    row.push(expr.eval(&row)?);
+                }
+                row.drain(..width);
+                for value in &row[..window.key.len()] {
+                    value.write_key(&mut self.key);
+                }
+            }
+        }
+        Ok(Event {
+            layout: self.rule.layout(),
+            key: Packed::new(&self.key),
+            time,
+            origin,
+            values: row,
+        })
+    }
+
+    /// No later event of this partition has an earlier time. It starts at `i64::MIN`.
+    pub fn watermark(&self) -> i64 {
+        self.watermark
+    }
+
+    /// How old the newest event was when it was produced.
+    pub fn lag(&self) -> i64 {
+        self.lag
+    }
+
+    /// Continues with the `watermark` and `lag` that were saved with the partition's offset.
+    pub fn resume(&mut self, watermark: i64, lag: i64) {
+        self.watermark = watermark;
+        self.lag = lag.max(0);
+    }
+
+    /// Call this regularly, and only while the partition has no unread records. After the idle
+    /// timeout the watermark follows the clock, at the distance of the lag and the lateness.
+    pub fn idle(&mut self, now: i64) {
+        let settings = self.rule.settings();
+        let quiet = now.saturating_sub(*self.active.get_or_insert(now));
+        if settings.idle_timeout_ms.is_some_and(|limit| quiet >= limit) {
+            let behind = self.lag.saturating_add(settings.lateness_ms);
+            self.watermark = self.watermark.max(now.saturating_sub(behind));
+        }
+    }
+}

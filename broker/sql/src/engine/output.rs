@@ -1,0 +1,148 @@
+//! The steps after the stage, and the rows that a rule emits.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use sha2::{Digest, Sha256};
+
+use super::{Lookups, Origin, Rule};
+use crate::plan::{Field, RESERVED_OUTPUTS};
+use crate::value::{DataError, Datum, ObjectWriter, Row};
+
+/// One output row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Output {
+    /// A JSON object: the columns of the SELECT, then [`RESERVED_OUTPUTS`].
+    pub json: Vec<u8>,
+    /// The PARTITION BY or GROUP BY values as text, separated by commas.
+    pub key: Option<String>,
+    /// The same values as in [`super::Event::key`].
+    pub group: Vec<u8>,
+    /// The start and the exclusive end of the window.
+    pub window: Option<(i64, i64)>,
+    /// The event's time, or the last millisecond of the window.
+    pub time: i64,
+    /// The event's record, or that of the window's latest event.
+    pub origin: Origin,
+    /// 32 hex digits that are the same whenever this statement computes this row from this topic.
+    pub id: String,
+}
+
+/// The row of a closed window cannot be computed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// The record of the window's latest event.
+    pub origin: Origin,
+    pub error: DataError,
+}
+
+/// What a row is about.
+pub(super) struct Subject<'a> {
+    pub group: &'a [u8],
+    pub window: Option<(i64, i64)>,
+    pub time: i64,
+    pub origin: Origin,
+}
+
+/// Finishes the rows of a stage.
+pub(super) struct Emitter<'a> {
+    pub rule: &'a Rule,
+    pub lookups: &'a Lookups,
+    /// `None` in a silent replay, which still evaluates rows so that the same records are bad.
+    pub output: Option<&'a mut Vec<Output>>,
+}
+
+impl Emitter<'_> {
+    pub fn emit(&mut self, mut row: Row, subject: Subject) -> Result<(), DataError> {
+        if !self.lookups.apply(&self.rule.plan().after, &mut row)? {
+            return Ok(());
+        }
+        let id = self.id(&subject);
+        let finished = Output {
+            json: self.json(&row, &id, subject.origin)?,
+            key: self.key(&row, &subject)?,
+            group: subject.group.to_vec(),
+            window: subject.window,
+            time: subject.time,
+            origin: subject.origin,
+            id,
+        };
+        if let Some(output) = &mut self.output {
+            output.push(finished);
+        }
+        Ok(())
+    }
+
+    fn json(&self, row: &Row, id: &str, origin: Origin) -> Result<Vec<u8>, DataError> {
+        let (plan, settings) = (self.rule.plan(), self.rule.settings());
+        let is_all = |field: &&Field| matches!(field, Field::All(_));
+        let several = plan.output.iter().filter(is_all).count() > 1;
+        let written = RefCell::new(BTreeSet::new());
+        let taken = |name: &str| {
+            let named = |field: &Field| matches!(field, Field::Named { name: n, .. } if n == name);
+            RESERVED_OUTPUTS.contains(&name)
+                || plan.output.iter().any(named)
+                || (several && !written.borrow_mut().insert(name.to_owned()))
+        };
+        let mut json = Vec::with_capacity(256);
+        let mut object = ObjectWriter::new(&mut json);
+        for field in &plan.output {
+            match field {
+                Field::Named { name, value } => {
+                    let within = |error: DataError| error.within(format_args!("output `{name}`"));
+                    object.field(name, &value.eval(row).map_err(within)?);
+                }
+                Field::All(index) => {
+                    object.spread(&row[*index], taken);
+                }
+            }
+        }
+        let added = [
+            Datum::text(id),
+            Datum::text(&settings.name),
+            Datum::text(&plan.version),
+            Datum::text(&settings.topic),
+            Datum::Integer(origin.partition.into()),
+            Datum::Integer(origin.offset),
+        ];
+        for (name, value) in RESERVED_OUTPUTS.iter().zip(&added) {
+            object.field(name, value);
+        }
+        object.finish();
+        Ok(json)
+    }
+
+    fn key(&self, row: &Row, subject: &Subject) -> Result<Option<String>, DataError> {
+        let Some(stage) = &self.rule.plan().stage else {
+            return Ok(None);
+        };
+        let mut parts = Vec::new();
+        for (index, expr) in stage.key().iter().enumerate() {
+            parts.push(match subject.window {
+                Some(_) => row[2 + index].to_string(),
+                None => expr.eval(row)?.to_string(),
+            });
+        }
+        Ok((!parts.is_empty()).then(|| parts.join(",")))
+    }
+
+    fn id(&self, subject: &Subject) -> String {
+        let (numbers, group) = match subject.window {
+            Some((start, end)) => ([start, end], subject.group),
+            None => (
+                [subject.origin.partition.into(), subject.origin.offset],
+                &[][..],
+            ),
+        };
+        let digest = Sha256::new()
+            .chain_update(&self.rule.plan().version)
+            .chain_update(&self.rule.settings().topic)
+            .chain_update([0])
+            .chain_update(numbers[0].to_be_bytes())
+            .chain_update(numbers[1].to_be_bytes())
+            .chain_update(group)
+            .finalize();
+        let id = u128::from_be_bytes(std::array::from_fn(|index| digest[index]));
+        format!("{id:032x}")
+    }
+}

@@ -1,0 +1,116 @@
+//! Builds a state from its changelog.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::changelog::StoredSegment;
+use super::header::{Header, RecordKey, Retention};
+use super::packed::allocation;
+use super::{Rule, State, StateError};
+
+/// What a changelog had for a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restored {
+    /// No records.
+    Empty,
+    /// Everything that the rule reads.
+    Complete,
+    /// The state of another `state_id` or of other upstream partitions. The new state is empty,
+    /// and its next `take_changes` deletes the old records.
+    OtherRule,
+    /// The state of shorter frames or of a shorter time to live. The new state has those events:
+    /// call `discard` and replay the input silently, or stop. Its next `take_changes` marks the
+    /// changelog as complete.
+    ShortHistory,
+}
+
+/// Collects the records of a changelog. They are decoded at the end, when the deleted ones are known.
+#[derive(Debug)]
+pub struct Restore {
+    rule: Rule,
+    upstreams: Vec<i32>,
+    header: Option<Vec<u8>>,
+    records: BTreeMap<(u64, u32), Vec<u8>>,
+    heap: usize,
+}
+
+impl Restore {
+    /// The arguments are those of [`State::new`].
+    pub fn new(rule: &Rule, upstreams: &[i32]) -> Restore {
+        Restore {
+            rule: rule.clone(),
+            upstreams: upstreams.to_vec(),
+            header: None,
+            records: BTreeMap::new(),
+            heap: 0,
+        }
+    }
+
+    /// Takes the next committed record.
+    pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
+        let RecordKey::Segment { id, part } = RecordKey::decode(key)? else {
+            self.header = value.map(<[u8]>::to_vec);
+            return Ok(());
+        };
+        let replaced = match value {
+            Some(value) => {
+                self.heap += allocation::<u8>(value.len());
+                self.records.insert((id, part), value.to_vec())
+            }
+            None => self.records.remove(&(id, part)),
+        };
+        self.heap -= allocation::<u8>(replaced.map_or(0, |value| value.len()));
+        Ok(())
+    }
+
+    /// The memory that the records take so far.
+    pub fn bytes(&self) -> usize {
+        self.heap + self.records.len() * 2 * size_of::<((u64, u32), Vec<u8>)>()
+    }
+
+    pub fn finish(mut self) -> Result<(State, Restored), StateError> {
+        let mut state = State::new(&self.rule, &self.upstreams);
+        let header = match &self.header {
+            Some(header) => Header::decode(header)?,
+            None if self.records.is_empty() => return Ok((state, Restored::Empty)),
+            None => return Err(StateError::damaged("the changelog has no header")),
+        };
+        let upstreams = BTreeSet::from_iter(&self.upstreams);
+        if header.state_id != self.rule.plan().state_id.as_bytes()
+            || !header.upstreams.keys().eq(upstreams)
+        {
+            for (id, part) in self.records.into_keys() {
+                state.delete_record(id, part);
+            }
+            return Ok((state, Restored::OtherRule));
+        }
+        if header.records != self.records.len() as u64 {
+            return Err(StateError::Damaged(format!(
+                "the changelog has {} segment records instead of {}; its topic must have \
+                 cleanup.policy=compact and no other writer",
+                self.records.len(),
+                header.records
+            )));
+        }
+        let restored = if header.retention.covers(Retention::of(&self.rule)) {
+            Restored::Complete
+        } else {
+            Restored::ShortHistory
+        };
+        state.load(header, std::iter::from_fn(|| self.next_segment()))?;
+        Ok((state, restored))
+    }
+
+    /// Removes the oldest segment's records, and joins them.
+    fn next_segment(&mut self) -> Option<Result<StoredSegment, StateError>> {
+        let ((id, part), mut bytes) = self.records.pop_first()?;
+        if part != 0 {
+            return Some(Err(StateError::damaged("a segment lacks a record")));
+        }
+        let mut parts = 1;
+        while let Some(next) = self.records.remove(&(id, parts)) {
+            bytes.extend_from_slice(&next);
+            parts += 1;
+        }
+        Some(Ok(StoredSegment { id, parts, bytes }))
+    }
+}

@@ -1,0 +1,170 @@
+//! A plan with its settings.
+
+use std::sync::Arc;
+
+use sha2::{Digest, Sha256};
+
+use super::Origin;
+use crate::plan::{Plan, Stage, Step};
+use crate::value::{DataError, Datum, Row, Type};
+
+/// What a rule needs beside its SQL. The durations must not be negative.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// The `_rule` field of output rows.
+    pub name: String,
+    /// The input topic: the `_topic` field of output rows, and a part of their ids.
+    pub topic: String,
+    /// How far a partition's watermark stays behind its greatest event time.
+    pub lateness_ms: i64,
+    /// ROWS frames and LAG ignore events that are more than this older than the current one.
+    pub ttl_ms: i64,
+    /// A record whose time is more than this ahead of the clock is a bad record.
+    pub max_future_ms: i64,
+    /// How long a partition has no records before its watermark follows the clock.
+    pub idle_timeout_ms: Option<i64>,
+    /// Whether numbers in the time column are seconds instead of milliseconds.
+    pub epoch_seconds: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            name: String::new(),
+            topic: String::new(),
+            lateness_ms: 5_000,
+            ttl_ms: 86_400_000,
+            max_future_ms: 3_600_000,
+            idle_timeout_ms: Some(30_000),
+            epoch_seconds: false,
+        }
+    }
+}
+
+/// A statement that is ready to run. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Rule(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    plan: Plan,
+    settings: Settings,
+    layout: [u8; 8],
+    event_width: usize,
+    added_values: usize,
+}
+
+/// The years 0 to 9999.
+pub(super) const TIMES: std::ops::Range<i64> = -62_167_219_200_000..253_402_300_800_000;
+
+impl Rule {
+    pub fn new(plan: Plan, settings: Settings) -> Rule {
+        let joined = plan.before.iter().map(|step| match step {
+            Step::Filter(_) => 0,
+            Step::Lookup(lookup) => 1 + plan.lookups[lookup.table].source.width(),
+        });
+        let row = plan.input.width() + 1 + joined.sum::<usize>();
+        let (event_width, row_id) = match &plan.stage {
+            None => (row, plan.row_id.as_str()),
+            Some(Stage::Over(over)) => (row + over.stored.len(), plan.row_id.as_str()),
+            Some(Stage::Window(window)) => (window.key.len() + window.stored.len(), ""),
+        };
+        let staged = match &plan.stage {
+            None => 0,
+            Some(Stage::Over(over)) => over.stored.len().max(over.calls.len()),
+            Some(Stage::Window(_)) => event_width,
+        };
+        let digest = Sha256::new()
+            .chain_update(&plan.state_id)
+            .chain_update(row_id)
+            .finalize();
+        Rule(Arc::new(Shared {
+            layout: std::array::from_fn(|index| digest[index]),
+            event_width,
+            added_values: row - plan.input.width() + staged,
+            plan,
+            settings,
+        }))
+    }
+
+    pub fn plan(&self) -> &Plan {
+        &self.0.plan
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.0.settings
+    }
+
+    /// A stateless rule needs no repartitioning and no changelog, and none of its records is late.
+    pub fn is_stateful(&self) -> bool {
+        self.plan().stage.is_some()
+    }
+
+    /// Whether output waits for the watermark.
+    pub fn has_windows(&self) -> bool {
+        matches!(self.plan().stage, Some(Stage::Window(_)))
+    }
+
+    /// How far behind the watermark a silent replay must start. A session can be older.
+    pub fn history_ms(&self) -> i64 {
+        let history = self.plan().history;
+        match history.rows {
+            0 => history.millis,
+            _ => history.millis.max(self.settings().ttl_ms),
+        }
+    }
+
+    /// The event time of a decoded row.
+    pub fn time_of(&self, row: &Row, origin: Origin) -> Result<i64, DataError> {
+        let Some(index) = self.plan().time else {
+            if self.is_stateful() && !(0..TIMES.end).contains(&origin.timestamp) {
+                return Err(DataError::new(
+                    "the record has no valid Kafka timestamp, and the rule has no time column",
+                ));
+            }
+            return Ok(origin.timestamp);
+        };
+        self.read_time(row.get(index).unwrap_or(&Datum::Null))
+            .map_err(|error| {
+                let name = self.plan().input.columns[index].name();
+                error.within(format_args!("time column `{name}`"))
+            })
+    }
+
+    fn read_time(&self, value: &Datum) -> Result<i64, DataError> {
+        let time = match self.seconds(value) {
+            Some(seconds) => (seconds * 1000.0).round() as i64,
+            None => value.to_timestamp()?,
+        };
+        if !TIMES.contains(&time) {
+            let value = value.excerpt();
+            return Err(DataError::new(format!("{value} is out of range")));
+        }
+        Ok(time)
+    }
+
+    /// A double holds the seconds of every valid time to a fraction of a millisecond.
+    fn seconds(&self, value: &Datum) -> Option<f64> {
+        if !self.settings().epoch_seconds || value.ty().is_temporal() {
+            return None;
+        }
+        match value.cast(Type::Double) {
+            Ok(Datum::Double(seconds)) if value.ty() != Type::Boolean => Some(seconds),
+            _ => None,
+        }
+    }
+
+    /// Identifies the meaning of an event's values.
+    pub(super) fn layout(&self) -> [u8; 8] {
+        self.0.layout
+    }
+
+    pub(super) fn event_width(&self) -> usize {
+        self.0.event_width
+    }
+
+    /// By how many values a decoded row grows up to the end of the stage.
+    pub(super) fn added_values(&self) -> usize {
+        self.0.added_values
+    }
+}

@@ -1,0 +1,9 @@
+//! Tests of the engine: against a naive model, through restores, and for cost and memory.
+
+mod changelog;
+mod cost;
+mod harness;
+mod lookups;
+mod memory;
+mod model;
+mod time;
