@@ -18,15 +18,15 @@ const WAIT: Duration = Duration::from_secs(90);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const KMS_KEY: &str = "arn:aws:kms:us-east-1:123456789012:key/7e2b7f0c-5d0b-4c39-9e7e-2b1f0d7c4a11";
 
-struct Moto {
+pub struct Moto {
     folder: tempfile::TempDir,
-    address: SocketAddr,
+    pub address: SocketAddr,
     child: Child,
 }
 
 impl Moto {
     /// Started, with the bucket in it.
-    fn start() -> Moto {
+    pub fn start() -> Moto {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let address = free_address();
         let log = std::fs::File::create(folder.path().join("log")).expect("a log");

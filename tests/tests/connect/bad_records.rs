@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use ottla_tests::broker::Broker;
@@ -16,6 +18,7 @@ use super::rest::call;
 use super::search::{NOON_MS, topic};
 use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
 use super::sinks::records;
+use super::sns::{Reply, Seen, scripted_sns};
 use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(300);
@@ -40,12 +43,13 @@ enum Sink {
     S3,
     OpenSearch,
     Webhook,
+    Sns,
 }
 
 const VALUE_ONLY: &str = "ottla.body.format=value";
 
 /// A sink's own setting, and the kinds for which it matters; all without one.
-const SETTINGS: [(Sink, &str, &[&str]); 9] = [
+const SETTINGS: [(Sink, &str, &[&str]); 10] = [
     (Sink::S3, "", &[]),
     (Sink::S3, "behavior.on.null.values=ignore", &["null-value"]),
     (Sink::OpenSearch, "", &[]),
@@ -67,6 +71,7 @@ const SETTINGS: [(Sink, &str, &[&str]); 9] = [
     (Sink::OpenSearch, "drop.invalid.message=true", &["null-key"]),
     (Sink::Webhook, "", &[]),
     (Sink::Webhook, VALUE_ONLY, &["null-value"]),
+    (Sink::Sns, "", &[]),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +88,7 @@ struct Servers {
     seaweed: Seaweed,
     search: OpenSearch,
     receiver: Receiver,
+    sns: (SocketAddr, Arc<Mutex<Seen>>),
 }
 
 /// A connector of the test.
@@ -123,6 +129,7 @@ impl Servers {
             seaweed: Seaweed::start(),
             search: OpenSearch::start_private(&["http.max_content_length=100kb"]),
             receiver: Receiver::start(&["--largest", "100000"]),
+            sns: scripted_sns(|_, _, _| Reply::Accept),
         };
         for (kind, _) in KINDS {
             let (key, value) = bad(kind);
@@ -160,6 +167,12 @@ impl Servers {
                 };
                 format!("connector.class=WebhookSink\nhttp.url={url}\n{body}")
             }
+            Sink::Sns => format!(
+                "connector.class=SnsSink\nsns.topic.arn=arn:aws:sns:us-east-1:123456789012:{name}\n\
+                 sns.endpoint=http://{}\nsns.message.max.bytes=100000\naws.access.key.id=dummy-id\n\
+                 aws.secret.access.key=dummy-secret\n",
+                self.sns.0
+            ),
         };
         let errors = match case.tolerance {
             Tolerance::None => "errors.tolerance=none\n".to_owned(),
@@ -200,6 +213,15 @@ impl Servers {
                 let place = format!(r#""topic":"{kind}","partition":0,"offset":1,"#);
                 path.starts_with(&format!("/{name}?")) && body.contains(&place)
             }),
+            Sink::Sns => {
+                let (seen, value) = (self.sns.1.lock().expect("no panic"), bad(kind).1);
+                let mut all = seen.accepted.get(name).into_iter().flatten();
+                all.any(|entry| {
+                    value
+                        .as_ref()
+                        .is_some_and(|v| v.contains(&entry["Message"]))
+                })
+            }
         };
         if written {
             return "written";
@@ -281,6 +303,7 @@ fn page(outcomes: &BTreeMap<(usize, &str, Tolerance), &str>) -> String {
         (Sink::S3, "S3"),
         (Sink::OpenSearch, "OpenSearch (Aiven's keys)"),
         (Sink::Webhook, "Webhook (`ottla.body.format=record`)"),
+        (Sink::Sns, "SNS (`sns.message.max.bytes=100000`)"),
     ] {
         let _ = write!(
             text,
@@ -314,6 +337,7 @@ async fn what_goes_where_is_as_the_docs_say() {
         let cases = cases();
         let files: Vec<_> = cases.iter().map(|c| servers.file(c)).collect();
         let mut worker = Worker::prepare(servers.broker.address, &[], &files);
+        worker.environment = vec![("AWS_EC2_METADATA_DISABLED".into(), "true".into())];
         worker.start();
         let mut outcomes = BTreeMap::new();
         for case in &cases {

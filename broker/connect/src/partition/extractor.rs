@@ -28,7 +28,7 @@ impl TimestampExtractor {
                 .ok_or_else(|| ConnectError::data("The record has no timestamp")),
             TimestampExtractor::RecordField(path) => {
                 let value = field(&record.value.value, path, Nulls::UseDefault)?;
-                time(value).ok_or_else(|| {
+                time_ms(value).ok_or_else(|| {
                     let kind = value.type_name();
                     ConnectError::data(format!(
                         "Error extracting timestamp from record field: {path} of type {kind}"
@@ -41,7 +41,7 @@ impl TimestampExtractor {
 
 /// How a null field is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Nulls {
+pub enum Nulls {
     /// As null, and so is every field nested in it.
     Keep,
     /// As the default of its schema.
@@ -49,11 +49,7 @@ pub(super) enum Nulls {
 }
 
 /// A field of a struct or map, by its path. A name with dots of its own is found too.
-pub(super) fn field<'a>(
-    value: &'a Value,
-    path: &str,
-    nulls: Nulls,
-) -> Result<&'a Value, ConnectError> {
+pub fn field<'a>(value: &'a Value, path: &str, nulls: Nulls) -> Result<&'a Value, ConnectError> {
     let missing = || ConnectError::data(format!("The field named '{path}' does not exist."));
     let get = |value: &'a Value, name: &str| match value {
         Value::Struct(value) => value.get_as(name, nulls == Nulls::UseDefault),
@@ -73,7 +69,8 @@ pub(super) fn field<'a>(
     Ok(found)
 }
 
-fn time(value: &Value) -> Option<i64> {
+/// The time in a Timestamp, a Date, a number of milliseconds or ISO 8601 text.
+pub fn time_ms(value: &Value) -> Option<i64> {
     match value {
         Value::Timestamp(ms) => Some(*ms),
         Value::Date(days) => Some(i64::from(*days) * super::DAY_MS),

@@ -6,4 +6,5 @@ pub mod in_flight;
 pub mod opensearch;
 pub mod registry;
 pub mod s3;
+pub mod sns;
 pub mod webhook;

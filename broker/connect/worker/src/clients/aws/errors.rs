@@ -25,11 +25,13 @@ const TRANSIENT_CODES: &[&str] = &[
     "IDPCommunicationError",
     "IncompleteBody",
     "KMS.ThrottlingException",
+    "KMSThrottling",
     "PriorRequestNotComplete",
     "RequestLimitExceeded",
     "RequestThrottled",
     "RequestTimeout",
     "SlowDown",
+    "Throttled",
     "Throttling",
     "ThrottlingException",
     "XAmzContentSHA256Mismatch",
@@ -90,11 +92,9 @@ impl AwsError {
                 None => " (check the region and the endpoint)".to_owned(),
             };
         }
-        let transient = matches!(status.as_u16(), 408 | 429 | 500 | 502..)
-            || code.is_some_and(|code| TRANSIENT_CODES.contains(&code));
         AwsError {
             message,
-            permanent: !transient,
+            permanent: !is_transient(status.as_u16(), code.unwrap_or_default()),
         }
     }
 }
@@ -110,6 +110,11 @@ impl From<AwsError> for object_store::Error {
 
 fn cause<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a E> {
     std::iter::successors(Some(error), |&e| e.source()).find_map(|e| e.downcast_ref())
+}
+
+/// Whether a retry may fix a response with this HTTP status and error code.
+pub fn is_transient(status: u16, code: &str) -> bool {
+    matches!(status, 408 | 429 | 500 | 502..) || TRANSIENT_CODES.contains(&code)
 }
 
 /// Whether no retry can fix the error of a request, or of getting credentials.

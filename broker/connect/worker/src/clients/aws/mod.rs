@@ -27,7 +27,7 @@ use ottla_connect::error::ConnectError;
 
 use super::egress_policy::Guard;
 use errors::AwsError;
-pub use errors::{AwsConnector, Service, had_no_effect, is_permanent};
+pub use errors::{AwsConnector, Service, element, had_no_effect, is_permanent, is_transient};
 use session::Refreshing;
 use source::Source;
 pub use sts::{Role, assume_role};
@@ -59,6 +59,18 @@ pub fn chain(builder: AmazonS3Builder) -> AmazonS3Builder {
         Ok(credentials) => builder.with_credentials(credentials),
         Err(_) => builder,
     }
+}
+
+/// The address of a service in a region, unless the environment overrides it as it does for the AWS SDKs.
+pub fn endpoint(service: &str, region: &str) -> String {
+    variable(&format!("AWS_ENDPOINT_URL_{}", service.to_uppercase()))
+        .or_else(|| variable("AWS_ENDPOINT_URL"))
+        .unwrap_or_else(|| regional_endpoint(service, region))
+}
+
+fn regional_endpoint(service: &str, region: &str) -> String {
+    let china = if region.starts_with("cn-") { ".cn" } else { "" };
+    format!("https://{service}.{region}.amazonaws.com{china}")
 }
 
 /// An environment variable that is set and not blank.
@@ -102,8 +114,8 @@ fn provider(source: Source, region: &str, guard: &Guard) -> Result<AwsCredential
             role_arn,
         } => {
             let session_name = variable("AWS_ROLE_SESSION_NAME");
-            let endpoint =
-                variable("AWS_ENDPOINT_URL_STS").unwrap_or_else(|| sts::regional_endpoint(region));
+            let endpoint = variable("AWS_ENDPOINT_URL_STS")
+                .unwrap_or_else(|| regional_endpoint("sts", region));
             let builder = AmazonS3Builder::new()
                 .with_config(AmazonS3ConfigKey::WebIdentityTokenFile, token_file)
                 .with_config(AmazonS3ConfigKey::RoleArn, role_arn)

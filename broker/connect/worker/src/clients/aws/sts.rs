@@ -11,7 +11,6 @@ use reqwest::{Method, Url};
 
 use super::errors::{AwsConnector, AwsError, Service, element, send};
 use super::session::{Issuer, Refreshing, Session};
-use super::variable;
 use crate::clients::egress_policy::{Guard, path_part};
 
 /// Requests to this host are signed for us-east-1.
@@ -44,9 +43,7 @@ pub fn assume_role(
         )));
     }
     let endpoint = match role.endpoint {
-        "" => variable("AWS_ENDPOINT_URL_STS")
-            .or_else(|| variable("AWS_ENDPOINT_URL"))
-            .unwrap_or_else(|| regional_endpoint(role.region)),
+        "" => super::endpoint("sts", role.region),
         given if given.contains("://") => given.to_owned(),
         host => format!("https://{host}"),
     };
@@ -78,11 +75,6 @@ pub fn assume_role(
         caller,
         client: AwsConnector(guard.clone(), Service::Credentials).client(),
     })))
-}
-
-pub(super) fn regional_endpoint(region: &str) -> String {
-    let china = if region.starts_with("cn-") { ".cn" } else { "" };
-    format!("https://sts.{region}.amazonaws.com{china}")
 }
 
 #[derive(Debug)]

@@ -3,8 +3,10 @@
 //! A batch is filled, waits, is sent, and is written. Offsets are committed behind the first one that is not
 //! written, so that what a crash leaves on its way is read again.
 
+pub mod content;
 mod lease;
 mod lineage;
+mod task;
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -20,6 +22,7 @@ use tokio::task::AbortHandle;
 
 pub use self::lease::{Lease, Permit};
 pub use self::lineage::Lineage;
+pub use self::task::{Destination, Identity, Outcome, RequestSink};
 pub use crate::clients::mark::Reuse;
 use crate::sinks::context::Surroundings;
 

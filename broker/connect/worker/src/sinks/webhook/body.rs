@@ -3,18 +3,15 @@
 use std::sync::Arc;
 
 use ottla_connect::converter::json_pieces::{base64, sequence, text};
-use ottla_connect::converter::{DecimalFormat, JsonOptions, write_json};
-use ottla_connect::data::{RawRecord, SchemaAndValue, SinkRecord, Value};
+use ottla_connect::converter::write_json;
+use ottla_connect::data::{RawRecord, SchemaAndValue, SinkRecord};
 use ottla_connect::error::ConnectError;
 use ottla_connect::time::iso_timestamp;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::json;
-use sha2::{Digest, Sha256};
 
-const JSON: JsonOptions = JsonOptions {
-    decimals: DecimalFormat::Numeric,
-    replace_null: false,
-};
+use super::splunk::Envelope;
+use crate::sinks::in_flight::content::{JSON, place, uuid, value};
 
 /// Headers that `http.headers.additional` may set to the values that a receiver expects.
 pub const OVERRIDABLE: [&str; 2] = [SUBSCRIPTION_ARN, SOURCE_ARN];
@@ -52,6 +49,7 @@ pub enum Form {
         subject: Option<String>,
     },
     Firehose,
+    Splunk(Box<Envelope>),
 }
 
 /// A request but for what changes with each try.
@@ -75,12 +73,12 @@ impl Form {
         record: &SinkRecord,
         fingerprint: Option<&str>,
     ) -> Result<Event, ConnectError> {
-        let (partition, offset) = (record.partition, record.offset);
-        let place = format!("{}+{partition}+{offset}", record.source);
+        let place = place(record);
         let name = fingerprint.map_or_else(|| place.clone(), |f| format!("{place}+{f}"));
         let mut text = Vec::new();
         match self {
             Form::Record => whole(record, &name, &mut text)?,
+            Form::Splunk(envelope) => envelope.write(record, &mut text)?,
             _ => value(&record.value, &mut text)?,
         }
         if matches!(self, Form::Sns { .. }) && std::str::from_utf8(&text).is_err() {
@@ -110,7 +108,7 @@ impl Form {
         };
         header("webhook-id", &id);
         let body = match self {
-            Form::Value | Form::Record => joined(events, batching),
+            Form::Value | Form::Record | Form::Splunk(_) => joined(events, batching),
             Form::Sns { topic_arn, subject } => {
                 let event = &events[0];
                 let arn = topic_arn.replace("${topic}", &event.topic);
@@ -167,17 +165,6 @@ fn joined(events: &[&Event], batching: Option<&Batching>) -> Vec<u8> {
     body
 }
 
-/// Text and bytes as they are, all else as JSON.
-fn value(data: &SchemaAndValue, out: &mut Vec<u8>) -> Result<(), ConnectError> {
-    match &data.value {
-        Value::Null => return Err(ConnectError::data("the value is null: there is no body")),
-        Value::String(text) => out.extend_from_slice(text.as_bytes()),
-        Value::Bytes(bytes) => out.extend_from_slice(bytes),
-        other => write_json(data.schema.as_ref(), other, JSON, out)?,
-    }
-    Ok(())
-}
-
 fn whole(record: &SinkRecord, name: &str, out: &mut Vec<u8>) -> Result<(), ConnectError> {
     let data = |data: &SchemaAndValue, out: &mut Vec<u8>| {
         write_json(data.schema.as_ref(), &data.value, JSON, out)
@@ -210,41 +197,4 @@ fn whole(record: &SinkRecord, name: &str, out: &mut Vec<u8>) -> Result<(), Conne
 fn id(events: &[&Event]) -> String {
     let names: Vec<&str> = events.iter().map(|e| e.name.as_str()).collect();
     uuid(&names)
-}
-
-/// A UUID (version 8) of the records' places: the same whenever the same records are posted.
-fn uuid(places: &[&str]) -> String {
-    let mut hash = Sha256::new();
-    for place in places {
-        hash.update(place.as_bytes());
-        hash.update([0]);
-    }
-    let mut bytes: [u8; 16] = hash.finalize()[..16].try_into().expect("a hash has 32");
-    bytes[6] = bytes[6] & 0x0f | 0x80;
-    bytes[8] = bytes[8] & 0x3f | 0x80;
-    let hex = ottla_connect::audit::hex(&bytes);
-    let parts = [
-        &hex[..8],
-        &hex[8..12],
-        &hex[12..16],
-        &hex[16..20],
-        &hex[20..],
-    ];
-    parts.join("-")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_id_is_of_its_records_alone() {
-        let one = uuid(&["t+0+1"]);
-        assert_eq!(one, uuid(&["t+0+1"]));
-        assert_eq!((one.len(), &one[14..15]), (36, "8"));
-        let others = [&["t+0+2"][..], &["t+0+1", "t+0+2"], &["t+0+1t+0+2"]];
-        let others = others.map(uuid);
-        assert!(others.iter().all(|id| *id != one));
-        assert_ne!(others[1], others[2]);
-    }
 }

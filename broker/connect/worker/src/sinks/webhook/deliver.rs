@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ottla_connect::data::{RawRecord, SinkRecord};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::BadRecord;
 use reqwest::Method;
@@ -10,9 +11,10 @@ use reqwest::header::{HeaderMap, HeaderName, HeaderValue, LOCATION};
 
 use super::body::{Batching, Event, Form, OVERRIDABLE};
 use super::signature::Key;
+use super::splunk;
 use crate::base::system::now_ms;
 use crate::clients::http::{Answer, Cluster, Pauses, Retries};
-use crate::sinks::in_flight::Permit;
+use crate::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 
 pub struct Delivery {
     pub endpoint: Cluster,
@@ -25,34 +27,30 @@ pub struct Delivery {
     pub connector: String,
 }
 
-/// What became of a batch.
-#[derive(Default)]
-pub struct Outcome {
-    pub refused: Vec<BadRecord>,
-    /// Whether the endpoint accepted any request.
-    pub accepted: bool,
-}
-
 /// How a request ended.
 enum End {
     Taken,
     /// The endpoint does not take what is in it.
     Refused(String),
+    /// The endpoint took the events before this one, rejected it, and did not read the rest.
+    RefusedAt(usize, String),
     /// Some of its records are now another task's.
     Revoked,
 }
 
 /// What a status says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+pub enum Verdict {
     Taken,
     Again,
     Refused,
+    /// As [`End::RefusedAt`].
+    RefusedAt(usize),
     /// It is not about the records, and no repetition helps.
     Never,
 }
 
-fn verdict(status: u16) -> Verdict {
+pub fn verdict(status: u16) -> Verdict {
     match status {
         200..300 => Verdict::Taken,
         // A conflict is with another try of the same id, which is still being worked on.
@@ -85,9 +83,33 @@ fn fatal(message: impl ToString) -> ConnectError {
     ConnectError::new(ErrorKind::Connect, message.to_string())
 }
 
-impl Delivery {
+fn bad_record(event: &Event, why: &str) -> BadRecord {
+    BadRecord {
+        record: event.record.clone(),
+        error: ConnectError::data(format!("{} was not delivered: {why}", event.place)),
+    }
+}
+
+impl Destination for Delivery {
+    type Message = Event;
+
+    const NAME: &'static str = "http.url";
+
+    fn message(&self, record: &SinkRecord, identity: &Identity) -> Result<Event, ConnectError> {
+        let fingerprint = (!identity.is_legacy).then_some(identity.fingerprint.as_str());
+        self.form.event(record, fingerprint)
+    }
+
+    fn record(event: &Event) -> &RawRecord {
+        &event.record
+    }
+
+    fn bytes(event: &Event) -> usize {
+        event.text.len()
+    }
+
     /// Posts them in their order, however long it takes.
-    pub async fn deliver(
+    async fn deliver(
         &self,
         events: Vec<Event>,
         mut permit: Permit,
@@ -112,15 +134,20 @@ impl Delivery {
                     left.push_front(second);
                     left.push_front(first);
                 }
-                End::Refused(why) => outcome.refused.push(BadRecord {
-                    record: own[0].record.clone(),
-                    error: ConnectError::data(format!("{} was not delivered: {why}", own[0].place)),
-                }),
+                End::Refused(why) => outcome.refused.push(bad_record(own[0], &why)),
+                End::RefusedAt(index, why) => {
+                    outcome.accepted |= index > 0;
+                    outcome.refused.push(bad_record(own[index], &why));
+                    let before = part.iter().take_while(|e| !std::ptr::eq(*e, own[index]));
+                    left.push_front(&part[before.count() + 1..]);
+                }
             }
         }
         Ok(outcome)
     }
+}
 
+impl Delivery {
     async fn post(&self, events: &[&Event], permit: &mut Permit) -> Result<End, ConnectError> {
         let mut post = self.form.post(events, self.batching.as_ref(), now_ms());
         let body = Bytes::from(post.body);
@@ -144,13 +171,15 @@ impl Delivery {
                 Ok(answer) => {
                     let (found, why) = match self.form {
                         Form::Firehose => firehose_verdict(&answer, &post.id),
+                        Form::Splunk(_) => splunk::verdict(&answer, events.len()),
                         _ if answer.is_success() => return Ok(End::Taken),
                         _ => (verdict(answer.status), answer.reason()),
                     };
                     match found {
                         Verdict::Taken => return Ok(End::Taken),
                         Verdict::Refused => return Ok(End::Refused(why)),
-                        Verdict::Never => return Err(never(&answer)),
+                        Verdict::RefusedAt(index) => return Ok(End::RefusedAt(index, why)),
+                        Verdict::Never => return Err(never(&answer, &why)),
                         Verdict::Again => (why, answer.retry_after()),
                     }
                 }
@@ -176,14 +205,14 @@ impl Delivery {
     }
 }
 
-fn never(answer: &Answer) -> ConnectError {
+fn never(answer: &Answer, why: &str) -> ConnectError {
     let message = match answer.headers.get(LOCATION) {
         Some(to) if answer.status < 400 => format!(
             "http.url: status {}, to {}: redirects are not followed; set http.url to the redirect target",
             answer.status,
             String::from_utf8_lossy(to.as_bytes())
         ),
-        _ => format!("http.url: {}", answer.reason()),
+        _ => format!("http.url: {why}"),
     };
     fatal(message)
 }

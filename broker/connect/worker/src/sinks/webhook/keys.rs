@@ -145,9 +145,10 @@ const OWN: &[Definition] = &[
         Kind::String,
         text("value"),
         "value; record: with topic, partition, offset, time, key and headers; sns: a notification as Amazon SNS \
-         posts it; firehose: a request as Amazon Data Firehose posts it.",
+         posts it; firehose: a request as Amazon Data Firehose posts it; splunk: events for Splunk's HTTP Event \
+         Collector.",
     )
-    .one_of(&["value", "record", "sns", "firehose"]),
+    .one_of(&["value", "record", "sns", "firehose", "splunk"]),
     key(
         "ottla.max.consecutive.rejections",
         Kind::Int,
@@ -174,6 +175,48 @@ const OWN: &[Definition] = &[
         Kind::String,
         NULL,
         "Subject of notifications.",
+    ),
+    key(
+        "ottla.splunk.token",
+        Kind::Password,
+        NULL,
+        "Token of the HTTP Event Collector.",
+    ),
+    key(
+        "ottla.splunk.index",
+        Kind::String,
+        NULL,
+        "Index of events, in which ${topic} is replaced; Splunk's default for the token if not set.",
+    ),
+    key(
+        "ottla.splunk.host",
+        Kind::String,
+        NULL,
+        "Host of events, in which ${topic} is replaced; Splunk's default for the token if not set.",
+    ),
+    key(
+        "ottla.splunk.source",
+        Kind::String,
+        NULL,
+        "Source of events, in which ${topic} is replaced; Splunk's default for the token if not set.",
+    ),
+    key(
+        "ottla.splunk.sourcetype",
+        Kind::String,
+        NULL,
+        "Source type of events, in which ${topic} is replaced; Splunk's default for the token if not set.",
+    ),
+    key(
+        "ottla.splunk.time.field",
+        Kind::String,
+        NULL,
+        "Field of the value that has the event's time; the record's timestamp if not set.",
+    ),
+    key(
+        "ottla.splunk.fields",
+        Kind::List,
+        text(""),
+        "Fields of the value that are sent as indexed fields.",
     ),
 ];
 

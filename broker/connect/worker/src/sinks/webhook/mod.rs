@@ -6,13 +6,13 @@
 //! | `body.rs` | forms of bodies, and ids by which a receiver knows a record again |
 //! | `signature.rs` | who sent it, and when |
 //! | `deliver.rs` | one request until it has an end |
-//! | `sink.rs` | the task |
+//! | `splunk.rs` | events and responses of Splunk's HTTP Event Collector |
 
 mod body;
 mod deliver;
 mod keys;
 mod signature;
-mod sink;
+mod splunk;
 
 use std::time::Duration;
 
@@ -24,12 +24,11 @@ use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use crate::clients::egress_policy::Guard;
 use crate::clients::http::{Cluster, Connection, Retries, tls};
 use crate::sinks::context::{self, Surroundings};
-use crate::sinks::in_flight::Limits;
+use crate::sinks::in_flight::{Limits, RequestSink};
 use body::{Batching, Form};
 use deliver::Delivery;
 pub use keys::tables;
 use signature::Key;
-use sink::WebhookSink;
 
 /// Records whose requests, one after the other, are on their way together.
 const TOGETHER: usize = 100;
@@ -75,10 +74,10 @@ fn unescaped(props: &Props, key: &str, default: &str) -> Vec<u8> {
 fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Delivery, ConnectError> {
     let wrong = |e: &dyn std::fmt::Display| ConnectError::config(e.to_string());
     let url = guard.check(settings.required_text("http.url"));
-    let url = url.map_err(|e| ConnectError::config(format!("http.url: {e}")))?;
+    let mut url = url.map_err(|e| ConnectError::config(format!("http.url: {e}")))?;
     let given = settings.secret("http.headers.authorization");
     let is_static = settings.required_text("http.authorization.type") == "static";
-    let authorization = match (is_static, given) {
+    let mut authorization = match (is_static, given) {
         (true, Some(value)) => {
             let value = HeaderValue::from_str(value.reveal());
             let mut value = value
@@ -96,12 +95,23 @@ fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Deliver
     let form = match settings.required_text("ottla.body.format") {
         "record" => Form::Record,
         "firehose" => Form::Firehose,
+        "splunk" => {
+            splunk::check(settings)?;
+            authorization = Some(splunk::authorization(settings)?);
+            if url.path() == "/" {
+                url.set_path(splunk::EVENT_PATH);
+            }
+            Form::Splunk(Box::new(splunk::Envelope::of(settings)))
+        }
         "sns" => Form::Sns {
             topic_arn: settings.required_text("ottla.sns.topic.arn").to_owned(),
             subject: text("ottla.sns.subject"),
         },
         _ => Form::Value,
     };
+    if !matches!(form, Form::Splunk(_)) && settings.secret(splunk::TOKEN).is_some() {
+        return Err(wrong(&"ottla.splunk.token needs ottla.body.format=splunk"));
+    }
     let batched = settings.boolean("batching.enabled");
     if batched && matches!(form, Form::Sns { .. }) {
         return Err(wrong(
@@ -166,6 +176,6 @@ pub fn build(props: &Props, around: Surroundings) -> Result<Box<dyn SinkTask>, C
         None => TOGETHER,
     };
     let streak_max = settings.long("ottla.max.consecutive.rejections") as usize;
-    let sink = WebhookSink::new(delivery, limits, records_max, streak_max, around);
+    let sink = RequestSink::new(delivery, limits, records_max, streak_max, around);
     Ok(Box::new(sink))
 }

@@ -1,4 +1,4 @@
-//! The task of a webhook sink.
+//! The task of a sink that turns each record into one message: webhooks and SNS.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,20 +10,64 @@ use ottla_connect::sink::{
     Assigned, BadRecord, Passed, Report, SinkError, SinkTask, Source, TopicPartition,
 };
 
-use super::body::Event;
-use super::deliver::{Delivery, Outcome};
+use super::{Limits, Outbox, Permit};
 use crate::sinks::context::Surroundings;
-use crate::sinks::in_flight::{Limits, Outbox};
 
 /// A request with several records has no more than this.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-pub struct WebhookSink {
-    delivery: Arc<Delivery>,
-    outbox: Outbox<Vec<Event>, Outcome>,
+/// Makes messages of records, and delivers them.
+pub trait Destination: Send + Sync + 'static {
+    type Message: Send + 'static;
+
+    /// What errors call the destination.
+    const NAME: &'static str;
+
+    /// An error is the record's fault.
+    fn message(
+        &self,
+        record: &SinkRecord,
+        identity: &Identity,
+    ) -> Result<Self::Message, ConnectError>;
+
+    fn record(message: &Self::Message) -> &RawRecord;
+
+    fn bytes(message: &Self::Message) -> usize;
+
+    /// Whether no record may be sent after a bad one, which is about to fail the task.
+    fn stops_at_bad_record(&self) -> bool {
+        false
+    }
+
+    /// Ends when every message is accepted, rejected or no longer covered by the permit. An error fails the task.
+    fn deliver(
+        &self,
+        messages: Vec<Self::Message>,
+        permit: Permit,
+    ) -> impl Future<Output = Result<Outcome, ConnectError>> + Send;
+}
+
+/// What distinguishes a record from others that have had its offset.
+pub struct Identity {
+    pub fingerprint: String,
+    /// Release 0.1 may have delivered the record, with an ID that has no fingerprint.
+    pub is_legacy: bool,
+}
+
+/// What became of a batch.
+#[derive(Default)]
+pub struct Outcome {
+    pub refused: Vec<BadRecord>,
+    /// Whether the endpoint accepted any request.
+    pub accepted: bool,
+}
+
+pub struct RequestSink<D: Destination> {
+    delivery: Arc<D>,
+    outbox: Outbox<Vec<D::Message>, Outcome>,
     is_replay: bool,
     records_max: usize,
-    filling: Vec<Event>,
+    filling: Vec<D::Message>,
     filling_bytes: usize,
     /// Records that the endpoint has refused since it last accepted one, and `ottla.max.consecutive.rejections`.
     streak: usize,
@@ -32,15 +76,15 @@ pub struct WebhookSink {
     refused: Vec<BadRecord>,
 }
 
-impl WebhookSink {
+impl<D: Destination> RequestSink<D> {
     pub fn new(
-        delivery: Delivery,
+        delivery: D,
         limits: Limits,
         records_max: usize,
         streak_max: usize,
         around: Surroundings,
-    ) -> WebhookSink {
-        WebhookSink {
+    ) -> RequestSink<D> {
+        RequestSink {
             delivery: Arc::new(delivery),
             is_replay: around.is_replay,
             outbox: Outbox::new(limits, around),
@@ -56,10 +100,12 @@ impl WebhookSink {
     fn take(&mut self, record: &SinkRecord) -> Result<(), ConnectError> {
         let (raw, is_replay) = (&record.original, self.is_replay);
         let (lineage, _) = self.outbox.lineage(raw).expect("the caller has checked");
-        let legacy = lineage.is_legacy(raw, is_replay);
-        let fingerprint = (!legacy).then(|| lineage.fingerprint(raw, is_replay));
-        let event = self.delivery.form.event(record, fingerprint.as_deref())?;
-        let bytes = event.text.len();
+        let identity = Identity {
+            fingerprint: lineage.fingerprint(raw, is_replay),
+            is_legacy: lineage.is_legacy(raw, is_replay),
+        };
+        let event = self.delivery.message(record, &identity)?;
+        let bytes = D::bytes(&event);
         if self.filling_bytes + bytes > BATCH_BYTES_MAX {
             self.close_batch();
         }
@@ -100,9 +146,11 @@ impl WebhookSink {
                 && let Some(last) = self.refused.last()
             {
                 return Err(SinkError::permanent(format!(
-                    "http.url has rejected {} records in a row, so the cause is probably not in the records. \
+                    "{} has rejected {} records in a row, so the cause is probably not in the records. \
                      Fix it and restart the task, or raise ottla.max.consecutive.rejections. The last: {}",
-                    self.streak, last.error
+                    D::NAME,
+                    self.streak,
+                    last.error
                 )));
             }
         }
@@ -117,7 +165,7 @@ impl WebhookSink {
     }
 }
 
-impl SinkTask for WebhookSink {
+impl<D: Destination> SinkTask for RequestSink<D> {
     fn set_session_timeout(&mut self, timeout: Duration) {
         self.outbox.lease.set_session_timeout(timeout);
     }
@@ -143,6 +191,9 @@ impl SinkTask for WebhookSink {
                     record: record.original.clone(),
                     error,
                 });
+                if self.delivery.stops_at_bad_record() {
+                    break;
+                }
             }
             let offset = record.original.offset;
             self.outbox
@@ -189,16 +240,16 @@ impl SinkTask for WebhookSink {
     }
 
     fn close(&mut self, partitions: &[TopicPartition]) -> Result<(), SinkError> {
-        let retain = |events: &mut Vec<Event>, keep: &dyn Fn(&RawRecord) -> bool| {
-            events.retain(|event| keep(&event.record));
+        let retain = |events: &mut Vec<D::Message>, keep: &dyn Fn(&RawRecord) -> bool| {
+            events.retain(|event| keep(D::record(event)));
         };
         if self.outbox.close_partitions(partitions, retain) {
             self.filling.clear();
         }
         let outbox = &self.outbox;
         self.refused.retain(|bad| outbox.has(&bad.record));
-        self.filling.retain(|event| outbox.has(&event.record));
-        self.filling_bytes = self.filling.iter().map(|event| event.text.len()).sum();
+        self.filling.retain(|event| outbox.has(D::record(event)));
+        self.filling_bytes = self.filling.iter().map(D::bytes).sum();
         Ok(())
     }
 

@@ -1,0 +1,126 @@
+//! The SNS sink: publishes each record as a message to a standard or FIFO topic of Amazon SNS.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `keys.rs` | the configuration keys |
+//! | `topic.rs` | the topic's ARN |
+//! | `message.rs` | a record's body, subject, attributes, group and deduplication ID |
+//! | `publish.rs` | batching, ordering and retries |
+//! | `response.rs` | what a response says about each message |
+
+mod keys;
+mod message;
+mod publish;
+mod response;
+mod topic;
+
+use std::time::Duration;
+
+use object_store::aws::AwsCredentialProvider;
+use ottla_connect::config::{Props, Settings};
+use ottla_connect::error::ConnectError;
+use ottla_connect::sink::SinkTask;
+
+use crate::clients::aws::{self, Role};
+use crate::clients::egress_policy::{Guard, trace};
+use crate::clients::http::{Cluster, Connection, Retries, Signer};
+use crate::sinks::context::{self, Surroundings};
+use crate::sinks::in_flight::{Limits, RequestSink};
+pub use keys::tables;
+use message::Mapping;
+use publish::Publisher;
+use topic::Topic;
+
+/// Records that are published, in several rounds, before their offsets can be committed.
+const RECORDS_TOGETHER_MIN: usize = 100;
+const BUFFERED_BYTES_MAX: usize = 64 << 20;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Well below the five minutes for which a FIFO topic deduplicates.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The connector's own keys or the default chain, and then the role that it assumes, if any.
+fn credentials(
+    settings: &Settings,
+    region: &str,
+    guard: &Guard,
+) -> Result<AwsCredentialProvider, ConnectError> {
+    let secret = |key| settings.secret(key).map_or("", |s| s.reveal());
+    let own = match (secret("aws.access.key.id"), secret("aws.secret.access.key")) {
+        ("", "") => None,
+        ("", _) | (_, "") => {
+            return Err(ConnectError::config(
+                "set both aws.access.key.id and aws.secret.access.key, or neither",
+            ));
+        }
+        both => Some(both),
+    };
+    let caller = aws::credentials(own, region, guard)?;
+    let role = Role {
+        arn: settings.required_text("aws.sts.role.arn"),
+        session_name: settings.required_text("aws.sts.role.session.name"),
+        external_id: settings.required_text("aws.sts.role.external.id"),
+        duration_seconds: settings.long("aws.sts.role.session.duration"),
+        region,
+        endpoint: settings.required_text("aws.sts.config.endpoint"),
+    };
+    match role.arn {
+        "" => Ok(caller),
+        _ => aws::assume_role(&role, caller, guard),
+    }
+}
+
+fn publisher(props: &Props, settings: &Settings, guard: &Guard) -> Result<Publisher, ConnectError> {
+    let topic = Topic::parse(settings.required_text("sns.topic.arn"));
+    let topic = topic.map_err(|e| ConnectError::config(format!("sns.topic.arn: {e}")))?;
+    let address = match settings.text("sns.endpoint") {
+        None | Some("") => aws::endpoint("sns", &topic.region),
+        Some(given) => given.to_owned(),
+    };
+    let url = guard.check(&address);
+    let url = url.map_err(|e| ConnectError::config(format!("sns.endpoint: {e}")))?;
+    let client = guard.builder().connect_timeout(CONNECT_TIMEOUT).build();
+    let tolerance = props.get("errors.tolerance");
+    Ok(Publisher {
+        endpoint: Cluster::new(Connection {
+            client: client.map_err(|e| ConnectError::config(trace(&e)))?,
+            urls: vec![url],
+            authorization: None,
+            signer: Some(Signer {
+                credentials: credentials(settings, &topic.region, guard)?,
+                service: "sns".into(),
+                region: topic.region.clone(),
+            }),
+            gzip: false,
+            read_timeout: READ_TIMEOUT,
+        }),
+        mapping: Mapping::of(settings, topic.is_fifo)?,
+        topic,
+        batch_max: settings.long("batch.max.size") as usize,
+        requests_max: settings.long("max.in.flight.requests") as usize,
+        skips_bad_records: tolerance.is_some_and(|value| value.trim() == "all"),
+        retries: Retries::of(settings),
+        connector: props.get("name").cloned().unwrap_or_default(),
+    })
+}
+
+/// Checks the keys in combination.
+pub fn check(props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+    let settings = context::settings(&tables(), props)?;
+    publisher(props, &settings, guard).map(|_| ())
+}
+
+pub fn build(props: &Props, around: Surroundings) -> Result<Box<dyn SinkTask>, ConnectError> {
+    let settings = context::settings(&tables(), props)?;
+    let mut publisher = publisher(props, &settings, &around.guard)?;
+    publisher.retries.count = around.retries.clone();
+    let limits = Limits {
+        // The publisher sends concurrent requests itself, where that keeps the order.
+        in_flight: 1,
+        buffered_records: settings.long("max.outstanding.records") as usize,
+        buffered_bytes: BUFFERED_BYTES_MAX,
+    };
+    let records_max = RECORDS_TOGETHER_MIN.max(publisher.batch_max * publisher.requests_max);
+    let streak_max = settings.long("ottla.max.consecutive.rejections") as usize;
+    let sink = RequestSink::new(publisher, limits, records_max, streak_max, around);
+    Ok(Box::new(sink))
+}
