@@ -244,7 +244,7 @@ networkPolicy:
   extraIngress: []
   extraEgress: []
 
-# Connect workers that run sink connectors against this release's brokers. See docs/connect.md. All pod settings are
+# Connect workers that run connectors against this release's brokers. See docs/connect.md. All pod settings are
 # accepted here too.
 connect:
   enabled: false
@@ -291,6 +291,18 @@ connect:
   port: 8083
   # NetworkPolicyPeers that can reach the REST API, and therefore change connectors. Defaults to this namespace's pods.
   clients: []
+  # A port on every worker, and a Service, for HTTP source connectors. See docs/connect-http-source.md.
+  httpSource:
+    enabled: false
+    port: 8084
+    # NetworkPolicyPeers that can reach this port. Defaults to this namespace's pods.
+    clients: []
+    service:
+      type: ClusterIP
+      # Firehose delivers only to port 443.
+      port: 8084
+      labels: {}
+      annotations: {}
   graceSeconds: 60
   serviceAccount:
     create: true

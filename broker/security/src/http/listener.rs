@@ -52,7 +52,7 @@ pub struct Listener {
 
 /// The other end of a connection. Every request carries it to the permission check.
 #[derive(Clone)]
-pub(super) struct Client {
+pub struct Client {
     pub address: IpAddr,
     pub certificate: Option<Principal>,
     is_admitted: Arc<AtomicBool>,

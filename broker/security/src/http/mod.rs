@@ -12,7 +12,7 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-pub use listener::{Bounds, Listener};
+pub use listener::{Bounds, Client, Listener};
 pub use passwords::ReadProperties;
 pub use policy::{Failure, Permission, Policy};
 pub use report::{Observer, Outcome, Report};

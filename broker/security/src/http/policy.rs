@@ -1,5 +1,6 @@
 //! Who can log in to an HTTP listener, and what they may do.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::passwords::{PasswordFile, ReadProperties};
-use super::report::{Observer, Reporter};
+use super::report::{Observer, Outcome, Reporter};
 use crate::sasl::oauth::Validator;
 use crate::sasl::secrets_equal;
 use crate::{Lookup, Principal, SettingsError};
@@ -135,6 +136,11 @@ impl Policy {
         self.reporter.observer = Some(observer);
     }
 
+    /// Reports a login that a handler has checked itself. `request` is the method and the path.
+    pub fn report(&self, address: IpAddr, request: &str, outcome: Outcome) {
+        self.reporter.report(address, request, outcome);
+    }
+
     /// Whether anonymous callers are refused.
     pub fn requires_login(&self) -> bool {
         self.takes_credentials() || self.requires_certificate || self.lists_users()
@@ -162,7 +168,7 @@ impl Policy {
     }
 
     /// The caller, and the mechanism by which it logged in.
-    pub(super) async fn log_in(
+    pub async fn log_in(
         &self,
         authorization: Option<&[u8]>,
         certificate: Option<&Principal>,

@@ -34,6 +34,14 @@ pub struct Service {
     pub(super) policy: Arc<Policy>,
 }
 
+impl Service {
+    /// For handlers whose logins depend on the request. Each finds the [`Client`] among the request's extensions, and
+    /// admits it after a login. `policy` only reports failed TLS handshakes.
+    pub fn unguarded(router: Router, policy: Arc<Policy>) -> Service {
+        Service { router, policy }
+    }
+}
+
 impl<S> Default for Routes<S> {
     fn default() -> Self {
         Routes(Vec::new())

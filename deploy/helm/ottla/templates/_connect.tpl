@@ -3,6 +3,8 @@
 bootstrap.servers: the release
 listeners: connect.port
 ottla.metrics.listener: ports.metrics
+ottla.ingest.listeners: connect.httpSource
+ottla.ingest.memory.bytes: connect.resources.limits.memory
 rest.advertised.host.name: the pod's address
 offset.storage.file.filename: the brokers keep offsets
 ottla.connect.spool.dir: connect.spoolSize
@@ -13,6 +15,17 @@ ottla.connect.memory.bytes: connect.resources.limits.memory
 {{/* Not empty if the workers are distributed. */}}
 {{- define "ottla.connect.distributed" -}}
 {{- if eq (dig "mode" "standalone" .Values.connect) "distributed" }}true{{ end -}}
+{{- end -}}
+
+{{/* The workers' port for HTTP sources, or nothing if it is disabled. */}}
+{{- define "ottla.connect.ingestPort" -}}
+{{- with .Values.connect.httpSource }}{{ if .enabled }}
+{{- $port := .port | default 8084 | int }}
+{{- if has $port (list (int $.Values.connect.port) (int $.Values.ports.metrics)) }}
+{{- fail "connect.httpSource.port: must differ from connect.port and ports.metrics" }}
+{{- end }}
+{{- $port }}
+{{- end }}{{ end -}}
 {{- end -}}
 
 {{/* The settings of a distributed worker that connect.config can override. */}}
@@ -71,6 +84,10 @@ ottla.connect.spool.dir=/var/lib/ottla-connect/spool
 {{- /* A pod whose volume is larger than its limit is evicted. */}}
 ottla.connect.spool.bytes={{ include "ottla.share" (dict "of" .Values.connect.spoolSize "percent" 90) }}
 ottla.connect.memory.bytes={{ include "ottla.share" (dict "of" $limit "percent" 50) }}
+{{- with include "ottla.connect.ingestPort" . }}
+ottla.ingest.listeners={{ include "ottla.connect.scheme" $ }}://{{ $.Values.listenAddress }}:{{ . }}
+ottla.ingest.memory.bytes={{ include "ottla.share" (dict "of" $limit "percent" 25) | int64 | max 33554432 }}
+{{- end }}
 {{- if $security.logsIn }}{{ $_ := merge $config (include "ottla.connect.security" . | fromYaml) }}{{ end }}
 {{- $owned := fromYaml (include "ottla.connect.owned" .) -}}
 {{- range $key, $value := .Values.connect.config }}
@@ -152,6 +169,9 @@ spec:
       ports:
         - { name: rest, containerPort: {{ int $connect.port }} }
         - { name: metrics, containerPort: {{ int .Values.ports.metrics }} }
+        {{- with include "ottla.connect.ingestPort" . }}
+        - { name: ingest, containerPort: {{ . }} }
+        {{- end }}
       # Answered once a standalone worker has started its connectors, or a distributed one has read its topics.
       startupProbe:
         httpGet: {{ $probe }}

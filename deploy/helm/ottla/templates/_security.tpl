@@ -155,6 +155,12 @@ ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- end -}}
 {{- end -}}
 {{- if .Values.connect.enabled }}{{ $_ := set $hosts (printf "%s-connect" $full) (list (printf "%s-connect-distributed.%s" $full $domain)) }}{{ end -}}
+{{- if and .Values.connect.enabled (include "ottla.connect.ingestPort" .) -}}
+{{- $workers := printf "%s-connect" $full -}}
+{{- range list (printf ".%s" $domain) (printf ".%s.svc" .Release.Namespace) (printf ".%s" .Release.Namespace) "" -}}
+{{- $_ := set $hosts $workers (append (get $hosts $workers) (printf "%s-ingest%s" $workers .)) -}}
+{{- end -}}
+{{- end -}}
 {{- $certificates := dict -}}
 {{- range $service, $more := $hosts -}}
 {{- $names := list (printf "%s.%s" $service $domain) (printf "%s.%s.svc" $service $.Release.Namespace) (printf "%s.%s" $service $.Release.Namespace) $service -}}

@@ -97,6 +97,20 @@ spec:
   ports:
     - { name: rest, port: {{ int $connect.port }}, targetPort: rest, appProtocol: {{ include "ottla.connect.scheme" . }} }
     - { name: metrics, port: {{ int .Values.ports.metrics }}, targetPort: metrics }
+{{- $ingestPort := include "ottla.connect.ingestPort" . }}
+{{- if $ingestPort }}
+{{- $service := $connect.httpSource.service | default dict }}
+---
+# HTTP sources have their own Service, so that exposing them does not expose the REST API.
+apiVersion: v1
+kind: Service
+{{ include "ottla.metadata" (dict "root" . "part" "connect" "suffix" "-ingest" "labels" $service.labels "annotations" $service.annotations) }}
+spec:
+  type: {{ $service.type | default "ClusterIP" }}
+  selector: {{- include "ottla.connect.selector" . | nindent 4 }}
+  ports:
+    - { name: ingest, port: {{ $service.port | default 8084 | int }}, targetPort: ingest, appProtocol: {{ include "ottla.connect.scheme" . }} }
+{{- end }}
 {{- if $connect.serviceAccount.create }}
 ---
 {{ include "ottla.serviceAccountObject" (dict "root" . "part" "connect" "account" $connect.serviceAccount) }}
@@ -125,6 +139,14 @@ spec:
         {{- range $part := list "connect" "admin" }}
         - podSelector: { matchLabels: {{ include "ottla.part.selector" (dict "root" $ "part" $part) | fromYaml | toJson }} }
         {{- end }}
+    {{- end }}
+    {{- if $ingestPort }}
+    - ports: [{ port: ingest }]
+      {{- with $connect.httpSource.clients }}
+      from: {{- toYaml . | nindent 8 }}
+      {{- else }}
+      from: [{ podSelector: {} }]
+      {{- end }}
     {{- end }}
     {{- with .Values.networkPolicy.extraIngress }}{{ toYaml . | nindent 4 }}{{ end }}
     - ports: [{ port: metrics }]

@@ -1,4 +1,4 @@
-//! Keys that secure a worker's REST API and its metrics listener.
+//! Keys that secure a worker's REST API, its metrics listener and its listener for HTTP sources.
 
 use super::{NULL, medium, text};
 use crate::config::{Definition, Kind};
@@ -6,6 +6,11 @@ use crate::config::{Definition, Kind};
 /// The prefixes of the `ssl.*` keys of `listeners` and of `admin.listeners`.
 pub const HTTPS: &str = "listeners.https.";
 pub const ADMIN_HTTPS: &str = "admin.listeners.https.";
+/// The prefix of the `ssl.*` keys of [`INGEST_LISTENERS`].
+pub const INGEST_HTTPS: &str = "ottla.ingest.listeners.https.";
+
+pub const INGEST_LISTENERS: &str = "ottla.ingest.listeners";
+pub const INGEST_MEMORY: &str = "ottla.ingest.memory.bytes";
 
 /// What can follow such a prefix and `ssl.`.
 pub const SSL_KEYS: [&str; 23] = [
@@ -159,5 +164,47 @@ pub const REST: &[Definition] = &[
         Kind::String,
         NULL,
         "The users who may read the metrics listener, separated by semicolons.",
+    ),
+    medium(
+        "ottla.ingest.username",
+        Kind::String,
+        NULL,
+        "A user who can log in to HTTP sources with Basic authentication.",
+    ),
+    medium(
+        "ottla.ingest.password",
+        Kind::Password,
+        NULL,
+        "The password of ottla.ingest.username.",
+    ),
+    medium(
+        "ottla.ingest.password.file",
+        Kind::String,
+        NULL,
+        "A file of user=password lines for Basic authentication. Reloaded when it changes.",
+    ),
+    medium(
+        "ottla.ingest.oauth.jwks.url",
+        Kind::String,
+        NULL,
+        "The signing keys of Bearer tokens.",
+    ),
+    medium(
+        "ottla.ingest.oauth.issuer",
+        Kind::String,
+        NULL,
+        "The issuer that Bearer tokens must have.",
+    ),
+    medium(
+        "ottla.ingest.oauth.audience",
+        Kind::String,
+        NULL,
+        "The audience that Bearer tokens must have.",
+    ),
+    medium(
+        "ottla.ingest.oauth.user.claim",
+        Kind::String,
+        NULL,
+        "The claim of a Bearer token that names the user; sub if not set.",
     ),
 ];

@@ -1,11 +1,11 @@
 //! Keys of workers (Kafka's `WorkerConfig`, `StandaloneConfig` and `DistributedConfig`).
 
+use super::rest::{INGEST_LISTENERS, INGEST_MEMORY};
 use super::{NULL, REQUIRED, high, low, medium, text};
 use crate::config::{Check, Definition, Kind};
 
 const NO_JVM: &str = "there is no JVM";
 const BUILT_IN: &str = "plugins are built in";
-const NO_SOURCES: &str = "there are no source connectors";
 const NO_PAGES: &str = "cross-origin requests are refused; handle CORS in a proxy";
 const NO_REPORTERS: &str = "metrics are served for Prometheus";
 
@@ -257,8 +257,7 @@ pub const WORKER: &[Definition] = &[
         Kind::Boolean,
         text("true"),
         "Whether topics of source connectors are created.",
-    )
-    .without_effect(NO_SOURCES),
+    ),
     medium(
         crate::config::worker::STRICT,
         Kind::Boolean,
@@ -272,6 +271,20 @@ pub const WORKER: &[Definition] = &[
         "Where metrics are served without the rest of the REST API, as host:port.",
     )
     .check(Check::By(address)),
+    medium(
+        INGEST_LISTENERS,
+        Kind::List,
+        text(""),
+        "Where HTTP source connectors receive records, such as https://:8084. None by default.",
+    )
+    .check(Check::By(listeners)),
+    medium(
+        INGEST_MEMORY,
+        Kind::Long,
+        text("268435456"),
+        "Memory in bytes for the requests in flight of all HTTP source connectors, besides ottla.connect.memory.bytes.",
+    )
+    .check(Check::AtLeast(32 << 20)),
     medium(
         "ottla.connect.memory.bytes",
         Kind::Long,

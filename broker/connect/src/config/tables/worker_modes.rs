@@ -3,7 +3,7 @@
 use super::{NULL, REQUIRED, high, low, medium, text};
 use crate::config::{Check, Definition, Kind};
 
-const NO_SOURCES: &str = "there are no source connectors";
+const NO_SOURCES: &str = "the HTTP source stores no offsets and writes no transactions";
 
 /// `connect-standalone` besides.
 pub const STANDALONE: &[Definition] = &[high(

@@ -57,7 +57,7 @@ impl Standalone {
     }
 
     /// Its configuration as it was given, and what it is meant to do.
-    fn configured(&self, name: &str) -> Result<(Props, Target), WorkerError> {
+    fn existing(&self, name: &str) -> Result<(Props, Target), WorkerError> {
         let connectors = self.connectors();
         let connector = found(&connectors, name)?;
         Ok((connector.shown.clone(), connector.target))
@@ -128,6 +128,10 @@ impl Herder for Standalone {
         self.connectors().keys().cloned().collect()
     }
 
+    fn configured(&self, name: &str) -> Option<(Props, Target)> {
+        self.existing(name).ok()
+    }
+
     fn info(&self, name: &str) -> Result<Info, WorkerError> {
         let connectors = self.connectors();
         let connector = found(&connectors, name)?;
@@ -161,7 +165,7 @@ impl Herder for Standalone {
 
     fn set_target(&self, name: &str, target: Target) -> Result<(), WorkerError> {
         let _turn = self.turn();
-        let (config, before) = self.configured(name)?;
+        let (config, before) = self.existing(name)?;
         if before == target {
             return Ok(());
         }
@@ -192,7 +196,7 @@ impl Herder for Standalone {
     /// Starts tasks anew: one, or all, or those that have failed. A connector alone has nothing to restart.
     fn restart(&self, name: &str, what: Restart) -> Result<(), WorkerError> {
         let _turn = self.turn();
-        let (config, target) = self.configured(name)?;
+        let (config, target) = self.existing(name)?;
         let states: Vec<State> = {
             let connectors = self.connectors();
             let tasks = found(&connectors, name)?.tasks.iter();
@@ -227,8 +231,12 @@ impl Herder for Standalone {
     /// Stops all tasks, each after it has finished what it can.
     fn stop(&self) {
         let _turn = self.turn();
-        let connectors = std::mem::take(&mut *self.connectors());
-        let tasks = connectors.into_values().flat_map(|c| c.tasks);
-        Task::stop_all(tasks.collect());
+        // The connectors stay known, so that an HTTP source tells its callers to retry, and not that it is gone.
+        let mut tasks = Vec::new();
+        for connector in self.connectors().values_mut() {
+            connector.target = Target::Stopped;
+            tasks.append(&mut connector.tasks);
+        }
+        Task::stop_all(tasks);
     }
 }

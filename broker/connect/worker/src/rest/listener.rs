@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::Props;
+use ottla_connect::config::tables::rest::{INGEST_LISTENERS, INGEST_MEMORY};
 use ottla_security::http::{Bounds, Listener, Observer, Policy, Service};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -11,8 +13,10 @@ use super::settings::{Endpoint, HttpSettings};
 use super::{Api, not_found, routes};
 use crate::base::error::WorkerError;
 use crate::base::http::{BOUNDS, METRICS_BOUNDS};
+use crate::ingest;
 use crate::runtime::herder::Herder;
 use crate::runtime::worker::{Mode, Worker};
+use crate::sinks::context::KafkaClients;
 
 /// A listener with the URL by which the log names it.
 type Bound = (String, Listener);
@@ -26,6 +30,8 @@ pub struct Listening {
     is_secured: bool,
     /// Of metrics alone.
     metrics: Option<(Bound, Policy)>,
+    /// For HTTP sources.
+    ingest: Option<(Vec<Bound>, Policy)>,
     /// `http` or `https`: how others reach the REST API.
     pub scheme: &'static str,
     /// `host:port` under which others reach the REST API.
@@ -72,8 +78,23 @@ impl Listening {
         let metrics = settings.metrics.map(|(endpoint, policy)| {
             bind("ottla.metrics.listener", METRICS_BOUNDS, endpoint).map(|bound| (bound, policy))
         });
+        let ingest = settings.ingest.map(|(endpoints, policy)| {
+            let bound = endpoints.into_iter().map(|endpoint| {
+                if endpoint.tls.is_none() && !is_local(&endpoint.address.as_str()) {
+                    let address = &endpoint.address;
+                    tracing::warn!(
+                        "HTTP sources at {address} receive credentials and records without TLS"
+                    );
+                }
+                bind(INGEST_LISTENERS, ingest::BOUNDS, endpoint)
+            });
+            bound
+                .collect::<Result<Vec<_>, _>>()
+                .map(|bound| (bound, policy))
+        });
         Ok(Listening {
             worker,
+            ingest: ingest.transpose()?,
             listeners: bind_all("listeners", settings.listeners)?,
             admin: admin.transpose()?,
             policy: settings.policy,
@@ -84,8 +105,11 @@ impl Listening {
         })
     }
 
-    /// Passes on the logins, denials and administrative requests of the REST API.
+    /// Passes on the logins, denials and administrative requests of the REST API, and the failed logins of HTTP sources.
     pub fn report_to(&mut self, observer: Observer) {
+        if let Some((_, policy)) = &mut self.ingest {
+            policy.report_to(observer.clone());
+        }
         self.policy.report_to(observer);
     }
 
@@ -97,6 +121,13 @@ impl Listening {
                 runtime.spawn(listener.serve(service.clone()));
             }
         };
+        if let Some((listeners, policy)) = self.ingest {
+            let connectors = Arc::new(Sources(herder.clone()));
+            let memory_bytes = self.worker.settings().long(INGEST_MEMORY) as usize;
+            let metrics = self.worker.ingest_metrics().clone();
+            let service = ingest::service(connectors, policy, memory_bytes, metrics, runtime);
+            serve("HTTP sources", listeners, service);
+        }
         let api = Api {
             herder,
             replays: Arc::default(),
@@ -118,5 +149,22 @@ impl Listening {
             let service = routes::telemetry().into_service(Arc::new(policy), api, not_found);
             serve("metrics", vec![listener], service);
         }
+    }
+}
+
+/// A worker's connectors, for the listener of HTTP sources.
+struct Sources(Arc<dyn Herder>);
+
+impl ingest::Connectors for Sources {
+    fn configured(&self, name: &str) -> Option<(Props, Target)> {
+        self.0.configured(name)
+    }
+
+    fn clients(&self, shown: &Props) -> Result<(Props, KafkaClients), WorkerError> {
+        self.0.worker().clients(shown)
+    }
+
+    fn worker(&self) -> &Props {
+        self.0.worker().props()
     }
 }

@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 use std::path::Path;
 
 use ottla_connect::config::tables::WORKER;
-use ottla_connect::config::tables::rest::{ADMIN_HTTPS, HTTPS};
+use ottla_connect::config::tables::rest::{ADMIN_HTTPS, HTTPS, INGEST_HTTPS, INGEST_LISTENERS};
 use ottla_connect::config::{ConfigValue, Props, Settings};
 use ottla_security::http::Policy;
 use ottla_security::tls::Acceptor;
@@ -31,6 +31,8 @@ pub struct HttpSettings {
     pub admin: Option<Vec<Endpoint>>,
     pub policy: Policy,
     pub metrics: Option<(Endpoint, Policy)>,
+    /// The listeners for HTTP sources, if there are any, and their users.
+    pub ingest: Option<(Vec<Endpoint>, Policy)>,
     /// How other workers reach this one: `http` or `https`, and `host:port`.
     pub advertised: (&'static str, String),
 }
@@ -90,7 +92,15 @@ impl HttpSettings {
                 Some((endpoint, policy))
             }
         };
+        let ingest = match settings.list(INGEST_LISTENERS) {
+            [] => None,
+            urls => Some((
+                endpoints(INGEST_LISTENERS, urls, props, &[INGEST_HTTPS, HTTPS])?,
+                Policy::new("ottla.ingest.", &lookup, read_properties)?,
+            )),
+        };
         Ok(HttpSettings {
+            ingest,
             advertised: advertised(&settings, &listeners)?,
             listeners,
             admin: admin.transpose()?,

@@ -312,6 +312,11 @@ impl Herder for Distributed {
         self.shared.configs().names()
     }
 
+    fn configured(&self, name: &str) -> Option<(Props, Target)> {
+        let connector = self.found(name).ok()?;
+        Some((connector.config, connector.target))
+    }
+
     fn info(&self, name: &str) -> Result<Info, WorkerError> {
         let connector = self.found(name)?;
         let refusal = self.shared.view().refusal.clone();

@@ -1,0 +1,164 @@
+//! Verifies AWS [Signature Version 4] in an `Authorization` header.
+//!
+//! [Signature Version 4]: https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html
+
+use axum::http::request::Parts;
+use hmac::{Hmac, Mac};
+use ottla_connect::time::{Zone, iso_timestamp, parse_iso};
+use ottla_security::sasl::secrets_equal;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use sha2::{Digest, Sha256};
+
+use super::body::header_text;
+use super::refusal::{Reason, Refusal};
+
+const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+const SKEW_MAX_MS: i64 = 15 * 60_000;
+/// Without these, a signature could be used for another host, time or operation.
+const REQUIRED_HEADERS: [&str; 3] = ["host", "x-amz-date", "x-amz-target"];
+const ENCODED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'/')
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
+
+/// A signature of which everything is checked that does not depend on the body.
+pub struct Signature {
+    /// The canonical request, up to the hash of the body.
+    canonical: Sha256,
+    /// The string to sign, up to the hash of the canonical request.
+    prefix: String,
+    signing_key: Vec<u8>,
+    given: String,
+}
+
+fn hmac(key: &[u8], text: &str) -> Vec<u8> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+    mac.update(text.as_bytes());
+    mac.finalize().into_bytes().to_vec()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Milliseconds since 1970 of `20260131T235959Z`.
+fn parse_date(date: &str) -> Option<i64> {
+    if date.len() != 16 || !date.is_ascii() || !date.ends_with('Z') {
+        return None;
+    }
+    let (year, month, day_and_hour) = (&date[..4], &date[4..6], &date[6..11]);
+    let (minute, second) = (&date[11..13], &date[13..]);
+    let iso = format!("{year}-{month}-{day_and_hour}:{minute}:{second}");
+    parse_iso(&iso, Zone::UTC)
+}
+
+impl Signature {
+    /// `key` is the ID and secret of the only access key that is accepted. Any region is.
+    pub fn read(
+        request: &Parts,
+        service: &str,
+        key: &Option<(String, String)>,
+        now_ms: i64,
+    ) -> Result<Signature, Refusal> {
+        let bad = |message: &str| Reason::BadSignature.because(message);
+        let fields = header_text(&request.headers, "authorization");
+        let fields = fields.and_then(|value| value.strip_prefix(ALGORITHM));
+        let field = |name: &str| {
+            let mut fields = fields?.split(',');
+            fields.find_map(|field| field.trim().strip_prefix(name))
+        };
+        let credential = field("Credential=").and_then(|value| value.split_once('/'));
+        let (Some((id, scope)), Some(signed), Some(given)) =
+            (credential, field("SignedHeaders="), field("Signature="))
+        else {
+            let message = "the request has no AWS Signature Version 4 in its Authorization header";
+            return Err(Reason::Unauthenticated.because(message));
+        };
+        let is_known =
+            |(known, _): &&(String, String)| secrets_equal(known.as_bytes(), id.as_bytes());
+        let Some((_, secret)) = key.as_ref().filter(is_known) else {
+            let message = "the access key ID is not the connector's http.auth.aws.access.key.id";
+            return Err(Reason::Unauthenticated.because(message));
+        };
+        let date = header_text(&request.headers, "x-amz-date").unwrap_or_default();
+        let signed_ms = parse_date(date).ok_or_else(|| bad("X-Amz-Date is missing or invalid"))?;
+        if (signed_ms - now_ms).abs() > SKEW_MAX_MS {
+            // SDKs recognise these words, and correct their clocks from the answer's Date header.
+            let what = if signed_ms < now_ms {
+                "expired"
+            } else {
+                "not yet current"
+            };
+            return Err(bad(&format!(
+                "Signature {what}: {date} is more than 15 minutes from the worker's time, {}",
+                iso_timestamp(now_ms)
+            )));
+        }
+        let steps: Vec<&str> = scope.split('/').collect();
+        if !matches!(steps[..], [day, _, named, "aws4_request"] if day == &date[..8] && named == service)
+        {
+            return Err(bad(&format!(
+                "the credential's scope must be {}/REGION/{service}/aws4_request",
+                &date[..8]
+            )));
+        }
+        let is_signed = |name: &str| signed.split(';').any(|signed| signed == name);
+        if let Some(name) = REQUIRED_HEADERS.iter().find(|name| !is_signed(name)) {
+            return Err(bad(&format!("the header {name} must be signed")));
+        }
+        // Otherwise a long list could have one long header hashed again and again.
+        if !signed.split(';').is_sorted_by(|a, b| a < b) {
+            return Err(bad("SignedHeaders must be sorted, without duplicates"));
+        }
+        let root = format!("AWS4{secret}").into_bytes();
+        Ok(Signature {
+            canonical: canonical(request, signed),
+            prefix: format!("{ALGORITHM}\n{date}\n{scope}\n"),
+            signing_key: steps.iter().fold(root, |key, step| hmac(&key, step)),
+            given: given.to_owned(),
+        })
+    }
+
+    pub fn verify(&self, body: &[u8]) -> Result<(), Refusal> {
+        let canonical = self
+            .canonical
+            .clone()
+            .chain_update(hex(&Sha256::digest(body)));
+        let to_sign = format!("{}{}", self.prefix, hex(&canonical.finalize()));
+        let expected = hex(&hmac(&self.signing_key, &to_sign));
+        if secrets_equal(expected.as_bytes(), self.given.as_bytes()) {
+            return Ok(());
+        }
+        Err(Reason::BadSignature.because(
+            "the signature does not match: check the secret access key, and that no proxy changes the Host header or \
+             the path",
+        ))
+    }
+}
+
+fn canonical(request: &Parts, signed: &str) -> Sha256 {
+    // Every service but S3 encodes the path a second time.
+    let path = utf8_percent_encode(request.uri.path(), ENCODED_IN_PATH);
+    let query = request.uri.query().unwrap_or_default().split('&');
+    let query = query.filter(|pair| !pair.is_empty());
+    let mut query: Vec<_> = query
+        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+        .collect();
+    query.sort_unstable();
+    let query: Vec<_> = query
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    let mut hash = Sha256::new();
+    hash.update(format!("{}\n{path}\n{}\n", request.method, query.join("&")));
+    for name in signed.split(';') {
+        let values = request.headers.get_all(name).into_iter().map(|value| {
+            let value = String::from_utf8_lossy(value.as_bytes());
+            value.split_ascii_whitespace().collect::<Vec<_>>().join(" ")
+        });
+        hash.update(format!("{name}:{}\n", values.collect::<Vec<_>>().join(",")));
+    }
+    hash.chain_update(format!("\n{signed}\n"))
+}

@@ -1,0 +1,326 @@
+//! The parsers and limits, without sockets. tests/tests/ingest has the tests with real clients.
+
+use std::io::Write;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderName, Request};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use futures_util::{StreamExt, stream};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use serde_json::{Value, json};
+
+use super::body;
+use super::memory::Budget;
+use super::protocol::Protocol;
+use super::records::{Format, Record};
+use super::refusal::{Reason, Refusal};
+use super::sigv4::Signature;
+use super::writer::{Position, Written};
+
+const DELIVERY: (&str, &str) = ("x-amz-firehose-request-id", "id");
+const PUT_RECORDS: (&str, &str) = ("x-amz-target", "Kinesis_20131202.PutRecords");
+const PUT_BATCH: (&str, &str) = ("x-amz-target", "Firehose_20150804.PutRecordBatch");
+const LINES: (&str, &str) = ("content-type", "application/x-ndjson");
+
+fn protocol((name, value): (&'static str, &str)) -> Protocol {
+    let header = (HeaderName::from_static(name), value.parse().unwrap());
+    Protocol::of(&HeaderMap::from_iter([header]))
+}
+
+fn format(is_cloudwatch: bool, key_field: Option<&str>) -> Format {
+    Format {
+        is_cloudwatch,
+        key_field: key_field.map(str::to_owned),
+        record_bytes: 1 << 20,
+    }
+}
+
+/// All records of a request, within 32 MiB of memory.
+fn records(
+    header: (&'static str, &str),
+    format: &Format,
+    body: &[u8],
+) -> Result<Vec<Record>, Refusal> {
+    let mut lease = Budget::new(32 << 20).lease();
+    lease.grow(body.len())?;
+    let entries = protocol(header)
+        .parse(Bytes::copy_from_slice(body), "t", &mut lease)?
+        .entries;
+    let (mut window, mut all) = (format.check(&entries, &mut lease)?, Vec::new());
+    loop {
+        all.append(&mut window.records);
+        lease.shrink(window.leased);
+        if window.end == entries.len() {
+            return Ok(all);
+        }
+        window = format.window(&entries, window.end, &mut lease)?;
+    }
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn payload(group: &str, events: usize) -> Vec<u8> {
+    let event =
+        json!({"id": "1", "timestamp": 5, "message": "a \"b\"", "extractedFields": {"a": "b"}});
+    let payload = json!({"messageType": "DATA_MESSAGE", "logGroup": group, "logStream": "s", "logEvents": vec![event; events]});
+    payload.to_string().into_bytes()
+}
+
+fn delivery(data: &[Vec<u8>]) -> Vec<u8> {
+    let records: Vec<_> = data
+        .iter()
+        .map(|data| json!({"data": STANDARD.encode(data)}))
+        .collect();
+    json!({"requestId": "id", "records": records})
+        .to_string()
+        .into_bytes()
+}
+
+#[test]
+fn a_key_is_a_fields_text() {
+    for (line, field, expected) in [
+        (r#"{"card":"a\u00e9"}"#, "card", Ok("aé")),
+        (
+            r#"{"c\u0061rd": 4111111111111111111111}"#,
+            "card",
+            Ok("4111111111111111111111"),
+        ),
+        (
+            r#"{"a":1,"ab":2,"b":{"a":{"c":true}}}"#,
+            "b.a.c",
+            Ok("true"),
+        ),
+        (r#"{"a":5,"a.b":1.50}"#, "a.b", Ok("1.50")),
+        (r#"{"cards":1}"#, "card", Err("it is missing")),
+        (r#"{"card":null}"#, "card", Err("it is null")),
+        (r#"{"card":[1]}"#, "card", Err("an array")),
+    ] {
+        match (
+            records(LINES, &format(false, Some(field)), line.as_bytes()),
+            expected,
+        ) {
+            (Ok(records), Ok(key)) => assert_eq!(records[0].key.as_deref(), Some(key.as_bytes())),
+            (Err(refusal), Err(why)) => assert!(refusal.message.ends_with(why), "{refusal:?}"),
+            (found, _) => panic!("{line}: {found:?}"),
+        }
+    }
+}
+
+#[test]
+fn logs_can_expand_beyond_the_memory() {
+    let data = vec![gzip(&payload(&"g".repeat(500), 1000)); 40];
+    let all = records(DELIVERY, &format(true, None), &delivery(&data)).unwrap();
+    assert_eq!(all.len(), 40_000);
+    assert!(all.iter().map(Record::size).sum::<usize>() > 32 << 20);
+    assert!(
+        all.iter()
+            .enumerate()
+            .all(|(i, record)| record.entry == i / 1000)
+    );
+}
+
+#[test]
+fn limits_name_their_cause() {
+    let (raw, logs) = (format(false, None), format(true, None));
+    let kinesis = |count: usize| {
+        let body = json!({"StreamName": "t", "Records": vec![json!({"Data": "", "PartitionKey": "k"}); count]});
+        body.to_string().into_bytes()
+    };
+    assert_eq!(
+        records(PUT_RECORDS, &raw, &kinesis(500)).unwrap().len(),
+        500
+    );
+    let bomb = gzip(&[b' '; 1 << 20]).repeat(17);
+    let twice = gzip(&gzip(&payload("g", 1)));
+    let long_names = gzip(&payload(&"g".repeat(400_000), 100));
+    for (header, format, body, why) in [
+        (PUT_RECORDS, &raw, kinesis(501), "more than 500 records"),
+        (
+            DELIVERY,
+            &raw,
+            delivery(&vec![vec![]; 10_001]),
+            "more than 10000 records",
+        ),
+        (
+            LINES,
+            &raw,
+            b"{}\n".repeat(100_001),
+            "more than 100000 records",
+        ),
+        (
+            DELIVERY,
+            &raw,
+            delivery(&[vec![], vec![0; (1 << 20) + 1]]),
+            "records[1]: the record has 1048577 bytes",
+        ),
+        (
+            DELIVERY,
+            &logs,
+            delivery(&[bomb]),
+            "records[0]: the gzip data expands to more than",
+        ),
+        (
+            DELIVERY,
+            &logs,
+            delivery(&[twice]),
+            "not a CloudWatch Logs subscription payload",
+        ),
+        (
+            DELIVERY,
+            &logs,
+            delivery(&[long_names]),
+            "ottla.ingest.memory.bytes",
+        ),
+    ] {
+        let refusal = records(header, format, &body).map(drop).unwrap_err();
+        assert!(refusal.message.contains(why), "{why}: {refusal:?}");
+    }
+}
+
+#[test]
+fn memory_is_shared_and_returned() {
+    let whole = Budget::new(100);
+    let share = whole.share(50);
+    let (mut first, mut second, mut third) = (share.lease(), share.lease(), whole.lease());
+    first.grow(40).unwrap();
+    assert_eq!(second.grow(20).unwrap_err().reason, Reason::Unavailable);
+    assert_eq!(first.grow(20).unwrap_err().reason, Reason::TooLarge);
+    first.leave_share();
+    third.grow(50).unwrap();
+    assert_eq!(second.grow(20).unwrap_err().reason, Reason::Unavailable);
+    drop(third);
+    second.grow(50).unwrap();
+    assert_eq!((whole.used(), share.used()), (90, 50));
+    drop((first, second));
+    assert_eq!((whole.used(), share.used()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_must_keep_arriving() {
+    let read = async |chunk: usize, seconds: usize| {
+        let chunks = stream::repeat(chunk)
+            .take(seconds)
+            .then(|chunk| async move {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                Ok::<_, std::io::Error>(vec![0; chunk])
+            });
+        let mut stream = Body::from_stream(chunks).into_data_stream();
+        let body = body::read(&mut stream, 16 << 20, &mut Budget::new(32 << 20).lease()).await;
+        body.map(|body| body.len())
+            .map_err(|refusal| refusal.reason)
+    };
+    assert_eq!(read(100, 15).await, Err(Reason::TooSlow));
+    assert_eq!(read(70_000, 100).await, Ok(7_000_000));
+    assert_eq!(read(70_000, 200).await, Err(Reason::TooSlow));
+    assert_eq!(read(1 << 20, 17).await, Err(Reason::TooLarge));
+}
+
+#[tokio::test]
+async fn failed_records_are_listed_unless_all_failed() {
+    let answer = async |header, entries| {
+        let written = Written {
+            entries,
+            records: 0,
+            bytes: 0,
+        };
+        let response = protocol(header).answer(Ok(written), 0);
+        let status = response.status().as_u16();
+        let body = axum::body::to_bytes(response.into_body(), 1 << 20)
+            .await
+            .unwrap();
+        (status, serde_json::from_slice::<Value>(&body).unwrap())
+    };
+    let (good, bad) = (
+        Ok(Position {
+            partition: 2,
+            offset: 7,
+        }),
+        Err(Reason::Unavailable.because("down")),
+    );
+    let results = json!([{"RecordId": "2-7"}, {"ErrorCode": "ServiceUnavailableException", "ErrorMessage": "down"}]);
+    let expected = json!({"FailedPutCount": 1, "RequestResponses": results, "Encrypted": false});
+    assert_eq!(
+        answer(PUT_BATCH, vec![good.clone(), bad.clone()]).await,
+        (200, expected)
+    );
+    assert_eq!(
+        answer(PUT_RECORDS, vec![bad.clone(), bad.clone()]).await.0,
+        503
+    );
+    assert_eq!(
+        answer(DELIVERY, vec![good.clone(), bad.clone()]).await.0,
+        503
+    );
+    assert_eq!(answer(LINES, vec![good, bad]).await.0, 503);
+}
+
+/// Valid input with a few bytes replaced, and possibly cut short.
+fn mutated(valid: Vec<u8>) -> impl Strategy<Value = Vec<u8>> {
+    let changes = prop::collection::vec((0..valid.len(), any::<u8>()), 0..3);
+    (changes, 0..valid.len() * 4).prop_map(move |(changes, end)| {
+        let mut bytes = valid.clone();
+        changes.into_iter().for_each(|(at, byte)| bytes[at] = byte);
+        bytes.truncate(end);
+        bytes
+    })
+}
+
+fn bodies() -> impl Strategy<Value = Vec<u8>> {
+    let item = json!({"Data": STANDARD.encode(payload("g", 1)), "PartitionKey": "k"});
+    prop_oneof![
+        prop::collection::vec(any::<u8>(), 0..64),
+        mutated(b"\xef\xbb\xbf{\"a\":{\"b\":\"\\u00e9\"}}\r\n\n{\"a.b\":1}".to_vec()),
+        mutated(
+            json!({"StreamName": "t", "Records": [item]})
+                .to_string()
+                .into_bytes()
+        ),
+        mutated(delivery(&[gzip(&payload("g", 2))])),
+        mutated(payload("g", 2)).prop_map(|payload| delivery(&[gzip(&payload)])),
+        mutated(gzip(&payload("g", 2))).prop_map(|data| delivery(&[data])),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(26), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn any_body_is_refused_or_gives_valid_records(body in bodies()) {
+        for header in [LINES, DELIVERY, PUT_RECORDS, PUT_BATCH, ("x-amz-target", "Kinesis_20131202.PutRecord")] {
+            for format in [format(false, None), format(true, None), format(false, Some("a.b"))] {
+                for record in records(header, &format, &body).unwrap_or_default() {
+                    if format.is_cloudwatch || format.key_field.is_some() {
+                        prop_assert!(record.key.is_some());
+                    }
+                    if format.is_cloudwatch || header == LINES {
+                        prop_assert!(serde_json::from_slice::<serde::de::IgnoredAny>(&record.value).is_ok());
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn no_header_verifies_without_the_secret(
+        authorization in mutated(b"AWS4-HMAC-SHA256 Credential=id/19700101/r/kinesis/aws4_request, \
+            SignedHeaders=host;x-amz-date;x-amz-target;z, Signature=00".to_vec()),
+        date in mutated(b"19700101T000100Z".to_vec()),
+    ) {
+        let request = Request::post("/ingest/a?b&a=1").header("authorization", authorization).header("x-amz-date", date);
+        if let Ok(request) = request.body(()) {
+            let key = Some(("id".to_owned(), "secret".to_owned()));
+            let signature = Signature::read(&request.into_parts().0, "kinesis", &key, 0);
+            prop_assert!(signature.and_then(|signature| signature.verify(b"body")).is_err());
+        }
+    }
+}

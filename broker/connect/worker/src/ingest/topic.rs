@@ -1,0 +1,66 @@
+//! The work of an HTTP source's task: it creates the topic, or reports why it cannot be used.
+
+use std::time::Duration;
+
+use ottla_connect::config::Props;
+use ottla_connect::error::ConnectError;
+use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
+use rdkafka::error::RDKafkaErrorCode;
+use tokio::runtime::Handle;
+
+use super::keys::Config;
+use crate::clients::brokers::Brokers;
+use crate::sinks::context::KafkaClients;
+
+const CREATE_WAIT: Duration = Duration::from_secs(10);
+const CREATION: &str = "topic.creation.enable";
+
+/// Blocks for a bounded time. An existing topic needs no permission to create topics.
+pub fn prepare(
+    props: &Props,
+    worker: &Props,
+    kafka: &KafkaClients,
+    runtime: &Handle,
+) -> Result<(), ConnectError> {
+    let config = Config::read(props, worker)?;
+    let topic = config.topic.as_str();
+    let failed =
+        |why: &dyn std::fmt::Display| ConnectError::retriable(format!("topic {topic}: {why}"));
+    let mut brokers =
+        Brokers::new(&kafka.producer, runtime.clone()).map_err(ConnectError::config)?;
+    let mut describe = || brokers.describe([topic].into_iter());
+    // Each attempt asks the next bootstrap server.
+    let others = 1..kafka.producer.servers().len();
+    let described = others.fold(describe(), |described, _| described.or_else(|_| describe()));
+    let described = described.map_err(|error| failed(&error))?;
+    if !described.unknown.contains(topic) {
+        return match described.leaders.is_empty() {
+            true => Err(failed(
+                &"it has no leader, or the worker's user lacks the ACL to write to it",
+            )),
+            false => Ok(()),
+        };
+    }
+    if worker
+        .get(CREATION)
+        .is_some_and(|on| on.trim().eq_ignore_ascii_case("false"))
+    {
+        return Err(failed(&format_args!(
+            "it does not exist, and the worker has {CREATION}=false"
+        )));
+    }
+    let admin = kafka.admin.admin().map_err(|error| failed(&error))?;
+    let new = NewTopic::new(
+        topic,
+        config.partitions,
+        TopicReplication::Fixed(config.replication),
+    );
+    let options = AdminOptions::new().request_timeout(Some(CREATE_WAIT));
+    let results = runtime.block_on(admin.create_topics([&new], &options));
+    match results.map_err(|error| failed(&error))?.pop() {
+        Some(Err((_, code))) if code != RDKafkaErrorCode::TopicAlreadyExists => Err(failed(
+            &format_args!("it does not exist, and creating it failed: {code}"),
+        )),
+        _ => Ok(()),
+    }
+}
