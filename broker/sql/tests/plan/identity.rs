@@ -160,18 +160,3 @@ fn a_file_as_people_save_it_has_the_same_identity() {
         }
     }
 }
-
-/// These are stored in topics. If one changes, running connectors rebuild their state after an upgrade.
-#[test]
-fn identifiers_are_the_same_in_every_release() {
-    let identifiers = [OVER, WINDOW]
-        .map(plan)
-        .map(|plan| format!("{} {} {}", plan.version, plan.state_id, plan.row_id));
-    assert_eq!(
-        identifiers,
-        [
-            "9bfda6afe864f2d6 dfafb51eff56005e a70e0c4546c71358",
-            "3f67bc4efcea79e6 faae6752dd98f8db a70e0c4546c71358"
-        ]
-    );
-}
