@@ -8,10 +8,12 @@
 | kafka | Apache Kafka and its tools | Maven Central |
 | kafka-3.9 | the broker of Apache Kafka 3.9 | Maven Central |
 | java-clients | the class path of the Java client and of tests/clients/java/ | Maven Central |
+| flink-sql | the class path of Flink SQL and of deploy/examples/flink/ | Maven Central |
 | python-clients | a Python with the Kafka clients of tests/clients/python/ | PyPI |
 | moto | Amazon's S3, STS and instance metadata, played | PyPI |
 | webhooks | a Python that checks signatures of webhooks | PyPI |
 | reader | a Python that reads Parquet and Athena's SQL | PyPI |
+| duckdb | a Python with DuckDB, the reference for SQL results | PyPI |
 | nextest | cargo-nextest, which runs the Rust tests | conda-forge |
 """
 
@@ -29,6 +31,7 @@ MOTO = ("moto[s3]==5.2.7", "flask==3.1.3", "flask-cors==6.0.5")
 WEBHOOKS = "standardwebhooks==1.4.2"
 NEXTEST = "cargo-nextest=0.9.132"
 READER = ("pyarrow==26.0.1", "sqlglot==30.40.0")
+DUCKDB = "duckdb==2.0.1"
 
 
 def _packages(name, packages):
@@ -55,6 +58,10 @@ def webhooks():
 
 def reader():
     return _packages("reader", READER)
+
+
+def duckdb():
+    return _packages("duckdb", [DUCKDB])
 
 
 def nextest():
@@ -110,12 +117,17 @@ def java_clients():
     return f"{cache.java_classes()}:{cache.jars()}/*"
 
 
+def flink_sql():
+    return _clients().application("flink-sql", HERE.parent / "deploy" / "examples" / "flink")
+
+
 def python_clients():
     return _clients().python()
 
 
 WHAT = {"java-clients": java_clients, "seaweedfs": seaweedfs, "opensearch": opensearch, "kafka": kafka, "reader": reader,
-        "webhooks": webhooks, "moto": moto, "nextest": nextest, "kafka-3.9": kafka_3_9, "python-clients": python_clients}
+        "webhooks": webhooks, "moto": moto, "nextest": nextest, "kafka-3.9": kafka_3_9, "python-clients": python_clients,
+        "duckdb": duckdb, "flink-sql": flink_sql}
 
 
 def installed(name):

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use clap::{Parser, Subcommand};
 use ottla_connect_worker::audit::{self, AuditCommand};
+use ottla_connect_worker::backtest::{self, SqlCommand};
 use ottla_connect_worker::cli::ConnectorCommand;
 use ottla_connect_worker::role::{Role, Running};
 use ottla_proto::config::{LogFormat, SecurityProtocol, ServerConfig};
@@ -109,6 +110,11 @@ enum Command {
         #[command(subcommand)]
         command: ConnectorCommand,
     },
+    /// Test stream SQL rules on recorded data.
+    Sql {
+        #[command(subcommand)]
+        command: Box<SqlCommand>,
+    },
     /// Verify offline what connectors have delivered.
     Audit {
         #[command(subcommand)]
@@ -149,6 +155,7 @@ pub fn run() -> ExitCode {
             ottla_connect_worker::cli::distributed_with(worker.as_deref(), strict)
         }
         Command::Connector { command } => ottla_connect_worker::cli::connector(command),
+        Command::Sql { command } => backtest::run(*command),
         Command::Audit { command } => {
             let progress = Progress::new(io::stderr().is_terminal());
             audit::run(command, Arc::new(progress))

@@ -17,7 +17,7 @@ mod link;
 mod names;
 mod report;
 mod target;
-mod topic;
+pub(crate) mod topic;
 mod verdict;
 
 use std::io::{Read, Write};
@@ -207,7 +207,7 @@ fn read_keys(options: &[String]) -> Result<Keyring, String> {
 }
 
 /// A positive whole number and a unit.
-fn duration_ms(text: &str) -> Result<i64, String> {
+pub(crate) fn duration_ms(text: &str) -> Result<i64, String> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
     let unit_ms = match unit.trim() {

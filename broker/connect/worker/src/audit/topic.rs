@@ -34,7 +34,7 @@ pub struct Topic {
 
 /// Keeps the client's explanation of its last connection error, which failed calls do not include.
 #[derive(Default)]
-struct LastError(Mutex<Option<(KafkaError, String)>>);
+pub struct LastError(Mutex<Option<(KafkaError, String)>>);
 
 impl ClientContext for LastError {
     fn error(&self, error: KafkaError, reason: &str) {
@@ -122,7 +122,7 @@ fn read_all(client: &KafkaConfig, name: &str) -> Result<Topic, String> {
     Ok(topic)
 }
 
-fn metadata(consumer: &BaseConsumer<LastError>, name: &str) -> Result<Metadata, String> {
+pub fn metadata(consumer: &BaseConsumer<LastError>, name: &str) -> Result<Metadata, String> {
     let began = Instant::now();
     loop {
         let error = match consumer.fetch_metadata(Some(name), ATTEMPT_WAIT) {

@@ -1,0 +1,336 @@
+//! Loads the lookup tables, checks the input, and feeds it to the engine in the right order.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
+
+use ottla_connect::time::iso_timestamp;
+use ottla_sql::engine::Lookups;
+use ottla_sql::value::{Datum, Decoder};
+use rdkafka::Message;
+
+use super::console::{Console, duration};
+use super::file::{DataFile, Wanted};
+use super::options::{Backtest, TopicRange};
+use super::rule::{Setup, Source};
+use super::run::{BadRecords, Records, Run, check_size};
+use super::sort::Sorter;
+use super::{Place, Record, Stop, topic};
+
+/// The years 2001 to 2099 in seconds. As milliseconds, these are a few weeks of 1970.
+const LIKE_SECONDS: Range<i64> = 978_307_200..4_102_444_800;
+
+pub fn backtest(options: &Backtest, console: &Console) -> Result<(), Stop> {
+    let setup = Setup::of(options, console)?;
+    let feed = Feed {
+        options,
+        console,
+        setup: &setup,
+        bad: BadRecords::new(options.skip_bad_records, console),
+    };
+    let mut lookups = Lookups::new(&setup.rule);
+    for (index, source) in setup.lookups.iter().enumerate() {
+        let loaded = feed.load_table(index, source, &mut lookups);
+        loaded.map_err(|stop| stop.within(source))?;
+    }
+    let outcome = match &setup.input {
+        Source::File(path) => feed.file(path, lookups),
+        Source::Topic(name) => feed.topic(name, lookups),
+    };
+    outcome.map_err(|stop| stop.within(&setup.input))
+}
+
+struct Feed<'a> {
+    options: &'a Backtest,
+    console: &'a Console,
+    setup: &'a Setup,
+    bad: BadRecords<'a>,
+}
+
+impl Feed<'_> {
+    fn open(&self, source: &Source, path: &Path, wanted: &Wanted) -> Result<DataFile, Stop> {
+        let file = DataFile::open(path, wanted, self.options.conventions)?;
+        for note in &file.notes {
+            self.console.line(format_args!("{source}: {note}"));
+        }
+        Ok(file)
+    }
+
+    fn note(&self, text: impl std::fmt::Display) {
+        self.console
+            .line(format_args!("{}: {text}", self.setup.input));
+    }
+
+    fn load_table(&self, index: usize, source: &Source, lookups: &mut Lookups) -> Result<(), Stop> {
+        let table = &self.setup.rule.plan().lookups[index];
+        let mut columns = table.source.columns.clone();
+        let key_index = columns.len();
+        // A topic has the key in the record key, and a file in a column.
+        if matches!(source, Source::File(_)) {
+            columns.push(table.key.clone());
+        }
+        let decoder = Decoder::new(&columns, table.source.keep_all);
+        let (mut count, mut first_bad) = (0_u64, None);
+        let mut loaded = |place: Place, outcome: Result<(), String>, lookups: &Lookups| {
+            count += 1;
+            self.console.progress("loaded", count, None);
+            match outcome {
+                Ok(()) => check_size(lookups.bytes(), self.setup, place),
+                Err(why) => self
+                    .bad
+                    .while_checking(source, place, why, &decoder, &mut first_bad),
+            }
+        };
+        match source {
+            Source::File(path) => {
+                let wanted = Wanted {
+                    columns,
+                    keep_all: table.source.keep_all,
+                    time: None,
+                    has_time_unit: false,
+                };
+                self.open(source, path, &wanted)?.read(&mut |record| {
+                    let outcome = record.json.and_then(|json| {
+                        let mut row = decoder.json(json).map_err(|error| error.to_string())?;
+                        let mut key = Vec::new();
+                        match row.remove(key_index) {
+                            Datum::Null => {
+                                return Err(format!(
+                                    "the key column `{}` is empty",
+                                    table.key.name()
+                                ));
+                            }
+                            value => value.write_json(&mut key),
+                        }
+                        lookups
+                            .upsert(index, &key, row)
+                            .map_err(|error| error.to_string())
+                    });
+                    loaded(record.place, outcome, lookups)
+                })?;
+            }
+            Source::Topic(name) => {
+                topic::read(
+                    &self.options.kafka,
+                    name,
+                    &TopicRange::default(),
+                    &mut |place, message| {
+                        let outcome = match (message.key(), message.payload()) {
+                            (None, _) => Err("a record of a lookup table needs a key".to_owned()),
+                            (Some(key), None) => {
+                                lookups.delete(index, key);
+                                Ok(())
+                            }
+                            (Some(key), Some(json)) => {
+                                let stored = decoder
+                                    .json(json)
+                                    .and_then(|row| lookups.upsert(index, key, row));
+                                stored.map_err(|error| error.to_string())
+                            }
+                        };
+                        loaded(place, outcome, lookups)
+                    },
+                )?;
+            }
+        }
+        self.bad.after_checking(&decoder, first_bad)?;
+        let name = &table.source.name;
+        self.console.line(format_args!(
+            "{source}: lookup table `{name}`, records: {count}"
+        ));
+        Ok(())
+    }
+
+    fn file(&self, path: &Path, lookups: Lookups) -> Result<(), Stop> {
+        let records = Records::new(self.setup, self.options.label.as_deref());
+        let file = self.open(&self.setup.input, path, records.wanted())?;
+        let mut survey = Survey::default();
+        file.read(&mut |record| self.observe(&mut survey, &records, &record).map(drop))?;
+        self.conclude(&mut survey, &records)?;
+        let in_arrival_order = self.options.lateness.is_some();
+        let mut run = Run::new(
+            self.setup,
+            &records,
+            lookups,
+            &self.bad,
+            self.console,
+            survey.counts(),
+        );
+        // Sorted input cannot lose records to a time in the future, so it needs no check against the clock.
+        run.trusts_times = !in_arrival_order;
+        let displaced = survey.displaced;
+        if displaced == 0 || !self.setup.rule.is_stateful() {
+            file.read(&mut |record| run.process(record))?;
+        } else if in_arrival_order {
+            self.note(format_args!(
+                "records out of time order: {displaced}; processing them in file order"
+            ));
+            file.read(&mut |record| run.process(record))?;
+        } else {
+            self.note(format_args!(
+                "records out of time order: {displaced}; sorting by time in at most {} of memory (--lateness keeps the file's order)",
+                mebibytes(self.options.sort_memory)
+            ));
+            let mut sorter = Sorter::new(self.options.sort_memory);
+            let mut count = 0;
+            file.read(&mut |record| {
+                count += 1;
+                self.console.progress("sorted", count, Some(survey.total));
+                match (records.decode(&record), &record.json) {
+                    (Ok(decoded), Ok(json)) => sorter.push(decoded.time, record.place, json),
+                    _ => run.process(record),
+                }
+            })?;
+            sorter.drain(&mut |record| run.process(record))?;
+        }
+        self.finish(run, &survey)
+    }
+
+    /// Keeps each partition's order, and merges the partitions by time so that the result is repeatable.
+    fn topic(&self, name: &str, lookups: Lookups) -> Result<(), Stop> {
+        let records = Records::new(self.setup, self.options.label.as_deref());
+        let mut survey = Survey::default();
+        let mut sorter = Sorter::new(self.options.sort_memory);
+        let kafka = &self.options.kafka;
+        topic::read(kafka, name, &kafka.range, &mut |place, message| {
+            // The connector ignores tombstones too.
+            let Some(json) = message.payload() else {
+                return Ok(());
+            };
+            let record = Record {
+                place,
+                json: Ok(json),
+            };
+            sorter.push(self.observe(&mut survey, &records, &record)?, place, json)
+        })?;
+        self.conclude(&mut survey, &records)?;
+        let mut run = Run::new(
+            self.setup,
+            &records,
+            lookups,
+            &self.bad,
+            self.console,
+            survey.counts(),
+        );
+        sorter.drain(&mut |record| run.process(record))?;
+        self.finish(run, &survey)
+    }
+
+    /// Checks a record without running the rule. Returns the greatest time in its partition so far.
+    fn observe(
+        &self,
+        survey: &mut Survey,
+        records: &Records,
+        record: &Record,
+    ) -> Result<i64, Stop> {
+        let place = record.place;
+        survey.total += 1;
+        self.console.progress("checked", survey.total, None);
+        let (count, greatest) = survey
+            .partitions
+            .entry(place.partition)
+            .or_insert((0, i64::MIN));
+        *count += 1;
+        match records.decode(record) {
+            Ok(decoded) => {
+                let time = decoded.time;
+                decoded
+                    .label
+                    .map_err(|why| Stop::Setup(format!("{place}: {why}")))?;
+                if time < *greatest {
+                    survey.displaced += 1;
+                    survey.delay_ms = survey.delay_ms.max(greatest.saturating_sub(time));
+                }
+                *greatest = time.max(*greatest);
+                let (first, last) = survey.times.unwrap_or((time, time));
+                survey.times = Some((first.min(time), last.max(time)));
+            }
+            // The run counts it.
+            Err(_) if self.options.skip_bad_records => {}
+            Err(why) => {
+                let source = &self.setup.input;
+                self.bad.while_checking(
+                    source,
+                    place,
+                    why,
+                    records.decoder(),
+                    &mut survey.first_bad,
+                )?;
+            }
+        }
+        Ok(*greatest)
+    }
+
+    fn conclude(&self, survey: &mut Survey, records: &Records) -> Result<(), Stop> {
+        self.bad
+            .after_checking(records.decoder(), survey.first_bad.take())?;
+        if survey.total == 0 {
+            self.note("the input is empty: it has no records");
+        }
+        let Some((first, last)) = survey.times else {
+            return Ok(());
+        };
+        let (plan, ttl_ms) = (self.setup.rule.plan(), self.setup.rule.settings().ttl_ms);
+        let has_unit = self.setup.has_time_unit || plan.time.is_none();
+        if !has_unit && LIKE_SECONDS.contains(&first) && LIKE_SECONDS.contains(&last) {
+            return Err(Stop::Setup(format!(
+                "the times look like seconds: {first} is {} in seconds, but {} in milliseconds. \
+                 Add --time-unit seconds (sql.time.unit in a connector), or --time-unit milliseconds",
+                iso_timestamp(first * 1000),
+                iso_timestamp(first)
+            )));
+        }
+        if plan.history.rows > 0 && last.saturating_sub(first) > ttl_ms {
+            self.note(format_args!(
+                "LAG and ROWS frames forget events after {}, and the input covers more time. --state-ttl changes this",
+                duration(ttl_ms)
+            ));
+        }
+        Ok(())
+    }
+
+    fn finish(&self, mut run: Run, survey: &Survey) -> Result<(), Stop> {
+        run.finish()?;
+        if run.counts.late > 0 {
+            self.note(format_args!(
+                "late records were dropped. The lateness is {}; --lateness {} would keep them all",
+                duration(self.setup.rule.settings().lateness_ms),
+                duration(survey.delay_ms)
+            ));
+        }
+        run.report();
+        match run.counts.read {
+            read if read > 0 && read == run.counts.bad => {
+                Err(Stop::Failed("every record is bad".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// What a pass over the input has found.
+#[derive(Default)]
+struct Survey {
+    total: u64,
+    /// The number of records and the greatest time.
+    partitions: BTreeMap<i32, (u64, i64)>,
+    /// The least and the greatest time.
+    times: Option<(i64, i64)>,
+    /// The records that follow one with a greater time, and the greatest such difference.
+    displaced: u64,
+    delay_ms: i64,
+    first_bad: Option<Stop>,
+}
+
+impl Survey {
+    fn counts(&self) -> BTreeMap<i32, u64> {
+        self.partitions
+            .iter()
+            .map(|(id, (count, _))| (*id, *count))
+            .collect()
+    }
+}
+
+fn mebibytes(bytes: usize) -> String {
+    format!("{} MiB", bytes.div_ceil(1 << 20))
+}

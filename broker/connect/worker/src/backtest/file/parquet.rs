@@ -1,0 +1,211 @@
+//! Parquet rows as JSON records. Only the columns that the rule uses are read.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Write;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use arrow_array::cast::AsArray;
+use arrow_array::types as t;
+use arrow_array::{Array, ArrayRef, downcast_dictionary_array};
+use arrow_schema::{DataType, TimeUnit};
+use base64::Engine as _;
+use ottla_connect::time::{iso_date, iso_time, iso_timestamp};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+
+use super::json::{write_key, write_string};
+use super::{Each, Wanted, names};
+use crate::backtest::Stop;
+
+const DAY_MS: i64 = 86_400_000;
+
+pub fn read(file: File, wanted: &Wanted, each: Each) -> Result<(), Stop> {
+    let builder = guarded(|| ParquetRecordBatchReaderBuilder::try_new(file))?;
+    let fields = builder.schema().fields().iter();
+    let columns: Vec<String> = fields.map(|field| field.name().clone()).collect();
+    let bindings = names::bind(&columns, wanted)?;
+    let mut roots: Vec<usize> = bindings.iter().map(|binding| binding.index).collect();
+    roots.sort_unstable();
+    roots.dedup();
+    let mut batches = guarded(|| {
+        let mask = ProjectionMask::roots(builder.parquet_schema(), roots.iter().copied());
+        builder.with_projection(mask).build()
+    })?;
+    let mut json = Vec::new();
+    while let Some(batch) = guarded(|| batches.next().transpose())? {
+        let position = |index| roots.partition_point(|root| *root < index);
+        let arrays = bindings
+            .iter()
+            .map(|b| batch.columns().get(position(b.index)));
+        let arrays: Option<Vec<&ArrayRef>> = arrays.collect();
+        let arrays = arrays.ok_or_else(|| damaged("a column has no data"))?;
+        for row in 0..batch.num_rows() {
+            guarded(|| {
+                names::write_record(&mut json, &bindings, |index, json| {
+                    write(json, arrays[index], row)
+                })
+            })?;
+            each(0, Ok(&json))?;
+        }
+    }
+    Ok(())
+}
+
+/// The Parquet library panics on some damaged files.
+fn guarded<T, E: Display>(read: impl FnOnce() -> Result<T, E>) -> Result<T, Stop> {
+    let outcome = catch_unwind(AssertUnwindSafe(read));
+    outcome
+        .map_err(|_| damaged("invalid data"))?
+        .map_err(damaged)
+}
+
+fn damaged(why: impl Display) -> Stop {
+    Stop::Setup(format!(
+        "cannot read the Parquet file, which is truncated, damaged or uses an unsupported feature: {why}"
+    ))
+}
+
+fn write(json: &mut Vec<u8>, array: &dyn Array, row: usize) -> Result<(), String> {
+    macro_rules! value {
+        ($type:ident) => {
+            array.as_primitive::<t::$type>().value(row)
+        };
+    }
+    macro_rules! decimal {
+        ($type:ident) => {
+            plain(json, array.as_primitive::<t::$type>().value_as_string(row))
+        };
+    }
+    match array.data_type() {
+        DataType::Null => plain(json, "null"),
+        _ if array.is_null(row) => plain(json, "null"),
+        DataType::Boolean => plain(json, array.as_boolean().value(row)),
+        DataType::Int8 => plain(json, value!(Int8Type)),
+        DataType::Int16 => plain(json, value!(Int16Type)),
+        DataType::Int32 => plain(json, value!(Int32Type)),
+        DataType::Int64 => plain(json, value!(Int64Type)),
+        DataType::UInt8 => plain(json, value!(UInt8Type)),
+        DataType::UInt16 => plain(json, value!(UInt16Type)),
+        DataType::UInt32 => plain(json, value!(UInt32Type)),
+        DataType::UInt64 => plain(json, value!(UInt64Type)),
+        DataType::Float16 => float(json, value!(Float16Type).to_f32()),
+        DataType::Float32 => float(json, value!(Float32Type)),
+        DataType::Float64 => float(json, value!(Float64Type)),
+        DataType::Decimal32(..) => decimal!(Decimal32Type),
+        DataType::Decimal64(..) => decimal!(Decimal64Type),
+        DataType::Decimal128(..) => decimal!(Decimal128Type),
+        DataType::Decimal256(..) => decimal!(Decimal256Type),
+        DataType::Utf8 => write_string(json, array.as_string::<i32>().value(row)),
+        DataType::LargeUtf8 => write_string(json, array.as_string::<i64>().value(row)),
+        DataType::Utf8View => write_string(json, array.as_string_view().value(row)),
+        DataType::Binary => binary(json, array.as_binary::<i32>().value(row)),
+        DataType::LargeBinary => binary(json, array.as_binary::<i64>().value(row)),
+        DataType::BinaryView => binary(json, array.as_binary_view().value(row)),
+        DataType::FixedSizeBinary(16) => uuid(json, array.as_fixed_size_binary().value(row)),
+        DataType::FixedSizeBinary(_) => binary(json, array.as_fixed_size_binary().value(row)),
+        DataType::Date32 => write_string(json, &iso_date(value!(Date32Type))),
+        DataType::Date64 => write_string(
+            json,
+            &iso_date(value!(Date64Type).div_euclid(DAY_MS) as i32),
+        ),
+        DataType::Timestamp(unit, _) => {
+            let ms = match unit {
+                TimeUnit::Second => value!(TimestampSecondType).saturating_mul(1000),
+                TimeUnit::Millisecond => value!(TimestampMillisecondType),
+                TimeUnit::Microsecond => value!(TimestampMicrosecondType).div_euclid(1000),
+                TimeUnit::Nanosecond => value!(TimestampNanosecondType).div_euclid(1_000_000),
+            };
+            write_string(json, &iso_timestamp(ms));
+        }
+        DataType::Time32(unit) | DataType::Time64(unit) => {
+            let ms = match unit {
+                TimeUnit::Second => value!(Time32SecondType).saturating_mul(1000),
+                TimeUnit::Millisecond => value!(Time32MillisecondType),
+                TimeUnit::Microsecond => (value!(Time64MicrosecondType) / 1000) as i32,
+                TimeUnit::Nanosecond => (value!(Time64NanosecondType) / 1_000_000) as i32,
+            };
+            write_string(json, iso_time(ms).trim_end_matches('Z'));
+        }
+        DataType::List(_) => list(json, &array.as_list::<i32>().value(row))?,
+        DataType::LargeList(_) => list(json, &array.as_list::<i64>().value(row))?,
+        DataType::FixedSizeList(..) => list(json, &array.as_fixed_size_list().value(row))?,
+        DataType::Struct(fields) => {
+            json.push(b'{');
+            for (field, values) in fields.iter().zip(array.as_struct().columns()) {
+                write_key(json, field.name());
+                write(json, values, row)?;
+            }
+            json.push(b'}');
+        }
+        DataType::Map(..) => {
+            let entries = array.as_map().value(row);
+            json.push(b'{');
+            for entry in 0..entries.len() {
+                let mut key = Vec::new();
+                write(&mut key, entries.column(0), entry)?;
+                let text = serde_json::from_slice::<String>(&key);
+                write_key(
+                    json,
+                    &text.unwrap_or_else(|_| String::from_utf8_lossy(&key).into_owned()),
+                );
+                write(json, entries.column(1), entry)?;
+            }
+            json.push(b'}');
+        }
+        _ => downcast_dictionary_array! {
+            array => write(json, array.values(), array.key(row).unwrap_or_default())?,
+            other => return Err(format!("the type {other} is not supported")),
+        },
+    }
+    Ok(())
+}
+
+fn plain(json: &mut Vec<u8>, value: impl Display) {
+    write!(json, "{value}").expect("writing to a vector cannot fail");
+}
+
+/// The shortest decimal that identifies the value. JSON has no NaN or infinity, so those become text.
+fn float<F: Into<f64> + Copy + std::fmt::Debug>(json: &mut Vec<u8>, value: F) {
+    let text = format!("{value:?}");
+    match value.into().is_finite() {
+        true => plain(json, text),
+        false => write_string(json, &text),
+    }
+}
+
+/// Some writers do not mark text columns as text.
+fn binary(json: &mut Vec<u8>, bytes: &[u8]) {
+    match str::from_utf8(bytes) {
+        Ok(text) => write_string(json, text),
+        Err(_) => write_string(
+            json,
+            &base64::engine::general_purpose::STANDARD.encode(bytes),
+        ),
+    }
+}
+
+fn uuid(json: &mut Vec<u8>, bytes: &[u8]) {
+    json.push(b'"');
+    for (index, byte) in bytes.iter().enumerate() {
+        let dash = if matches!(index, 4 | 6 | 8 | 10) {
+            "-"
+        } else {
+            ""
+        };
+        plain(json, format_args!("{dash}{byte:02x}"));
+    }
+    json.push(b'"');
+}
+
+fn list(json: &mut Vec<u8>, items: &dyn Array) -> Result<(), String> {
+    json.push(b'[');
+    for item in 0..items.len() {
+        if item > 0 {
+            json.push(b',');
+        }
+        write(json, items, item)?;
+    }
+    json.push(b']');
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! `ottla sql backtest`: runs a SQL rule over a file or a range of a topic. See `docs/sql-backtest.md`.
+//!
+//! Every input becomes a sequence of JSON records, which go through the SQL connector's decoder and engine.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `options`, `rule` | the command line, and the statement with its inputs |
+//! | `file`, `topic` | readers |
+//! | `feed`, `sort` | the checks before a run, and the order of records |
+//! | `run`, `score`, `console` | the engine, precision and recall, standard error |
+
+mod console;
+mod feed;
+mod file;
+mod options;
+mod rule;
+mod run;
+mod score;
+mod sort;
+mod topic;
+
+use std::process::ExitCode;
+use std::{fmt, io};
+
+use clap::Subcommand;
+
+use console::Console;
+pub use options::Backtest;
+
+/// What `ottla sql` does.
+#[derive(Subcommand)]
+pub enum SqlCommand {
+    /// Run a rule over a file or a range of a topic, with the engine of the SQL connector. Commits nothing.
+    ///
+    /// Rows go to standard output as JSON lines; progress, counts, precision and recall go to standard error.
+    /// Exit code 0: the run finished; 1: a bad record or the state limit stopped it; 2: it could not run.
+    Backtest(Backtest),
+}
+
+pub fn run(command: SqlCommand) -> ExitCode {
+    let SqlCommand::Backtest(options) = command;
+    let console = Console::new();
+    let (code, message) = match feed::backtest(&options, &console) {
+        Ok(()) => return ExitCode::SUCCESS,
+        Err(Stop::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+            console.clear();
+            return ExitCode::SUCCESS;
+        }
+        Err(Stop::Output(error)) => (2, format!("cannot write the rows: {error}")),
+        Err(Stop::Setup(message)) => (2, message),
+        Err(Stop::Failed(message)) => (1, message),
+    };
+    console.line(format_args!("ottla: {message}"));
+    ExitCode::from(code)
+}
+
+/// Why a backtest ends early.
+#[derive(Debug)]
+enum Stop {
+    /// The options, the rule or an input as a whole cannot be used.
+    Setup(String),
+    /// A record is bad, or the state is too large.
+    Failed(String),
+    Output(io::Error),
+}
+
+impl Stop {
+    fn temporary(error: io::Error) -> Stop {
+        let directory = std::env::temp_dir();
+        Stop::Setup(format!(
+            "cannot use a temporary file in {}: {error}. Set TMPDIR to another directory",
+            directory.display()
+        ))
+    }
+
+    fn within(self, name: impl fmt::Display) -> Stop {
+        match self {
+            Stop::Setup(message) => Stop::Setup(format!("{name}: {message}")),
+            Stop::Failed(message) => Stop::Failed(format!("{name}: {message}")),
+            output => output,
+        }
+    }
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Stop {
+        Stop::Setup(error.to_string())
+    }
+}
+
+/// Where a record is. A file is partition 0, and its offsets count records from 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Place {
+    partition: i32,
+    offset: i64,
+    /// The first line of the record in a text file, otherwise 0.
+    line: u64,
+    /// Only the records of a topic have one.
+    timestamp: Option<i64>,
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.timestamp, self.line) {
+            (Some(_), _) => write!(f, "partition {}, offset {}", self.partition, self.offset),
+            (None, 0) => write!(f, "record {}", self.offset + 1),
+            (None, line) => write!(f, "line {line}"),
+        }
+    }
+}
+
+struct Record<'a> {
+    place: Place,
+    /// The record, or why the reader could not convert it.
+    json: Result<&'a [u8], String>,
+}

@@ -1,0 +1,253 @@
+//! Reads the rule, applies the options to its connector keys, and matches inputs with its tables.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use ottla_connect::config::{Problem, Props, Settings, files};
+use ottla_proto::config::nearest;
+use ottla_sql::engine::Rule;
+use ottla_sql::plan::{Tables, tables};
+
+use super::Stop;
+use super::console::Console;
+use super::options::{Backtest, TimeUnit, TopicRange};
+use crate::base::system::read_text;
+use crate::sql::is_plain_json;
+use crate::sql::keys::{KEYS, Statement};
+
+/// Where the records of a table come from.
+#[derive(PartialEq, Eq)]
+pub enum Source {
+    File(PathBuf),
+    Topic(String),
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Source::File(path) if path == Path::new("-") => f.write_str("standard input"),
+            Source::File(path) => path.display().fmt(f),
+            Source::Topic(name) => write!(f, "topic {name}"),
+        }
+    }
+}
+
+pub struct Setup {
+    pub rule: Rule,
+    pub input: Source,
+    /// In the order of the plan's lookup tables.
+    pub lookups: Vec<Source>,
+    pub state_max_bytes: usize,
+    pub has_time_unit: bool,
+}
+
+impl Setup {
+    pub fn of(options: &Backtest, console: &Console) -> Result<Setup, Stop> {
+        let file = options.rule.display().to_string();
+        let in_file = |why: &dyn fmt::Display| Stop::Setup(format!("{file}: {why}"));
+        let text = read_text(&options.rule).map_err(|why| in_file(&why))?;
+        let (mut keys, in_sql) = match is_connector_file(&options.rule, &text) {
+            true => (connector_keys(&file, &text)?, format!("{file}: sql")),
+            false => {
+                let stem = options.rule.file_stem().unwrap_or_default();
+                let name = ("name".to_owned(), stem.to_string_lossy().into_owned());
+                (Props::from([name, ("sql".to_owned(), text)]), file.clone())
+            }
+        };
+        for warning in unknown_keys(&keys) {
+            console.line(format_args!("{file}: {warning}"));
+        }
+        let sql = keys
+            .get("sql")
+            .ok_or_else(|| in_file(&"not a SQL connector: the key `sql` is missing"))?;
+        let tables = tables(sql).map_err(|error| Stop::Setup(format!("{in_sql}: {error}")))?;
+        let mut sources = sources(options, &tables, keys.get("topics"))?;
+        let mut take = |table: &str| match sources.iter().position(|(name, _)| name == table) {
+            Some(index) => Ok(sources.swap_remove(index).1),
+            None => Err(Stop::Setup(format!(
+                "the rule reads the table `{table}`. Add --input {table}=FILE"
+            ))),
+        };
+        let input = take(&tables.input)?;
+        let flags = apply(options, &tables, &mut keys)?;
+        let refuse = |Problem { key, message }| {
+            let why = message
+                .strip_prefix(&format!("{key}: "))
+                .unwrap_or(&message);
+            match flags.iter().find(|(known, _)| *known == key) {
+                Some((_, flag)) => Stop::Setup(format!("{flag}: {why}")),
+                None if key == "sql" => Stop::Setup(format!("{in_sql}: {why}")),
+                None => in_file(&message),
+            }
+        };
+        let mut statement = Statement::of(&keys).map_err(refuse)?;
+        let values = Settings::parse(KEYS, &keys).map_err(|mut all| refuse(all.remove(0)))?;
+        let lookups = statement
+            .plan
+            .lookups
+            .iter()
+            .map(|table| take(&table.source.name));
+        let lookups = lookups.collect::<Result<_, _>>()?;
+        statement.settings.topic = match (&input, keys.get("topics")) {
+            (Source::Topic(topic), _) | (_, Some(topic)) => topic.trim().to_owned(),
+            _ => tables.input,
+        };
+        if matches!(input, Source::File(_)) {
+            if options.kafka.range != TopicRange::default() {
+                return Err(Stop::Setup(
+                    "--from, --to and --partition apply to --input NAME=topic:TOPIC. To select rows of a file, use WHERE".to_owned(),
+                ));
+            }
+            if statement.plan.time.is_none() && statement.plan.stage.is_some() {
+                return Err(in_file(
+                    &"the rule uses the Kafka timestamp, which a file does not have. Use a time column in the rule",
+                ));
+            }
+        } else if !is_plain_json(&keys) {
+            return Err(in_file(
+                &"a backtest reads a topic as plain JSON, but the connector has other converter settings",
+            ));
+        }
+        Ok(Setup {
+            state_max_bytes: values.long("sql.state.max.bytes") as usize,
+            has_time_unit: keys.contains_key("sql.time.unit"),
+            rule: Rule::new(statement.plan, statement.settings),
+            input,
+            lookups,
+        })
+    }
+}
+
+fn is_connector_file(path: &Path, text: &str) -> bool {
+    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+    match extension.to_str() {
+        Some("sql") => false,
+        Some("properties" | "json" | "yaml" | "yml") => true,
+        _ => text.contains("SqlConnector"),
+    }
+}
+
+fn connector_keys(file: &str, text: &str) -> Result<Props, Stop> {
+    let connector =
+        files::parse_file(file, text).map_err(|error| Stop::Setup(error.to_string()))?;
+    let mut keys = connector.config;
+    if keys
+        .get("transforms")
+        .is_some_and(|names| !names.trim().is_empty())
+    {
+        return Err(Stop::Setup(format!(
+            "{file}: a backtest does not apply `transforms`. Remove the key, and use data that is already transformed"
+        )));
+    }
+    keys.insert("name".to_owned(), connector.name);
+    Ok(keys)
+}
+
+fn unknown_keys(keys: &Props) -> impl Iterator<Item = String> {
+    let known = || KEYS.iter().map(|definition| definition.name);
+    let own = keys
+        .keys()
+        .filter(|key| key.starts_with("sql.") && !key.starts_with("sql.table."));
+    let unknown = own.filter(move |key| known().all(|name| name != *key));
+    unknown.map(move |key| match nearest(key, known()) {
+        Some(name) => format!("ignored the unknown key {key}; did you mean {name}?"),
+        None => format!("ignored the unknown key {key}"),
+    })
+}
+
+/// The source of each table that has an `--input`.
+fn sources(
+    options: &Backtest,
+    tables: &Tables,
+    topic: Option<&String>,
+) -> Result<Vec<(String, Source)>, Stop> {
+    let mut sources: Vec<(String, Source)> = Vec::new();
+    for input in &options.inputs {
+        let refuse = |why: &str| Stop::Setup(format!("--input {input}: {why}"));
+        let (name, location) = match input.split_once('=') {
+            Some((name, location)) if !Path::new(input).exists() => (name.trim(), location),
+            _ => (tables.input.as_str(), input.as_str()),
+        };
+        let known = || std::iter::once(&tables.input).chain(&tables.lookups);
+        let table = known()
+            .find(|table| *table == name)
+            .or_else(|| known().find(|table| table.eq_ignore_ascii_case(name)))
+            .or(topic
+                .filter(|topic| topic.trim() == name)
+                .map(|_| &tables.input));
+        let Some(table) = table else {
+            let known: Vec<String> = known().map(|table| format!("`{table}`")).collect();
+            return Err(refuse(&format!(
+                "the rule has no table `{name}`; it reads {}",
+                known.join(", ")
+            )));
+        };
+        let source = match (location.strip_prefix("topic:"), location.strip_prefix("~/")) {
+            (Some(""), _) => return Err(refuse("the topic's name is missing")),
+            (Some(topic), _) => Source::Topic(topic.to_owned()),
+            _ if location.is_empty() => return Err(refuse("the file's name is missing")),
+            // Not every shell expands a tilde after `NAME=`.
+            (_, Some(rest)) => Source::File(std::env::home_dir().unwrap_or_default().join(rest)),
+            _ => Source::File(location.into()),
+        };
+        if sources.iter().any(|(known, _)| known == table) {
+            return Err(refuse(&format!(
+                "`{table}` already has an input. Concatenate the files"
+            )));
+        }
+        if location == "-" && sources.iter().any(|(_, known)| *known == source) {
+            return Err(refuse("only one table can read standard input"));
+        }
+        sources.push((table.clone(), source));
+    }
+    Ok(sources)
+}
+
+/// Sets the keys that options override. Returns each with its option, for messages.
+fn apply(
+    options: &Backtest,
+    tables: &Tables,
+    keys: &mut Props,
+) -> Result<Vec<(String, &'static str)>, Stop> {
+    let mut flags = Vec::new();
+    let mut set = |key: &str, flag, value: Option<String>| {
+        if let Some(value) = value {
+            keys.insert(key.to_owned(), value);
+            flags.push((key.to_owned(), flag));
+        }
+    };
+    let unit = options.time_unit.map(|unit| match unit {
+        TimeUnit::Milliseconds => "milliseconds".to_owned(),
+        TimeUnit::Seconds => "seconds".to_owned(),
+    });
+    set("sql.time.field", "--time-field", options.time_field.clone());
+    set("sql.time.unit", "--time-unit", unit);
+    set(
+        "sql.lateness.ms",
+        "--lateness",
+        options.lateness.map(|ms| ms.to_string()),
+    );
+    set(
+        "sql.state.ttl.ms",
+        "--state-ttl",
+        options.state_ttl.map(|ms| ms.to_string()),
+    );
+    let bytes = options.state_max_bytes.map(|bytes| bytes.to_string());
+    set("sql.state.max.bytes", "--state-max-bytes", bytes);
+    for columns in &options.columns {
+        let (name, list) = columns.split_once('=').unwrap_or((&tables.input, columns));
+        let key = match name.trim() {
+            name if name == tables.input => "sql.columns".to_owned(),
+            name if tables.lookups.iter().any(|table| table == name) => {
+                format!("sql.table.{name}.columns")
+            }
+            name => {
+                return Err(Stop::Setup(format!(
+                    "--columns: the rule has no table `{name}`"
+                )));
+            }
+        };
+        set(&key, "--columns", Some(list.to_owned()));
+    }
+    Ok(flags)
+}

@@ -1,0 +1,349 @@
+//! Drives the engine, writes its rows and counts.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::io::{self, BufWriter, StdoutLock, Write};
+
+use ottla_sql::engine::{Accepted, Failure, Input, Lookups, Origin, Output, State};
+use ottla_sql::plan::Stage;
+use ottla_sql::value::{Column, DataError, Decoder, Row, Type};
+
+use super::console::Console;
+use super::file::Wanted;
+use super::rule::{Setup, Source};
+use super::score::{Score, parse_label};
+use super::{Place, Record, Stop};
+use crate::base::system::now_ms;
+
+/// Further skipped records are only counted.
+const SHOWN_BAD_MAX: u64 = 10;
+
+/// Stops at a bad record, or reports and skips it.
+pub struct BadRecords<'a> {
+    skips: bool,
+    skipped: Cell<u64>,
+    console: &'a Console,
+}
+
+impl BadRecords<'_> {
+    pub fn new(skips: bool, console: &Console) -> BadRecords<'_> {
+        BadRecords {
+            skips,
+            skipped: Cell::new(0),
+            console,
+        }
+    }
+
+    fn found(&self, source: &Source, place: Place, why: String) -> Result<(), Stop> {
+        if !self.skips {
+            return Err(Stop::Failed(format!(
+                "{place}: {why} (--skip-bad-records skips such records)"
+            )));
+        }
+        match self.skipped.replace(self.skipped.get() + 1) {
+            0..SHOWN_BAD_MAX => self
+                .console
+                .line(format_args!("{source}: skipped {place}: {why}")),
+            SHOWN_BAD_MAX => self.console.line("further bad records are not shown"),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// A misspelled column makes records bad too. While one is missing, the error waits in `first`.
+    pub fn while_checking(
+        &self,
+        source: &Source,
+        place: Place,
+        why: String,
+        decoder: &Decoder,
+        first: &mut Option<Stop>,
+    ) -> Result<(), Stop> {
+        if first.is_none() {
+            *first = self.found(source, place, why).err();
+            if first.is_some() && decoder.missing().is_empty() {
+                return first.take().map_or(Ok(()), Err);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn after_checking(&self, decoder: &Decoder, first: Option<Stop>) -> Result<(), Stop> {
+        let missing: Vec<String> = decoder.missing().iter().map(ToString::to_string).collect();
+        match first {
+            _ if missing.is_empty() => first.map_or(Ok(()), Err),
+            // Malformed records can be the cause, so both are shown.
+            Some(Stop::Failed(first)) => Err(Stop::Setup(format!(
+                "{}\nThe first bad record is at {first}",
+                missing.join("\n")
+            ))),
+            _ => Err(Stop::Setup(missing.join("\n"))),
+        }
+    }
+}
+
+pub fn check_size(bytes: usize, setup: &Setup, place: Place) -> Result<(), Stop> {
+    match bytes > setup.state_max_bytes {
+        false => Ok(()),
+        true => Err(Stop::Failed(format!(
+            "{place}: the state needs more than its limit of {} bytes. Raise --state-max-bytes, or shorten the rule's frames or windows",
+            setup.state_max_bytes
+        ))),
+    }
+}
+
+/// Decodes the records of the main input.
+pub struct Records<'a> {
+    setup: &'a Setup,
+    wanted: Wanted,
+    decoder: Decoder,
+    /// The label is decoded as one more column.
+    label: Option<usize>,
+}
+
+pub struct Decoded {
+    row: Row,
+    origin: Origin,
+    pub time: i64,
+    pub label: Result<Option<bool>, String>,
+}
+
+impl<'a> Records<'a> {
+    pub fn new(setup: &'a Setup, label: Option<&str>) -> Records<'a> {
+        let plan = setup.rule.plan();
+        let mut columns = plan.input.columns.clone();
+        columns.extend(label.map(|name| Column {
+            path: name.split('.').map(str::to_owned).collect(),
+            ty: Type::Any,
+        }));
+        Records {
+            setup,
+            decoder: Decoder::new(&columns, plan.input.keep_all),
+            label: label.map(|_| columns.len() - 1),
+            wanted: Wanted {
+                columns,
+                keep_all: plan.input.keep_all,
+                time: plan.time,
+                has_time_unit: setup.has_time_unit,
+            },
+        }
+    }
+
+    pub fn wanted(&self) -> &Wanted {
+        &self.wanted
+    }
+
+    pub fn decoder(&self) -> &Decoder {
+        &self.decoder
+    }
+
+    pub fn decode(&self, record: &Record) -> Result<Decoded, String> {
+        let mut row = self
+            .decoder
+            .json(record.json.clone()?)
+            .map_err(|error| error.to_string())?;
+        let label = self.label.map_or(Ok(Some(false)), |index| {
+            let column = &self.wanted.columns[index];
+            parse_label(&row.remove(index))
+                .map_err(|why| format!("column `{}`: {why}", column.name()))
+        });
+        let place = record.place;
+        let mut origin = Origin {
+            partition: place.partition,
+            offset: place.offset,
+            timestamp: place.timestamp.unwrap_or(0),
+        };
+        let time = self
+            .setup
+            .rule
+            .time_of(&row, origin)
+            .map_err(|error| error.to_string())?;
+        origin.timestamp = place.timestamp.unwrap_or(time);
+        Ok(Decoded {
+            row,
+            origin,
+            time,
+            label,
+        })
+    }
+}
+
+#[derive(Default)]
+pub struct Counts {
+    pub read: u64,
+    pub filtered: u64,
+    pub late: u64,
+    pub bad: u64,
+    pub rows: u64,
+}
+
+pub struct Run<'a> {
+    setup: &'a Setup,
+    records: &'a Records<'a>,
+    bad: &'a BadRecords<'a>,
+    console: &'a Console,
+    lookups: Lookups,
+    /// By partition, with the number of records to come.
+    inputs: BTreeMap<i32, (Input, u64)>,
+    state: State,
+    outputs: Vec<Output>,
+    writer: BufWriter<StdoutLock<'static>>,
+    score: Score,
+    total: u64,
+    now: i64,
+    /// Whether times after the present are accepted.
+    pub trusts_times: bool,
+    pub counts: Counts,
+}
+
+impl<'a> Run<'a> {
+    /// `partitions` has the number of records of each.
+    pub fn new(
+        setup: &'a Setup,
+        records: &'a Records<'a>,
+        lookups: Lookups,
+        bad: &'a BadRecords<'a>,
+        console: &'a Console,
+        partitions: BTreeMap<i32, u64>,
+    ) -> Run<'a> {
+        let upstreams: Vec<i32> = partitions.keys().copied().collect();
+        let input = |(id, count)| (id, (Input::new(&setup.rule), count));
+        Run {
+            setup,
+            records,
+            bad,
+            console,
+            lookups,
+            total: partitions.values().sum(),
+            inputs: partitions.into_iter().map(input).collect(),
+            state: State::new(&setup.rule, &upstreams),
+            outputs: Vec::new(),
+            writer: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
+            score: Score::default(),
+            now: now_ms(),
+            trusts_times: false,
+            counts: Counts::default(),
+        }
+    }
+
+    pub fn process(&mut self, record: Record) -> Result<(), Stop> {
+        let place = record.place;
+        self.counts.read += 1;
+        self.console
+            .progress("processed", self.counts.read, Some(self.total));
+        let decoded = self.records.decode(&record);
+        let has_others = self.inputs.len() > 1;
+        let Some((input, left)) = self.inputs.get_mut(&place.partition) else {
+            return Err(Stop::Setup(
+                "the file has changed during the run".to_owned(),
+            ));
+        };
+        let accepted = decoded.and_then(
+            |Decoded {
+                 row,
+                 origin,
+                 time,
+                 label,
+             }| {
+                let now = if self.trusts_times {
+                    self.now.max(time)
+                } else {
+                    self.now
+                };
+                let accepted = input.accept(row, origin, now, &self.lookups);
+                Ok((
+                    accepted.map_err(|error| error.to_string())?,
+                    label.unwrap_or_default(),
+                ))
+            },
+        );
+        *left = left.saturating_sub(1);
+        // A finished partition must not hold back the windows of the others.
+        let watermark = if *left == 0 && has_others {
+            i64::MAX
+        } else {
+            input.watermark()
+        };
+        let outcome = accepted
+            .and_then(|(accepted, label)| self.apply(accepted, label).map_err(|e| e.to_string()));
+        if let Err(why) = outcome {
+            self.counts.bad += 1;
+            self.bad.found(&self.setup.input, place, why)?;
+        }
+        let failures =
+            self.state
+                .advance(place.partition, watermark, &self.lookups, &mut self.outputs);
+        self.write(failures)?;
+        self.score.sweep(&self.setup.rule, self.state.watermark());
+        check_size(self.state.bytes() + self.lookups.bytes(), self.setup, place)
+    }
+
+    fn apply(&mut self, accepted: Accepted, label: Option<bool>) -> Result<(), DataError> {
+        match accepted {
+            Accepted::Filtered => self.counts.filtered += 1,
+            Accepted::Late => self.counts.late += 1,
+            Accepted::Event(event) => {
+                let has_windows = matches!(self.setup.rule.plan().stage, Some(Stage::Window(_)));
+                let key =
+                    (has_windows && self.records.label.is_some()).then(|| event.key().to_vec());
+                let time = event.time();
+                self.state
+                    .process(event, &self.lookups, &mut self.outputs)?;
+                match key {
+                    Some(key) => self.score.entered(&key, time, label == Some(true)),
+                    None if label == Some(true) && !self.outputs.is_empty() => {
+                        self.score.triggered()
+                    }
+                    None => {}
+                }
+            }
+        }
+        self.score.count(label);
+        Ok(())
+    }
+
+    fn write(&mut self, failures: Vec<Failure>) -> Result<(), Stop> {
+        let is_topic = matches!(self.setup.input, Source::Topic(_));
+        for mut output in self.outputs.drain(..) {
+            self.counts.rows += 1;
+            self.score.closed(&output);
+            output.json.push(b'\n');
+            self.writer.write_all(&output.json).map_err(Stop::Output)?;
+        }
+        for Failure { origin, error } in failures {
+            let place = Place {
+                partition: origin.partition,
+                offset: origin.offset,
+                line: 0,
+                timestamp: is_topic.then_some(origin.timestamp),
+            };
+            self.counts.bad += 1;
+            let why = format!("the window that ends with this record has no row: {error}");
+            self.bad.found(&self.setup.input, place, why)?;
+        }
+        Ok(())
+    }
+
+    /// Closes the remaining windows.
+    pub fn finish(&mut self) -> Result<(), Stop> {
+        let failures = self.state.finish(&self.lookups, &mut self.outputs);
+        self.write(failures)?;
+        self.writer.flush().map_err(Stop::Output)
+    }
+
+    pub fn report(&self) {
+        let Counts {
+            read,
+            filtered,
+            late,
+            bad,
+            rows,
+        } = self.counts;
+        self.console.line(format_args!(
+            "read {read}, filtered {filtered}, late {late}, bad {bad}, rows {rows}"
+        ));
+        if self.records.label.is_some() {
+            self.console.line(self.score.report(rows));
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Precision and recall.
+//!
+//! A row *covers* the record that triggered it or, for a window, the records that it aggregates. Precision is the
+//! share of rows that cover a record with a true label. Recall is the share of such records that a row covers.
+
+use std::collections::{BTreeMap, HashMap};
+
+use ottla_sql::engine::{Output, Rule};
+use ottla_sql::plan::{Stage, WindowKind};
+use ottla_sql::value::Datum;
+
+/// Fewer pending records than this are not worth a sweep.
+const SWEEP_MIN: usize = 1024;
+
+/// The meaning of a label, or `None` if it is empty.
+pub fn parse_label(value: &Datum) -> Result<Option<bool>, String> {
+    let text = value.to_string().trim().to_ascii_lowercase();
+    match (text.as_str(), text.parse::<f64>()) {
+        _ if value.is_null() || text.is_empty() => Ok(None),
+        ("true" | "t" | "yes" | "y", _) | (_, Ok(1.0)) => Ok(Some(true)),
+        ("false" | "f" | "no" | "n", _) | (_, Ok(0.0)) => Ok(Some(false)),
+        _ => Err(format!(
+            "{} is not a label; expected 1 or 0, true or false, yes or no",
+            value.excerpt()
+        )),
+    }
+}
+
+#[derive(Default)]
+pub struct Score {
+    positives: u64,
+    covered: u64,
+    unlabelled: u64,
+    true_rows: u64,
+    /// By key, the records with a true label whose windows may still be open.
+    pending: HashMap<Vec<u8>, Pending>,
+    /// An upper bound of the entries in `pending`, and the number that starts the next sweep.
+    entries: usize,
+    sweep_at: usize,
+}
+
+struct Pending {
+    /// By event time, how many records no row has covered yet.
+    uncovered: BTreeMap<i64, u64>,
+    /// The latest time of any event of the key since.
+    latest: i64,
+}
+
+impl Score {
+    /// Counts a record that is not bad, even if it is filtered or late.
+    pub fn count(&mut self, label: Option<bool>) {
+        self.positives += u64::from(label == Some(true));
+        self.unlabelled += u64::from(label.is_none());
+    }
+
+    /// A record with a true label has triggered a row of its own.
+    pub fn triggered(&mut self) {
+        self.true_rows += 1;
+        self.covered += 1;
+    }
+
+    /// An event has entered its windows.
+    pub fn entered(&mut self, key: &[u8], time: i64, is_positive: bool) {
+        if is_positive && !self.pending.contains_key(key) {
+            let pending = Pending {
+                uncovered: BTreeMap::new(),
+                latest: time,
+            };
+            self.pending.insert(key.to_vec(), pending);
+        }
+        if let Some(pending) = self.pending.get_mut(key) {
+            pending.latest = pending.latest.max(time);
+            if is_positive {
+                *pending.uncovered.entry(time).or_default() += 1;
+                self.entries += 1;
+            }
+        }
+    }
+
+    /// A window has produced a row.
+    pub fn closed(&mut self, output: &Output) {
+        let pending = self.pending.get_mut(&output.group);
+        if let (Some(pending), Some((start, end))) = (pending, output.window) {
+            let mut is_true = false;
+            for (_, uncovered) in pending.uncovered.range_mut(start..end) {
+                self.covered += std::mem::take(uncovered);
+                is_true = true;
+            }
+            self.true_rows += u64::from(is_true);
+        }
+    }
+
+    /// Forgets records whose windows have all closed.
+    pub fn sweep(&mut self, rule: &Rule, watermark: i64) {
+        if self.entries < self.sweep_at.max(SWEEP_MIN) {
+            return;
+        }
+        let plan = rule.plan();
+        let is_session = matches!(&plan.stage, Some(Stage::Window(window))
+            if matches!(window.kind, WindowKind::Session { .. }));
+        let horizon = watermark
+            .saturating_sub(plan.history.millis)
+            .saturating_sub(rule.settings().lateness_ms);
+        self.pending.retain(|_, pending| {
+            // A session stays open for as long as its key has events.
+            if !is_session {
+                pending.uncovered = pending.uncovered.split_off(&horizon);
+            }
+            pending.latest >= horizon && !pending.uncovered.is_empty()
+        });
+        self.entries = self.pending.values().map(|p| p.uncovered.len()).sum();
+        self.sweep_at = 2 * self.entries;
+    }
+
+    pub fn report(&self, rows: u64) -> String {
+        let share = |part: u64, whole: u64| match whole {
+            0 => "undefined".to_owned(),
+            _ => format!("{:.3}", part as f64 / whole as f64),
+        };
+        let mut text = format!(
+            "precision {} ({} of {rows} rows)\nrecall {} ({} of {} records labelled true)",
+            share(self.true_rows, rows),
+            self.true_rows,
+            share(self.covered, self.positives),
+            self.covered,
+            self.positives,
+        );
+        if self.unlabelled > 0 {
+            text += &format!("\nempty labels, counted as false: {}", self.unlabelled);
+        }
+        text
+    }
+}

@@ -1,0 +1,152 @@
+//! A stable external merge sort of records by time.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+use super::{Place, Record, Stop};
+
+/// The sort key, the four numbers of a [`Place`], and the length of the JSON.
+type Header = [i64; 6];
+const HEADER_BYTES: usize = size_of::<Header>();
+const NO_TIMESTAMP: i64 = i64::MIN;
+
+/// Records with equal keys are ordered by partition and offset.
+type Rank = (i64, i64, i64);
+
+pub struct Sorter {
+    memory: usize,
+    buffer: Vec<u8>,
+    index: Vec<(Rank, Range<usize>)>,
+    /// The temporary file, and the sorted runs in it.
+    spilled: Option<(File, Vec<Range<u64>>)>,
+}
+
+impl Sorter {
+    pub fn new(memory: usize) -> Sorter {
+        Sorter {
+            memory,
+            buffer: Vec::new(),
+            index: Vec::new(),
+            spilled: None,
+        }
+    }
+
+    pub fn push(&mut self, key: i64, place: Place, json: &[u8]) -> Result<(), Stop> {
+        let header: Header = [
+            key,
+            place.partition.into(),
+            place.offset,
+            place.line as i64,
+            place.timestamp.unwrap_or(NO_TIMESTAMP),
+            json.len() as i64,
+        ];
+        let start = self.buffer.len();
+        for number in header {
+            self.buffer.extend_from_slice(&number.to_le_bytes());
+        }
+        self.buffer.extend_from_slice(json);
+        self.index.push((rank(&header), start..self.buffer.len()));
+        if self.buffer.len() + size_of_val(&self.index[..]) >= self.memory {
+            self.spill().map_err(Stop::temporary)?;
+        }
+        Ok(())
+    }
+
+    fn spill(&mut self) -> io::Result<()> {
+        let (file, runs) = match &mut self.spilled {
+            Some(spilled) => spilled,
+            none => none.insert((tempfile::tempfile()?, Vec::new())),
+        };
+        self.index.sort_unstable_by_key(|(rank, _)| *rank);
+        let start = file.stream_position()?;
+        let mut writer = BufWriter::new(file);
+        for (_, range) in self.index.drain(..) {
+            writer.write_all(&self.buffer[range])?;
+        }
+        writer.flush()?;
+        runs.push(start..start + self.buffer.len() as u64);
+        self.buffer.clear();
+        Ok(())
+    }
+
+    pub fn drain(mut self, each: &mut dyn FnMut(Record) -> Result<(), Stop>) -> Result<(), Stop> {
+        if self.spilled.is_some() {
+            self.spill().map_err(Stop::temporary)?;
+        }
+        let Some((file, runs)) = self.spilled else {
+            self.index.sort_unstable_by_key(|(rank, _)| *rank);
+            return self.index.into_iter().try_for_each(|(_, range)| {
+                let (header, json) = self.buffer[range].split_at(HEADER_BYTES);
+                each(record(&parse(header), json))
+            });
+        };
+        drop((self.buffer, self.index));
+        let capacity = (self.memory / runs.len()).clamp(HEADER_BYTES, 1 << 16);
+        let reader = |rest| BufReader::with_capacity(capacity, Run { file: &file, rest });
+        let mut readers: Vec<_> = runs.into_iter().map(reader).collect();
+        let mut heads = BinaryHeap::new();
+        for (run, reader) in readers.iter_mut().enumerate() {
+            heads.extend(next_header(reader)?.map(|header| Reverse((header, run))));
+        }
+        let mut json = Vec::new();
+        while let Some(Reverse((header, run))) = heads.pop() {
+            json.resize(header[5] as usize, 0);
+            let reader = &mut readers[run];
+            reader.read_exact(&mut json).map_err(Stop::temporary)?;
+            each(record(&header, &json))?;
+            heads.extend(next_header(reader)?.map(|header| Reverse((header, run))));
+        }
+        Ok(())
+    }
+}
+
+fn rank(header: &Header) -> Rank {
+    (header[0], header[1], header[2])
+}
+
+fn parse(bytes: &[u8]) -> Header {
+    let (numbers, _) = bytes.as_chunks();
+    std::array::from_fn(|index| i64::from_le_bytes(numbers[index]))
+}
+
+fn record<'a>(header: &Header, json: &'a [u8]) -> Record<'a> {
+    let place = Place {
+        partition: header[1] as i32,
+        offset: header[2],
+        line: header[3] as u64,
+        timestamp: Some(header[4]).filter(|time| *time != NO_TIMESTAMP),
+    };
+    Record {
+        place,
+        json: Ok(json),
+    }
+}
+
+fn next_header(reader: &mut impl BufRead) -> Result<Option<Header>, Stop> {
+    if reader.fill_buf().map_err(Stop::temporary)?.is_empty() {
+        return Ok(None);
+    }
+    let mut bytes = [0; HEADER_BYTES];
+    reader.read_exact(&mut bytes).map_err(Stop::temporary)?;
+    Ok(Some(parse(&bytes)))
+}
+
+struct Run<'a> {
+    file: &'a File,
+    rest: Range<u64>,
+}
+
+impl Read for Run<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let most = (buffer.len() as u64).min(self.rest.end - self.rest.start);
+        let length = self
+            .file
+            .read_at(&mut buffer[..most as usize], self.rest.start)?;
+        self.rest.start += length as u64;
+        Ok(length)
+    }
+}

@@ -1,0 +1,140 @@
+//! Reads a range of a topic as a `read_committed` consumer that joins no group and commits nothing.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::BorrowedMessage;
+use rdkafka::{Message, Offset, TopicPartitionList};
+
+use super::options::{Bound, Kafka, TopicRange};
+use super::{Place, Stop};
+use crate::audit::topic::{LastError, client, metadata};
+use crate::clients::client::Client;
+
+const REQUEST_WAIT: Duration = Duration::from_secs(20);
+const POLL_WAIT: Duration = Duration::from_millis(500);
+/// The brokers are considered unreachable after this long without progress.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+type Reader = Client<BaseConsumer<LastError>>;
+
+impl From<KafkaError> for Stop {
+    fn from(error: KafkaError) -> Stop {
+        Stop::Setup(error.to_string())
+    }
+}
+
+/// Reads up to the last stable offsets at the start. An incomplete read is an error.
+pub fn read(
+    kafka: &Kafka,
+    topic: &str,
+    range: &TopicRange,
+    each: &mut dyn FnMut(Place, &BorrowedMessage) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    let config = client(&kafka.bootstrap_server, kafka.command_config.as_deref());
+    let mut config = config.map_err(Stop::Setup)?;
+    config
+        .set("group.id", "ottla-sql-backtest")
+        .set("isolation.level", "read_committed")
+        .set("allow.auto.create.topics", "false")
+        .set("auto.offset.reset", "error");
+    let reader: Reader = config.create(LastError::default())?;
+    let mut assignment = TopicPartitionList::new();
+    let mut ends = HashMap::new();
+    for partition in partitions(&reader, topic, &range.partitions)? {
+        let (low, high) = reader.fetch_watermarks(topic, partition, REQUEST_WAIT)?;
+        let resolve = |bound, default| match bound {
+            None => Ok(default),
+            Some(Bound::Offset(offset)) => Ok(offset),
+            Some(Bound::Time(time)) => offset_at(&reader, topic, partition, time),
+        };
+        let start = resolve(range.from, low)?.max(low);
+        let end = resolve(range.to, high)?.min(high);
+        if start < end {
+            assignment.add_partition_offset(topic, partition, Offset::Offset(start))?;
+            ends.insert(partition, end);
+        }
+    }
+    reader.assign(&assignment)?;
+    let mut progress = Instant::now();
+    let mut problem = "the brokers do not respond".to_owned();
+    while !ends.is_empty() {
+        let finished = match reader.poll(POLL_WAIT) {
+            Some(Ok(message)) => {
+                let place = Place {
+                    partition: message.partition(),
+                    offset: message.offset(),
+                    line: 0,
+                    timestamp: Some(message.timestamp().to_millis().unwrap_or(-1)),
+                };
+                let end = ends.get(&place.partition).copied().unwrap_or(0);
+                if place.offset < end {
+                    each(place, &message)?;
+                    progress = Instant::now();
+                }
+                (place.offset + 1 >= end).then_some(place.partition)
+            }
+            // The last offsets may be transaction markers, aborted or compacted.
+            Some(Err(KafkaError::PartitionEOF(partition))) => Some(partition),
+            Some(Err(error)) if is_final(&error) => return Err(error.into()),
+            Some(Err(error)) => {
+                problem = error.to_string();
+                None
+            }
+            None => None,
+        };
+        if let Some(partition) = finished.filter(|p| ends.remove(p).is_some()) {
+            let mut list = TopicPartitionList::new();
+            list.add_partition(topic, partition);
+            reader.pause(&list)?;
+            progress = Instant::now();
+        }
+        if progress.elapsed() > SILENCE_MAX {
+            return Err(Stop::Setup(problem));
+        }
+    }
+    Ok(())
+}
+
+fn is_final(error: &KafkaError) -> bool {
+    use RDKafkaErrorCode::{AutoOffsetReset, TopicAuthorizationFailed};
+    let code = error.rdkafka_error_code();
+    matches!(code, Some(TopicAuthorizationFailed | AutoOffsetReset))
+}
+
+fn partitions(reader: &Reader, topic: &str, wanted: &[i32]) -> Result<Vec<i32>, Stop> {
+    let unreachable = |why| {
+        Stop::Setup(format!(
+            "{why}. Check --bootstrap-server and --command-config"
+        ))
+    };
+    let metadata = metadata(reader, topic).map_err(unreachable)?;
+    if let Some(error) = metadata.topics().iter().find_map(|topic| topic.error()) {
+        return Err(Stop::Setup(RDKafkaErrorCode::from(error).to_string()));
+    }
+    let all = metadata
+        .topics()
+        .iter()
+        .flat_map(|topic| topic.partitions());
+    let mut all: Vec<i32> = all.map(|partition| partition.id()).collect();
+    if let Some(absent) = wanted.iter().find(|partition| !all.contains(partition)) {
+        return Err(Stop::Setup(format!("partition {absent} does not exist")));
+    }
+    all.retain(|partition| wanted.is_empty() || wanted.contains(partition));
+    Ok(all)
+}
+
+/// The first offset whose timestamp is not before `time`, or `i64::MAX`.
+fn offset_at(reader: &Reader, topic: &str, partition: i32, time: i64) -> Result<i64, KafkaError> {
+    let mut query = TopicPartitionList::new();
+    query.add_partition_offset(topic, partition, Offset::Offset(time))?;
+    let answer = reader.offsets_for_times(query, REQUEST_WAIT)?;
+    let found = answer.find_partition(topic, partition);
+    match found.map(|entry| entry.error().map(|()| entry.offset())) {
+        Some(Ok(Offset::Offset(offset))) => Ok(offset),
+        Some(Err(error)) => Err(error),
+        _ => Ok(i64::MAX),
+    }
+}
