@@ -118,6 +118,8 @@ async fn a_broker_runs_a_rule_and_restores_it_after_a_restart() {
     let mut broker = Broker::start_with(&[
         ("process.roles", "broker,controller,connect"),
         ("node.id", "1"),
+        ("transaction.state.log.replication.factor", "1"),
+        ("transaction.state.log.min.isr", "1"),
         ("ottla.connect.config", file.to_str().unwrap()),
     ])
     .await;

@@ -339,7 +339,7 @@ pub struct Scene {
 impl Scene {
     /// Has the topics `payments` and `alerts`. The worker's default converter expects a schema envelope.
     pub async fn start(partitions: i32) -> Scene {
-        let broker = Broker::start_with(&[("group.initial.rebalance.delay.ms", "0")]).await;
+        let broker = Broker::start().await;
         let mut worker = Worker::prepare(
             broker.address,
             &[("value.converter.schemas.enable", "true")],

@@ -39,6 +39,8 @@ impl Mark {
 /// Identifies one build of a job's state. Clearing or rebuilding the state starts a new epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Epoch {
+    /// A hash of the changelog's topic id. A new changelog starts the numbers again.
+    pub lineage: u64,
     pub number: u64,
     /// A hash of everything that determines what the state holds.
     pub layout: u64,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_connect::sink::TopicPartition;
 use rdkafka::consumer::Consumer as _;
-use rdkafka::error::KafkaError;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{Offset, TopicPartitionList};
 
@@ -148,7 +148,9 @@ impl Reader {
     }
 }
 
-/// Whether the consumer cannot continue after this error.
+/// Whether the consumer cannot continue after this error. The next session finds out why an offset was out of range.
 pub fn ends_consumer(error: &KafkaError) -> bool {
-    is_lasting(error) || matches!(error, KafkaError::MessageConsumptionFatal(_))
+    is_lasting(error)
+        || error.rdkafka_error_code() == Some(RDKafkaErrorCode::AutoOffsetReset)
+        || matches!(error, KafkaError::MessageConsumptionFatal(_))
 }

@@ -56,8 +56,7 @@ pub fn is_lasting(error: &KafkaError) -> bool {
     ) || matches!(
         error.rdkafka_error_code(),
         Some(
-            Code::AutoOffsetReset
-                | Code::BadCompression
+            Code::BadCompression
                 | Code::BadMessage
                 | Code::ClusterAuthorizationFailed
                 | Code::GroupAuthorizationFailed

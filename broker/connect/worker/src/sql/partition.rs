@@ -106,10 +106,16 @@ impl Partition {
             (mark.partitions, mark.floor) = (topics.input.partitions, self.progress.floor);
             self.save_state(writer, &changelog.name)?;
         }
+        let failed = |error| Fault::kafka("commit offsets", &error);
+        // This copy is used if the changelog is lost.
+        if let (Some(topic), Some(next)) = (&topics.repartition, self.progress.repartition_next) {
+            let added = offsets.add_partition_offset(&topic.name, self.index, Offset::Offset(next));
+            added.map_err(failed)?;
+        }
         let mut element = offsets.add_partition(&topics.input.name, self.index);
         element.set_metadata(mark.encode());
         let set = element.set_offset(Offset::Offset(self.progress.committed()));
-        set.map_err(|error| Fault::kafka("commit offsets", &error))?;
+        set.map_err(failed)?;
         self.is_dirty = false;
         Ok(())
     }

@@ -225,7 +225,11 @@ impl Processor<'_> {
         let progress = &mut partition.progress;
         partition.is_dirty = true;
         let (own, other, upstream) = (progress.epoch, header.epoch, header.upstream);
-        match other.number.cmp(&own.number) {
+        let order = match other.lineage == own.lineage {
+            true => other.number.cmp(&own.number),
+            false => Ordering::Less,
+        };
+        match order {
             Ordering::Equal if other == own => {}
             Ordering::Less => {
                 // The upstream partition sends these events again when it replays.
@@ -260,7 +264,7 @@ impl Processor<'_> {
             }
             self.emit(partition)?;
         }
-        if header.last >= header.replay_until {
+        if header.last.max(unprocessed.unwrap_or(-1)) >= header.replay_until {
             partition.progress.unprocessed.remove(&upstream);
         } else if header.last >= loud_from {
             partition

@@ -30,7 +30,7 @@ fn layout(setup: &Setup) -> u64 {
         Step::Lookup(lookup) => Some(topics.lookups[lookup.table].name.as_str()),
         Step::Filter(_) => None,
     });
-    let description = serde_json::json!([
+    hash(&serde_json::json!([
         plan.state_id,
         rule.settings().epoch_seconds,
         lookups.collect::<Vec<_>>(),
@@ -40,7 +40,10 @@ fn layout(setup: &Setup) -> u64 {
             .repartition
             .as_ref()
             .map(|topic| [&topic.id, &plan.row_id]),
-    ]);
+    ]))
+}
+
+fn hash(description: &serde_json::Value) -> u64 {
     let digest = Sha256::digest(description.to_string());
     digest[..8]
         .iter()
@@ -78,7 +81,38 @@ pub fn reconcile(
             log.reconcile(stored, committed.get(&index).copied())?,
         );
     }
+    if let Some(topic) = &setup.topics.repartition {
+        find_repartition_offsets(setup, &topic.name, &mut partitions)?;
+    }
     Ok(partitions)
+}
+
+/// Takes the offsets that no checkpoint has from the group, and checks that all records after them exist.
+fn find_repartition_offsets(
+    setup: &Setup,
+    topic: &str,
+    partitions: &mut BTreeMap<i32, Partition>,
+) -> Result<(), Fault> {
+    let committed = group::committed(setup.probe.consumer(), topic, partitions.keys().copied())?;
+    let list = |at| {
+        setup
+            .probe
+            .offsets(topic, partitions.keys().copied(), at, ASK_WAIT)
+    };
+    let (lows, highs) = (list(Offset::Beginning)?, list(Offset::End)?);
+    for (index, partition) in partitions {
+        let next = &mut partition.progress.repartition_next;
+        *next = next.or(committed.get(index).map(|committed| committed.offset));
+        if let (Some(next), Some(low), Some(high)) = (*next, lows.get(index), highs.get(index))
+            && !(*low..=*high).contains(&next)
+        {
+            return Err(Fault::permanent(format!(
+                "the connector needs offset {next} of {topic}-{index}, which has offsets {low} to {high}. Delete that \
+                 topic and restart the connector to rebuild the state; the alerts of the missing records are lost"
+            )));
+        }
+    }
+    Ok(())
 }
 
 enum Action {
@@ -164,6 +198,13 @@ impl Log<'_> {
                 .as_ref()
                 .map_or(1, |c| c.wanted_epoch.unwrap_or(c.epoch.number + 1));
             progress.epoch = Epoch {
+                lineage: hash(
+                    &topics
+                        .changelog
+                        .as_ref()
+                        .map(|topic| topic.id.as_str())
+                        .into(),
+                ),
                 number: next,
                 layout,
             };

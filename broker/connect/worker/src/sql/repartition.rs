@@ -14,7 +14,7 @@ use super::partitioners::murmur2_partition;
 use super::writer::{Record, Writer};
 
 const VERSION: u8 = 1;
-const HEADER_BYTES: usize = 1 + 8 + 8 + 4 + 5 * 8;
+const HEADER_BYTES: usize = 1 + 3 * 8 + 4 + 5 * 8;
 /// An outbox is sent when it holds this much.
 const FULL_BYTES: usize = 256 << 10;
 /// OVER needs watermarks only to expire state.
@@ -36,6 +36,7 @@ pub struct Header {
 impl Header {
     fn write(&self, mut to: &mut [u8]) {
         to.put_u8(VERSION);
+        to.put_u64(self.epoch.lineage);
         to.put_u64(self.epoch.number);
         to.put_u64(self.epoch.layout);
         to.put_i32(self.upstream);
@@ -57,6 +58,7 @@ impl Header {
         }
         Some(Header {
             epoch: Epoch {
+                lineage: record.get_u64(),
                 number: record.get_u64(),
                 layout: record.get_u64(),
             },
@@ -182,6 +184,7 @@ mod tests {
     fn truncated_and_mutated_records_are_read_without_a_panic() {
         let header = Header {
             epoch: Epoch {
+                lineage: 9,
                 number: 1,
                 layout: 2,
             },

@@ -258,7 +258,8 @@ impl Session {
         let idle = idle_ms.map_or(CHECK_EVERY, |ms| Duration::from_millis(ms as u64 / 2));
         self.next_check = Instant::now() + idle.clamp(ROUND, CHECK_EVERY);
 
-        let missing = decoder.missing_columns();
+        let mut missing = decoder.missing_columns();
+        missing.extend(self.tables.missing_columns());
         let sql = counts.sql.get_or_insert_default();
         if sql.missing_columns == 0 {
             for column in &missing {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
 use ottla_sql::engine::{Lookups, Rule};
-use ottla_sql::value::{DataError, Decoder};
+use ottla_sql::value::{DataError, Decoder, MissingColumn};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{Message, Offset};
 
@@ -73,6 +73,14 @@ impl Tables {
 
     pub fn are_loaded(&self) -> bool {
         self.tables.iter().all(|table| table.loading.is_empty())
+    }
+
+    pub fn missing_columns(&self) -> impl Iterator<Item = MissingColumn> {
+        let decoders = self
+            .tables
+            .iter()
+            .filter_map(|table| table.decoder.as_ref());
+        decoders.flat_map(Decoder::missing)
     }
 
     /// Applies the records that have arrived. Waits only for tables that are still loading.

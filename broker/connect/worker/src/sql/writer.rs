@@ -119,8 +119,16 @@ impl Writer {
                 refusal: OnceLock::new(),
             })
             .map_err(|error| Fault::kafka("create a producer", &error))?;
-        let started = producer.init_transactions(ASK_WAIT);
-        started.map_err(|e| Fault::kafka(format_args!("initialize transactional id {id}"), &e))?;
+        if let Err(error) = producer.init_transactions(ASK_WAIT) {
+            return Err(
+                match Fault::kafka(format_args!("initialize transactional id {id}"), &error) {
+                    Fault::Retry(cause) => Fault::Retry(format!(
+                        "{cause}. Transactions need as many brokers as their transaction.state.log.replication.factor"
+                    )),
+                    fault => fault,
+                },
+            );
+        }
         Ok(Writer {
             producer,
             generation,
