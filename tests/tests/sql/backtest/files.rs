@@ -213,6 +213,13 @@ fn mistakes_are_named() {
             0,
             "read 1,",
         ),
+        (
+            VELOCITY,
+            "card,amount,ts\n1,1,20260131\n",
+            RUN,
+            0,
+            "the times are from 1970",
+        ),
         (VELOCITY, "", RUN, 0, "it has no records"),
         (
             VELOCITY,

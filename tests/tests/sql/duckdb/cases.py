@@ -3,13 +3,21 @@
 import dataclasses
 import random
 from decimal import Decimal
+from typing import Any
 
 START = 1_767_225_600_000
 COLUMNS = {
     "id": "BIGINT", "k": "STRING", "g": "BIGINT", "i": "BIGINT", "j": "BIGINT", "m": "DECIMAL(12, 2)",
     "r": "DECIMAL(8, 3)", "f": "DOUBLE", "s": "STRING", "b": "BOOLEAN", "ts": "TIMESTAMP(3)",
 }  # fmt: skip
-BY_TYPE = {"int": ["i", "j", "g"], "decimal": ["m", "r"], "double": ["f"], "text": ["s", "k"], "bool": ["b"], "time": ["ts"]}
+BY_TYPE = {
+    "integer": ["i", "j", "g"],
+    "decimal": ["m", "r"],
+    "double": ["f"],
+    "text": ["s", "k"],
+    "boolean": ["b"],
+    "time": ["ts"],
+}
 WORDS = ["a", "ab", "Abc", "b_c", "x%y", "it's", "Köln", "東京", "a b", "aab", 'q"t', "u,v"]
 COMPARISONS = ["=", "<>", "<", "<=", ">", ">="]
 
@@ -20,17 +28,17 @@ class Sql:
     duckdb: str
 
 
-def sql(template, *parts, duckdb=None):
+def sql(template: str, *parts: object, duckdb: str | None = None) -> Sql:
     """Fills a template with each dialect's parts. `duckdb` is its template where that differs."""
     both = [part if isinstance(part, Sql) else Sql(str(part), str(part)) for part in parts]
     return Sql(template.format(*(p.ottla for p in both)), (duckdb or template).format(*(p.duckdb for p in both)))
 
 
-def joined(parts, separator=", "):
-    return sql(separator.join(["{}"] * len(parts)), *parts)
+def joined(parts: list[Sql]) -> Sql:
+    return sql(", ".join(["{}"] * len(parts)), *parts)
 
 
-def quote(text):
+def quote(text: str) -> str:
     return "'" + text.replace("'", "''") + "'"
 
 
@@ -41,7 +49,7 @@ class Case:
     with `approx` are rounded differently by the two engines, and all others must be equal.
     """
 
-    def __init__(self, seed):
+    def __init__(self, seed: int) -> None:
         self.seed = seed
         self.random = r = random.Random(seed)
         self.kind = ["plain", "over", "window", "over"][seed % 4]
@@ -51,10 +59,10 @@ class Case:
         self.lateness = r.choice([None, None, 0, 2000, 10_000, 600_000])
         self.ttl = r.choice([86_400_000, 86_400_000, 8000])
         self.rows = self.records(r.choice([1, 30, 80, 200]))
-        self.where = self.bool(2) if r.random() < 0.4 else sql("TRUE")
-        self.query = getattr(self, self.kind)()
+        self.where = self.boolean(2) if r.random() < 0.4 else sql("TRUE")
+        self.query: Sql = getattr(self, self.kind)()
 
-    def records(self, count):
+    def records(self, count: int) -> list[dict[str, Any]]:
         r = self.random
         nulls, step, jitter = r.choice([0, 0.1, 0.4]), r.choice([1, 500, 1000]), r.choice([0, 0, 3, 20])
         rows, clock = [], START
@@ -76,14 +84,15 @@ class Case:
             rows.append({"id": number, **row, "ts": clock - step * r.randint(0, jitter)})
         return rows
 
-    def value(self, kind, depth):
+    def value(self, kind: str, depth: int) -> Sql:
         """A random expression of a type."""
         r = self.random
         if depth <= 0 or r.random() < 0.15:
             return sql(r.choice(BY_TYPE[kind])) if r.random() < 0.75 else self.literal(kind)
         if r.random() < 0.8:
-            return getattr(self, kind)(depth - 1)
-        a, b, test = self.value(kind, depth - 1), self.value(kind, depth - 1), self.bool(depth - 1)
+            operation: Sql = getattr(self, kind)(depth - 1)
+            return operation
+        a, b, test = self.value(kind, depth - 1), self.value(kind, depth - 1), self.boolean(depth - 1)
         return r.choice([
             sql("CASE WHEN {} THEN {} ELSE {} END", test, a, b),
             sql("CASE WHEN {} THEN {} END", test, a),
@@ -97,9 +106,9 @@ class Case:
               for name in ["GREATEST", "LEAST"]),
         ])  # fmt: skip
 
-    def literal(self, kind):
+    def literal(self, kind: str) -> Sql:
         r = self.random
-        if kind == "int":
+        if kind == "integer":
             return sql("({})", r.randint(-5, 12), duckdb="({})::BIGINT")
         if kind == "decimal":
             return sql("({})", r.choice(["0.5", "2.50", "-1.25", "499.00", "0.005"]))
@@ -109,7 +118,7 @@ class Case:
             return sql("TIMESTAMP '2026-01-01 00:00:{:0>2}'", r.randint(0, 59))
         return sql("{}", quote(r.choice(WORDS)) if kind == "text" else r.choice(["TRUE", "FALSE"]))
 
-    def arithmetic(self, kind, other, depth):
+    def arithmetic(self, kind: str, other: str, depth: int) -> Sql:
         r = self.random
         a, b = self.value(kind, depth), self.value(r.choice([kind, other]), depth)
         # One factor is a leaf, which keeps products far from overflow.
@@ -118,11 +127,11 @@ class Case:
             sql("({} * {})", a, r.choice([sql("i"), self.literal(kind)])),
         ])  # fmt: skip
 
-    def int(self, depth):
+    def integer(self, depth: int) -> Sql:
         r = self.random
         if r.random() < 0.5:
-            return self.arithmetic("int", "int", depth)
-        a, b, text = self.value("int", depth), self.value("int", depth), self.value("text", depth)
+            return self.arithmetic("integer", "integer", depth)
+        a, b, text = self.value("integer", depth), self.value("integer", depth), self.value("text", depth)
         unit = r.choice(["YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND"])
         return r.choice([
             sql("MOD({}, NULLIF({}, 0))", a, b),
@@ -133,21 +142,21 @@ class Case:
             sql("EXTRACT({} FROM {})", unit, self.value("time", depth)),
         ])  # fmt: skip
 
-    def decimal(self, depth):
+    def decimal(self, depth: int) -> Sql:
         r = self.random
         if r.random() < 0.6:
-            return self.arithmetic("decimal", "int", depth)
+            return self.arithmetic("decimal", "integer", depth)
         a = self.value("decimal", depth)
         return r.choice([
             sql("ROUND({}, {})", a, r.randint(0, 2)), sql("FLOOR({})", a), sql("CEIL({})", a),
             sql("CAST({} AS DECIMAL(20, {}))", a, r.randint(0, 4)),
-            sql("CAST({} AS DECIMAL(20, 1))", self.value("int", depth)),
+            sql("CAST({} AS DECIMAL(20, 1))", self.value("integer", depth)),
         ])  # fmt: skip
 
-    def double(self, depth):
-        return self.arithmetic("double", "int", depth)
+    def double(self, depth: int) -> Sql:
+        return self.arithmetic("double", "integer", depth)
 
-    def text(self, depth):
+    def text(self, depth: int) -> Sql:
         r = self.random
         a, b = self.value("text", depth), self.value("text", depth)
         return r.choice([
@@ -159,7 +168,7 @@ class Case:
             sql("CAST({} AS STRING)", sql(r.choice(["i", "j"]))),
         ])  # fmt: skip
 
-    def time(self, depth):
+    def time(self, depth: int) -> Sql:
         r = self.random
         a, unit = self.value("time", depth), r.choice(["SECOND", "MINUTE", "HOUR", "DAY"])
         return r.choice([
@@ -168,11 +177,11 @@ class Case:
             sql("TIMESTAMPADD(MONTH, {1}, {0})", a, r.randint(-14, 14), duckdb="({0} + to_months({1}))"),
         ])  # fmt: skip
 
-    def bool(self, depth):
+    def boolean(self, depth: int) -> Sql:
         r = self.random
-        kinds = r.choice([["int", "decimal"], ["int"], ["decimal"], ["double", "int"], ["text"], ["time"]])
+        kinds = r.choice([["integer", "decimal"], ["integer"], ["decimal"], ["double", "integer"], ["text"], ["time"]])
         a, b, c = (self.value(r.choice(kinds), depth) for _ in range(3))
-        p, q, negate = self.value("bool", depth), self.value("bool", depth), r.choice(["", "NOT "])
+        p, q, negate = self.value("boolean", depth), self.value("boolean", depth), r.choice(["", "NOT "])
         pattern = quote(r.choice(["a%", "%b%", "_b", "%", "__", "K_ln", "%c"]))
         return r.choice([
             *[sql("({} {} {})", a, r.choice(COMPARISONS), b)] * 4,
@@ -185,22 +194,22 @@ class Case:
             sql("({} {}LIKE {})", self.value("text", depth), negate, pattern),
         ])  # fmt: skip
 
-    def any_value(self, depth):
+    def any_value(self, depth: int) -> Sql:
         return self.value(self.random.choice(list(BY_TYPE)), depth)
 
-    def plain(self):
+    def plain(self) -> Sql:
         items = [sql("{} AS c{}", self.any_value(3), n) for n in range(8)]
         quotient = sql("CAST({} AS DECIMAL(18, 3)) / NULLIF(r, 0) AS approx0", self.value("decimal", 1))
         root = sql("SQRT(ABS({})) AS approx1", self.value("double", 1))
         select = joined([sql("id"), *items, quotient, root])
         return sql("SELECT {} FROM t WHERE {}", select, self.where, duckdb="SELECT {} FROM arrivals WHERE {}")
 
-    def aggregate(self, number):
+    def aggregate(self, number: int) -> tuple[Sql, str]:
         """A call and the name of its result."""
         r = self.random
         name = r.choice(["COUNT", "COUNT", "SUM", "SUM", "MIN", "MAX", "AVG", "STDDEV_POP", "STDDEV_SAMP", "VAR_SAMP"])
         is_exact = name in ("COUNT", "SUM", "MIN", "MAX")
-        kinds = list(BY_TYPE) if name in ("COUNT", "MIN", "MAX") else ["decimal", "double"] + ["int"] * is_exact
+        kinds = list(BY_TYPE) if name in ("COUNT", "MIN", "MAX") else ["decimal", "double"] + ["integer"] * is_exact
         argument = self.value(r.choice(kinds), 1)
         if not is_exact:
             argument = sql("CAST({} AS {})", argument, r.choice(["DOUBLE", "DECIMAL(20, 6)"]))
@@ -209,10 +218,10 @@ class Case:
         if name == "COUNT" and r.random() < 0.4:
             call = sql("COUNT(*)")
         if r.random() < 0.3:
-            call = sql("{} FILTER (WHERE {})", call, self.bool(1))
+            call = sql("{} FILTER (WHERE {})", call, self.boolean(1))
         return call, f"{'c' if is_exact else 'approx'}{number}"
 
-    def events(self):
+    def events(self) -> str:
         """DuckDB's table of the records that pass the filter and are not late."""
         lateness = self.lateness or 0
         return f"""WITH marked AS (
@@ -220,7 +229,7 @@ class Case:
             FROM arrivals),
         events AS (SELECT * FROM marked WHERE ({self.where.duckdb}) AND coalesce(ms >= greatest - {lateness}, true))"""
 
-    def over(self):
+    def over(self) -> Sql:
         r = self.random
         keys = r.choice([["k"], ["k"], ["k", "g"], ["m"], []])
         order = (f"PARTITION BY {', '.join(keys)} " if keys else "") + "ORDER BY ts"
@@ -240,19 +249,20 @@ class Case:
             f"{self.events()}, {pairs} SELECT {select.duckdb} FROM events e WHERE {outer}",
         )
 
-    def over_call(self, number, order):
+    def over_call(self, number: int, order: str) -> Sql:
         r = self.random
         frame = r.choice(["RANGE", "RANGE", "ROWS", "LAG"])
         if frame == "LAG":
             kind, back = r.choice(list(BY_TYPE)), r.randint(1, 3)
             default = self.literal(kind) if r.random() < 0.3 else None
             value = self.value(kind, 1)
-            arguments = joined([value, sql("{}", back)] + [default] * bool(default))
+            arguments = joined([value, sql("{}", back)] + ([default] if default else []))
             earlier = f"FROM pairs WHERE event = e.id AND back = {back} AND age <= {self.ttl}"
             otherwise = default.duckdb if default else "NULL"
+            result = f"CASE WHEN count(*) = 0 THEN {otherwise} ELSE first({value.duckdb}) END"
             return Sql(
                 f"LAG({arguments.ottla}) OVER ({order}) AS c{number}",
-                f"(SELECT CASE WHEN count(*) = 0 THEN {otherwise} ELSE first({value.duckdb}) END {earlier}) AS c{number}",
+                f"(SELECT {result} {earlier}) AS c{number}",
             )
         call, name = self.aggregate(number)
         start = r.choice([1, 2, 5, 30])
@@ -267,7 +277,7 @@ class Case:
             f"(SELECT {call.duckdb} FROM pairs WHERE event = e.id AND {within}) AS {name}",
         )
 
-    def window(self):
+    def window(self) -> Sql:
         r = self.random
         keys = r.choice([["k"], ["k", "g"], ["b"], []])
         slide = r.choice([1, 2, 7, 60])

@@ -9,37 +9,42 @@ import re
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 from decimal import Decimal
 
 import duckdb
 from cases import COLUMNS, Case
 
+Row = dict[str, object]
+
 TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?Z?")
 # A decimal quotient or average has at least six decimal places.
 TOLERANCE = Decimal("1e-6")
 # Each changes what Ottla runs, and must be noticed within BUG_SEEDS seeds.
-BUGS = {
-    "a RANGE frame excludes its oldest millisecond": (r"BETWEEN INTERVAL '(\d+)' SECOND PRECEDING AND CURRENT", lambda m: (
-        f"BETWEEN INTERVAL '{int(m[1]) - 1}.999' SECOND PRECEDING AND CURRENT")),
-    "a ROWS frame is one row too long": (r"ROWS BETWEEN (\d+)", lambda m: f"ROWS BETWEEN {int(m[1]) + 1}"),
+BUGS: dict[str, tuple[str, str | Callable[[re.Match[str]], str]]] = {
+    "a RANGE frame excludes its oldest millisecond": (
+        r"(?<=BETWEEN INTERVAL ')\d+(?=' SECOND PRECEDING AND CURRENT)",
+        lambda seconds: f"{int(seconds[0]) - 1}.999",
+    ),
+    "a ROWS frame is one row too long": (r"(?<=ROWS BETWEEN )\d+", lambda rows: str(int(rows[0]) + 1)),
     "DISTINCT is ignored": (r"\(DISTINCT ", "("),
     "an event at the watermark is late": (r"^--lateness=2000ms", "--lateness=1999ms"),
     "a comparison includes its bound": (r" < ", " <= "),
-}  # fmt: skip
+}
 BUG_SEEDS = 400
 
 
-def text_of(value):
+def text_of(value: object) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     return "" if value is None else str(value)
 
 
-def json_of(value):
+def json_of(value: object) -> str:
     return str(value) if isinstance(value, Decimal) else json.dumps(value)
 
 
-def load(database, case):
+def load(database: duckdb.DuckDBPyConnection, case: Case) -> None:
     """Creates `arrivals`, in the order in which the backtest processes the records."""
     rows = case.rows if case.lateness is not None else sorted(case.rows, key=lambda row: row["ts"])
     types = {**COLUMNS, "ts": "BIGINT", "position": "BIGINT"}
@@ -52,7 +57,7 @@ def load(database, case):
     )
 
 
-def write(database, case, path):
+def write(database: duckdb.DuckDBPyConnection, case: Case, path: pathlib.Path) -> None:
     if case.format == "parquet":
         database.execute(f"COPY (SELECT {', '.join(COLUMNS)} FROM arrivals ORDER BY id) TO '{path}' (FORMAT parquet)")
         return
@@ -64,7 +69,7 @@ def write(database, case, path):
             file.write("{" + ", ".join(f'"{name}": {json_of(value)}' for name, value in row.items()) + "}\n")
 
 
-def options(case):
+def options(case: Case) -> list[str]:
     result = ["--time-field=ts", f"--state-ttl={case.ttl}ms"]
     if case.lateness is not None:
         result.append(f"--lateness={case.lateness}ms")
@@ -73,23 +78,23 @@ def options(case):
     return result
 
 
-def normal(value):
+def normal(value: object) -> object:
     """Numbers as decimals and timestamps as times, whichever engine gave them."""
     if isinstance(value, str) and TIMESTAMP.fullmatch(value):
         return datetime.datetime.fromisoformat(value.rstrip("Z"))
     return Decimal(str(value)) if type(value) in (int, float) else value
 
 
-def same(name, ours, theirs):
+def same(name: str, ours: object, theirs: object) -> bool:
     if name.startswith("approx") and isinstance(ours, Decimal) and isinstance(theirs, Decimal):
         return abs(ours - theirs) <= TOLERANCE + abs(theirs) * Decimal("1e-12")
     return type(ours) is type(theirs) and ours == theirs
 
 
-def difference(ours, theirs):
+def difference(ours: list[Row], theirs: list[Row]) -> str | None:
     """The first difference between two lists of rows, in any order."""
 
-    def identity(row):
+    def identity(row: Row) -> list[str]:
         return [str(row[name]) for name in ("id", "window_start", "k", "g", "b") if name in row]
 
     if len(ours) != len(theirs):
@@ -104,18 +109,18 @@ def difference(ours, theirs):
 
 
 class Comparison:
-    def __init__(self, binary, folder):
+    def __init__(self, binary: str, folder: pathlib.Path) -> None:
         self.binary, self.folder, self.rows = binary, folder, 0
         settings = {"autoinstall_known_extensions": False, "autoload_known_extensions": False, "threads": 1}
         self.database = duckdb.connect(config=settings)
 
-    def run(self, case, change=lambda text: text):
+    def run(self, case: Case, change: Callable[[str], str] = str) -> str | None:
         """The difference, or None. Raises RuntimeError if the backtest fails."""
         rule, data = self.folder / "rule.sql", self.folder / f"data.{case.format}"
         load(self.database, case)
         write(self.database, case, data)
         rule.write_text(change(case.query.ottla), encoding="utf-8")
-        command = [self.binary, "sql", "backtest", rule, f"--input=t={data}", *map(change, options(case))]
+        command = [self.binary, "sql", "backtest", str(rule), f"--input=t={data}", *map(change, options(case))]
         done = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)
         if done.returncode != 0:
             raise RuntimeError(f"exit code {done.returncode}: {done.stderr.strip()}")
@@ -127,7 +132,7 @@ class Comparison:
         self.rows += len(theirs)
         return difference(ours, theirs)
 
-    def check(self, seeds):
+    def check(self, seeds: range) -> bool:
         failures = 0
         for case in map(Case, seeds):
             try:
@@ -140,8 +145,8 @@ class Comparison:
         print(f"{len(seeds)} cases, {self.rows} rows, {failures} disagreements")
         return failures == 0
 
-    def finds(self, bug):
-        def change(text):
+    def finds(self, bug: str) -> bool:
+        def change(text: str) -> str:
             return re.sub(*BUGS[bug], text)
 
         for case in map(Case, range(BUG_SEEDS)):
@@ -153,7 +158,7 @@ class Comparison:
         return False
 
 
-def main():
+def main() -> bool:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
     parser.add_argument("--first", type=int, default=0)

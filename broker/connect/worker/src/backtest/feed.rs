@@ -19,6 +19,8 @@ use super::{Place, Record, Stop, topic};
 
 /// The years 2001 to 2099 in seconds. As milliseconds, these are a few weeks of 1970.
 const LIKE_SECONDS: Range<i64> = 978_307_200..4_102_444_800;
+/// The years 1980 to 2099 in milliseconds.
+const PLAUSIBLE: Range<i64> = 315_532_800_000..4_102_444_800_000;
 
 pub fn backtest(options: &Backtest, console: &Console) -> Result<(), Stop> {
     let setup = Setup::of(options, console)?;
@@ -279,6 +281,14 @@ impl Feed<'_> {
                 iso_timestamp(first * 1000),
                 iso_timestamp(first)
             )));
+        }
+        // Such as seconds since the first record, or dates like 20260131.
+        if !(has_unit || PLAUSIBLE.contains(&first) && PLAUSIBLE.contains(&last)) {
+            self.note(format_args!(
+                "the times are from {} to {}. Numbers are read as milliseconds since 1970 unless --time-unit says otherwise",
+                iso_timestamp(first),
+                iso_timestamp(last)
+            ));
         }
         if plan.history.rows > 0 && last.saturating_sub(first) > ttl_ms {
             self.note(format_args!(
