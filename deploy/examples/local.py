@@ -16,7 +16,7 @@ from ports import free_port
 
 HERE = pathlib.Path(__file__).resolve().parent
 OPENSEARCH = HERE.parent.parent / "tests" / "opensearch"
-PORTS = {"broker": 9092, "connect": 8083, "s3": 8333, "opensearch": 9200, "alerts": 8084}
+PORTS = {"broker": 9092, "connect": 8083, "s3": 8333, "opensearch": 9200, "alerts": 8084, "ingest": 8085}
 INNER = ("master", "volume", "filer", "transport")
 # SeaweedFS serves gRPC this far above each of its HTTP ports.
 GRPC_OFFSET = 10_000
@@ -67,8 +67,9 @@ def ask(method, url, body=None, kind="application/json"):
 
 
 class Servers:
-    def __init__(self, ottla, any_port):
-        self.ottla = ottla
+    def __init__(self, ottla, any_port, directory, stores):
+        """Connectors find their files in `directory`. `stores` also starts the S3 server and OpenSearch."""
+        self.ottla, self.directory, self.stores = ottla, directory, stores
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="ottla-example-"))
         self.processes = []
         self.port = {} if any_port else dict(PORTS)
@@ -77,6 +78,7 @@ class Servers:
         self.environment = {
             "S3_URL": f"http://127.0.0.1:{self.port['s3']}",
             "OPENSEARCH_URL": f"http://127.0.0.1:{self.port['opensearch']}",
+            "AWS_EC2_METADATA_DISABLED": "true",
             # Of this example alone. Yours come from a Secret, a file or a vault.
             "AWS_ACCESS_KEY_ID": "example",
             "AWS_SECRET_ACCESS_KEY": "example-secret-key",
@@ -87,7 +89,7 @@ class Servers:
         }
 
     def addresses(self):
-        return ", ".join(f"{name} 127.0.0.1:{self.port[name]}" for name in PORTS)
+        return ", ".join(f"{name} 127.0.0.1:{self.port[name]}" for name in PORTS if not is_free(self.port[name]))
 
     def __enter__(self):
         try:
@@ -108,12 +110,12 @@ class Servers:
                 process.wait()
         shutil.rmtree(self.folder, ignore_errors=True)
 
-    def spawn(self, name, *command):
+    def spawn(self, name, *command, cwd=None):
         log = self.folder / f"{name}.log"
         with log.open("wb") as out:
             environment = os.environ | self.environment
             process = subprocess.Popen([str(c) for c in command], stdout=out, stderr=out, stdin=subprocess.DEVNULL,
-                                       env=environment, cwd=self.folder)
+                                       env=environment, cwd=cwd or self.folder)
         self.processes.append(process)
         return process, log
 
@@ -131,6 +133,12 @@ class Servers:
         for name in PORTS:
             if not is_free(self.port[name]):
                 raise Failed(f"something listens on 127.0.0.1:{self.port[name]}, where the example's {name} would")
+        if self.stores:
+            self.start_stores()
+        broker = self.spawn("broker", self.ottla, "server", *self.broker_options(), cwd=self.directory)
+        self.up("the broker", broker, lambda: ask("GET", f"{self.connect}/connectors")[0] == 200)
+
+    def start_stores(self):
         print("Starting an S3 server, OpenSearch, and a broker that runs connectors", flush=True)
         weed, search = installs.installed("seaweedfs"), installs.installed("opensearch")
         s3 = self.spawn("s3", weed / "bin" / "weed", *self.weed_options())
@@ -145,8 +153,6 @@ class Servers:
         filer = f"http://127.0.0.1:{self.port['filer']}"
         self.up("the S3 server", s3, lambda: ask("POST", f"{filer}/buckets/{BUCKET}/", b"", "")[0] in (200, 201))
         self.up("OpenSearch", opensearch, lambda: self.search("GET", "_cluster/health?wait_for_status=yellow&timeout=1s")[0] == 200)
-        broker = self.spawn("broker", self.ottla, "server", *self.broker_options())
-        self.up("the broker", broker, lambda: ask("GET", f"{self.connect}/connectors")[0] == 200)
 
     def weed_options(self):
         identity = {"name": "example", "actions": ["Admin"], "credentials": [
@@ -160,7 +166,9 @@ class Servers:
     def broker_options(self):
         worker = (HERE / "worker.properties").read_text()
         own = self.folder / "worker.properties"
-        own.write_text(worker.replace(str(PORTS["connect"]), str(self.port["connect"])))
+        for name in ("connect", "ingest"):
+            worker = worker.replace(f":{PORTS[name]}", f":{self.port[name]}")
+        own.write_text(worker)
         settings = {
             "process.roles": "broker,controller,connect",
             "node.id": 1,

@@ -1,5 +1,6 @@
 """deploy/examples, each by its own command: what they install, start, send and show."""
 
+import os
 import subprocess
 
 import pytest
@@ -7,12 +8,16 @@ import pytest
 from harness import tools
 
 EXAMPLES = tools.ROOT / "deploy" / "examples"
+FULL_PROFILE = pytest.mark.skipif(os.environ.get("OTTLA_TEST_FULL") != "1", reason="starts more Java servers")
 
 
 @pytest.mark.parametrize("name, shown", [
     ("audit", ["5000 documents linked to their objects", "Ed25519 signatures are valid. Every partition is complete",
                "and its evidence"]),
-    ("fraud", ["are flagged", "came by webhook", "Flagged payments over time", "Cards by flagged amount"]),
+    ("fraud", ["came by webhook", "lead to the payment in s3://archive/payments/", "Alerts by rule", "Cards by flagged amount",
+               "labels are generated", "All rules together: precision"]),
+    pytest.param("logs", ["are in Parquet objects", "Errors per minute", "the SNS topic got 2 alerts"], marks=FULL_PROFILE),
+    pytest.param("flink", ["Both raised the same"], marks=FULL_PROFILE),
 ])
 def test_an_example_plays_to_its_end(name, shown):
     done = subprocess.run([EXAMPLES / "run", name, tools.ottla(), "--once"], capture_output=True, text=True, timeout=900)

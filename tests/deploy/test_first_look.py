@@ -13,11 +13,18 @@ from harness import tools
 pytestmark = pytest.mark.xdist_group("default-ports")
 
 
-@pytest.mark.parametrize("script, last, shown", [
-    ("demo", "Ctrl-C stops it.", ["partition ", "bookshop", "bakery"]),
-    ("cluster", "Ctrl-C stops all three.", ["Three brokers are up", "replicas: "]),
-])
-def test_it_shows_its_main_job_and_stays_up(script, last, shown, tmp_path):
+def test_the_demo_shows_one_alert_each_time(tmp_path):
+    for _ in range(2):
+        seen = run_until("demo", "Ctrl-C stops it.", ["partition ", "bookshop", "bakery"], tmp_path)
+        assert seen.count('"recent_payments":5,"recent_amount":1512.7') == 1, seen
+
+
+def test_the_cluster_shows_its_replicas(tmp_path):
+    run_until("cluster", "Ctrl-C stops all three.", ["Three brokers are up", "replicas: "], tmp_path)
+
+
+def run_until(script, last, shown, tmp_path):
+    """Checks that a script prints `shown` and `last` and stays up until Ctrl-C. Returns its output."""
     command = [tools.ROOT / "deploy" / script, tools.ottla()]
     run = subprocess.Popen(command, cwd=tmp_path, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
     limit = threading.Timer(120, os.killpg, [run.pid, signal.SIGKILL])
@@ -35,3 +42,4 @@ def test_it_shows_its_main_job_and_stays_up(script, last, shown, tmp_path):
     rest = run.stdout.read()
     limit.cancel()
     assert run.wait() == 0, seen + rest
+    return seen

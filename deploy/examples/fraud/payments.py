@@ -1,46 +1,115 @@
 #!/usr/bin/env python3
-"""Card payments as lines of key, tab and JSON, a few of them fraud: payments.py [COUNT [PER_SECOND]]
+"""Generates card payments, as lines of key, tab and JSON: payments.py [COUNT]
 
-    deploy/examples/fraud/payments.py 100000 2000 | kcat -b 127.0.0.1:9092 -t payments -P -K "$(printf '\\t')"
+    deploy/examples/fraud/payments.py 100000 | kcat -b 127.0.0.1:9092 -t payments -P -K "$(printf '\\t')"
+
+About one in fifty belongs to one of five invented kinds of fraud. The payments cover the last 20 hours, so a rule that
+has already seen newer ones treats them as late.
 """
 
+import dataclasses
+import datetime
 import json
 import random
 import sys
 import time
+from collections.abc import Iterator
+from typing import Any
 
-COUNTRIES = ["DE", "FR", "NL", "IT", "ES", "PL"]
-MERCHANTS = ["grocery", "fuel", "books", "travel", "electronics", "jewellery"]
-CARDS = 2000
-# A card is stolen once in so many payments, and then used a few times.
-STOLEN_ONCE_IN = 400
+# Country, latitude and longitude.
+Place = tuple[str, float, float]
+HOMES = [("DE", 52.52, 13.40), ("FR", 48.86, 2.35), ("NL", 52.37, 4.90), ("IT", 41.90, 12.50), ("ES", 40.42, -3.70)]
+FAR_AWAY = [("US", 40.71, -74.01), ("BR", -23.55, -46.63), ("SG", 1.35, 103.82)]
+MERCHANTS = [f"{kind}-{n}" for kind in ("grocery", "fuel", "books", "travel", "electronics") for n in range(40)]
+BLOCKLIST = {"giftcards-7": "chargebacks", "casino-3": "unlicensed"}
+PAYMENTS_PER_CARD = 20
+SECOND = 1000
+HOUR = 3600 * SECOND
+PERIOD = 20 * HOUR
 
 
-def payments(count, seed=7):
+@dataclasses.dataclass
+class Payment:
+    time_ms: int
+    card: int
+    amount: float
+    merchant: str
+    place: Place
+    # The label. Only the backtest sees it.
+    fraud: bool
+
+
+def home(card: int) -> Place:
+    return HOMES[card % len(HOMES)]
+
+
+def purchase(chance: random.Random, card: int, time_ms: int) -> Payment:
+    """An ordinary payment. Cards differ in how much they spend."""
+    amount = (8 + 6 * (card % 11)) * chance.lognormvariate(0, 0.7)
+    return Payment(time_ms, card, amount, chance.choice(MERCHANTS), home(card), fraud=False)
+
+
+def episode(chance: random.Random, card: int, time_ms: int) -> Iterator[Payment]:
+    """A few payments that start at `time_ms`. Some honest episodes resemble fraud, so that no rule is perfect."""
+
+    def stolen(after_ms: int, **changes: Any) -> Payment:
+        return dataclasses.replace(purchase(chance, card, time_ms + after_ms), fraud=True, **changes)
+
+    match chance.choice(["spree", "testing", "cloned", "large", "blocked", "errands"]):
+        case "spree":
+            yield from (stolen(n * 20 * SECOND) for n in range(chance.randint(6, 12)))
+        case "testing":
+            yield from (stolen(n * 100 * SECOND, amount=chance.uniform(0.1, 1.9)) for n in range(chance.randint(4, 6)))
+        case "cloned":
+            yield purchase(chance, card, time_ms)
+            yield stolen(chance.randrange(60 * SECOND, HOUR // 2), place=chance.choice(FAR_AWAY))
+        case "large":
+            yield stolen(0, amount=chance.uniform(600, 3000))
+        case "blocked":
+            yield stolen(0, merchant=chance.choice(list(BLOCKLIST)))
+        case "errands":
+            yield from (purchase(chance, card, time_ms + n * 50 * SECOND) for n in range(chance.randint(3, 5)))
+
+
+def labelled(count: int, seed: int = 7) -> list[dict[str, Any]]:
+    """Payments in strictly increasing order of time, each with the label `fraud`."""
     chance = random.Random(seed)
-    homes = [chance.choice(COUNTRIES) for _ in range(CARDS)]
-    spree = []
-    for number in range(count):
-        if not spree and chance.randrange(STOLEN_ONCE_IN) == 0:
-            spree = [chance.randrange(CARDS)] * chance.randint(3, 8)
-        stolen = bool(spree)
-        card = spree.pop() if stolen else chance.randrange(CARDS)
-        home = homes[card]
-        abroad = stolen or chance.random() < 0.05
-        country = chance.choice([c for c in COUNTRIES if c != home]) if abroad else home
-        merchant = chance.choice(MERCHANTS[4:]) if stolen else chance.choices(MERCHANTS, [50, 20, 15, 8, 6, 1])[0]
-        amount = chance.uniform(400, 2500) if stolen else chance.lognormvariate(3, 0.8)
-        payment = {
-            "payment": f"p{number:09}", "at": time.time_ns() // 1_000_000, "card": f"4000-{card:012}", "amount": round(amount, 2),
-            "currency": "EUR", "country": country, "home": home, "abroad": abroad, "merchant": merchant,
-            "declined": chance.randint(0, 5) if stolen else int(chance.random() < 0.02),
-        }
-        yield f"{payment['card']}\t{json.dumps(payment)}"
+    cards = max(1, count // PAYMENTS_PER_CARD)
+    drawn: list[Payment] = []
+    while len(drawn) < count:
+        card, time_ms = chance.randrange(cards), chance.randrange(PERIOD - HOUR)
+        drawn += episode(chance, card, time_ms) if chance.random() < 0.007 else [purchase(chance, card, time_ms)]
+    start_ms, previous_ms = time.time_ns() // 1_000_000 - PERIOD, -1
+    records = []
+    for number, payment in enumerate(sorted(drawn[:count], key=lambda payment: payment.time_ms)):
+        previous_ms = max(payment.time_ms, previous_ms + 1)
+        country, latitude, longitude = payment.place
+        records.append(
+            {
+                "payment": f"p{number:09}",
+                "ts": timestamp(start_ms + previous_ms),
+                "card": f"card-{payment.card:06}",
+                "amount": round(payment.amount, 2),
+                "merchant": payment.merchant,
+                "country": country,
+                "lat": latitude,
+                "lon": longitude,
+                "fraud": payment.fraud,
+            }
+        )
+    return records
+
+
+def timestamp(time_ms: int) -> str:
+    moment = datetime.datetime(1970, 1, 1) + datetime.timedelta(milliseconds=time_ms)
+    return moment.isoformat(timespec="milliseconds") + "Z"
+
+
+def line(payment: dict[str, Any]) -> str:
+    """The key and value of a payment's record, without the label."""
+    return f"{payment['card']}\t{json.dumps({name: value for name, value in payment.items() if name != 'fraud'})}"
 
 
 if __name__ == "__main__":
-    wanted = int(sys.argv[1]) if len(sys.argv) > 1 else 10_000
-    pause = 1 / float(sys.argv[2]) if len(sys.argv) > 2 else 0
-    for line in payments(wanted):
-        print(line, flush=pause > 0)
-        time.sleep(pause)
+    for record in labelled(int(sys.argv[1]) if len(sys.argv) > 1 else 10_000):
+        print(line(record))

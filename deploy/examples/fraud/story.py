@@ -1,117 +1,130 @@
-"""Card payments, of which connectors flag some: documents with a dashboard, and alerts that leave the system."""
+"""Five SQL rules find fraud in card payments. Their alerts go to OpenSearch, a webhook and a signed archive."""
 
 import base64
 import hashlib
 import hmac
-import http.server
+import itertools
 import json
 import pathlib
-import threading
-import time
 
-from fraud import payments
-from local import Failed, wait_for
+from local import Failed, openssl
+from pipeline import Headers, Pipeline, Record, check_equal
+
+from fraud import dashboard, expected, payments
 
 HERE = pathlib.Path(__file__).resolve().parent
 PAYMENTS = 20_000
+RULES = ["velocity", "card-testing", "impossible-travel", "unusual-amount", "blocklist"]
+SINKS = ["alerts", "notify", "archive-alerts", "archive-payments"]
+BLOCKLIST = [{"merchant": merchant, "reason": reason} for merchant, reason in payments.BLOCKLIST.items()]
 
 
-def is_flagged(payment):
-    """What alerts.json says, once more, to compare."""
-    dear = payment["amount"] > 500 and payment["abroad"] and payment["merchant"] in ("jewellery", "electronics")
-    return payment["declined"] >= 3 or dear
+def play(servers: Pipeline) -> None:
+    labelled = payments.labelled(PAYMENTS)
+    for topic in ("payments", "blocklist", "alerts"):
+        servers.topic(topic)
+    servers.produce("payments", map(payments.line, labelled))
+    servers.produce("blocklist", (f"{row['merchant']}\t{json.dumps(row)}" for row in BLOCKLIST))
+    print(f"\n{PAYMENTS} generated payments are in the topic, such as:\n ", payments.line(labelled[0]).split("\t")[1])
+    posted = receive_webhooks(servers)
+    for name in [*(f"rules/{rule}" for rule in RULES), *SINKS]:
+        servers.connector(HERE / f"{name}.json")
+
+    wanted = expected.alerts(labelled)
+    alerts = servers.records("alerts", len(wanted))
+    check_equal("alerts in the topic", [(alert["_rule"], alert["payment"]) for alert in alerts], wanted)
+    print(f"\nThe rules raised {len(alerts)} alerts. One of each:")
+    for rule in RULES:
+        print(" ", json.dumps(next(alert for alert in alerts if alert["_rule"] == rule)))
+
+    ids = [alert["_alert_id"] for alert in alerts]
+    check_equal("documents", [document["_alert_id"] for document in servers.documents("alerts", len(ids))], ids)
+    servers.wait_for("the webhook's alerts", lambda: len(posted) >= len(ids))
+    check_equal("the webhook's alerts", posted, ids)
+    print(f"\nAll {len(ids)} are documents in OpenSearch, and came by webhook with a valid signature.")
+    show_evidence(servers, len(alerts))
+    dashboard.show(servers)
+    backtest(servers, labelled, wanted)
 
 
-def is_urgent(payment):
-    """What notify.json says."""
-    return payment["declined"] >= 3 and payment["amount"] > 1500
+def receive_webhooks(servers: Pipeline) -> set[str]:
+    """Returns the set that collects the ids of the alerts that arrive with a valid signature."""
+    ids: set[str] = set()
+    key = base64.b64decode(servers.environment["ALERT_SECRET"].removeprefix("whsec_"))
+
+    def accept(headers: Headers, body: bytes) -> bool:
+        signed = f"{headers['webhook-id']}.{headers['webhook-timestamp']}.".encode() + body
+        signature = "v1," + base64.b64encode(hmac.digest(key, signed, "sha256")).decode()
+        valid = any(hmac.compare_digest(signature, given) for given in headers["webhook-signature"].split(" "))
+        if valid:
+            ids.add(json.loads(body)["_alert_id"])
+        return valid
+
+    servers.receive(accept)
+    return ids
 
 
-class Receiver(http.server.BaseHTTPRequestHandler):
-    """Who is called when it is urgent: takes what is signed with the secret, each alert once."""
-
-    def do_POST(self):
-        body = self.rfile.read(int(self.headers["content-length"]))
-        said = [self.headers[f"webhook-{name}"] for name in ("id", "timestamp", "signature")]
-        key = base64.b64decode(self.server.secret.removeprefix("whsec_"))
-        signed = hmac.new(key, f"{said[0]}.{said[1]}.".encode() + body, hashlib.sha256).digest()
-        known = f"v1,{base64.b64encode(signed).decode()}" in said[2].split(" ")
-        if known:
-            self.server.alerts[said[0]] = json.loads(body)
-        self.send_response(200 if known else 401)
-        self.send_header("content-length", "0")
-        self.end_headers()
-
-    def log_message(self, *_):
-        pass
-
-
-def receiver(servers):
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", servers.port["alerts"]), Receiver)
-    server.secret, server.alerts = servers.environment["ALERT_SECRET"], {}
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return server.alerts
+def show_evidence(servers: Pipeline, count: int) -> None:
+    """Follows a search hit to the archived alert, and from there to the archived payment."""
+    audit(servers, ["link", "s3://archive/alerts", f"{servers.url('opensearch')}/alerts"], f"{count} documents")
+    servers.search("POST", "alerts/_refresh")
+    query = {"size": 1, "query": {"term": {"_rule": "impossible-travel"}}, "sort": {"amount": "desc"}}
+    hit = servers.search("GET", "alerts/_search", query)[1]["hits"]["hits"][0]["_source"]
+    print("\nThe largest payment after an impossible journey, from OpenSearch:\n ", json.dumps(hit))
+    evidence = hit.pop("evidence")
+    digest = hashlib.sha256(servers.read_bytes(evidence["object"]) or b"").hexdigest()
+    if digest != evidence["sha256"] or hit not in servers.read_records(evidence["object"]):
+        raise Failed(f"the alert {hit} is not in {evidence}")
+    print(f"Its evidence: the alert is a line of {evidence['object']},")
+    key, payment = archived_payment(servers, hit["_partition"], hit["_offset"])
+    if payment["payment"] != hit["payment"]:
+        raise Failed(f"the alert {hit} leads to another payment: {payment}")
+    print(f"and its _partition and _offset lead to the payment in s3://archive/{key}:\n ", json.dumps(payment))
+    # The auditor gets only the public key, which cannot sign.
+    public_key = servers.folder / "audit.pub"
+    public_key.write_text(openssl("pkey", "-pubout", given=servers.environment["AUDIT_KEY"]))
+    options = ["--key", str(public_key), "--bootstrap-server", servers.bootstrap]
+    for topic in ("alerts", "payments"):
+        audit(servers, ["verify", f"s3://archive/{topic}", *options], f"\n{topic} ")
 
 
-def play(servers):
-    servers.topic("payments")
-    alerts = receiver(servers)
-    servers.connector(HERE / "alerts.json")
-    servers.connector(HERE / "notify.json")
-    sent = list(payments.payments(PAYMENTS))
-    parsed = [json.loads(line.split("\t")[1]) for line in sent]
-    flagged, urgent = sum(map(is_flagged, parsed)), [p["payment"] for p in parsed if is_urgent(p)]
-    began = time.monotonic()
-    servers.produce("payments", sent)
-    print(f"\n{PAYMENTS} payments are in the topic.")
+def audit(servers: Pipeline, arguments: list[str], expected_text: str) -> None:
+    """Repeats an audit command until the sinks have written enough for it to succeed and print `expected_text`."""
 
-    def found():
-        servers.search("POST", "fraud-*/_refresh")
-        status, said = servers.search("GET", "fraud-*/_count")
-        if status == 200 and said["count"] > flagged:
-            raise Failed(f"{said['count']} documents of {flagged} flagged payments")
-        return status == 200 and said["count"] == flagged
+    def output() -> str | None:
+        done = servers.run("audit", *arguments, "--endpoint", servers.url("s3"), codes=(0, 1, 2))
+        return done.stdout if done.returncode == 0 and expected_text in done.stdout else None
 
-    wait_for(f"{flagged} flagged payments", found)
-    print(f"{flagged} are flagged, and documents of OpenSearch {time.monotonic() - began:.1f} s after the first was sent.")
-    wait_for("urgent alerts", lambda: len(alerts) >= len(urgent))
-    if sorted(alert["payment"] for alert in alerts.values()) != sorted(urgent):
-        raise Failed(f"alerts that nobody should have had, or not all: {alerts}")
-    print(f"{len(urgent)} were urgent, and came by webhook, each signed and once. The last:\n ", json.dumps(list(alerts.values())[-1]))
-    print("\nThe dashboard (import fraud/dashboard.ndjson in OpenSearch Dashboards), as text:")
-    for title, rows in panels(servers):
-        print(f"\n  {title}")
-        for name, value in rows:
-            print(f"    {name:24} {value:12.2f}")
+    print("\n$ ottla audit", *arguments)
+    print(servers.wait_for(f"ottla audit {arguments[0]}", output), end="")
 
 
-def panels(servers):
-    """Title and rows of each visualization, by the queries that OpenSearch Dashboards makes of it."""
-    saved = [json.loads(line) for line in (HERE / "dashboard.ndjson").read_text().splitlines()]
-    known = {(item["type"], item["id"]): item for item in saved}
-    for item in saved:
-        for reference in item["references"]:
-            if (reference["type"], reference["id"]) not in known:
-                raise Failed(f"dashboard.ndjson: {item['id']} refers to {reference['id']}, which is not there")
-        if item["type"] != "visualization":
-            continue
-        index = known["index-pattern", item["references"][0]["id"]]["attributes"]["title"]
-        metric, bucket = json.loads(item["attributes"]["visState"])["aggs"]
-        status, said = servers.search("GET", f"{index}/_search", {"size": 0, "aggs": {"rows": aggregation(metric, bucket)}})
-        rows = said["aggregations"]["rows"]["buckets"] if status == 200 else []
-        if not rows:
-            raise Failed(f"{item['attributes']['title']}: {said}")
-        value = (lambda row: row["doc_count"]) if metric["type"] == "count" else (lambda row: row["metric"]["value"])
-        yield item["attributes"]["title"], [(row.get("key_as_string", row["key"]), value(row)) for row in rows]
+def archived_payment(servers: Pipeline, partition: int, offset: int) -> tuple[str, Record]:
+    """Finds a payment and its object through the manifests. The topic has no gaps in its offsets."""
+    keys = (f"payments/_manifests/payments/{partition}/{number:020}.json" for number in itertools.count())
+    objects = (item for key in keys for item in servers.read_records(key)[0]["objects"])
+    found = next(item for item in objects if offset <= item["last_offset"])
+    key = f"payments/{found['key']}"
+    return key, servers.read_records(key)[offset - found["first_offset"]]
 
 
-def aggregation(metric, bucket):
-    params = bucket["params"]
-    if bucket["type"] == "date_histogram":
-        asked = {"auto_date_histogram": {"field": params["field"], "buckets": 10}}
-    else:
-        order = "_count" if metric["type"] == "count" else "metric"
-        asked = {"terms": {"field": params["field"], "size": params["size"], "order": {order: params["order"]}}}
-    if metric["type"] != "count":
-        asked["aggs"] = {"metric": {metric["type"]: {"field": metric["params"]["field"]}}}
-    return asked
+def backtest(servers: Pipeline, labelled: list[Record], wanted: list[tuple[str, str]]) -> None:
+    """Runs the same SQL files on a file of the same payments, which also has their labels."""
+    options = ["--time-field", "ts", "--label", "fraud"]
+    files = {name: servers.folder / f"{name}.jsonl" for name in ("payments", "blocklist")}
+    for name, rows in (("payments", labelled), ("blocklist", BLOCKLIST)):
+        files[name].write_text("".join(json.dumps(row) + "\n" for row in rows))
+    print("\nThe payments and their labels are generated, so these figures say nothing about real fraud.")
+    for rule in RULES:
+        tables = ["payments", "blocklist"] if rule == "blocklist" else ["payments"]
+        print(f"\n$ ottla sql backtest rules/{rule}.sql", *(f"--input {t}={files[t].name}" for t in tables), *options)
+        inputs = [f"--input={table}={files[table]}" for table in tables]
+        done = servers.run("sql", "backtest", HERE / "rules" / f"{rule}.sql", *inputs, *options)
+        print(done.stderr, end="")
+        flagged = [json.loads(row)["payment"] for row in done.stdout.splitlines()]
+        check_equal(f"the backtest of {rule}", flagged, [payment for name, payment in wanted if name == rule])
+    flagged_by_any = {payment for _, payment in wanted}
+    fraud = {payment["payment"] for payment in labelled if payment["fraud"]}
+    caught = len(flagged_by_any & fraud)
+    print(f"\nAll rules together: precision {caught / len(flagged_by_any):.3f}, recall {caught / len(fraud):.3f}")
+    print("The backtests flagged the same payments as the connectors.")
