@@ -110,7 +110,7 @@ enum Check {
 
 pub fn run(command: ConfigCommand) -> ExitCode {
     let text = match (command.check, command.key) {
-        (Some(Check::Check(settings)), _) => settings.load().and_then(check),
+        (Some(Check::Check(settings)), _) => check(&settings),
         (None, Some(key)) => config::key_reference(&key),
         (None, None) => Ok(config::reference_markdown()),
     };
@@ -124,8 +124,12 @@ pub fn run(command: ConfigCommand) -> ExitCode {
     }
 }
 
-fn check(loaded: Loaded) -> Result<String, String> {
-    check_security(&loaded.config).map_err(|e| e.to_string())?;
+fn check(settings: &Settings) -> Result<String, String> {
+    let mut loaded = settings.load()?;
+    match check_security(&loaded.config).map_err(|e| e.to_string())? {
+        Some(warning) if settings.strict => return Err(warning),
+        warning => loaded.warnings.extend(warning),
+    }
     let warnings = loaded
         .warnings
         .iter()

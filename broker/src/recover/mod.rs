@@ -5,6 +5,7 @@ mod contents;
 mod report;
 mod survivor;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -18,6 +19,7 @@ use ottla_proto::memory::MemoryShares;
 
 use crate::base::identity::{Identity, IdentityError};
 use crate::bootstrap::volume::{self, VolumeError};
+use crate::security::listeners::saved_stores;
 use contents::Contents;
 use survivor::Plan;
 
@@ -83,6 +85,8 @@ enum RecoverError {
     LostData,
     #[error("the data directory already has cluster id {0}")]
     SameCluster(String),
+    #[error("cannot delete the saved dynamic TLS settings: {0}")]
+    SavedStores(io::Error),
 }
 
 fn parse_cluster_id(text: &str) -> Result<String, String> {
@@ -156,9 +160,15 @@ fn rejoin(target: &Target) -> Result<&'static str, RecoverError> {
         identity.cluster_id
     ));
     say(&report::rejoin(me, &contents));
+    if saved_stores::keys(&target.dir).next().is_some() {
+        say(
+            "The saved dynamic TLS settings are deleted. The node uses its static stores until it has the metadata.\n",
+        );
+    }
     if !target.dry_run {
         // The next start treats this like any accepted loss; see `bootstrap/rejoin.rs`.
         let store = open(&identity, &target.dir, held)?;
+        saved_stores::delete(&target.dir).map_err(RecoverError::SavedStores)?;
         let losses = store.losses().max(identity.losses + 1);
         store.write(vec![Op::PutState {
             key: StateKey::node(Tag::Losses),
@@ -178,12 +188,29 @@ fn copy(target: &Target, cluster_id: &str) -> Result<&'static str, RecoverError>
     say(&format!(
         "Node {me} leaves cluster {former} for cluster {cluster_id}.\n"
     ));
+    warn_of_dynamic_stores(&target.dir, me);
     if !target.dry_run {
         identity.cluster_id = cluster_id.to_owned();
         identity.relocated = true;
         identity.write(&target.dir)?;
     }
     Ok("Start the node with the copy's own listeners and controller.quorum.voters.")
+}
+
+fn warn_of_dynamic_stores(directory: &Path, me: NodeId) {
+    let mut keys: BTreeSet<String> = saved_stores::keys(directory).collect();
+    // A directory with unreadable metadata can still be copied.
+    if let Ok(contents) = Contents::read(&Identity::database(directory)) {
+        let own = contents.image.broker_configs(Some(me)).keys();
+        keys.extend(own.filter(|key| key.contains("ssl.")).cloned());
+    }
+    if !keys.is_empty() {
+        say(&format!(
+            "Warning: the copy keeps the original's dynamic TLS settings, which override its configuration file: {}.\n\
+             To delete them, see \"Start a copy\" in docs/disaster-recovery.md.\n",
+            Vec::from_iter(keys).join(", ")
+        ));
+    }
 }
 
 fn survivor(target: &Target, lost: &[NodeId]) -> Result<&'static str, RecoverError> {

@@ -4,6 +4,7 @@ mod dialer;
 mod handshakes;
 mod peer_access;
 pub mod saved_stores;
+mod updates;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,54 +153,6 @@ impl SecuredListeners {
             let checked = acceptor.check_update(&lookup);
             checked.map_err(|e| in_listener(&listener.name, &e))
         })
-    }
-
-    fn update(&self, config: &ServerConfig) {
-        for (listener, acceptor) in self.acceptors() {
-            let lookup = tls_lookup(config, &listener.name, listener.sasl.is_some());
-            if let Err(error) = acceptor.update(&lookup) {
-                tracing::error!(listener = &*listener.name, %error, "ignoring a dynamic TLS configuration");
-            }
-        }
-    }
-
-    /// Applies the dynamic settings of the stores now, and then in the background whenever they change. `applied` is the
-    /// configuration that the listeners were built from.
-    pub async fn follow(
-        self,
-        dialer: Arc<Dialer>,
-        metadata: Arc<Metadata>,
-        applied: Arc<ServerConfig>,
-    ) {
-        let mut images = metadata.watch();
-        let mut applied = self.apply(&dialer, &metadata, applied).await;
-        tokio::spawn(async move {
-            while images.changed().await.is_ok() {
-                if !Arc::ptr_eq(&metadata.config(), &applied) {
-                    applied = self.apply(&dialer, &metadata, applied).await;
-                }
-            }
-        });
-    }
-
-    /// Returns the configuration that is now applied.
-    async fn apply(
-        &self,
-        dialer: &Arc<Dialer>,
-        metadata: &Metadata,
-        applied: Arc<ServerConfig>,
-    ) -> Arc<ServerConfig> {
-        let config = metadata.config();
-        let (listeners, dialer, new) = (self.clone(), dialer.clone(), config.clone());
-        let update = move || {
-            saved_stores::save(&new);
-            if !tls_settings(&new).eq(tls_settings(&applied)) {
-                listeners.update(&new);
-                dialer.update(new);
-            }
-        };
-        let _ = tokio::task::spawn_blocking(update).await;
-        config
     }
 }
 

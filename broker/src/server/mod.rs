@@ -189,7 +189,7 @@ impl Server {
             &registered,
         )
         .await?;
-        security.set_current(node.services.metadata.clone()).await;
+        security.set_current(node.services.metadata.clone()).await?;
         let services = node.services.clone();
         services.coordinators.evict_to(store.clone()).await;
         services.transactions.evict_to(store.clone()).await;
@@ -272,10 +272,12 @@ impl Server {
     }
 }
 
-/// Reads the stores, JAAS entries and other security settings as a start would. Writes nothing.
-pub fn check_security(config: &ServerConfig) -> Result<(), ottla_security::SettingsError> {
-    let security = Security::new(config, LateMetadata::default())?;
-    Endpoint::new(config, &security.node.audit).map(drop)
+/// Reads the stores, JAAS entries and other security settings as a start would, and may return a warning. Writes nothing.
+pub fn check_security(
+    config: &ServerConfig,
+) -> Result<Option<String>, ottla_security::SettingsError> {
+    let (security, warning) = Security::check(config)?;
+    Endpoint::new(config, &security.node.audit).map(|_| warning)
 }
 
 /// A node whose metadata has diverged may map topics to the wrong partitions, so it must not serve any of them.

@@ -26,22 +26,43 @@ pub struct Security {
 
 impl Security {
     /// Reads the stores and JAAS settings that the configuration uses. The dynamic TLS settings of the last run take
-    /// precedence, unless they are unusable. Writes nothing.
+    /// precedence. If they are unusable, the key stores fall back to the static ones; the trust stores never do. Writes
+    /// nothing.
     pub fn new(config: &ServerConfig, metadata: LateMetadata) -> Result<Security, SettingsError> {
         let build = |config: &ServerConfig| Security::build(config, metadata.clone());
-        let error = match saved_stores::apply(config) {
-            Ok(None) => return build(config),
-            Ok(Some(dynamic)) => match build(&dynamic) {
-                Ok(security) => return Ok(security),
-                Err(error) => error.0,
-            },
+        let Some(dynamic) = saved_stores::apply(config).map_err(SettingsError)? else {
+            return build(config);
+        };
+        let error = match build(&dynamic) {
+            Ok(security) => return Ok(security),
             Err(error) => error,
         };
-        tracing::warn!(
-            error,
-            "cannot start with the dynamic TLS settings; trying the static configuration"
-        );
-        build(config)
+        tracing::warn!(%error, "cannot start with the dynamic TLS settings; trying the static key stores");
+        build(&saved_stores::with_trust_of(config, &dynamic)?).map_err(|error| {
+            match saved_stores::trust(&dynamic).is_empty() {
+                true => error,
+                false => saved_stores::refusal(config, &error),
+            }
+        })
+    }
+
+    /// As [`Security::new`], with a warning for unusable settings that do not prevent a start.
+    pub fn check(config: &ServerConfig) -> Result<(Security, Option<String>), SettingsError> {
+        let build = |config: &ServerConfig| Security::build(config, LateMetadata::default());
+        let dynamic = match saved_stores::apply(config) {
+            Ok(Some(dynamic)) => dynamic,
+            // The user who checks may be unable to read the data directory.
+            other => return Ok((build(config)?, other.err())),
+        };
+        let warning = match build(&dynamic) {
+            Err(error) => Some(format!(
+                "the dynamic TLS settings are unusable, so the node starts with its static key stores: {error}"
+            )),
+            Ok(_) => build(config).err().map(|error| {
+                format!("the node starts only with the dynamic TLS settings saved in its data directory: {error}")
+            }),
+        };
+        Ok((Security::new(config, LateMetadata::default())?, warning))
     }
 
     fn build(config: &ServerConfig, metadata: LateMetadata) -> Result<Security, SettingsError> {
@@ -83,12 +104,12 @@ impl Security {
     }
 
     /// The node's metadata is current, and it is about to serve clients.
-    pub async fn set_current(&self, metadata: Arc<Metadata>) {
+    pub async fn set_current(&self, metadata: Arc<Metadata>) -> Result<(), SettingsError> {
         self.peer_access.set_current();
-        let listeners = self.node.listeners.clone();
-        listeners
+        self.node
+            .listeners
             .follow(self.dialer.clone(), metadata, self.config.clone())
-            .await;
+            .await
     }
 }
 

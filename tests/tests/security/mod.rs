@@ -3,6 +3,7 @@
 mod access;
 mod acls;
 mod audit;
+mod dynamic_stores;
 mod floods;
 mod http;
 mod listeners;
@@ -11,6 +12,7 @@ mod matrix;
 mod peers;
 mod quotas;
 mod records;
+mod refusing_broker;
 mod rules;
 mod startup;
 mod tls;

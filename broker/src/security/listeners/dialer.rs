@@ -103,16 +103,20 @@ impl Dialer {
         ))
     }
 
-    /// Applies changed stores.
-    pub(super) fn update(&self, config: Arc<ServerConfig>) {
+    /// Applies changed stores wherever they can be used, and returns the last failure.
+    pub(super) fn update(&self, config: &Arc<ServerConfig>) -> Result<(), SettingsError> {
         *self.stores.lock().expect("never poisoned") = config.clone();
         let logins = self.logins.lock().expect("never poisoned").clone();
+        let mut outcome = Ok(());
         for (Target { listener, .. }, login) in logins {
-            let lookup = lookup(&config, &listener);
+            let lookup = lookup(config, &listener);
             if let Some(Err(error)) = login.tls.map(|tls| tls.update(&lookup)) {
-                tracing::error!(listener, %error, "ignoring a dynamic TLS configuration for connections to peers");
+                outcome = Err(SettingsError(format!(
+                    "connections to listener {listener} of other nodes: {error}"
+                )));
             }
         }
+        outcome
     }
 
     fn named(&self, listener: &str) -> Target {

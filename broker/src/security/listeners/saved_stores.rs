@@ -2,6 +2,7 @@
 //! is before it has the metadata.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::io::{self, Write};
@@ -9,27 +10,77 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use ottla_proto::config::{Origin, ServerConfig};
+use ottla_security::SettingsError;
 
 const FILE: &str = "dynamic-tls.json";
+const TRUST_STORE: &str = "ssl.truststore.";
 
 type Settings = BTreeMap<String, String>;
 
 /// `config` with the saved settings. `None` if there are none.
 pub fn apply(config: &ServerConfig) -> Result<Option<ServerConfig>, String> {
     let path = config.log_dir.join(FILE);
-    let saved = read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let failed = |error: &dyn Display| {
+        format!(
+            "{}: {error}. Repair this file, or delete it to start with the static stores",
+            path.display()
+        )
+    };
+    let saved = read(&path).map_err(|error| failed(&error))?;
     let apply = || config.with_dynamic(&Settings::new(), &saved);
     let applied = (!saved.is_empty()).then(apply).transpose();
-    applied.map_err(|error| format!("{}: {error}", path.display()))
+    applied.map_err(|error| failed(&error))
+}
+
+/// The saved keys of a data directory, if they can be read.
+pub fn keys(directory: &Path) -> impl Iterator<Item = String> {
+    read(&directory.join(FILE)).unwrap_or_default().into_keys()
+}
+
+/// Deletes the saved settings of a data directory. They are saved again once the node has the metadata.
+pub fn delete(directory: &Path) -> io::Result<()> {
+    match fs::remove_file(directory.join(FILE)) {
+        Err(error) if error.kind() == NotFound => Ok(()),
+        removed => removed.and_then(|()| File::open(directory)?.sync_all()),
+    }
+}
+
+fn dynamic(config: &ServerConfig) -> impl Iterator<Item = (String, String)> {
+    super::tls_settings(config)
+        .filter(|(_, setting)| setting.origin == Origin::DynamicBroker)
+        .map(|(key, setting)| (key.to_owned(), setting.value.clone()))
+}
+
+/// The dynamic settings of the trust stores.
+pub fn trust(config: &ServerConfig) -> Settings {
+    let trust = dynamic(config).filter(|(key, _)| key.contains(TRUST_STORE));
+    trust.collect()
+}
+
+/// The TLS settings of `base`, but with the trust stores of `wanted`. An unusable key store must not keep a removed CA
+/// trusted.
+pub fn with_trust_of(
+    base: &ServerConfig,
+    wanted: &ServerConfig,
+) -> Result<ServerConfig, SettingsError> {
+    let others = dynamic(base).filter(|(key, _)| !key.contains(TRUST_STORE));
+    let settings = others.chain(trust(wanted)).collect();
+    let mixed = base.with_dynamic(&Settings::new(), &settings);
+    mixed.map_err(|error| SettingsError(error.to_string()))
+}
+
+/// Why a node does not start with a trust store that a dynamic one has replaced.
+pub fn refusal(config: &ServerConfig, cause: &SettingsError) -> SettingsError {
+    SettingsError(format!(
+        "cannot use the dynamic TLS settings: {cause}. A dynamic trust store is never replaced by the static one, \
+         which may trust a removed CA. Put a valid store at that path. If the dynamic keys no longer exist, delete {}",
+        config.log_dir.join(FILE).display()
+    ))
 }
 
 /// Saves the dynamic TLS settings of `config`, if they have changed. Blocks on the disk.
 pub(super) fn save(config: &ServerConfig) {
-    let dynamic =
-        super::tls_settings(config).filter(|(_, setting)| setting.origin == Origin::DynamicBroker);
-    let settings: Settings = dynamic
-        .map(|(key, setting)| (key.to_owned(), setting.value.clone()))
-        .collect();
+    let settings: Settings = dynamic(config).collect();
     let path = config.log_dir.join(FILE);
     if read(&path).is_ok_and(|saved| saved == settings) {
         return;

@@ -1,6 +1,6 @@
 //! The TLS and SASL state that Kafka clients with the same security keys share.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,8 @@ const NO_TLS12_CIPHER: &str = "PSK-AES256-GCM-SHA384";
 const PROBE_WAIT: Duration = Duration::from_secs(5);
 /// The shortest time between two probes of the same brokers.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A broker that keeps refusing is logged again after this long.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// What the brokers say to a client's credentials.
@@ -148,12 +150,29 @@ fn ciphers(keys: &Keys) -> Result<Option<String>, SettingsError> {
     })
 }
 
-/// Fails if any broker of the cluster refuses the login.
+/// Fails if the login is refused and no server accepts it. Other brokers that refuse it are only logged, because a task
+/// may never use them.
 async fn probe(servers: &[String], security: &Security) -> Result<(), ottla_client::Error> {
     let brokers = log_in_to_any(servers, security).await?;
     let outcomes = join_all(brokers.iter().map(|address| log_in(address, security))).await;
-    let mut errors = outcomes.into_iter().filter_map(Result::err);
-    errors.find(|error| error.is_refusal()).map_or(Ok(()), Err)
+    for (address, outcome) in brokers.iter().zip(outcomes) {
+        if let Some(error) = outcome.err().filter(|error| error.is_refusal()) {
+            log_refusal(address, &error);
+        }
+    }
+    Ok(())
+}
+
+fn log_refusal(address: &str, error: &ottla_client::Error) {
+    static LOGGED: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
+    let mut logged = lock(&LOGGED);
+    logged.retain(|_, at| at.elapsed() < REFUSAL_LOG_INTERVAL);
+    if !logged.contains_key(address) {
+        logged.insert(address.to_owned(), Instant::now());
+        tracing::warn!(
+            "broker {address} refuses a login that another broker accepts; tasks that need it wait: {error}"
+        );
+    }
 }
 
 /// The brokers that the first server to accept the login names. Fails if none accepts it and one refuses it.
