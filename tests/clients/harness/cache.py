@@ -82,9 +82,9 @@ def _classes(name, directory, libraries):
     return _install(name, sources, fill, "javac")
 
 
-def application(name):
-    """The class path of the Java application in the directory `name`, which pins its own jars."""
-    source = HERE / name
+def application(name, source=None):
+    """The class path of the Java application in `source`, by default the directory `name`, which pins its own jars."""
+    source = source or HERE / name
     libraries = _jars(f"{name}-jars", source / "pom.xml", source / "jars.sha256")
     return f"{_classes(f'{name}-classes', source, libraries)}:{libraries}/*"
 

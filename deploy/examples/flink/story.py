@@ -1,0 +1,59 @@
+"""Ottla's SQL connector and Apache Flink run the same SQL file on the same topic, and raise the same alerts."""
+
+import datetime
+import json
+import pathlib
+import subprocess
+from typing import Any
+
+from fraud import expected, payments
+from local import Failed
+from pipeline import Pipeline, Record, check_equal
+
+HERE = pathlib.Path(__file__).resolve().parent
+RULE = HERE.parent / "fraud" / "rules" / "velocity.sql"
+PAYMENTS = 20_000
+
+
+def play(servers: Pipeline) -> None:
+    sent = payments.labelled(PAYMENTS)
+    servers.topic("payments")
+    servers.produce("payments", map(payments.line, sent))
+    print(f"\n{PAYMENTS} generated payments are in the topic.")
+    servers.connector(RULE.with_suffix(".json"))
+    wanted = [payment for rule, payment in expected.alerts(sent) if rule == "velocity"]
+    ours = servers.records("alerts", len(wanted))
+    check_equal("the connector's alerts", [alert["payment"] for alert in ours], wanted)
+
+    print("\n$ flink/sql flink/tables.sql fraud/rules/velocity.sql", flush=True)
+    finish(servers, start(servers, "payments", "flink-alerts"))
+    theirs = servers.records("flink-alerts", 1)
+    check_equal("Flink's alerts", map(columns, theirs), map(columns, ours))
+    print(f"\nBoth raised the same {len(ours)} alerts. The first:")
+    for name, alerts in (("Ottla", ours), ("Flink", theirs)):
+        print(f"  {name}", json.dumps(min(alerts, key=columns)))
+
+
+def start(servers: Pipeline, source: str, target: str) -> subprocess.Popen[bytes]:
+    """Starts Flink with the velocity rule. It exits when it has read the topic `source`."""
+    servers.topic(target)
+    servers.environment |= {
+        "BOOTSTRAP_SERVERS": servers.bootstrap,
+        "PAYMENTS_TOPIC": source,
+        "ALERTS_TOPIC": target,
+        "CHECKPOINTS": str(servers.folder / "checkpoints"),
+    }
+    process: subprocess.Popen[bytes] = servers.spawn("flink", HERE / "sql", HERE / "tables.sql", RULE)[0]
+    return process
+
+
+def finish(servers: Pipeline, flink: subprocess.Popen[bytes]) -> None:
+    if flink.wait() != 0:
+        raise Failed(f"Flink has failed:\n{(servers.folder / 'flink.log').read_text()[-6000:]}")
+    servers.stop(flink)
+
+
+def columns(alert: Record) -> tuple[Any, ...]:
+    """The rule's columns. Flink omits trailing zeros of a time, and Ottla adds fields that start with `_`."""
+    values = {name: value for name, value in alert.items() if not name.startswith("_")}
+    return tuple((values | {"ts": datetime.datetime.fromisoformat(alert["ts"])}).items())
