@@ -67,7 +67,10 @@ impl Input {
             Accepted::Event(self.event(row, time, origin)?)
         };
         self.active = Some(now);
-        let watermark = time.saturating_sub(self.rule.settings().lateness_ms);
+        // One producer with a fast clock must not make the records of all others late.
+        let watermark = time
+            .min(now)
+            .saturating_sub(self.rule.settings().lateness_ms);
         if watermark > self.watermark {
             self.watermark = watermark;
             let produced = match origin.timestamp {

@@ -132,6 +132,9 @@ impl Rule {
     }
 
     fn read_time(&self, value: &Datum) -> Result<i64, DataError> {
+        if value.is_null() {
+            return Err(DataError::new("the time is missing or empty"));
+        }
         let time = match self.seconds(value) {
             Some(seconds) => (seconds * 1000.0).round() as i64,
             None => value.to_timestamp()?,

@@ -112,7 +112,7 @@ fn bad_times_move_nothing_and_filtered_records_move_the_watermark() {
     let future = format!(r#"{{"k":"a","v":1,"ts":{}}}"#, NOW + 3_600_001);
     for (text, cause) in [
         (future.as_str(), "ahead of the clock"),
-        (r#"{"k":"a","v":1}"#, "time column `ts`"),
+        (r#"{"k":"a","v":1}"#, "`ts`: the time is missing"),
         (r#"{"k":"a","v":1,"ts":"noon"}"#, "time column `ts`"),
         (
             r#"{"k":"a","v":1,"ts":-9223372036854775808}"#,
@@ -127,6 +127,15 @@ fn bad_times_move_nothing_and_filtered_records_move_the_watermark() {
     task.send(&record("a", 100, 50));
     task.send(&record("a", 100, 40));
     assert_eq!((task.state.watermark(), task.late.len()), (50, 0));
+}
+
+#[test]
+fn a_time_ahead_of_the_clock_makes_no_current_record_late() {
+    let sql = format!("SELECT COUNT(*) {} AS n FROM e", range(5));
+    let mut task = Task::new(&rule(&sql, settings(1_000)), 1);
+    task.send(&record("fast", 1, NOW + 3_500_000));
+    task.send(&record("a", 1, NOW - 500));
+    assert_eq!((task.state.watermark(), task.late.len()), (NOW - 1_000, 0));
 }
 
 #[test]

@@ -244,6 +244,8 @@ impl Cells {
         let converted = match self.kind {
             Kind::Text => self.check_text(cell).map(|()| None),
             Kind::Boolean => Ok(boolean(cell).map(|value| value.to_string())),
+            // The engine converts 007 where it needs a number, and keeps it apart from 7 as a key.
+            Kind::Number if is_identifier(cell) => Ok(None),
             Kind::Number => self.number(cell),
             Kind::Time { is_serial } => self.time(cell, is_serial),
             Kind::Object => Ok(serde_json::from_str::<IgnoredAny>(cell)
