@@ -43,8 +43,9 @@ struct Event<'a> {
     #[serde(borrow)]
     id: Cow<'a, str>,
     timestamp: i64,
+    /// Passed on as written: a message that was cut inside a surrogate pair must not refuse its whole batch.
     #[serde(borrow)]
-    message: Cow<'a, str>,
+    message: &'a RawValue,
     /// Present if the subscription's filter pattern names fields.
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     extracted_fields: Option<&'a RawValue>,

@@ -1,17 +1,19 @@
 //! Writes records to a connector's topic, and waits until all in-sync replicas have them.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
+use rdkafka::ClientContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::producer::{FutureRecord, Producer as _};
+use rdkafka::producer::{FutureProducer, FutureRecord, Producer as _};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
 use super::keys::Config;
 use super::records::Record;
 use super::refusal::{Reason, Refusal};
-use crate::clients::client::{KafkaConfig, Producer};
+use crate::clients::client::{Client, KafkaConfig, Reporter};
 
 /// librdkafka checks its own timeout once a second, and not while a broker holds the request.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
@@ -19,6 +21,26 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 const FRAMING_BYTES: usize = 1024;
 /// librdkafka's default.
 const BATCH_BYTES: usize = 1_000_000;
+/// At most one error of the producer is logged in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+type Producer = Client<FutureProducer<Context>>;
+
+/// While the brokers are down and records wait, librdkafka reports that several times a second.
+struct Context {
+    reporter: Reporter,
+    logged_at: Mutex<Option<Instant>>,
+}
+
+impl ClientContext for Context {
+    fn error(&self, error: KafkaError, reason: &str) {
+        let mut logged_at = self.logged_at.lock().expect("no panic while it is held");
+        if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            self.reporter.error(error, reason);
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
@@ -96,8 +118,12 @@ impl Writer {
                 "queue.buffering.max.kbytes",
                 (memory_bytes >> 10).min(i32::MAX as usize).to_string(),
             );
+        let context = Context {
+            reporter: kafka.reporter(),
+            logged_at: Mutex::default(),
+        };
         let producer = kafka
-            .producer()
+            .create(context)
             .map_err(|error| ConnectError::config(error.to_string()))?;
         Ok(Writer {
             producer: Some(producer),
