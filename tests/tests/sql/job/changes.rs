@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::scene::{CHANGELOG, Scene, payment, totals, velocity};
+use super::scene::{CHANGELOG, Keys, Scene, payment, totals, velocity};
 
 async fn rules_change(partitions: i32, keys: &[(&str, &str)]) {
     let scene = Scene::start(partitions).await;
@@ -59,8 +59,7 @@ async fn a_changed_rule_keeps_or_rebuilds_its_repartitioned_state() {
 }
 
 /// A task that fails on the state limit leaves events in the repartition topic.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rebuild_alerts_on_events_that_were_in_flight() {
+async fn events_in_flight_still_alert(keys: Keys<'_>) {
     let scene = Scene::start(2).await;
     let Scene {
         alerts, kafka, api, ..
@@ -73,15 +72,25 @@ async fn a_rebuild_alerts_on_events_that_were_in_flight() {
     api.run(&velocity(10, 2), &[("sql.state.max.bytes", &limit)])
         .await;
     let card = "x".repeat(100_000);
-    kafka.put(0, &payment("c", &card, 2)).await;
+    kafka.pay(&[("c", &card, 2)]).await;
     api.fails_with(&["sql.state.max.bytes"]).await;
     api.catch_up().await;
 
-    api.run(&velocity(60, 1), &[]).await;
+    api.run(&velocity(60, 1), keys).await;
     alerts.expect(&[("c", 1)]);
     kafka.pay(&[("d", "c1", 3)]).await;
     alerts.expect(&[("d", 3)]);
     assert!(scene.rebuilds() > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_alerts_on_events_that_were_in_flight() {
+    events_in_flight_still_alert(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_without_repartitioning_alerts_on_events_that_were_in_flight() {
+    events_in_flight_still_alert(&[("sql.key.field", "card")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

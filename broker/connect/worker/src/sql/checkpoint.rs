@@ -12,18 +12,22 @@ pub const CHECKPOINT_KEY: &[u8] = b"checkpoint1";
 /// The changelog keys of the engine's records start with this byte.
 pub const STATE_PREFIX: u8 = b's';
 
-/// The metadata of a committed offset: `sql1:PARTITIONS:STAMP:FLOOR`. Tools that set offsets drop it.
+/// The metadata of a committed offset: `sql1:PARTITIONS:STAMP:FLOOR:REPARTITIONS`. Tools that set offsets drop it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     /// The input's partition count, or 0 if the statement has no state.
     pub partitions: i32,
     pub stamp: u64,
     pub floor: i64,
+    pub repartitions: bool,
 }
 
 impl Mark {
     pub fn encode(&self) -> String {
-        format!("sql1:{}:{}:{}", self.partitions, self.stamp, self.floor)
+        format!(
+            "sql1:{}:{}:{}:{}",
+            self.partitions, self.stamp, self.floor, self.repartitions
+        )
     }
 
     pub fn decode(metadata: &str) -> Option<Mark> {
@@ -32,6 +36,7 @@ impl Mark {
             partitions: fields.next()?.parse().ok()?,
             stamp: fields.next()?.parse().ok()?,
             floor: fields.next()?.parse().ok()?,
+            repartitions: fields.next()?.parse().ok()?,
         })
     }
 }
@@ -83,6 +88,8 @@ pub struct Checkpoint {
     pub emitted: i64,
 
     pub repartition_id: String,
+    /// The epoch in which the job last began to repartition. Older records were dealt with when it stopped doing so.
+    pub repartition_epoch: u64,
     /// The next offset to read in the repartition topic. `None` is its start.
     pub repartition_next: Option<i64>,
     /// For each input partition, the first offset that an earlier epoch sent here and never processed. Replayed
@@ -112,6 +119,7 @@ impl Checkpoint {
             replay_watermark: i64::MIN,
             emitted: i64::MIN,
             repartition_id: String::new(),
+            repartition_epoch: 0,
             repartition_next: None,
             unprocessed: BTreeMap::new(),
         }

@@ -99,6 +99,7 @@ impl Partition {
         self.progress.stamp = rand::random();
         let mut mark = Mark {
             partitions: 0,
+            repartitions: topics.repartition.is_some(),
             stamp: self.progress.stamp,
             floor: self.progress.floor.max(self.progress.newest),
         };

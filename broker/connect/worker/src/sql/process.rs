@@ -22,6 +22,9 @@ use crate::base::job::Counts;
 use crate::base::secrets;
 use crate::clients::native;
 
+/// Event times that would be in this century if they were seconds.
+const LIKE_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
+
 /// Why processing stops.
 pub enum Halt {
     /// The partition is consistent, so the work before this record is committed first.
@@ -174,14 +177,21 @@ impl Processor<'_> {
     ) -> Result<(), Rejection> {
         let rule = &self.config.rule;
         let progress = &mut partition.progress;
-        let open_for = if rule.has_windows() {
-            rule.plan().history.millis
-        } else {
-            0
+        if progress.horizon == i64::MIN
+            && rule.is_stateful()
+            && LIKE_SECONDS.contains(&event.time())
+        {
+            tracing::warn!(
+                "{}: event times are in early 1970. If they are seconds, set sql.time.unit=seconds",
+                self.handler.connector
+            );
+        }
+        // For OVER, an idle partition only needs to keep up with the busiest one.
+        let ahead = match rule.has_windows() {
+            true => rule.plan().history.millis + 1,
+            false => -rule.settings().lateness_ms,
         };
-        progress.horizon = progress
-            .horizon
-            .max(event.time().saturating_add(open_for + 1));
+        progress.horizon = progress.horizon.max(event.time().saturating_add(ahead));
         progress.lead = progress
             .lead
             .max(event.time().saturating_sub(event.origin().timestamp));
@@ -233,7 +243,8 @@ impl Processor<'_> {
             Ordering::Equal if other == own => {}
             Ordering::Less => {
                 // The upstream partition sends these events again when it replays.
-                if header.last >= header.replay_until {
+                if header.last >= header.replay_until && other.number >= progress.repartition_epoch
+                {
                     let first = header.first.max(header.replay_until);
                     progress.unprocessed.entry(upstream).or_insert(first);
                 }

@@ -6,21 +6,24 @@
 //! | another statement's state, too little history, or no state for a task's offset | rebuild it by replay |
 //! | otherwise, including an offset that was set forward | keep it |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_connect::time::iso_timestamp;
 use ottla_sql::plan::Step;
-use rdkafka::Offset;
+use rdkafka::consumer::Consumer as _;
+use rdkafka::{Message, Offset};
 use sha2::{Digest, Sha256};
 
 use super::checkpoint::{Checkpoint, Epoch};
-use super::consumers::ASK_WAIT;
+use super::consumers::{ASK_WAIT, Polled, Reader};
 use super::fault::Fault;
 use super::group::{self, Committed};
 use super::partition::Partition;
 use super::partitioners::Partitioners;
+use super::repartition::Header;
 use super::restore::Stored;
 use super::session::Setup;
+use super::topics::internal_name;
 
 /// A hash of everything that determines what the state and the repartition records hold.
 fn layout(setup: &Setup) -> u64 {
@@ -62,6 +65,12 @@ pub fn reconcile(
             .offsets(&input.name, stored.keys().copied(), at, ASK_WAIT)
     };
     let (lows, highs) = (list(Offset::Beginning)?, list(Offset::End)?);
+    let has_repartitioned = |c: &Committed| c.mark.is_some_and(|mark| mark.repartitions);
+    let abandoned =
+        match setup.topics.repartition.is_none() && committed.values().any(has_repartitioned) {
+            true => abandoned_events(setup)?,
+            false => BTreeMap::new(),
+        };
     let mut partitions = BTreeMap::new();
     for (index, stored) in stored {
         let (Some(&low), Some(&high)) = (lows.get(&index), highs.get(&index)) else {
@@ -70,7 +79,9 @@ pub fn reconcile(
                 input.name
             )));
         };
+        let is_affected = committed.get(&index).is_some_and(has_repartitioned);
         let log = Log {
+            abandoned: abandoned.get(&index).copied().filter(|_| is_affected),
             setup,
             index,
             low,
@@ -85,6 +96,59 @@ pub fn reconcile(
         find_repartition_offsets(setup, &topic.name, &mut partitions)?;
     }
     Ok(partitions)
+}
+
+/// For each input partition, the first offset whose event was repartitioned and never processed.
+fn abandoned_events(setup: &Setup) -> Result<BTreeMap<i32, i64>, Fault> {
+    let topic = internal_name(&setup.group, "repartition");
+    let indexes = 0..setup.topics.input.partitions;
+    let mut firsts = BTreeMap::new();
+    let metadata = setup
+        .probe
+        .consumer()
+        .fetch_metadata(Some(&topic), ASK_WAIT);
+    let metadata =
+        metadata.map_err(|error| Fault::kafka(format_args!("describe {topic}"), &error))?;
+    let existing = metadata
+        .topics()
+        .iter()
+        .flat_map(|topic| topic.partitions());
+    let mut unread: BTreeSet<_> = existing
+        .map(|p| p.id())
+        .filter(|id| indexes.contains(id))
+        .collect();
+    if unread.is_empty() {
+        return Ok(firsts);
+    }
+    let committed = group::committed(setup.probe.consumer(), &topic, unread.iter().copied())?;
+    let reader = Reader::of_table(&setup.consumer, &topic)?;
+    let start = |index| {
+        committed
+            .get(&index)
+            .map_or(Offset::Beginning, |c| Offset::Offset(c.offset))
+    };
+    reader.assign(
+        unread
+            .iter()
+            .map(|index| (topic.as_str(), *index, start(*index))),
+    )?;
+    while !unread.is_empty() {
+        match reader.poll(ASK_WAIT)? {
+            Polled::Nothing => {
+                return Err(Fault::Retry(format!("failed to read {topic} to its end")));
+            }
+            Polled::End(index) => _ = unread.remove(&index),
+            Polled::Record(message) => {
+                if let Some(header) = Header::take(&mut message.payload().unwrap_or_default())
+                    && header.last >= header.replay_until
+                {
+                    let first = firsts.entry(header.upstream).or_insert(i64::MAX);
+                    *first = header.first.max(header.replay_until).min(*first);
+                }
+            }
+        }
+    }
+    Ok(firsts)
 }
 
 /// Takes the offsets that no checkpoint has from the group, and checks that all records after them exist.
@@ -123,6 +187,8 @@ enum Action {
 
 /// An input partition and its offset range.
 struct Log<'a> {
+    /// The first offset whose event is still in a repartition topic that the job no longer reads.
+    abandoned: Option<i64>,
     setup: &'a Setup,
     index: i32,
     low: i64,
@@ -188,7 +254,12 @@ impl Log<'_> {
         if matches!(action, Action::Keep) && !fits {
             action = Action::Rebuild;
         }
-        let mut is_new = mark.is_none();
+        if let Some(first) = self.abandoned.map(|first| first.max(self.low)) {
+            progress.next = progress.next.min(first);
+            progress.replay_until = progress.replay_until.min(first);
+            (progress.watermark, progress.replay_watermark) = (i64::MIN, i64::MIN);
+        }
+        let mut is_new = mark.is_none() || self.abandoned.is_some();
         if rule.is_stateful() && !matches!(action, Action::Keep) {
             if matches!(action, Action::Rebuild) {
                 // An operator who has set the offset accepts an incomplete history.
@@ -209,6 +280,9 @@ impl Log<'_> {
                 layout,
             };
             progress.wanted_epoch = None;
+            if mark.is_some_and(|mark| !mark.repartitions) {
+                progress.repartition_epoch = next;
+            }
             state.discard();
             is_new = true;
         }

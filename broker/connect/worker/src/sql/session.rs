@@ -123,8 +123,8 @@ fn check_partition_count(probe: &Reader, input: &Topic) -> Result<(), Fault> {
     match counts.find(|count| ![0, input.partitions].contains(count)) {
         None => Ok(()),
         Some(before) => Err(Fault::permanent(format!(
-            "topic {} has {} partitions, but the state was built for {before}. Stop the connector, set its offsets to \
-             their current values, and resume it to rebuild the state",
+            "topic {} has {} partitions, but the state was built for {before}. Stop the connector, remove sql.key.field \
+             if it is set, set its offsets to their current values, and resume it to rebuild the state",
             input.name, input.partitions
         ))),
     }
@@ -211,7 +211,10 @@ impl Session {
     ) -> Result<(), Fault> {
         let mut wait = Duration::ZERO;
         match &mut self.phase {
-            Phase::Unassigned => wait = ROUND,
+            Phase::Unassigned => {
+                self.tables.poll(Duration::ZERO, counts)?;
+                wait = ROUND;
+            }
             Phase::Loading(_) => self.load(counts)?,
             Phase::Active(active) => {
                 let processed =

@@ -24,6 +24,8 @@ struct Table {
     reader: Reader,
     /// `None` if the statement uses only the key, so the value can be anything.
     decoder: Option<Decoder>,
+    /// Reads the join column from the value, to compare it with the record key in the first record.
+    key_check: Option<Decoder>,
     /// The partitions that have not been read to their end once.
     loading: BTreeSet<i32>,
     /// The errors of the keys whose latest record is bad. A later record can still correct one.
@@ -59,6 +61,7 @@ impl Tables {
                 reader,
                 decoder: (source.width() > 0)
                     .then(|| Decoder::new(&source.columns, source.keep_all)),
+                key_check: Some(Decoder::new(std::slice::from_ref(&table.key), false)),
                 loading: partitions.collect(),
                 bad: BTreeMap::new(),
             });
@@ -107,6 +110,15 @@ impl Tables {
                 };
                 let key = message.key().unwrap_or_default();
                 table.bad.remove(key);
+                if let Some(json) = message.payload()
+                    && let Some(decoder) = table.key_check.take()
+                    && differs_from_key(&decoder, json, key)
+                {
+                    tracing::warn!(
+                        "the join column in a value of {} differs from its record key. Lookups match the record key only",
+                        message.topic()
+                    );
+                }
                 let Err(error) = apply(&mut self.lookups, index, table.decoder.as_ref(), &message)
                 else {
                     continue;
@@ -132,6 +144,13 @@ impl Tables {
         }
         Ok(())
     }
+}
+
+fn differs_from_key(decoder: &Decoder, json: &[u8], key: &[u8]) -> bool {
+    let value = decoder.json(json).ok().and_then(|mut row| row.pop());
+    value.is_some_and(|value| {
+        !value.is_null() && value.to_string() != String::from_utf8_lossy(key).trim_matches('"')
+    })
 }
 
 fn apply(

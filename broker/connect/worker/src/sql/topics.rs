@@ -92,7 +92,7 @@ fn describe<'a>(
 }
 
 /// The name of an internal topic. A group id can have any characters.
-fn internal_name(group: &str, suffix: &str) -> String {
+pub fn internal_name(group: &str, suffix: &str) -> String {
     let legal = group.chars().filter(|c| is_topic_character(*c));
     let prefix: String = legal.take(PREFIX_BYTES_MAX).collect();
     match prefix == group {
