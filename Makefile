@@ -27,6 +27,7 @@ unit: export OTTLA_LIFE_STEPS ?= 60
 unit: export OTTLA_MEMORY_SECONDS ?= 15
 unit: export OTTLA_POWER_LOSSES ?= 5
 unit: export OTTLA_SIM_SEEDS ?= 20
+unit: export OTTLA_SQL_KILLS ?= 2
 unit: export PROPTEST_CASES ?= 32
 endif
 # Arguments of nextest for `make unit`, such as a part of a test's name.
@@ -55,7 +56,7 @@ TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
 E2E := OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --test e2e -- --nocapture
 
-.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster unit clients deploy deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect example
+.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster unit clients deploy deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql example
 
 run: build-broker ## builds, starts Ottla, shows its main job on real input, stays up
 	@deploy/demo $(OTTLA)
@@ -149,7 +150,10 @@ sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=100
 bench-connect: setup-tests build ## what a task of the S3 sink costs, how late records are, OpenSearch beside a script; see docs/performance.md
 	$(E2E) --ignored --test-threads=1 --skip write_fixtures connect::
 
-example: build-broker setup-tests ## a complete example, on servers of its own: make example NAME=audit, or fraud
+bench-sql: setup-tests build-broker ## the SQL connector beside Flink, its latency, memory and restore time; one part: BENCH_SQL="--part latency"
+	python=$$(set -o pipefail; python3 tests/servers.py python-clients | tail -n 1) && "$$python" -B loadtest/sql.py $(OTTLA) $(BENCH_SQL)
+
+example: build-broker setup-tests ## a complete example, on servers of its own: make example NAME=fraud, or logs, audit, flink
 	deploy/examples/run $(NAME) $(OTTLA)
 
 bench: setup-tests build ## real Apache Kafka and Ottla in one run, one broker and three; make bench BENCH=--all takes hours, BENCH=--list shows the rows

@@ -25,6 +25,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("broker/simulation", &["ottla-proto", "ottla-log"]),
     ("controller", &["ottla-proto"]),
     ("broker/connect", &["ottla-proto"]),
+    ("broker/sql", &["ottla-connect", "ottla-proto"]),
     (
         "broker/connect/worker",
         &[
@@ -32,6 +33,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-connect",
             "ottla-proto",
             "ottla-security",
+            "ottla-sql",
         ],
     ),
     (
@@ -78,6 +80,10 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
         &["tokio", "rocksdb", "tonic", "kafka-protocol", "openraft"],
     ),
     (
+        "broker/sql",
+        &["tokio", "rocksdb", "tonic", "kafka-protocol", "rdkafka"],
+    ),
+    (
         "controller",
         &["rocksdb", "tonic", "kafka-protocol", "openraft"],
     ),
@@ -97,13 +103,14 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "broker/connect/worker/src",
-        "base clients sinks runtime modes rest audit cli histories",
+        "base clients sinks sql ingest runtime modes rest audit backtest cli histories",
     ),
+    ("broker/sql/src", "value expr plan engine"),
 ];
 /// Defined in a crate's root file, for every layer.
 const ROOT_ITEMS: &[&str] = &["off_reactor"];
 /// A sink imports neither another sink nor the registry.
-const SINKS: &[&str] = &["s3", "opensearch", "webhook"];
+const SINKS: &[&str] = &["s3", "opensearch", "webhook", "sns"];
 
 fn root() -> PathBuf {
     // As cargo says when it runs the test: one target directory may serve several checkouts.

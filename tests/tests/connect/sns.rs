@@ -30,7 +30,11 @@ fn connector(name: &str, endpoint: SocketAddr, sns_topic: &str, more: &str) -> S
 }
 
 fn started(broker: &Broker, connectors: &[String]) -> Worker {
-    let mut worker = Worker::prepare(broker.address, &[], connectors);
+    let mut worker = Worker::prepare(
+        broker.address,
+        &[("ottla.connect.restart.delay.ms", "0")],
+        connectors,
+    );
     worker.environment = vec![("AWS_EC2_METADATA_DISABLED".into(), "true".into())];
     worker.start();
     worker
@@ -392,7 +396,6 @@ async fn requests_stay_within_the_limits_and_failures_name_their_cause() {
             sink("picky", "ottla.max.consecutive.rejections=5\n"),
         ];
         let mut worker = started(&broker, &connectors);
-        // A failed task is restarted after some seconds, so its attempts are counted at once.
         for (name, expected, attempts) in [
             ("expired", "ExpiredToken: Scripted (renew the AWS credentials)", 4),
             ("denied", "need sns:Publish", 1),

@@ -90,7 +90,7 @@ async fn each_valid_event_is_indexed_once_and_failures_name_their_cause() {
             sink("index", "ottla.splunk.index=closed\n"),
             sink("page", &format!("http.url=http://{address}/login\n")),
         ];
-        let mut worker = Worker::prepare(broker.address, &[], &connectors);
+        let mut worker = Worker::prepare(broker.address, &[("ottla.connect.restart.delay.ms", "0")], &connectors);
         worker.start();
         let trace = outcome(&worker, "token", 10).await.expect_err("a wrong token");
         assert!(trace.contains("check ottla.splunk.token") && !trace.contains("another-token"), "{trace}");

@@ -6,11 +6,14 @@
 //! | --- | --- |
 //! | `base` | errors, secrets, log levels, the spool |
 //! | `clients` | Kafka, HTTP and AWS clients; the egress policy |
-//! | `sinks` | the S3, OpenSearch and webhook sinks, and their registry |
+//! | `sinks` | the S3, OpenSearch, webhook and SNS sinks, and their registry |
+//! | `sql` | the SQL connector |
+//! | `ingest` | the HTTP source |
 //! | `runtime` | the worker, its tasks, dead-letter replay, metrics |
 //! | `modes` | standalone and distributed workers |
 //! | `rest` | Kafka Connect's REST API |
 //! | [`audit`] | `ottla audit verify` |
+//! | [`backtest`] | `ottla sql backtest` |
 //! | [`cli`] | `ottla connect-standalone`, `ottla connect-distributed`, `ottla connector`, the embedded worker |
 //! | `histories` | a model test of the S3 sink and its audit chain |
 //!
@@ -18,15 +21,18 @@
 //! what an error means are decided in `ottla_connect`, which does no input or output.
 
 pub mod audit;
+pub mod backtest;
 mod base;
 pub mod cli;
 mod clients;
 #[cfg(test)]
 mod histories;
+mod ingest;
 mod modes;
 mod rest;
 mod runtime;
 mod sinks;
+mod sql;
 
 pub use base::http;
 pub use base::loggers;
