@@ -15,6 +15,7 @@ NEXTEST_PROFILE ?= full
 KILLS ?= 100
 unit: export OTTLA_CONNECT_HISTORIES ?= 3
 unit: export OTTLA_HISTORY_SEEDS ?= 1000
+unit: export OTTLA_SQL_SEEDS ?= 2000
 else
 NEXTEST_PROFILE ?= default
 KILLS ?= 10
