@@ -1,24 +1,27 @@
 """SNS topics in moto, each with a subscribed SQS queue of the same name.
 
-    sns.py PORT create TOPIC...              prints a new user's keys; from then on moto checks signatures
-    sns.py PORT receive ID SECRET TOPIC...   prints each queue's notifications, with their SQS attributes under "sqs"
+sns.py PORT create TOPIC...              prints a new user's keys; from then on moto checks signatures
+sns.py PORT receive ID SECRET TOPIC...   prints each queue's notifications, with their SQS attributes under "sqs"
 """
 
 import json
 import sys
 import urllib.request
+from collections.abc import Callable
+from typing import Any
 
 import boto3
 
 ENDPOINT = f"http://127.0.0.1:{sys.argv[1]}"
 
 
-def client(service, key="dummy", secret="dummy"):
-    return boto3.client(service, "us-east-1", endpoint_url=ENDPOINT,
-                        aws_access_key_id=key, aws_secret_access_key=secret)
+def client(service: str, key: str = "dummy", secret: str = "dummy") -> Any:
+    return boto3.client(
+        service, "us-east-1", endpoint_url=ENDPOINT, aws_access_key_id=key, aws_secret_access_key=secret
+    )
 
 
-def create(*names):
+def create(*names: str) -> list[str]:
     sns, sqs, iam = client("sns"), client("sqs"), client("iam")
     for name in names:
         fifo = name.endswith(".fifo")
@@ -35,9 +38,9 @@ def create(*names):
     return [key["AccessKeyId"], key["SecretAccessKey"]]
 
 
-def receive(key, secret, *names):
+def receive(key: str, secret: str, *names: str) -> dict[str, list[Any]]:
     sqs = client("sqs", key, secret)
-    found = {name: [] for name in names}
+    found: dict[str, list[Any]] = {name: [] for name in names}
     for name in names:
         queue = sqs.get_queue_url(QueueName=name)["QueueUrl"]
         ask = {"QueueUrl": queue, "MaxNumberOfMessages": 10, "AttributeNames": ["All"]}
@@ -49,4 +52,5 @@ def receive(key, secret, *names):
 
 
 if __name__ == "__main__":
-    print(json.dumps({"create": create, "receive": receive}[sys.argv[2]](*sys.argv[3:])))
+    commands: dict[str, Callable[..., Any]] = {"create": create, "receive": receive}
+    print(json.dumps(commands[sys.argv[2]](*sys.argv[3:])))

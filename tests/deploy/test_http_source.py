@@ -50,10 +50,12 @@ def test_a_secured_release_serves_https_under_the_name_of_the_service():
     security = {"enabled": True, "tls": {"issuerRef": {"name": "issuer"}}}
     objects = render({"enabled": True, "port": None, "service": None}, security=security)
     assert "ottla.ingest.listeners=https://0.0.0.0:8084" in worker_file(objects)
-    assert f"ottla-connect-ingest.{chart.NAMESPACE}.svc" in objects["Certificate", "ottla-connect-tls"]["spec"]["dnsNames"]
+    assert (
+        f"ottla-connect-ingest.{chart.NAMESPACE}.svc" in objects["Certificate", "ottla-connect-tls"]["spec"]["dnsNames"]
+    )
     assert peers(objects) == [[{"podSelector": {}}]]
 
 
 def test_the_port_must_be_free():
-    with pytest.raises(chart.Refused, match="connect.httpSource.port: must differ"):
+    with pytest.raises(chart.Refused, match=r"connect\.httpSource\.port: must differ"):
         render({"enabled": True, "port": 8083})

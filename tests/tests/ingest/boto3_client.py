@@ -1,7 +1,9 @@
 """Calls the HTTP sources that aws.rs has created with boto3, and checks the answers and boto3's retries."""
 
+import contextlib
 import datetime
 import sys
+from typing import Any
 from unittest import mock
 
 import boto3
@@ -12,7 +14,9 @@ from botocore.parsers import RpcV2CBORParser
 SESSION = boto3.Session()
 
 
-def client(service, connector="events", key="AKIDTEST", secret="a/secret+key", mode="standard"):
+def client(
+    service: str, connector: str = "events", key: str = "AKIDTEST", secret: str = "a/secret+key", mode: str = "standard"
+) -> Any:
     return SESSION.client(
         service,
         endpoint_url=f"{sys.argv[1]}/ingest/{connector}",
@@ -23,7 +27,7 @@ def client(service, connector="events", key="AKIDTEST", secret="a/secret+key", m
     )
 
 
-def refused(call, code, words, retries=0, **arguments):
+def refused(call: Any, code: str, words: str, retries: Any = 0, **arguments: Any) -> Any:
     try:
         answer = call(**arguments)
     except ClientError as error:
@@ -34,12 +38,12 @@ def refused(call, code, words, retries=0, **arguments):
     return answer
 
 
-def signed_at(minutes):
+def signed_at(minutes: int) -> Any:
     now = datetime.datetime.now(datetime.UTC) + datetime.timedelta(minutes=minutes)
     return mock.patch("botocore.auth.get_current_datetime", return_value=now)
 
 
-def writes():
+def writes() -> None:
     kinesis, firehose = client("kinesis"), client("firehose")
     with signed_at(-10):
         answer = kinesis.put_record(StreamName="events", PartitionKey="a", Data=b"one")
@@ -62,8 +66,8 @@ def writes():
     refused(small.put_records, "InvalidArgumentException", "max.message.bytes", StreamName="small", Records=records[:1])
 
 
-def refusals(mode):
-    def put(code, words, caller=None, **changes):
+def refusals(mode: str) -> None:
+    def put(code: str, words: str, caller: Any = None, **changes: Any) -> Any:
         arguments = {"StreamName": "events", "PartitionKey": "k", "Data": b"refused"} | changes
         return refused((caller or kinesis).put_record, code, words, **arguments)
 
@@ -83,7 +87,9 @@ def refusals(mode):
         put("InvalidSignatureException", "Signature not yet current")
 
     changed = client("kinesis", mode=mode)
-    changed.meta.events.register("before-send", lambda request, **_: setattr(request, "body", request.body.replace(b'"k"', b'"x"')))
+    changed.meta.events.register(
+        "before-send", lambda request, **_: setattr(request, "body", request.body.replace(b'"k"', b'"x"'))
+    )
     put("InvalidSignatureException", "does not match", changed)
 
     put("ServiceUnavailable", "PAUSED", client("kinesis", "paused", mode=mode), retries=1)
@@ -91,18 +97,16 @@ def refusals(mode):
     refused(paused, "ServiceUnavailableException", "PAUSED", 1, DeliveryStreamName="paused", Record={"Data": b""})
 
 
-def cbor():
-    def as_cbor(request, **_):
+def cbor() -> None:
+    def as_cbor(request: Any, **_: Any) -> None:
         request.headers.replace_header("Content-Type", "application/x-amz-cbor-1.1")
 
     bodies = []
     kinesis = client("kinesis")
     kinesis.meta.events.register("before-sign", as_cbor)
     kinesis.meta.events.register("before-parse", lambda response_dict, **_: bodies.append(response_dict["body"]))
-    try:
+    with contextlib.suppress(ClientError, UnicodeDecodeError):
         kinesis.put_record(StreamName="events", PartitionKey="k", Data=b"refused")
-    except (ClientError, UnicodeDecodeError):
-        pass
     parser = RpcV2CBORParser()
     error = parser.parse_data_item(parser.get_peekable_stream_from_bytes(bodies[0]))
     assert error["__type"] == "SerializationException" and "aws.cborEnabled=false" in error["message"], error
