@@ -5,6 +5,7 @@ pub mod clock_skew;
 pub mod producer_ids;
 pub mod registration;
 pub mod rpc;
+mod shared_connection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
 //! Control calls to other nodes: one request, one answer.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use ottla_peer::GrpcTransport;
@@ -11,6 +11,8 @@ use ottla_proto::peer::{
     ControlReply, ControlRequest, IntroduceReply, IntroduceRequest, peer_client::PeerClient,
 };
 use tokio::time::{Instant, timeout_at};
+
+use super::shared_connection::SharedConnection;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
@@ -45,29 +47,30 @@ type Client = (PeerClient<tonic::transport::Channel>, u32);
 /// Calls by gRPC. A connection is kept until something goes wrong on it.
 pub struct GrpcCalls {
     transport: Arc<GrpcTransport>,
-    clients: Mutex<HashMap<NodeId, Client>>,
+    connections: Mutex<HashMap<NodeId, Arc<SharedConnection<Client>>>>,
 }
 
 impl GrpcCalls {
     pub fn new(transport: Arc<GrpcTransport>) -> GrpcCalls {
         GrpcCalls {
             transport,
-            clients: Mutex::default(),
+            connections: Mutex::default(),
         }
     }
 
-    fn clients(&self) -> MutexGuard<'_, HashMap<NodeId, Client>> {
-        self.clients.lock().expect("never poisoned")
+    fn connection(&self, node: NodeId) -> Arc<SharedConnection<Client>> {
+        let mut connections = self.connections.lock().expect("never poisoned");
+        connections.entry(node).or_default().clone()
     }
 
     async fn dial(&self, node: NodeId, deadline: Instant) -> Result<Client, CallError> {
-        let dialled = timeout_at(deadline, self.transport.negotiate(node)).await;
-        let late = |_| CallError::NotTaken("timed out connecting".into());
-        let client = dialled
-            .map_err(late)?
-            .map_err(|error| CallError::NotTaken(error.to_string()))?;
-        self.clients().insert(node, client.clone());
-        Ok(client)
+        let dial = async {
+            let client = self.transport.negotiate(node).await;
+            client.map_err(|error| error.to_string())
+        };
+        let dialled = timeout_at(deadline, self.connection(node).connect(dial)).await;
+        let late = |_| Err("timed out connecting".to_owned());
+        dialled.unwrap_or_else(late).map_err(CallError::NotTaken)
     }
 }
 
@@ -79,15 +82,15 @@ impl Calls for GrpcCalls {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ControlReply, CallError>> {
         Box::pin(async move {
-            let kept = self.clients().get(&node).cloned();
-            let ((mut client, version), was_kept) = match kept {
+            let connection = self.connection(node);
+            let ((mut client, version), was_kept) = match connection.current() {
                 Some(client) => (client, true),
                 None => (self.dial(node, deadline).await?, false),
             };
             let needed = request.kind.as_ref().map_or(0, |kind| kind.since_version());
             if version < needed {
                 // The node may have been upgraded since this connection was opened.
-                self.clients().remove(&node);
+                connection.discard();
                 return match was_kept {
                     true => self.call(node, request, deadline).await,
                     false => Err(CallError::Unsupported { version, needed }),
@@ -100,7 +103,7 @@ impl Calls for GrpcCalls {
                     return Err(CallError::NotTaken(status.to_string()));
                 }
                 Ok(Err(status)) if never_left(&status) => {
-                    self.clients().remove(&node);
+                    connection.discard();
                     return match was_kept {
                         true => self.call(node, request, deadline).await,
                         false => Err(CallError::NotTaken(status.to_string())),
@@ -109,7 +112,7 @@ impl Calls for GrpcCalls {
                 Ok(Err(status)) => CallError::Unknown(status.to_string()),
                 Err(_) => CallError::Unknown("timed out waiting for a response".into()),
             };
-            self.clients().remove(&node);
+            connection.discard();
             Err(error)
         })
     }
