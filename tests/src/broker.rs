@@ -15,6 +15,7 @@ use nix::unistd::Pid;
 
 use crate::client::Connection;
 use crate::last_lines;
+pub use crate::process::status_bytes;
 use crate::security::{ADMIN, Login, Security, set_default_login};
 
 /// A broker that does not answer by then has failed to start.
@@ -541,21 +542,6 @@ impl Drop for Broker {
             eprintln!("its folder is kept: {}", self.folder.path().display());
         }
     }
-}
-
-/// What Linux says of a process's memory: `VmRSS:` now, `VmHWM:` at most.
-pub fn status_bytes(pid: u32, field: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process runs");
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix(field))
-        .expect("Linux tells memory use");
-    let kilobytes: u64 = line
-        .trim()
-        .trim_end_matches(" kB")
-        .parse()
-        .expect("a number of kB");
-    kilobytes * 1024
 }
 
 /// An address that nobody listens on, below the ports that outgoing connections take: the broker is

@@ -19,6 +19,7 @@ pub mod lies;
 pub mod load;
 pub mod network;
 pub mod places;
+pub mod process;
 pub mod producer;
 pub mod prometheus;
 pub mod proxy;

@@ -22,7 +22,7 @@ use crate::cleanup::cleaner;
 use crate::http::metrics::Board;
 use crate::kafka::api::APIS;
 
-const STANDARD_LEVELS: &str = "info,openraft=error";
+pub const STANDARD_LEVELS: &str = "info,openraft=error";
 
 /// Logs to standard error; `RUST_LOG` chooses levels, `info` by default.
 pub fn start_logs(format: LogFormat) {

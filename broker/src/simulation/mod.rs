@@ -20,6 +20,7 @@
 //! | Stopped | no Raft group stops: every fault here is one that Raft tolerates |
 //! | UnlistedError | every error code is in `tests/src/error_table.rs`; a code that resets a consumer is not |
 //! | Stall | soon after all is well again, producers, rack-aware consumers and group members make progress, and transactions commit |
+//! | Storm | connection attempts, failed control calls and log lines stay within the limits of `costs.rs` |
 //! | Stuck | when all is well again, everything that was asked for happens, and all nodes come to the same |
 //!
 //! `volumes.rs` has a second kind of history, with wrong volumes, and its own rules.
@@ -28,6 +29,7 @@
 
 mod clients;
 mod connection;
+mod costs;
 mod faults;
 mod journal;
 mod judge;
@@ -292,6 +294,7 @@ fn stuck(world: &World, what: &str) {
 }
 
 fn end(world: &World) -> Outcome {
+    costs::judge(&world.journal);
     world.journal.note("end");
     let (violations, counts, history) = world.journal.end();
     Outcome {

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
+use super::costs::Cost;
 use super::world::World;
 use crate::base::identity::Identity;
 use crate::cluster::control_service::ControlService;
@@ -165,8 +166,9 @@ impl Calls for MemoryCalls {
         Box::pin(async move {
             let gone = || CallError::NotTaken("the simulation is over".into());
             let call = exchange(world.ok_or_else(gone)?, from, to, request);
-            let late = |_| CallError::Unknown("no answer in time".into());
-            timeout_at(deadline, call).await.map_err(late)?
+            let late = |_| Err(CallError::Unknown("no answer in time".into()));
+            let reply = timeout_at(deadline, call).await.unwrap_or_else(late);
+            reply.inspect_err(|_| Cost::FailedCalls(from, to).count())
         })
     }
 

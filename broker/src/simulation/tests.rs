@@ -13,12 +13,14 @@ use ottla_proto::ids::NodeId;
 use ottla_simulation::child;
 use ottla_tests::lies::Lie;
 use tokio::time::Instant;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::prelude::*;
 
 use super::clients::{Client, PARTITIONS, TOPIC, create_topic};
 use super::journal::Counts;
 use super::process::Process;
 use super::world::World;
-use super::{Broken, Outcome, SETTLE, WHOLE, block_on, finish, run, volumes};
+use super::{Broken, Outcome, SETTLE, WHOLE, block_on, costs, finish, run, volumes};
 use crate::cluster::preferred_leader;
 
 const TEST: &str = "simulation::tests::promises_are_kept";
@@ -252,10 +254,12 @@ fn judge(seed: u64, answer: &Answer) {
 
 /// In a process that was started for one simulation.
 fn simulate(asked: &str) {
-    let log = tracing_subscriber::fmt().with_env_filter(
-        tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into()),
-    );
-    let _ = log.with_writer(std::io::stderr).try_init();
+    let levels = EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into());
+    let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    tracing_subscriber::registry()
+        .with(log.with_filter(levels))
+        .with(costs::log_layer())
+        .init();
     // A panic of any task is one of the process.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Broken;
+use super::costs::CountedTransport;
 use super::journal::Journal;
 use super::process::Process;
 use crate::base::identity::Identity;
@@ -178,7 +179,10 @@ impl World {
             store.clone(),
             clock.clone(),
             &memory,
-            self.network.transport(node),
+            Arc::new(CountedTransport {
+                node,
+                inner: self.network.transport(node),
+            }),
             tuning,
         );
         let groups = Arc::new(match self.broken.trusts_leaders {

@@ -1,11 +1,14 @@
 //! Hosts, three or five: a network between them, and a broker, a disk and a clock on each; on some a controller, too.
 
+use std::collections::BTreeMap;
+
 use ottla_tests::broker::Broker;
 use ottla_tests::clock::Clock;
 use ottla_tests::cluster::{Cluster, wait_for};
 use ottla_tests::disk::{Disk, POWER_LOST};
 use ottla_tests::network::{Network, Trouble};
 use ottla_tests::places::Places;
+use ottla_tests::process::cpu_seconds;
 use ottla_tests::random::Random;
 
 use super::replicas;
@@ -137,6 +140,18 @@ impl Hosts {
     /// Whether controllers are processes of their own.
     pub fn have_controllers(&mut self) -> bool {
         self.cluster.controller_beside(1).is_some()
+    }
+
+    /// The CPU seconds of each running process, by its id.
+    pub fn cpu_seconds(&mut self) -> BTreeMap<u32, f64> {
+        let mut used = BTreeMap::new();
+        for id in self.ids() {
+            for process in self.cluster.on_host(id) {
+                let pid = process.is_running().then(|| process.pid());
+                used.extend(pid.zip(pid.and_then(cpu_seconds)));
+            }
+        }
+        used
     }
 
     /// Starts what does not run on these hosts.

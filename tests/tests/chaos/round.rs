@@ -23,6 +23,8 @@ const BATCHES_PER_SECOND: usize = 160;
 const PROGRESS_BATCHES: u64 = 100;
 /// How long a round without faults lasts.
 const QUIET: Duration = Duration::from_secs(10);
+/// How long the CPU use of the healthy cluster is measured.
+const BASELINE: Duration = Duration::from_millis(500);
 const TRANSACTIONAL_TOPIC: &str = "transactional";
 /// Shorter than many faults, so that requests are repeated while the first attempt is still under way.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -94,9 +96,8 @@ pub async fn run(mut hosts: Hosts, mut random: Random) {
     let (mut workload, mut share_group) = start_workload(&places, &recorder, random.number()).await;
     let began = Instant::now();
     progress(&mut load).await;
-    if plan.is_empty() {
-        tokio::time::sleep(QUIET).await;
-    }
+    let healthy = if plan.is_empty() { QUIET } else { BASELINE };
+    measure(&mut hosts, healthy, began).await;
     for step in &plan {
         apply(step, &mut hosts, began).await;
     }
@@ -159,24 +160,42 @@ async fn apply(step: &Step, hosts: &mut Hosts, began: Instant) {
     first.begin(hosts).await;
     if let Some((after, second, lasts)) = &step.second {
         let after = (*after).min(first_left);
-        tokio::time::sleep(after).await;
+        measure(hosts, after, began).await;
         first_left -= after;
         say(began, &format!("  and {second:?} for {lasts:?}"));
         second.begin(hosts).await;
         let mut ends = [(first_left, first), (*lasts, second)];
         ends.sort_by_key(|(left, _)| *left);
         let [(sooner, one), (later, other)] = ends;
-        tokio::time::sleep(sooner).await;
+        measure(hosts, sooner, began).await;
         end(one, hosts, began).await;
-        tokio::time::sleep(later - sooner).await;
+        measure(hosts, later - sooner, began).await;
         end(other, hosts, began).await;
     } else {
-        tokio::time::sleep(first_left).await;
+        measure(hosts, first_left, began).await;
         end(first, hosts, began).await;
     }
     match step.pause {
         Some(pause) => tokio::time::sleep(pause).await,
         None => hosts.make_whole().await,
+    }
+}
+
+/// Lets `time` pass, and reports the CPU that the nodes use meanwhile.
+async fn measure(hosts: &mut Hosts, time: Duration, began: Instant) {
+    let (before, started) = (hosts.cpu_seconds(), Instant::now());
+    tokio::time::sleep(time).await;
+    let after = hosts.cpu_seconds();
+    let used = after
+        .iter()
+        .filter_map(|(pid, now)| Some(now - before.get(pid)?));
+    let cores = used.sum::<f64>() / started.elapsed().as_secs_f64();
+    // Linux counts CPU time in steps of 10 ms.
+    if time >= Duration::from_millis(100) {
+        say(
+            began,
+            &format!("  {} nodes use {cores:.2} cores", after.len()),
+        );
     }
 }
 

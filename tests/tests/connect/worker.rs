@@ -145,13 +145,7 @@ impl Worker {
 
     /// Processor time that it has used.
     pub fn cpu_seconds(&self) -> f64 {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid()));
-        let stat = stat.expect("the worker runs");
-        let (_, after_name) = stat.rsplit_once(") ").expect("a name in parentheses");
-        let ticks = after_name.split(' ').skip(11).take(2);
-        let ticks: u64 = ticks.map(|t| t.parse::<u64>().expect("a number")).sum();
-        // Linux counts hundredths for everybody who asks here.
-        ticks as f64 / 100.0
+        ottla_tests::process::cpu_seconds(self.pid()).expect("the worker runs")
     }
 
     pub fn peak_resident_bytes(&self) -> u64 {

@@ -2,23 +2,13 @@
 
 use ottla_tests::broker::Broker;
 use ottla_tests::client::{Connection, Topic};
+use ottla_tests::process::cpu_seconds;
 
 use super::scale;
 
 const OTHERS: f64 = 10_000.0;
 const CHANGED: usize = 600;
 const CONFIGS: &[(&str, &str)] = &[("retention.ms", "3600000")];
-
-/// User and system time, in clock ticks.
-fn cpu_ticks(broker: &Broker) -> u64 {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", broker.pid())).unwrap();
-    let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
-    fields
-        .skip(11)
-        .take(2)
-        .map(|n| n.parse::<u64>().unwrap())
-        .sum()
-}
 
 async fn create(connection: &mut Connection, name: &str) {
     let topic = Topic {
@@ -29,8 +19,8 @@ async fn create(connection: &mut Connection, name: &str) {
     connection.create_topic(topic).await.unwrap();
 }
 
-async fn cost(broker: &Broker, connection: &mut Connection) -> u64 {
-    let before = cpu_ticks(broker);
+async fn cost(broker: &Broker, connection: &mut Connection) -> f64 {
+    let before = cpu_seconds(broker.pid()).unwrap();
     for number in 0..CHANGED {
         create(connection, &format!("changed-{number}")).await;
     }
@@ -40,7 +30,7 @@ async fn cost(broker: &Broker, connection: &mut Connection) -> u64 {
             .await
             .unwrap();
     }
-    cpu_ticks(broker) - before
+    cpu_seconds(broker.pid()).unwrap() - before
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,7 +45,7 @@ async fn creating_and_deleting_beside_many_topics() {
     }
     let beside = cost(&broker, &mut connection).await;
     println!(
-        "{CHANGED} topics created and deleted: {alone} CPU ticks alone, {beside} beside {others} others: {:.2}x",
-        beside as f64 / alone as f64
+        "{CHANGED} topics created and deleted: {alone:.2} CPU seconds alone, {beside:.2} beside {others} others: {:.2}x",
+        beside / alone
     );
 }
