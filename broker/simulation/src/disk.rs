@@ -65,6 +65,7 @@ impl Disk {
             disk: self.clone(),
             life: platter.life,
             memory,
+            stalled: Mutex::default(),
         })
     }
 
@@ -130,6 +131,7 @@ pub struct DiskStore {
     disk: Disk,
     life: u64,
     memory: MemoryStore,
+    stalled: Mutex<Option<Vec<Write>>>,
 }
 
 impl DiskStore {
@@ -137,10 +139,25 @@ impl DiskStore {
     pub fn damage(&self, partition: PartitionId, base_offset: i64) {
         self.memory.damage(partition, base_offset);
     }
+
+    /// Until [`DiskStore::resume`], submitted writes stay queued and cannot be read, as behind a slow sync.
+    pub fn stall(&self) {
+        self.stalled.lock().unwrap().get_or_insert_default();
+    }
+
+    pub fn resume(&self) {
+        let queued = self.stalled.lock().unwrap().take();
+        for write in queued.unwrap_or_default() {
+            self.submit(write);
+        }
+    }
 }
 
 impl Store for DiskStore {
     fn submit(&self, write: Write) {
+        if let Some(queued) = self.stalled.lock().unwrap().as_mut() {
+            return queued.push(write);
+        }
         let delay = {
             let mut platter = self.disk.platter();
             if platter.life != self.life {
@@ -172,6 +189,8 @@ impl Store for DiskStore {
     }
 
     fn write(&self, ops: Vec<Op>) -> Result<(), StoreError> {
+        // It cannot block until the stall ends.
+        self.resume();
         let done: Done = Box::new(|_| ());
         self.submit(Write {
             ops,

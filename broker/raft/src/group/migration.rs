@@ -2,15 +2,13 @@
 //! of that. Who asks, and when, is the broker's to say (`model/migration_state.rs` has what the partition's state keeps).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_log::{BATCH_HEAD_BYTES, BatchFacts, Op, StateKey, StoreError, has_lost_records};
 use ottla_proto::ids::PartitionId;
 use ottla_proto::limits::{
-    GROUP_ENTRY_BATCHES, PARTITION_PULL_PAUSE_MS, PARTITION_PULL_WAIT_MS, PEER_FRAME_BYTES,
-    PRODUCER_PAGE_ROWS,
+    GROUP_ENTRY_BATCHES, PARTITION_PULL_WAIT_MS, PEER_FRAME_BYTES, PRODUCER_PAGE_ROWS,
 };
 use ottla_proto::peer;
 
@@ -90,7 +88,7 @@ impl Group {
             let state = released.then(|| Arc::new(state.without_cached_producers()));
             (state, start.max(0), end)
         });
-        self.wait_until_stored().await?;
+        self.log.wait_until_stored().await?;
         let (log, id, from) = (self.log.clone(), partition.id, offset.max(start));
         let read = off_reactor(move || Read::of(&log, id, from, end)).await?;
         let (batches, aborted, tombstones_end) = read.into_parts();
@@ -138,18 +136,6 @@ impl Group {
             state,
             producers,
         })
-    }
-
-    /// What is committed may be on its way to this replica's own disk, where it cannot be read yet.
-    pub(super) async fn wait_until_stored(&self) -> Result<(), StoreError> {
-        let applied = self.log.applied().applied.map_or(0, |id| id.index + 1);
-        while self.log.written.load(Ordering::Acquire) < applied {
-            if self.log.is_closed.load(Ordering::Acquire) {
-                return Err(StoreError::Closed);
-            }
-            tokio::time::sleep(Duration::from_millis(PARTITION_PULL_PAUSE_MS)).await;
-        }
-        Ok(())
     }
 
     /// Appends a piece to the copy that ends at `end`, and with the last one all else. False if the copy ends

@@ -228,8 +228,8 @@ impl Group {
         if let Some(found) = partition.read_cached(offset, end_offset, max_bytes) {
             return Ok(found);
         }
-        let store = self.log.store();
-        let found = store.batches(partition.id, offset, end_offset, max_bytes);
+        let log = &self.log;
+        let found = log.committed_batches(partition.id, offset, end_offset, max_bytes);
         found.map_err(|error| match error {
             // Clients try again, and soon find another leader, or this replica healed.
             StoreError::Damaged { .. } if !self.is_alone() => {

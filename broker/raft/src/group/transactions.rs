@@ -46,7 +46,7 @@ impl Group {
     ) -> Result<Vec<AbortedTransaction>, StoreError> {
         let (id, from, life) = (partition.id, offsets.start, partition.life());
         let end = partition.with_state(|state| state.transactions.aborted_end);
-        self.wait_until_stored().await?;
+        self.log.wait_until_stored().await?;
         let store = self.log.store.clone();
         let read = move || aborted_rows::overlapping(&*store, id, offsets, end);
         let found = off_reactor(read).await?;

@@ -5,7 +5,6 @@
 //! They block on the disk.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_log::{
@@ -66,7 +65,7 @@ impl Group {
     }
 
     /// The base offset of the first batch with a timestamp of at least `timestamp_ms`; `end` if none has one. Where a batch
-    /// before it is damaged, as [`Group::seek_timestamp`].
+    /// before it is damaged, as [`Group::seek_timestamp`]. The search stops at a batch whose write is still queued.
     pub fn first_since(
         &self,
         partition: PartitionId,
@@ -74,6 +73,7 @@ impl Group {
         start: i64,
         end: i64,
     ) -> Result<i64, StoreError> {
+        let end = end.min(self.log.stored_end(partition).max(start));
         let from = self.seek_timestamp(partition, timestamp_ms, start, end)?;
         let walked = walk_before(&**self.log.store(), partition, from..end, timestamp_ms);
         Ok(walked.map_or(from, |walked| walked.offset))
@@ -86,7 +86,7 @@ impl Group {
         start: i64,
         end: i64,
     ) -> Result<Option<i64>, StoreError> {
-        let first = self.log.store().batches(partition, start, end, 1)?;
+        let first = self.log.committed_batches(partition, start, end, 1)?;
         Ok(first.first().and_then(|batch| batch_max_timestamp(batch)))
     }
 
@@ -117,18 +117,15 @@ impl Group {
         }
         let from = partition.reclaimed().offset;
         // The batch that holds the log start offset stays whole.
-        let first = store.batches(partition.id, start, start + 1, 1)?;
+        let batches = |from, to| self.log.committed_batches(partition.id, from, to, 1);
+        let first = batches(start, start + 1)?;
         let keep_from = first
             .first()
             .and_then(|b| batch_span(b))
             .map_or(start, |(base, _)| base.min(start));
         let kept = store.index_at(partition.id, keep_from)?;
-        // A committed batch cannot be read while this replica's own write of it is still queued.
-        let applied = self.log.applied().applied.map_or(0, |id| id.index + 1);
-        let is_written = self.log.written.load(Ordering::Acquire) >= applied;
         // After a start nobody knows what was deleted; mostly all of it was.
-        let done =
-            from == 0 && is_written && store.batches(partition.id, 0, keep_from, 1)?.is_empty();
+        let done = from == 0 && batches(0, keep_from)?.is_empty();
         let (everything, before) = partition.with_state(|s| {
             let all = s.log_end_offset == start;
             (

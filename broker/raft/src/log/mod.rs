@@ -8,6 +8,7 @@ pub mod history;
 pub mod loss_recovery;
 pub mod partitions;
 pub mod producers;
+pub mod queued;
 pub mod read;
 pub mod repairs;
 pub mod skip_corrupt;

@@ -126,6 +126,7 @@ pub(crate) async fn send(client: &Client, vote: Vote) -> Result<Vote, TransferEr
     } = client.peer.connect(Channel::Snapshot).await?;
     let (image, producers) = client.log.image();
     let image = Arc::new(image);
+    client.log.wait_until_stored().await?;
     check_term(&client.log, &vote)?;
     let begin = SnapshotBegin {
         group: client.log.id.0,
@@ -355,7 +356,7 @@ pub(crate) struct Read {
 }
 
 impl Read {
-    /// About a megabyte from `from` on, below `end`. Blocks on the disk.
+    /// About a megabyte from `from` on, below `end`. Call [`GroupLog::wait_until_stored`] first. Blocks on the disk.
     pub(crate) fn of(
         log: &GroupLog,
         id: PartitionId,

@@ -11,4 +11,5 @@ mod producers;
 mod reconnect;
 mod replication;
 mod simulation;
+mod stalled;
 mod transactions;

@@ -324,10 +324,12 @@ impl Task<'_> {
                 .batches(self.partition, log_start_offset, log_start_offset + 1, 1)
                 .map_err(|e| PassError::Read(log_start_offset, e))?;
             let holder = found.first().and_then(|b| batch_span(b));
+            // Beyond the end of the pass, the holder's write may still be queued.
+            let otherwise = log_start_offset.min(self.end);
             let deleted = Op::DeleteBatches {
                 partition: self.partition,
                 from: 0,
-                to: holder.map_or(log_start_offset, |(base, _)| base.min(log_start_offset)),
+                to: holder.map_or(otherwise, |(base, _)| base.min(log_start_offset)),
                 bytes: 0,
             };
             return self.submit(vec![deleted]);

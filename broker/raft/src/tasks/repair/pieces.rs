@@ -299,6 +299,7 @@ async fn answer_one(
         return Err(TransferError::Unexpected("an offset that is not here"));
     }
     let log = group.log.clone();
+    log.wait_until_stored().await?;
     let read = off_reactor(move || Read::of(&log, id, ask.offset, end)).await?;
     let last = read.batches.last().and_then(|batch| batch_span(batch));
     let mut data = read.data(id, false);
