@@ -56,6 +56,11 @@ impl Group {
         self.log.repairs.end(partition.id)
     }
 
+    /// Fails with [`StoreError::Healing`] if `offset` is before [`Group::repair_end`].
+    pub fn check_repaired(&self, partition: &Partition, offset: i64) -> Result<(), StoreError> {
+        self.log.repairs.check(partition.id, offset)
+    }
+
     /// Whether the replica on that node has recently asked this one for data to repair itself with.
     pub fn is_repairing(&self, node: NodeId) -> bool {
         let suspects = self.suspects.lock().expect("never poisoned");

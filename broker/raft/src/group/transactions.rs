@@ -31,10 +31,7 @@ impl Group {
             None => self.stored_aborts(partition, offsets).await?,
         };
         // Checked after the read, during which a repair may have begun.
-        if from < self.repair_end(partition) {
-            let message = format!("partition {} is being repaired", partition.id);
-            return Err(StoreError::Healing(message.into()));
-        }
+        self.check_repaired(partition, from)?;
         found.sort_unstable_by_key(|row| row.first_offset);
         Ok(found)
     }

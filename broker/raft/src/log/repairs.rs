@@ -42,6 +42,15 @@ impl Repairs {
         self.ends().get(&partition).copied().unwrap_or(0)
     }
 
+    /// Fails if the partition may be inconsistent from `offset` on.
+    pub fn check(&self, partition: PartitionId, offset: i64) -> Result<(), StoreError> {
+        if offset < self.end(partition) {
+            let message = format!("partition {partition} is being repaired");
+            return Err(StoreError::Healing(message.into()));
+        }
+        Ok(())
+    }
+
     pub fn partitions(&self) -> Vec<PartitionId> {
         self.ends().keys().copied().collect()
     }

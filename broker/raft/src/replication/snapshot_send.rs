@@ -363,6 +363,8 @@ impl Read {
         from: i64,
         end: i64,
     ) -> Result<Read, StoreError> {
+        // The receiver would keep aborted records without their marker. A repair may end or begin during the read.
+        log.repairs.check(id, from)?;
         let store = log.store();
         let batches = store.batches(id, from, end, PEER_FRAME_BYTES)?;
         let (index, aborted) = match span(&batches) {
@@ -374,6 +376,7 @@ impl Read {
         };
         // Read last: it tells of all that the batches lack.
         let tombstones_end = tombstones::tombstones_end(&**store, log.id, id)?;
+        log.repairs.check(id, from)?;
         Ok(Read {
             batches,
             index,

@@ -410,6 +410,9 @@ async fn a_replica_under_repair_shows_no_aborted_record() {
             Err(StoreError::Healing(_))
         ));
         assert_eq!(aborted(GONE).await.unwrap(), []);
+        // Snapshots and repairs read in the same way as a move.
+        let piece = group.piece(&partition, PartitionId(2), ABORTED).await;
+        assert!(matches!(piece, Err(StoreError::Healing(_))));
 
         cluster
             .until("the repair", || group.repair_end(&partition) == 0)

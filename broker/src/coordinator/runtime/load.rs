@@ -56,6 +56,9 @@ pub async fn load<S: Shard>(
                 let next = loader.next;
                 let read = replica.read_cold(next, end, COORDINATOR_LOAD_READ_BYTES);
                 let read = read.await.map_err(|e| LoadError::Read(next, e))?;
+                // Without its marker, an aborted offset would be committed by its producer's next transaction.
+                let repaired = replica.group.check_repaired(&replica.partition, next);
+                repaired.map_err(|e| LoadError::Read(next, e))?;
                 let batches = batch::split(read.concat().into());
                 loader.batches = batches.map_err(|e| LoadError::Batch(next, e))?.into();
             }

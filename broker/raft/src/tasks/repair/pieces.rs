@@ -290,9 +290,6 @@ async fn answer_one(
     if !group.log.has_partition(id) {
         return Err(TransferError::Unexpected("an unknown partition"));
     }
-    if ask.offset < group.log.repairs.end(id) {
-        return Err(TransferError::Unexpected("an offset under repair"));
-    }
     let end = group.partition(id).bounds().high_watermark;
     let end = end.min(ask.end_offset);
     if !(0..end).contains(&ask.offset) {
