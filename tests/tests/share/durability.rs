@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use ottla_tests::broker::Broker;
 use ottla_tests::client::{ClientError, checked, code};
-use ottla_tests::cluster::{Cluster, NODES};
+use ottla_tests::cluster::{Cluster, NODES, wait_for};
 use ottla_tests::within;
 
 use super::member::{ACCEPT, Member, RELEASE, acquired};
 use super::{EARLIEST, INVALID_RECORD_STATE, Queue, SETTINGS};
+use crate::upgrade::features::{UPGRADE, finalized, update};
 
 const SHARE_SESSION_LIMIT_REACHED: i16 = 133;
 
@@ -77,6 +78,42 @@ async fn the_loss_of_the_state_topic_is_logged_once_and_a_new_member_continues()
     a.leave().await;
     assert_eq!(queue.join().await.receive(10).await, [(0, 1, 1)]);
     assert_eq!(broker.log().matches(WARNING).count(), 1);
+}
+
+async fn set_share_version(queue: &Queue, level: i16, direction: i8) {
+    const FEATURE: &str = "share.version";
+    let updated = update(&mut queue.leader().await, 2, (FEATURE, level), direction).await;
+    assert_eq!(updated.error_code, 0, "{updated:?}");
+    wait_for("the new level", async || {
+        let found = finalized(&mut queue.leader().await, FEATURE).await;
+        (found == level)
+            .then_some(())
+            .ok_or(format!("level {found}"))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_lowered_share_version_delays_refusals_and_keeps_the_progress() {
+    const SAFE_DOWNGRADE: i8 = 2;
+    const UNSUPPORTED_VERSION: i16 = 35;
+    let broker = Broker::start_with(SETTINGS).await;
+    let queue = Queue::new(broker.address, &[EARLIEST]).await;
+    queue.fill(&[2]).await;
+    let mut a = queue.join().await;
+    assert_eq!(a.receive(10).await, [(0, 1, 1)]);
+    assert_eq!(a.acknowledge(&[(0, 1, ACCEPT)]).await, 0);
+    set_share_version(&queue, 0, SAFE_DOWNGRADE).await;
+    queue.fill(&[2]).await;
+    let request = a.request(10, &[]);
+    assert_eq!(a.call(&request).await.error_code, UNSUPPORTED_VERSION);
+    // Clients retry without a backoff.
+    let request = request.with_max_wait_ms(600_000);
+    let refusal = tokio::time::timeout(Duration::from_millis(100), a.call(&request)).await;
+    assert!(refusal.is_err(), "{refusal:?}");
+    drop(a);
+    set_share_version(&queue, 1, UPGRADE).await;
+    assert_eq!(queue.join().await.receive(10).await, [(2, 3, 1)]);
 }
 
 #[derive(Default)]
