@@ -31,6 +31,7 @@ use crate::cli::settings::{ConfigCommand, Loaded, Settings};
 use crate::doctor;
 use crate::http::telemetry;
 use crate::recover::{self, RecoverCommand};
+use crate::security::audit::worker_queues;
 use crate::server::Server;
 use crate::server::node::is_clustered;
 
@@ -148,11 +149,11 @@ pub fn run() -> ExitCode {
             strict,
         } => {
             telemetry::start_logs(LogFormat::Auto);
-            ottla_connect_worker::cli::standalone_with(&worker, &connectors, strict)
+            ottla_connect_worker::cli::standalone(&worker, &connectors, strict, worker_queues())
         }
         Command::ConnectDistributed { worker, strict } => {
             telemetry::start_logs(LogFormat::Auto);
-            ottla_connect_worker::cli::distributed_with(worker.as_deref(), strict)
+            ottla_connect_worker::cli::distributed(worker.as_deref(), strict, worker_queues())
         }
         Command::Connector { command } => ottla_connect_worker::cli::connector(command),
         Command::Sql { command } => backtest::run(*command),

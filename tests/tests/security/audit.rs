@@ -12,20 +12,20 @@ use serde_json::{Value, json};
 
 const TOPIC: &str = "__security_audit";
 pub const CHANGES: i32 = 0;
-const LOGINS: i32 = 1;
+pub const LOGINS: i32 = 1;
 pub const REFUSALS: i32 = 2;
 const TEST_SECONDS: u64 = 180;
 
-async fn read(address: SocketAddr, partition: i32) -> Result<Vec<Value>, String> {
+async fn read(address: SocketAddr, topic: &str, partition: i32) -> Result<Vec<Value>, String> {
     let read = async {
         let leader = Connection::open(address)
             .await?
-            .leader(TOPIC, partition)
+            .leader(topic, partition)
             .await?;
         let (mut leader, mut records) = (Connection::open(leader).await?, Vec::new());
         loop {
             let data = leader
-                .fetch(FetchAsk::of(TOPIC, partition, records.len() as i64))
+                .fetch(FetchAsk::of(topic, partition, records.len() as i64))
                 .await?;
             checked("Fetch", data.error_code, ())?;
             let batches = read_all(data.records.unwrap_or_default()).expect("whole batches");
@@ -50,8 +50,12 @@ fn has(record: &Value, fields: &Value) -> bool {
 
 /// Waits for a record with these fields.
 pub async fn recorded(address: SocketAddr, partition: i32, fields: Value) -> Value {
+    recorded_in(address, TOPIC, partition, fields).await
+}
+
+pub async fn recorded_in(address: SocketAddr, topic: &str, partition: i32, fields: Value) -> Value {
     let look = async || {
-        let records = read(address, partition).await?;
+        let records = read(address, topic, partition).await?;
         let found = records.iter().find(|record| has(record, &fields)).cloned();
         found.ok_or_else(|| format!("not among {:?}", &records[..records.len().min(20)]))
     };
@@ -106,7 +110,7 @@ async fn logins_denials_and_changes_are_recorded_in_a_protected_topic() {
         assert!(admin.delete_topic(TOPIC).await.is_err());
         assert!(admin.delete_records(TOPIC, CHANGES, 1).await.is_err());
         assert!(admin.alter_topic(TOPIC, "retention.ms", "1").await.is_err());
-        assert_eq!(read(address, CHANGES).await.unwrap()[0], created);
+        assert_eq!(read(address, TOPIC, CHANGES).await.unwrap()[0], created);
 
         let unread = bob.fetch(FetchAsk::of(TOPIC, CHANGES, 0)).await.unwrap();
         assert_eq!(unread.error_code, code::TOPIC_AUTHORIZATION_FAILED);
@@ -137,7 +141,7 @@ async fn floods_are_counted_and_a_stopping_broker_flushes() {
         broker.restart().await;
 
         recorded(address, CHANGES, json!({"resource": "last"})).await;
-        let records = read(address, REFUSALS).await.unwrap();
+        let records = read(address, TOPIC, REFUSALS).await.unwrap();
         let count = |fields: Value| -> (usize, u64) {
             let matching = records.iter().filter(|record| has(record, &fields));
             let counts: Vec<_> = matching.map(|r| r["count"].as_u64().unwrap()).collect();

@@ -40,5 +40,6 @@ pub use base::secrets;
 pub use base::system::System;
 pub use cli::embedded as role;
 pub use ottla_connect::time::iso_timestamp;
+pub use rest::audit_topic::AuditQueues;
 pub use runtime::metrics;
 pub use runtime::worker;

@@ -1,4 +1,4 @@
-//! Audit events of the HTTP listeners in the broker's process.
+//! Audit events of the HTTP listeners in this process.
 
 use std::sync::Arc;
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use ottla_client::Backoff;
-use ottla_connect_worker::iso_timestamp;
 use ottla_controller::Controller;
 use ottla_controller::alter_configs::{AlterConfigs, Change, Resource};
 use ottla_controller::create_topics::auto_topic;
@@ -16,12 +15,11 @@ use ottla_proto::metadata::OTTLA_VERSION;
 use ottla_proto::peer::{AuditRecord, AuditRecords, control_request};
 use ottla_raft::Outcome;
 use ottla_wire::batch::{BatchBuilder, BatchHeader};
-use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::event::Stream;
-use super::queue::Entry;
+use super::queue::{BATCH_BYTES, Entry};
 use super::{AUDIT_TOPIC, Audit, DROPPED_METRIC, WRITTEN_METRIC, now_ms};
 use crate::base::append::append_command;
 use crate::controller_client::Controllers;
@@ -33,8 +31,6 @@ const LINGER: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// Failures that end sooner, as during an election, are not logged.
 const QUIET_FOR: Duration = Duration::from_secs(30);
-/// The size of the entries of one append. Escaping can make the JSON six times as large.
-const BATCH_BYTES: usize = 128 << 10;
 const APPEND_WAIT_MS: u64 = 5000;
 const RETENTION_CHECK: Duration = Duration::from_secs(5);
 
@@ -244,21 +240,11 @@ impl AuditLog {
     }
 
     fn record(&self, stream: Stream, entry: &Entry) -> AuditRecord {
-        let (node, occurrences) = (self.metadata.node_id(), entry.occurrences);
-        let (partition, sequence) = (stream as i32, entry.sequence);
-        let mut json = match &entry.event {
-            Some(event) => event.json(),
-            None => json!({"event": "dropped", "kind": stream.name()}),
-        };
-        json["count"] = occurrences.count.into();
-        json["time"] = iso_timestamp(occurrences.first_ms).into();
-        if occurrences.count > 1 {
-            json["last_time"] = iso_timestamp(occurrences.last_ms).into();
-        }
+        let node = self.metadata.node_id();
+        let mut json = entry.json(stream, node, self.started_ms);
         json["node"] = node.into();
-        json["id"] = format!("{node}-{}-{partition}-{sequence}", self.started_ms).into();
         AuditRecord {
-            timestamp_ms: occurrences.last_ms,
+            timestamp_ms: entry.occurrences.last_ms,
             json: json.to_string().into_bytes().into(),
         }
     }

@@ -6,6 +6,7 @@ mod event;
 mod http;
 mod log;
 mod queue;
+mod worker;
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,6 +16,7 @@ pub use log::AuditLog;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::limits::AUDIT_QUEUE;
 pub use ottla_proto::metadata::AUDIT_TOPIC;
+pub use worker::worker_queues;
 
 use self::event::Stream;
 use self::queue::Queue;

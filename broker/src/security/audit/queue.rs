@@ -1,12 +1,18 @@
 //! The events that wait for one partition of the audit topic: aggregation, and the memory limit.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ottla_connect_worker::iso_timestamp;
 use ottla_proto::limits::{AUDIT_QUEUE_BYTES, AUDIT_REFUSALS_PER_ADDRESS};
+use serde_json::{Value, json};
 
 use super::event::{Event, Stream};
+
+/// The size of the entries of one append. Escaping can make the JSON six times as large.
+pub(super) const BATCH_BYTES: usize = 128 << 10;
 
 /// How often something happened, and when.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +40,24 @@ pub(super) struct Entry {
     pub event: Option<Arc<Event>>,
     pub occurrences: Occurrences,
     bytes: usize,
+}
+
+impl Entry {
+    /// The record. `source` and `started_ms` identify the process, and so make its id unique.
+    pub fn json(&self, stream: Stream, source: impl Display, started_ms: i64) -> Value {
+        let (partition, sequence, occurrences) = (stream as i32, self.sequence, self.occurrences);
+        let mut json = match &self.event {
+            Some(event) => event.json(),
+            None => json!({"event": "dropped", "kind": stream.name()}),
+        };
+        json["count"] = occurrences.count.into();
+        json["time"] = iso_timestamp(occurrences.first_ms).into();
+        if occurrences.count > 1 {
+            json["last_time"] = iso_timestamp(occurrences.last_ms).into();
+        }
+        json["id"] = format!("{source}-{started_ms}-{partition}-{sequence}").into();
+        json
+    }
 }
 
 /// The first occurrence of an event is ready at once. Its repeats are counted until the window closes.

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use nix::sys::signal::Signal;
 use ottla_tests::broker::{Broker, free_address};
 use ottla_tests::client::{Connection, Topic};
 use ottla_tests::cluster::wait_for;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{Settings, TEST_SECONDS, borrowed, rest_settings, settings, status, until, user};
 use crate::connect::worker::Worker;
-use crate::security::audit::{CHANGES, recorded};
+use crate::security::audit::{CHANGES, LOGINS, REFUSALS, recorded, recorded_in};
 
 fn jaas(user: &str, password: &str) -> String {
     format!(
@@ -215,4 +216,56 @@ async fn a_secured_broker_opens_no_anonymous_rest_port_unasked() {
         assert_eq!(wait_for("the open REST API", look).await.body, r#"["hook"]"#);
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_separate_worker_writes_its_events_to_a_topic() {
+    const TOPIC: &str = "connect-audit";
+    let (broker, security) = Broker::start_secured(&[]).await;
+    let rest = free_address();
+    let all = [
+        rest_settings(&security, rest),
+        login_settings(&security, &password("alice")),
+        settings(&[("ottla.rest.audit.topic", TOPIC)]),
+    ]
+    .concat();
+    let mut worker = Worker::prepare(broker.address, &borrowed(&all), &[]);
+    worker.start();
+    let request = "DELETE /connectors/absent";
+    until(404, &user(&security, "root"), rest, request, "").await;
+
+    // The events wait until the worker may write them.
+    let look = async || {
+        let log = worker.log();
+        let has_failed = log.contains("failed to write security audit events");
+        has_failed.then_some(()).ok_or(log)
+    };
+    wait_for("a refused delivery", look).await;
+    let acls = [Operation::Create, Operation::Write]
+        .map(|operation| allowing("alice", operation, Resource::Topic(TOPIC)));
+    let mut admin = Connection::open(broker.address).await.unwrap();
+    admin.create_acls(&acls).await.unwrap();
+    for _ in 0..3 {
+        until(403, &user(&security, "viewer"), rest, request, "").await;
+    }
+    until(401, &user(&security, "eve"), rest, request, "").await;
+    for (partition, fields) in [
+        (
+            CHANGES,
+            json!({"principal": "User:root", "resource": request, "outcome": "HTTP_404"}),
+        ),
+        (
+            LOGINS,
+            json!({"principal": "User:root", "worker": rest.to_string()}),
+        ),
+        (REFUSALS, json!({"event": "login_failed", "user": "eve"})),
+    ] {
+        recorded_in(broker.address, TOPIC, partition, fields).await;
+    }
+
+    // A stopping worker writes the repeats that it has counted.
+    worker.signal(Signal::SIGTERM);
+    assert_eq!(worker.wait(), 0);
+    let repeats = json!({"event": "denied", "principal": "User:viewer", "count": 2});
+    recorded_in(broker.address, TOPIC, REFUSALS, repeats).await;
 }

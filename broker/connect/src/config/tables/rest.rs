@@ -43,6 +43,7 @@ pub const SSL_KEYS: [&str; 23] = [
 pub const KEY_LOCATION: &str = "ottla.ssl.key.location";
 
 pub const ALLOW_UNAUTHENTICATED: &str = "ottla.rest.allow.unauthenticated";
+pub const AUDIT_TOPIC: &str = "ottla.rest.audit.topic";
 
 pub const REST: &[Definition] = &[
     medium(
@@ -104,6 +105,12 @@ pub const REST: &[Definition] = &[
         Kind::String,
         NULL,
         "The users who may also change things, separated by semicolons.",
+    ),
+    medium(
+        AUDIT_TOPIC,
+        Kind::String,
+        NULL,
+        "The topic to which a separate worker writes the logins, denials and changes of its REST API.",
     ),
     medium(
         ALLOW_UNAUTHENTICATED,

@@ -21,6 +21,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::base::system::{read_text, worker_variables};
 use crate::modes::distributed::Distributed;
 use crate::modes::standalone::Standalone;
+use crate::rest::audit_topic::{AuditQueues, AuditTopic};
 use crate::rest::listener::Listening;
 use crate::runtime::herder::Herder;
 use crate::runtime::worker::Mode;
@@ -105,24 +106,19 @@ pub struct Rest {
 
 type Outcome = Result<ExitCode, String>;
 
-/// Runs a worker until SIGTERM or SIGINT.
-pub fn standalone(worker: &Path, connectors: &[PathBuf]) -> ExitCode {
-    standalone_with(worker, connectors, false)
+/// Runs a worker until SIGTERM or SIGINT. If `strict`, unknown, removed and stray keys are errors.
+pub fn standalone(
+    worker: &Path,
+    connectors: &[PathBuf],
+    strict: bool,
+    queues: Box<dyn AuditQueues>,
+) -> ExitCode {
+    finish(run_standalone(worker, connectors, strict, queues))
 }
 
-/// As [`standalone`]. If `strict`, unknown, removed and stray keys are errors.
-pub fn standalone_with(worker: &Path, connectors: &[PathBuf], strict: bool) -> ExitCode {
-    finish(run_standalone(worker, connectors, strict))
-}
-
-/// Runs one worker of many until SIGTERM or SIGINT.
-pub fn distributed(worker: &Path) -> ExitCode {
-    distributed_with(Some(worker), false)
-}
-
-/// As [`distributed`]. Without a file, the environment has all keys.
-pub fn distributed_with(worker: Option<&Path>, strict: bool) -> ExitCode {
-    finish(run_distributed(worker, strict))
+/// As [`standalone`], for one worker of many. Without a file, the environment has all keys.
+pub fn distributed(worker: Option<&Path>, strict: bool, queues: Box<dyn AuditQueues>) -> ExitCode {
+    finish(run_distributed(worker, strict, queues))
 }
 
 pub fn connector(command: ConnectorCommand) -> ExitCode {
@@ -184,6 +180,7 @@ struct Begun {
     runtime: Runtime,
     signals: Signals,
     listening: Listening,
+    audit: Option<AuditTopic>,
 }
 
 /// `CONNECT_*` variables override a worker's file.
@@ -195,7 +192,12 @@ fn add_environment(props: &mut Props) {
     );
 }
 
-fn begin(mode: Mode, file: Option<&Path>, strict: bool) -> Result<Begun, String> {
+fn begin(
+    mode: Mode,
+    file: Option<&Path>,
+    strict: bool,
+    queues: Box<dyn AuditQueues>,
+) -> Result<Begun, String> {
     let (name, mut props) = match file.map(named_text).transpose()? {
         Some((name, text)) => {
             let props = files::parse_properties(&name, &text).map_err(|e| e.to_string())?;
@@ -216,8 +218,11 @@ fn begin(mode: Mode, file: Option<&Path>, strict: bool) -> Result<Begun, String>
     let runtime = runtime()?;
     let signals = runtime.block_on(async { Signals::listen() })?;
     let listening = Listening::begin(mode, props, runtime.handle());
+    let mut listening = listening.map_err(|e| format!("{name}:\n{e}"))?;
+    let audit = AuditTopic::start(&mut listening, queues);
     Ok(Begun {
-        listening: listening.map_err(|e| format!("{name}:\n{e}"))?,
+        audit: audit.map_err(|e| format!("{name}:\n{e}"))?,
+        listening,
         name,
         runtime,
         signals,
@@ -231,11 +236,19 @@ impl Begun {
         self.runtime.block_on(self.signals.told_to_stop());
         tracing::info!("stopping");
         herder.stop();
+        if let Some(audit) = self.audit {
+            audit.stop();
+        }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-fn run_standalone(worker: &Path, connectors: &[PathBuf], strict: bool) -> Outcome {
+fn run_standalone(
+    worker: &Path,
+    connectors: &[PathBuf],
+    strict: bool,
+    queues: Box<dyn AuditQueues>,
+) -> Outcome {
     let texts: Vec<_> = connectors
         .iter()
         .map(|p| named_text(p))
@@ -245,7 +258,7 @@ fn run_standalone(worker: &Path, connectors: &[PathBuf], strict: bool) -> Outcom
         .map(|(n, t)| (n.as_str(), t.as_str()))
         .collect();
     let contents = files::read_all(&pairs).map_err(|e| e.to_string())?;
-    let begun = begin(Mode::Standalone, Some(worker), strict)?;
+    let begun = begin(Mode::Standalone, Some(worker), strict, queues)?;
     if begun.listening.worker.settings().boolean(STRICT) && !contents.warnings.is_empty() {
         return Err(contents.warnings.join("\n"));
     }
@@ -271,8 +284,8 @@ fn run_standalone(worker: &Path, connectors: &[PathBuf], strict: bool) -> Outcom
     begun.serve(herder)
 }
 
-fn run_distributed(worker: Option<&Path>, strict: bool) -> Outcome {
-    let begun = begin(Mode::Distributed, worker, strict)?;
+fn run_distributed(worker: Option<&Path>, strict: bool, queues: Box<dyn AuditQueues>) -> Outcome {
+    let begun = begin(Mode::Distributed, worker, strict, queues)?;
     let (worker, id) = (begun.listening.worker.clone(), begun.listening.id.clone());
     let herder = Distributed::start(
         worker,

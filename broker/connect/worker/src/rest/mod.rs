@@ -1,5 +1,6 @@
 //! Kafka Connect's REST API: its paths, answers and statuses.
 
+pub mod audit_topic;
 mod forward;
 pub mod listener;
 mod loggers;

@@ -1,0 +1,207 @@
+//! Delivers the security events of a separate worker to the topic in `ottla.rest.audit.topic`, at least once.
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+use ottla_client::Backoff;
+use ottla_connect::config::Props;
+use ottla_connect::config::tables::rest::AUDIT_TOPIC;
+use ottla_proto::limits::{AUDIT_FLUSH_WAIT_MS, AUDIT_WINDOW_MS};
+use ottla_security::http::Observer;
+use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::producer::FutureRecord;
+use tokio::runtime::Handle;
+
+use super::listener::Listening;
+use crate::base::error::WorkerError;
+use crate::clients::client::{KafkaConfig, Producer};
+use crate::clients::kafka::{Role, client_config, client_keys};
+
+/// Events are gathered for this long, so that they cost few requests.
+const LINGER: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// 90 days and 256 MiB, the defaults of the brokers' audit topic.
+const RETENTION_MS: &str = "7776000000";
+const RETENTION_BYTES: &str = "268435456";
+
+/// The bounded queues of the security audit log, one for each partition.
+pub trait AuditQueues: Send {
+    fn partitions(&self) -> usize;
+
+    /// Queues what an HTTP listener reports.
+    fn observer(&self) -> Observer;
+
+    /// Turns the repeats and drops that have been counted into records.
+    fn close_window(&self);
+
+    /// A batch of the oldest records, as JSON.
+    fn front(&self, partition: usize, worker: &str) -> Vec<String>;
+
+    fn remove_front(&self, partition: usize, count: usize);
+}
+
+/// A running delivery.
+pub struct AuditTopic {
+    stop: Sender<()>,
+    flushed: Receiver<()>,
+}
+
+impl AuditTopic {
+    /// `None` if the worker names no topic.
+    pub fn start(
+        listening: &mut Listening,
+        queues: Box<dyn AuditQueues>,
+    ) -> Result<Option<AuditTopic>, WorkerError> {
+        let worker = listening.worker.clone();
+        let topic = worker.props().get(AUDIT_TOPIC).map(|name| name.trim());
+        let Some(topic) = topic.filter(|name| !name.is_empty()) else {
+            return Ok(None);
+        };
+        if topic == ottla_proto::metadata::AUDIT_TOPIC {
+            let message =
+                format!("{AUDIT_TOPIC}: only brokers write to {topic}; name another topic");
+            return Err(WorkerError::Other(message));
+        }
+        let config = |role: Role| -> Result<KafkaConfig, WorkerError> {
+            let keys = client_keys(role, worker.props(), &Props::new())?;
+            Ok(client_config(role, &keys)?)
+        };
+        let mut producer_config = config(Role::Producer)?;
+        producer_config
+            .set("acks", "all")
+            .set("max.in.flight.requests.per.connection", "1")
+            .set("allow.auto.create.topics", "false")
+            .set("linger.ms", "5")
+            .set("delivery.timeout.ms", "30000");
+        listening.report_to(queues.observer());
+        let delivery = Delivery {
+            queues,
+            topic: topic.to_owned(),
+            worker: listening.id.clone(),
+            admin_config: config(Role::Admin)?,
+            producer_config,
+            producer: None,
+            runtime: worker.runtime().clone(),
+        };
+        let ((stop, stopped), (done, flushed)) = (mpsc::channel(), mpsc::channel());
+        let thread = std::thread::Builder::new().name("security-audit".into());
+        let spawned = thread.spawn(move || delivery.run(&stopped, &done));
+        spawned.map_err(|e| WorkerError::Other(format!("failed to start a thread: {e}")))?;
+        Ok(Some(AuditTopic { stop, flushed }))
+    }
+
+    /// Delivers everything that has been recorded, or gives up after a few seconds.
+    pub fn stop(self) {
+        drop(self.stop);
+        let wait = Duration::from_millis(AUDIT_FLUSH_WAIT_MS);
+        if self.flushed.recv_timeout(wait).is_err() {
+            tracing::warn!("timed out writing security audit events during shutdown");
+        }
+    }
+}
+
+struct Delivery {
+    queues: Box<dyn AuditQueues>,
+    topic: String,
+    worker: String,
+    admin_config: KafkaConfig,
+    producer_config: KafkaConfig,
+    /// `None` before the first event and after a failure.
+    producer: Option<Producer>,
+    runtime: Handle,
+}
+
+impl Delivery {
+    fn run(mut self, stopped: &Receiver<()>, done: &Sender<()>) {
+        let mut backoff = Backoff::new(LINGER, RETRY_MAX);
+        let (mut pause, mut window) = (LINGER, Instant::now());
+        while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            if window.elapsed() >= Duration::from_millis(AUDIT_WINDOW_MS) {
+                self.queues.close_window();
+                window = Instant::now();
+            }
+            if self.deliver_all() {
+                backoff.reset();
+            }
+            pause = backoff.next_delay();
+        }
+        self.queues.close_window();
+        self.deliver_all();
+        drop(self);
+        let _ = done.send(());
+    }
+
+    /// False if a partition failed.
+    fn deliver_all(&mut self) -> bool {
+        let mut is_delivered = true;
+        for partition in 0..self.queues.partitions() {
+            if let Err(error) = self.deliver(partition) {
+                let topic = self.topic.as_str();
+                tracing::warn!(topic, partition, %error, "failed to write security audit events");
+                is_delivered = false;
+            }
+        }
+        is_delivered
+    }
+
+    /// Sends batches until the queue is empty or one fails.
+    fn deliver(&mut self, partition: usize) -> KafkaResult<()> {
+        loop {
+            let records = self.queues.front(partition, &self.worker);
+            if records.is_empty() {
+                return Ok(());
+            }
+            let producer = match self.producer.take().filter(|p| !p.is_outdated()) {
+                Some(producer) => producer,
+                None => {
+                    self.create_topic()?;
+                    self.producer_config.producer()?
+                }
+            };
+            let mut deliveries = Vec::new();
+            for json in &records {
+                let record = FutureRecord::<[u8], [u8]>::to(&self.topic)
+                    .partition(partition as i32)
+                    .payload(json.as_bytes());
+                deliveries.push(producer.send_result(record).map_err(|(error, _)| error)?);
+            }
+            for delivery in deliveries {
+                let outcome = self.runtime.block_on(delivery);
+                let outcome = outcome.map_err(|_| KafkaError::Canceled)?;
+                outcome.map_err(|(error, _)| error)?;
+            }
+            self.queues.remove_front(partition, records.len());
+            self.producer = Some(producer);
+        }
+    }
+
+    /// A refusal is not an error: the worker needs no right to create a topic that exists.
+    fn create_topic(&self) -> KafkaResult<()> {
+        use RDKafkaErrorCode::{
+            ClusterAuthorizationFailed, TopicAlreadyExists, TopicAuthorizationFailed,
+        };
+        let admin = self.admin_config.admin()?;
+        let partitions = self.queues.partitions() as i32;
+        let new = NewTopic::new(&self.topic, partitions, TopicReplication::Fixed(-1))
+            .set("cleanup.policy", "delete")
+            .set("retention.ms", RETENTION_MS)
+            .set("retention.bytes", RETENTION_BYTES)
+            .set("segment.bytes", RETENTION_BYTES);
+        let options = AdminOptions::new();
+        let results = self
+            .runtime
+            .block_on(admin.create_topics([&new], &options))?;
+        for result in results {
+            match result {
+                Ok(_)
+                | Err((
+                    _,
+                    TopicAlreadyExists | TopicAuthorizationFailed | ClusterAuthorizationFailed,
+                )) => {}
+                Err((_, code)) => return Err(KafkaError::AdminOp(code)),
+            }
+        }
+        Ok(())
+    }
+}
