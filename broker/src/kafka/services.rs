@@ -15,6 +15,7 @@ use crate::partitions::max_timestamp_cache::Newest;
 use crate::partitions::topics::Topics;
 use crate::security::audit::Audit;
 use crate::security::authorizer::Authorizer;
+use crate::security::freshness::Freshness;
 use crate::security::listeners::SecuredListeners;
 use crate::security::quotas::Quotas;
 use crate::share::ShareGroups;
@@ -22,6 +23,7 @@ use crate::transactions::Transactions;
 
 pub struct Security {
     pub authorizer: Authorizer,
+    pub freshness: Freshness,
     pub quotas: Arc<Quotas>,
     pub audit: Audit,
     pub listeners: SecuredListeners,

@@ -3,5 +3,6 @@
 pub mod audit;
 pub mod authorizer;
 pub mod credentials;
+pub mod freshness;
 pub mod listeners;
 pub mod quotas;

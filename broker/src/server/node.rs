@@ -41,6 +41,7 @@ use crate::partitions::max_timestamp_cache::Newest;
 use crate::partitions::topics::Topics;
 use crate::security::audit::{Audit, AuditLog};
 use crate::security::authorizer::Authorizer;
+use crate::security::freshness::Freshness;
 use crate::security::listeners::SecuredListeners;
 use crate::security::quotas::Quotas;
 use crate::server::error::StartError;
@@ -198,6 +199,8 @@ impl Node {
             listeners,
         } = security;
         authorizer.load(metadata.watch());
+        let freshness = Freshness::new(&config);
+        tasks.spawn(freshness.clone().run(controllers.clone(), metadata.clone()));
         let acls = metadata.current().acls().len();
         if acls > 0 && !config.has_authorizer() {
             tracing::warn!(
@@ -300,6 +303,7 @@ impl Node {
         let services = Arc::new(Services {
             security: Security {
                 authorizer,
+                freshness,
                 quotas: Quotas::start(&config, metadata.watch()),
                 audit,
                 listeners,

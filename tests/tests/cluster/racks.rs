@@ -10,6 +10,7 @@ use ottla_tests::cluster::{Cluster, NODES, wait_for};
 use ottla_tests::damage::{files, find, flip, flush};
 use ottla_tests::places::settled;
 use ottla_tests::random::Random;
+use ottla_tests::security::Security;
 
 use super::alone;
 use crate::protocol::fetch_committed::{Producer, aborted, extent};
@@ -20,8 +21,12 @@ const THROTTLE: &str = "leader.replication.throttled.rate";
 
 /// The error code, high watermark and preferred read replica that a consumer in the node's rack gets from that node.
 async fn fetch(cluster: &Cluster, node: i32, offset: i64) -> (i16, i64, i32) {
+    fetch_in_rack(cluster, node, node, offset).await
+}
+
+async fn fetch_in_rack(cluster: &Cluster, node: i32, rack: i32, offset: i64) -> (i16, i64, i32) {
     let request = fetch_request(&[FetchAsk::of(TOPIC, 0, offset)])
-        .with_rack_id(text(&format!("rack-{node}")));
+        .with_rack_id(text(&format!("rack-{rack}")));
     let response = cluster.connect(node).await.call(FETCH, &request).await;
     let response = response.expect("a response");
     let partition = &response.responses[0].partitions[0];
@@ -53,9 +58,12 @@ async fn start() -> Cluster {
 }
 
 async fn start_with(settings: &[(&str, &str)], configs: &[(&str, &str)]) -> Cluster {
-    let mut cluster =
-        Cluster::prepare(&[settings, &[("replica.selector.class", SELECTOR)]].concat());
+    start_prepared(Cluster::prepare(settings), configs).await
+}
+
+async fn start_prepared(mut cluster: Cluster, configs: &[(&str, &str)]) -> Cluster {
     for id in NODES {
+        cluster.node(id).set("replica.selector.class", SELECTOR);
         cluster.node(id).set("broker.rack", &format!("rack-{id}"));
     }
     cluster.spawn_all();
@@ -335,6 +343,46 @@ async fn followers_name_the_current_leader() {
             cluster.node(leader).kill9();
             nodes.retain(|node| *node != leader);
         }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_may_have_missed_a_revocation_serves_no_records() {
+    alone(300, "followers without a controller", async |_| {
+        let (mut cluster, security) = (Cluster::prepare_apart(&[]), Security::generate());
+        cluster.secure(&security);
+        let mut cluster = start_prepared(cluster, &[]).await;
+        let end = produce(&cluster).await;
+        wait_for_followers(&cluster, end, true).await;
+        for id in NODES {
+            cluster.controller_beside(id).unwrap().pause();
+        }
+        wait_for_followers(&cluster, end, false).await;
+        for id in NODES {
+            cluster.controller_beside(id).unwrap().resume();
+        }
+        wait_for_followers(&cluster, end, true).await;
+    })
+    .await;
+}
+
+/// Waits until the consumer in a follower's rack is served by that follower, or else by the leader, whichever it asks.
+async fn wait_for_followers(cluster: &Cluster, end: i64, followers_serve: bool) {
+    wait_for("the replica that serves a rack", async || {
+        let leader = cluster.leader(1, TOPIC, 0).await;
+        let follower = leader % 3 + 1;
+        let expected = match followers_serve {
+            true => [(0, end, follower), (0, end, -1)],
+            false => [(0, end, -1), (0, -1, leader)],
+        };
+        let found = [
+            fetch_in_rack(cluster, leader, follower, 0).await,
+            fetch(cluster, follower, 0).await,
+        ];
+        (found == expected)
+            .then_some(())
+            .ok_or(format!("{found:?}"))
     })
     .await;
 }

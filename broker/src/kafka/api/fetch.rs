@@ -55,7 +55,7 @@ struct Fetch<'a> {
 
 impl<'a> Fetch<'a> {
     fn roles(&self) -> Roles<'a> {
-        Roles::new(&self.services.metadata, self.rack)
+        Roles::new(self.services, self.rack)
     }
 
     fn replica(&self, topic: usize, index: i32) -> Result<&'a Replica, Refusal> {

@@ -8,7 +8,7 @@ use ottla_proto::ids::NodeId;
 use ottla_proto::metadata::Image;
 use ottla_raft::{Bounds, node_of};
 
-use crate::metadata::Metadata;
+use crate::kafka::services::Services;
 use crate::partitions::topics::{Replica, Unavailable};
 
 /// As what this broker answers for a partition.
@@ -19,6 +19,8 @@ pub(super) enum Role {
     Pointer(NodeId),
     /// A follower, to a consumer in its rack.
     Nearest,
+    /// The same, but it may have missed a revocation, and so refers the consumer to the leader.
+    Stale,
 }
 
 /// The roles at one moment. Leadership is checked once per Raft group, not once per partition.
@@ -27,6 +29,8 @@ pub(super) struct Roles<'a> {
     /// The consumer's rack, if consumers may fetch from followers.
     rack: Option<&'a str>,
     is_in_rack: bool,
+    /// The ACLs and users may be outdated. A leader then names no follower, which would send the consumer back.
+    is_stale: bool,
     /// By the group's address, the partition's epoch base and the client's leader epoch.
     known: BTreeMap<(usize, Option<i32>, i32), Result<GroupRole, Unavailable>>,
 }
@@ -38,11 +42,13 @@ enum GroupRole {
 }
 
 impl<'a> Roles<'a> {
-    pub fn new(metadata: &Metadata, rack: Option<&'a str>) -> Roles<'a> {
+    pub fn new(services: &Services, rack: Option<&'a str>) -> Roles<'a> {
+        let metadata = &services.metadata;
         Roles {
             image: metadata.current(),
             rack,
             is_in_rack: rack.is_some() && metadata.config().rack.as_deref() == rack,
+            is_stale: rack.is_some() && services.security.freshness.is_stale(),
             known: BTreeMap::new(),
         }
     }
@@ -68,10 +74,11 @@ impl<'a> Roles<'a> {
             Err(error) => Err(error),
         };
         match self.known.entry(key).or_insert_with(check) {
-            Ok(GroupRole::Leader(nearer)) if nearer.is_empty() => Ok(Role::Leader),
+            Ok(GroupRole::Leader(nearer)) if nearer.is_empty() || self.is_stale => Ok(Role::Leader),
             Ok(GroupRole::Leader(nearer)) => {
                 Ok(Role::Pointer(nearer[partition as usize % nearer.len()]))
             }
+            Ok(GroupRole::Nearest) if self.is_stale => Ok(Role::Stale),
             Ok(GroupRole::Nearest) => Ok(Role::Nearest),
             Err(error) => Err(*error),
         }
@@ -125,6 +132,7 @@ fn range_error(
     log_end_offset: impl FnOnce() -> i64,
 ) -> Option<ResponseError> {
     match role {
+        Role::Stale => Some(ResponseError::NotLeaderOrFollower),
         // Deletions are committed before any replica applies them.
         _ if offset < bounds.log_start_offset => Some(ResponseError::OffsetOutOfRange),
         _ if offset <= bounds.high_watermark => None,
@@ -161,6 +169,7 @@ mod tests {
             assert_eq!(error(Role::Leader), leader, "offset {offset}");
             assert_eq!(error(Role::Pointer(2)), leader, "offset {offset}");
             assert_eq!(error(Role::Nearest), follower, "offset {offset}");
+            assert_eq!(error(Role::Stale), Some(NotLeaderOrFollower));
         }
     }
 }
