@@ -31,8 +31,8 @@ const THROTTLE_TIME: &str = "ottla_quota_throttle_milliseconds_total";
 const BUCKETS: &str = "ottla_quota_buckets";
 
 const MAX_THROTTLE: Duration = Duration::from_millis(THROTTLE_MS_MAX);
-/// A producer that a capped throttle time cannot hold to its quota recovers this soon after it slows down.
-const MAX_PRODUCE_DEBT: Duration = Duration::from_secs(60);
+/// Also a producer's longest throttle time. No client's default delivery timeout is longer.
+const MAX_PRODUCE_DEBT: Duration = Duration::from_secs(300);
 /// For work that is refused during a debt, so that the debt cannot grow further.
 const MAX_DEBT: Duration = Duration::from_secs(3600);
 /// How long a connection over its address's rate is held before it is closed, at most. As in Kafka.

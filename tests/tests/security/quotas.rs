@@ -76,7 +76,7 @@ async fn a_users_quota_covers_its_client_ids_and_survives_a_restart() {
         .await;
         produce(&mut client, bytes).await
     };
-    assert!((1..=MAX_THROTTLE_MS).contains(&throttle_ms("alice", "first", 500_000).await));
+    assert!((100_000..=300_000).contains(&throttle_ms("alice", "first", 500_000).await));
     assert!(throttle_ms("alice", "second", 1).await > 0);
     assert_eq!(throttle_ms("alice", "app", 500_000).await, 0);
     assert_eq!(throttle_ms("bob", "first", 1).await, 0);

@@ -107,7 +107,11 @@ impl Client<'_> {
         if debt.is_zero() {
             return;
         }
-        let time = debt.min(MAX_THROTTLE);
+        let time = match kind {
+            // Records are accepted during a debt, so only waiting for all of it holds a producer to its quota.
+            Kind::Produce => debt,
+            _ => debt.min(MAX_THROTTLE),
+        };
         self.throttle.mute(time);
         count_throttle(kind, 1, time);
         if self.quotas.should_log() {

@@ -103,15 +103,26 @@ async fn consumers_share_their_quota_even_with_batches_far_above_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_throttle_time_is_capped_and_the_debt_remains() {
+async fn many_producers_with_large_requests_stay_within_their_quota() {
+    let fixture = Fixture::with(Kind::Produce, 1000.0).await;
+    let produce = async |client: &Client| {
+        client.charge_produce(1000);
+        1000.0
+    };
+    let total: f64 = fixture.rates(50, produce).await.iter().sum();
+    assert_fair(&[total], 1000.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_producers_debt_is_capped_and_outlasts_its_connection() {
     let fixture = Fixture::with(Kind::Produce, 1000.0).await;
     let throttle = Throttle::default();
-    fixture.client(&throttle).charge_produce(31_000);
-    assert_eq!(throttle.time_ms(), 20_000);
-    throttle.unmuted().await;
+    fixture.client(&throttle).charge_produce(1_000_000);
+    assert_eq!(throttle.time_ms(), 300_000);
+    sleep(20 * SECOND).await;
     let reconnected = Throttle::default();
     fixture.client(&reconnected).charge_produce(0);
-    assert_eq!(reconnected.time_ms(), 10_000);
+    assert_eq!(reconnected.time_ms(), 280_000);
 }
 
 #[tokio::test(start_paused = true)]
