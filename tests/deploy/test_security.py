@@ -15,10 +15,17 @@ needs_root = pytest.mark.skipif(not isolated(), reason="a container of its own n
 
 SHOP_ACLS = [
     {"topic": "payments", "operations": ["Read", "Write", "Create"]},
+    {"topic": "flagged", "operations": ["Read", "Create"]},
     {"group": "*", "operations": ["Read"]},
 ]
 SECURITY = {"enabled": True, "users": {"shop": {"acls": SHOP_ACLS}}}
 SINK = {"connector.class": "WebhookSinkConnector", "topics": "payments", "http.url": "http://127.0.0.1:1/"}
+RULE = {
+    "connector.class": "SqlConnector",
+    "topics": "payments",
+    "sql": "INSERT INTO flagged\nSELECT amount FROM payments WHERE amount > 100",
+    "errors.tolerance": "all",
+}
 
 
 def secret_data(objects):
@@ -146,7 +153,7 @@ class Pods:
 @pytest.mark.parametrize("listener", ["shared", pytest.param("dedicated", marks=pytest.mark.full)])
 def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, listener):
     tmp_path.chmod(0o755)
-    connect = {"enabled": True, "mode": "distributed", "connectors": {"alerts": SINK}}
+    connect = {"enabled": True, "mode": "distributed", "connectors": {"alerts": SINK, "rule": RULE}}
     values = {"replicas": 1, "config": {"group.initial.rebalance.delay.ms": 0}, "interBroker": {"listener": listener}}
     objects = chart.render(values | {"security": SECURITY, "connect": connect})
     names = dict.fromkeys(["ottla", "ottla-headless", "ottla-0.ottla-headless"], 1) | {"ottla-connect-distributed": 3}
@@ -175,11 +182,14 @@ def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, list
         assert "Applied alerts." in pods.run(objects, "ottla-connectors")
         assert worker.get("/connectors", "rest", scheme="https")[0] == 401
         assert "Produced and consumed" in pods.run(objects, "ottla-test")
+        hosts.kcat(bootstrap, *shop, "-P", "-t", "payments", data='{"amount": 499}\n')
+        first = ["-C", "-t", "flagged", "-c", "1", "-q", "-X", "allow.auto.create.topics=true"]
+        assert json.loads(hosts.kcat(bootstrap, *shop, *first))["amount"] == 499
 
         release = installed(objects, "installed") | {"voters": "", "address": ""}
         security = SECURITY | {"users": {"shop": {"deleted": True}}}
         without = chart.render_upgrade(tmp_path, release, values | {"security": security})
-        assert "1 deleted. ACLs: 0 created, 4 deleted" in pods.run(without, access_job(without))
+        assert "1 deleted. ACLs: 0 created, 6 deleted" in pods.run(without, access_job(without))
         with pytest.raises(AssertionError, match="Authentication failed"):
             hosts.kcat(bootstrap, *shop, "-L", "-m", "1")
         logs = "".join(pod.log.read_text() for pod in [broker, *pods.all])
@@ -247,6 +257,14 @@ def test_generated_secrets_are_kept_until_their_user_is_deleted(tmp_path):
     assert emptied["data"] == {} and "annotations" not in emptied["metadata"]
     users = json.loads(second["ConfigMap", "ottla-access"]["data"]["users.json"])["users"]
     assert users["shop"] == users["ottla-connect"] == {"deleted": True}
+
+
+@pytest.mark.parametrize("given", [{}, {"connectAcls": None}])
+def test_workers_have_the_acls_of_sql_rules(given):
+    objects = chart.render({"security": SECURITY | given, "connect": {"enabled": True, "mode": "distributed"}})
+    acls = json.loads(objects["ConfigMap", "ottla-access"]["data"]["users.json"])["users"]["ottla-connect"]["acls"]
+    assert {"transactionalId": "connect-", "prefixed": True, "operations": ["Write"]} in acls
+    assert {"topic": "connect-", "prefixed": True, "operations": ["Delete", "Alter"]} in acls
 
 
 def test_own_settings_do_not_lock_the_nodes_out():

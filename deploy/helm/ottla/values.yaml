@@ -108,9 +108,11 @@ security:
   #         - { group: payments-, prefixed: true, operations: [Read] }
   #     former: { deleted: true }
   users: {}
-  # The topics that connectors may use. Workers also get their own topics and groups.
+  # The topics that connectors may use. Workers also get their own topics, groups and transactional ids.
   connectAcls:
     - { topic: "*", operations: [Read, Write, Create, DescribeConfigs] }
+    # SQL rules delete processed records from their internal topics, and add partitions to them.
+    - { topic: connect-, prefixed: true, operations: [Delete, Alter] }
   # How long the job that applies the users waits for the brokers.
   applyTimeoutSeconds: 1800
 

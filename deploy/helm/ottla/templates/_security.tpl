@@ -118,7 +118,9 @@ ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- if .Values.connect.enabled -}}
 {{- $worker := merge (dict) (.Values.connect.config | default dict) (include "ottla.connect.defaults" . | fromYaml) -}}
 {{- $data := list "Read" "Write" "Create" "DescribeConfigs" -}}
-{{- $acls := dig "connectAcls" (list (dict "topic" "*" "operations" $data)) .Values.security -}}
+{{- $ofRules := dict "topic" "connect-" "prefixed" true "operations" (list "Delete" "Alter") -}}
+{{- $acls := dig "connectAcls" (list (dict "topic" "*" "operations" $data) $ofRules) .Values.security -}}
+{{- $acls = append $acls (dict "transactionalId" "connect-" "prefixed" true "operations" (list "Write")) -}}
 {{- $acls = append $acls (dict "group" "connect-" "prefixed" true "operations" (list "Read" "Delete")) -}}
 {{- $acls = append $acls (dict "group" (get $worker "group.id") "operations" (list "Read")) -}}
 {{- range list "config" "offset" "status" -}}
