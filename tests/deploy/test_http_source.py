@@ -59,3 +59,15 @@ def test_a_secured_release_serves_https_under_the_name_of_the_service():
 def test_the_port_must_be_free():
     with pytest.raises(chart.Refused, match=r"connect\.httpSource\.port: must differ"):
         render({"enabled": True, "port": 8083})
+
+
+def test_only_consumer_groups_add_workers():
+    def groups(connectors):
+        connect = {"enabled": True, "httpSource": {"enabled": True}, "autoscaling": {"enabled": True}}
+        scaled = chart.render({"connect": connect | {"connectors": connectors}})["ScaledObject", "ottla-connect"]
+        return [trigger["metadata"]["consumerGroup"] for trigger in scaled["spec"]["triggers"]]
+
+    source, rule = {"connector.class": "io.ottla.connect.HttpSourceConnector"}, {"connector.class": "SqlConnector"}
+    assert groups({"a": source, "b": rule, "c": rule | {"consumer.override.group.id": "own"}}) == ["connect-b", "own"]
+    with pytest.raises(chart.Refused, match=r"connect\.autoscaling\.groups"):
+        groups({"a": source})

@@ -37,7 +37,14 @@ spec:
 {{- if lt (int .maxReplicas) (int $connect.replicas) }}
 {{- fail "connect.autoscaling.maxReplicas: must be at least connect.replicas" }}
 {{- end }}
-{{- if and $isDistributed (not (or .groups $connect.connectors)) }}
+{{- $groups := .groups | default list }}
+{{- range $name, $config := $connect.connectors }}
+{{- /* KEDA takes every record of every topic for the lag of a group that has no offsets, so only real groups are listed. */}}
+{{- if not (contains "HttpSource" (get $config "connector.class")) }}
+{{- $groups = append $groups (get $config "consumer.override.group.id" | default (printf "connect-%s" $name)) }}
+{{- end }}
+{{- end }}
+{{- if not $groups }}
 {{- fail "connect.autoscaling.groups: list the consumer groups (connect-NAME) whose lag adds workers" }}
 {{- end }}
 ---
@@ -49,8 +56,6 @@ spec:
   minReplicaCount: {{ int $connect.replicas }}
   maxReplicaCount: {{ int .maxReplicas }}
   triggers:
-    {{- $groups := .groups }}
-    {{- range $name, $_ := $connect.connectors }}{{ $groups = append $groups (printf "connect-%s" $name) }}{{ end }}
     {{- range $groups }}
     # Of all topics of the group; never more workers than it has partitions.
     - type: kafka
