@@ -632,6 +632,23 @@ tests:
               summary: "Connector velocity ignores 10% of its records because they are late"
               runbook_url: docs/runbooks/OttlaSqlRecordsLate.md
 
+  - name: one sender of an HTTP source keeps an old key
+    interval: 1m
+    input_series:
+      - series: 'ottla_connect_http_source_requests_total{instance="w:8083", ottla_cluster="x", connector="logs", outcome="written"}'
+        values: '0+300x41'
+      - series: 'ottla_connect_http_source_requests_total{instance="w:8083", ottla_cluster="x", connector="logs", outcome="unauthorized"}'
+        values: '0+1x20 120+100x20'
+    alert_rule_test:
+      - { alertname: OttlaHttpSourceRequestsFail, eval_time: 20m, exp_alerts: [] }
+      - alertname: OttlaHttpSourceRequestsFail
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, connector: logs, outcome: unauthorized }
+            exp_annotations:
+              summary: "Connector logs refuses 25% of its requests as unauthorized"
+              runbook_url: docs/runbooks/OttlaHttpSourceRequestsFail.md
+
   - name: a replica diverges and rejoins
     interval: 1m
     input_series:

@@ -15,7 +15,7 @@ from harness.prometheus import CLUSTER, Load, Prometheus, Worker, exported, rule
 shares_servers = pytest.mark.xdist_group("monitoring")
 
 DASHBOARDS = sorted((chart.CHART / "files" / "dashboards").glob("*.json"))
-WORKER_PAGES = ("connect-tasks.md", "sql.md")
+WORKER_PAGES = ("connect-tasks.md", "sql.md", "connect-http-source.md")
 RUNBOOKS = tools.ROOT / "docs" / "runbooks"
 ALERTS = chart.CHART / "files" / "alerts.yaml"
 

@@ -80,11 +80,11 @@ def three_brokers(folder):
 
 
 class Worker:
-    """`ottla connect-standalone` beside a broker, with a sink that has nothing to put yet and a SQL rule that never matches."""
+    """`ottla connect-standalone` with a sink that has nothing to put yet, a SQL rule that never matches and an HTTP source."""
 
     def __init__(self, folder, broker):
         self.folder, self.broker = folder, broker
-        self.rest, self.metrics = free_ports(2)
+        self.rest, self.metrics, self.ingest = free_ports(3)
 
     def start(self):
         bytes_ = "org.apache.kafka.connect.converters.ByteArrayConverter"
@@ -95,6 +95,7 @@ class Worker:
                 "value.converter": bytes_,
                 "listeners": f"http://127.0.0.1:{self.rest}",
                 "ottla.metrics.listener": f"127.0.0.1:{self.metrics}",
+                "ottla.ingest.listeners": f"http://127.0.0.1:{self.ingest}",
                 "offset.storage.file.filename": str(self.folder / "offsets"),
                 "ottla.connect.spool.dir": str(self.folder / "spool"),
             },
@@ -108,6 +109,12 @@ class Worker:
                 "flush.size": "1000000000",
                 "aws.access.key.id": "x",
                 "aws.secret.access.key": "x",
+            },
+            "receive": {
+                "name": "receive",
+                "connector.class": "io.ottla.connect.HttpSourceConnector",
+                "kafka.topic": "payments",
+                "http.auth.none": "true",
             },
             "rule": {
                 "name": "rule",
@@ -126,6 +133,7 @@ class Worker:
         log = (self.folder / "worker.log").open("wb")
         self.process = subprocess.Popen([tools.ottla(), "connect-standalone", *paths], stdout=log, stderr=log)
         wait_for("a worker", lambda: "ottla_connect_sql_state_bytes" in exported(self.metrics, quietly=True))
+        urllib.request.urlopen(f"http://127.0.0.1:{self.ingest}/ingest/receive", b"{}", timeout=60).close()
 
     def stop(self):
         self.process.send_signal(signal.SIGTERM)

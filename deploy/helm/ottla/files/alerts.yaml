@@ -267,3 +267,15 @@ groups:
         annotations:
           summary: "Connector {{ $labels.connector }} ignores {{ $value | humanizePercentage }} of its records because they are late"
           runbook_url: docs/runbooks/OttlaSqlRecordsLate.md
+
+      # The connector's task keeps running while its requests are refused.
+      - alert: OttlaHttpSourceRequestsFail
+        expr: >-
+          sum by (ottla_cluster, connector, outcome) (rate(ottla_connect_http_source_requests_total{outcome!="written"}[5m]))
+          / ignoring (outcome) group_left
+          sum by (ottla_cluster, connector) (rate(ottla_connect_http_source_requests_total[5m])) > 0.05
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Connector {{ $labels.connector }} refuses {{ $value | humanizePercentage }} of its requests as {{ $labels.outcome }}"
+          runbook_url: docs/runbooks/OttlaHttpSourceRequestsFail.md
