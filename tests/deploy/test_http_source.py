@@ -71,3 +71,12 @@ def test_only_consumer_groups_add_workers():
     assert groups({"a": source, "b": rule, "c": rule | {"consumer.override.group.id": "own"}}) == ["connect-b", "own"]
     with pytest.raises(chart.Refused, match=r"connect\.autoscaling\.groups"):
         groups({"a": source})
+
+
+def test_a_worker_keeps_answering_until_the_service_has_dropped_it():
+    def stop(source):
+        spec = chart.pod_template(render(source), "ottla-connect")["spec"]
+        return spec["containers"][0].get("lifecycle"), spec["terminationGracePeriodSeconds"]
+
+    assert stop({"enabled": True}) == ({"preStop": {"sleep": {"seconds": 5}}}, 65)
+    assert stop({}) == (None, 60)

@@ -4,6 +4,7 @@ mod aws;
 mod durability;
 mod lines;
 mod logins;
+mod shutdown;
 mod workers;
 
 use std::io::{self, Write};

@@ -116,6 +116,7 @@ The marker includes the name, so that a copy made through the REST API does not 
 {{- $isDistributed := include "ottla.connect.distributed" . -}}
 {{- $files := $connect.connectorFiles | default list | uniq -}}
 {{- $security := include "ottla.security" . | fromJson -}}
+{{- $sleep := ternary 0 (int .Values.shutdown.sleepSeconds) (empty (include "ottla.connect.ingestPort" .)) -}}
 {{- $probe := printf "{ path: /health, port: rest%s }" (ternary ", scheme: HTTPS" "" (not (not $security.logsIn))) -}}
 metadata:
   {{- if $isDistributed }}
@@ -131,7 +132,7 @@ spec:
   serviceAccountName: {{ include "ottla.serviceAccount" (dict "root" . "part" "connect") | quote }}
   automountServiceAccountToken: {{ $connect.serviceAccount.automountServiceAccountToken | default false }}
   # It closes its objects, commits, and leaves its groups.
-  terminationGracePeriodSeconds: {{ int $connect.graceSeconds }}
+  terminationGracePeriodSeconds: {{ add $sleep (int $connect.graceSeconds) }}
   {{- /* Never more than preferred: an upgrade starts one more worker before it ends another. */}}
   {{- $nodes := ternary "none" "preferred" (eq .Values.spread.nodes "none") }}
   {{- $zones := ternary "none" "ScheduleAnyway" (eq .Values.spread.zones "none") }}
@@ -184,12 +185,17 @@ spec:
         timeoutSeconds: 5
         failureThreshold: 6
         # What hangs does not end by itself.
-        terminationGracePeriodSeconds: 10
+        terminationGracePeriodSeconds: {{ add $sleep 10 }}
       readinessProbe:
         httpGet: {{ $probe }}
         periodSeconds: 5
         timeoutSeconds: 3
         failureThreshold: 2
+      {{- if $sleep }}
+      lifecycle:
+        # HTTP sources keep answering until the Service sends new connections to other workers.
+        preStop: { sleep: { seconds: {{ $sleep }} } }
+      {{- end }}
       resources: {{ include "ottla.resources" (dict "name" "connect.resources" "resources" $connect.resources "defaults" (dict "cpu" "250m" "memory" "1Gi")) }}
       volumeMounts:
         - { name: release, mountPath: /etc/ottla-connect/release, readOnly: true }

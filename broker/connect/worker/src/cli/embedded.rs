@@ -19,9 +19,8 @@ use super::broker_login;
 use crate::base::error::WorkerError;
 use crate::base::system::read_text;
 use crate::modes::distributed::Distributed;
-use crate::rest::listener::Listening;
+use crate::rest::listener::{Listening, Serving};
 use crate::rest::settings::HttpSettings;
-use crate::runtime::herder::Herder;
 use crate::runtime::worker::{Mode, check};
 
 /// Where `ottla.connect.config` does not say otherwise: as in Kafka's own `connect-distributed.properties`, but
@@ -158,9 +157,9 @@ fn run(props: &Props, observer: Option<&Observer>, runtime: &Runtime, told: &Rec
     loop {
         let pause = backoff.next_delay();
         match begin(props, observer, runtime) {
-            Ok(herder) => {
+            Ok(serving) => {
                 let _ = told.recv();
-                herder.stop();
+                serving.stop(runtime.handle());
                 return;
             }
             Err(error) => {
@@ -180,7 +179,7 @@ fn begin(
     props: &Props,
     observer: Option<&Observer>,
     runtime: &Runtime,
-) -> Result<Arc<dyn Herder>, WorkerError> {
+) -> Result<Serving, WorkerError> {
     let handle = runtime.handle();
     let mut listening = Listening::begin(Mode::Distributed, props.clone(), handle)?;
     if let Some(observer) = observer {
@@ -193,6 +192,5 @@ fn begin(
         id,
         handle.clone(),
     )?);
-    listening.serve(herder.clone(), handle);
-    Ok(herder)
+    Ok(listening.serve(herder, handle))
 }

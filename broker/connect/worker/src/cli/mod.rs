@@ -232,10 +232,10 @@ fn begin(
 impl Begun {
     /// Serves the REST API until a signal, then stops.
     fn serve(self, herder: Arc<dyn Herder>) -> Outcome {
-        self.listening.serve(herder.clone(), self.runtime.handle());
+        let serving = self.listening.serve(herder, self.runtime.handle());
         self.runtime.block_on(self.signals.told_to_stop());
         tracing::info!("stopping");
-        herder.stop();
+        serving.stop(self.runtime.handle());
         if let Some(audit) = self.audit {
             audit.stop();
         }

@@ -6,6 +6,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `server.rs` | the steps of a request |
+//! | `drain.rs` | the requests in flight when the worker stops |
 //! | `sources.rs` | the connectors that this worker has opened |
 //! | `keys.rs` | a connector's configuration |
 //! | `login.rs`, `sigv4.rs` | who may write |
@@ -16,6 +17,7 @@
 
 mod body;
 mod cloudwatch;
+mod drain;
 mod keys;
 mod login;
 mod memory;
@@ -31,6 +33,7 @@ mod tests;
 mod topic;
 mod writer;
 
+pub use drain::Drain;
 pub use keys::{check, tables, topics};
 pub use metrics::Metrics;
 pub use server::{BOUNDS, service};

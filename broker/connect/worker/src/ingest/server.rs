@@ -18,6 +18,7 @@ use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
 
 use super::body;
+use super::drain::Drain;
 use super::login::Attempt;
 use super::memory::{Budget, Lease};
 use super::metrics::Metrics;
@@ -48,6 +49,7 @@ struct Server {
     /// For bodies whose signature can only be verified once they are complete.
     unverified: Arc<Budget>,
     metrics: Arc<Metrics>,
+    drain: Arc<Drain>,
     /// When a refusal was last logged, and how many have not been logged since.
     logged: Mutex<(Option<Instant>, u64)>,
 }
@@ -58,6 +60,7 @@ pub fn service(
     policy: Policy,
     memory_bytes: usize,
     metrics: Arc<Metrics>,
+    drain: Arc<Drain>,
     runtime: &Handle,
 ) -> Service {
     let (memory, policy) = (Budget::new(memory_bytes), Arc::new(policy));
@@ -68,6 +71,7 @@ pub fn service(
         unverified: memory.share(memory.limit() / 2),
         memory,
         metrics,
+        drain,
         logged: Mutex::default(),
     });
     let reviewed = server.clone();
@@ -78,8 +82,15 @@ pub fn service(
             (reviewed.metrics).retain(|name| reviewed.sources.configured(name).is_some());
         }
     });
-    let router = Router::new().route("/health", get(|| async { "ok\n" }));
+    let router = Router::new().route("/health", get(health));
     Service::unguarded(router.fallback(handle).with_state(server), policy)
+}
+
+async fn health(State(server): State<Arc<Server>>) -> (StatusCode, &'static str) {
+    match server.drain.has_begun() {
+        true => (StatusCode::SERVICE_UNAVAILABLE, "stopping\n"),
+        false => (StatusCode::OK, "ok\n"),
+    }
 }
 
 fn now_ms() -> i64 {
@@ -104,7 +115,9 @@ async fn handle(State(server): State<Arc<Server>>, request: Request) -> Response
     let protocol = Protocol::of(&request.headers);
     let found =
         connector_name(&request).and_then(|name| Some((server.sources.configured(&name)?, name)));
+    let admitted = server.drain.admit();
     let written = match found {
+        _ if admitted.is_none() => Err(Reason::Unavailable.because("the worker is stopping")),
         Some(((shown, target), name)) => {
             let written = match server.sources.get(&name, shown, target).await {
                 Ok(source) => {
@@ -131,7 +144,7 @@ async fn handle(State(server): State<Arc<Server>>, request: Request) -> Response
     };
     let mut response = protocol.answer(written, now_ms());
     let (status, headers) = (response.status(), response.headers_mut());
-    if must_close {
+    if must_close || server.drain.has_begun() {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if status == StatusCode::SERVICE_UNAVAILABLE {

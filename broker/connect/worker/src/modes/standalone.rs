@@ -231,7 +231,6 @@ impl Herder for Standalone {
     /// Stops all tasks, each after it has finished what it can.
     fn stop(&self) {
         let _turn = self.turn();
-        // The connectors stay known, so that an HTTP source tells its callers to retry, and not that it is gone.
         let mut tasks = Vec::new();
         for connector in self.connectors().values_mut() {
             connector.target = Target::Stopped;

@@ -1,6 +1,7 @@
 //! A worker that listens: where its REST API is, and what others call it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::Props;
@@ -114,7 +115,11 @@ impl Listening {
     }
 
     /// Answers from here on, until the runtime ends.
-    pub fn serve(self, herder: Arc<dyn Herder>, runtime: &Handle) {
+    pub fn serve(self, herder: Arc<dyn Herder>, runtime: &Handle) -> Serving {
+        let serving = Serving {
+            herder: herder.clone(),
+            drain: Arc::default(),
+        };
         let serve = |what: &str, listeners: Vec<Bound>, service: Service| {
             for (url, listener) in listeners {
                 tracing::info!("{what} at {url}");
@@ -125,7 +130,9 @@ impl Listening {
             let connectors = Arc::new(Sources(herder.clone()));
             let memory_bytes = self.worker.settings().long(INGEST_MEMORY) as usize;
             let metrics = self.worker.ingest_metrics().clone();
-            let service = ingest::service(connectors, policy, memory_bytes, metrics, runtime);
+            let drain = serving.drain.clone();
+            let service =
+                ingest::service(connectors, policy, memory_bytes, metrics, drain, runtime);
             serve("HTTP sources", listeners, service);
         }
         let api = Api {
@@ -149,6 +156,23 @@ impl Listening {
             let service = routes::telemetry().into_service(Arc::new(policy), api, not_found);
             serve("metrics", vec![listener], service);
         }
+        serving
+    }
+}
+
+/// A worker that answers requests.
+pub struct Serving {
+    herder: Arc<dyn Herder>,
+    drain: Arc<ingest::Drain>,
+}
+
+impl Serving {
+    /// Finishes the requests to HTTP sources, then stops the tasks. Not to be called by the runtime's own threads.
+    pub fn stop(self, runtime: &Handle) {
+        let settings = self.herder.worker().settings();
+        let wait = Duration::from_millis(settings.long("task.shutdown.graceful.timeout.ms") as u64);
+        runtime.block_on(self.drain.run(wait));
+        self.herder.stop();
     }
 }
 
