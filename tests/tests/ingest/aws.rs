@@ -104,7 +104,7 @@ async fn firehose_delivers_records_and_cloudwatch_logs() {
     let cut = String::from_utf8(payload("DATA_MESSAGE", &["cut"])).expect("text");
     let cut = gzip(cut.replace("cut", r"cut \ud83d"));
     assert_eq!(deliver("logs", key, &[cut]).await.0, 200);
-    assert!(values(&broker, "logs").await[3].ends_with(r#""message":"cut \ud83d"}"#));
+    assert!(values(&broker, "logs").await[3].ends_with(r#""message":"cut \ufffd"}"#));
 }
 
 #[tokio::test(flavor = "multi_thread")]

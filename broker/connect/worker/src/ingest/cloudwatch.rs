@@ -43,7 +43,7 @@ struct Event<'a> {
     #[serde(borrow)]
     id: Cow<'a, str>,
     timestamp: i64,
-    /// Passed on as written: a message that was cut inside a surrogate pair must not refuse its whole batch.
+    /// Not decoded: a message that was cut inside a surrogate pair must not refuse its whole batch.
     #[serde(borrow)]
     message: &'a RawValue,
     /// Present if the subscription's filter pattern names fields.
@@ -92,10 +92,36 @@ pub fn unpack(
                 log_stream: &payload.log_stream,
                 event,
             };
-            let value = serde_json::to_vec(&output).expect("text and numbers are JSON");
+            let mut value = serde_json::to_vec(&output).expect("text and numbers are JSON");
+            replace_lone_surrogates(&mut value);
             emit(key.clone(), value.into(), lease)?;
         }
     }
     lease.shrink(scratch);
     Ok(text.len())
+}
+
+/// Replaces half of a surrogate pair with U+FFFD. SQL rules and the JSON converter would fail on it.
+fn replace_lone_surrogates(json: &mut [u8]) {
+    let mut at = 0;
+    while at < json.len() {
+        if json[at] != b'\\' {
+            at += 1;
+            continue;
+        }
+        at += match (code_unit(json, at), code_unit(json, at + 6)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => 12,
+            (Some(0xd800..=0xdfff), _) => {
+                json[at..at + 6].copy_from_slice(br"\ufffd");
+                6
+            }
+            _ => 2,
+        };
+    }
+}
+
+/// The value of the `\uXXXX` escape at this index, if there is one.
+fn code_unit(json: &[u8], at: usize) -> Option<u16> {
+    let digits = json.get(at..at + 6)?.strip_prefix(br"\u")?;
+    u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
 }

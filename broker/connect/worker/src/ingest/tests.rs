@@ -130,6 +130,21 @@ fn logs_can_expand_beyond_the_memory() {
 }
 
 #[test]
+fn a_message_cut_inside_a_character_stays_readable() {
+    for (sent, expected) in [
+        (r"cut \ud83d", "cut \u{fffd}"),
+        (r"\uDE00\uD83D\uD83D\uDE00\n", "\u{fffd}\u{fffd}\u{1f600}\n"),
+        (r"\\ud83d\u00e9\\", r"\ud83dé\"),
+    ] {
+        let text = String::from_utf8(payload("g", 1)).unwrap();
+        let data = text.replace(r#"a \"b\""#, sent).into_bytes();
+        let all = records(DELIVERY, &format(true, None), &delivery(&[data])).unwrap();
+        let event: Value = serde_json::from_slice(&all[0].value).unwrap();
+        assert_eq!(event["message"], expected);
+    }
+}
+
+#[test]
 fn limits_name_their_cause() {
     let (raw, logs) = (format(false, None), format(true, None));
     let kinesis = |count: usize| {
