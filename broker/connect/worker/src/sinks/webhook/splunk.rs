@@ -1,5 +1,7 @@
 //! Splunk's HTTP Event Collector (HEC): its event objects, its token and its response codes.
 
+use std::ops::Range;
+
 use ottla_connect::config::Settings;
 use ottla_connect::converter::json_pieces::{sequence, text};
 use ottla_connect::converter::write_json;
@@ -16,6 +18,8 @@ use crate::sinks::in_flight::content::{Fields, JSON, text_of};
 pub const EVENT_PATH: &str = "/services/collector/event";
 pub const TOKEN: &str = "ottla.splunk.token";
 const TIME_FIELD: &str = "ottla.splunk.time.field";
+/// The years 2001 to 2286 in seconds, which is Splunk's own unit. As milliseconds, these are a few months of 1970.
+const SECONDS: Range<f64> = 1e9..1e10;
 
 /// Refuses keys of the webhook sink that contradict the format.
 pub fn check(settings: &Settings) -> Result<(), ConnectError> {
@@ -127,11 +131,15 @@ fn event(record: &SinkRecord, out: &mut Vec<u8>) -> Result<(), ConnectError> {
 }
 
 fn field_time(value: &Value, path: &str) -> Result<i64, ConnectError> {
+    let number = value.to_text().and_then(|text| text.parse::<f64>().ok());
+    if let Some(seconds) = number.filter(|number| SECONDS.contains(number)) {
+        return Ok((seconds * 1000.0).round() as i64);
+    }
     let as_in_sql = || parse_iso(&value.as_str()?.replacen(' ', "T", 1), Zone::UTC);
     let time = time_ms(value).or_else(as_in_sql).filter(|ms| *ms >= 0);
     time.ok_or_else(|| {
         ConnectError::data(format!(
-            "{TIME_FIELD}: the field {path} is not a time since 1970 in epoch milliseconds or ISO 8601"
+            "{TIME_FIELD}: the field {path} is not a time since 1970 in epoch seconds, milliseconds or ISO 8601"
         ))
     })
 }
@@ -187,6 +195,17 @@ mod tests {
             body: body.into().into(),
         };
         verdict(&answer, events).0
+    }
+
+    #[test]
+    fn a_time_can_be_in_seconds_or_milliseconds() {
+        for (value, ms) in [
+            (Value::Int64(1_767_261_600), 1_767_261_600_000),
+            (Value::Float64(1_767_261_600.023), 1_767_261_600_023),
+            (Value::Int64(1_767_261_600_023), 1_767_261_600_023),
+        ] {
+            assert_eq!(field_time(&value, "at").ok(), Some(ms));
+        }
     }
 
     #[test]
