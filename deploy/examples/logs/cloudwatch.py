@@ -10,7 +10,13 @@ from collections.abc import Iterator
 
 from pipeline import Record
 
-SERVICES = ["/aws/lambda/checkout", "/aws/lambda/search", "/ecs/payments"]
+# The lines of Lambda's Python and Node.js runtimes, and of a container.
+LINES = {
+    "/aws/lambda/checkout": "[{level}]\t{time}\t{request}\t{text}\n",
+    "/aws/lambda/search": "{time}\t{request}\t{level}\t{text}\n",
+    "/ecs/payments": "{level} {text}",
+}
+SERVICES = list(LINES)
 MINUTES = 10
 MINUTE_MS = 60_000
 BATCH_MS = 5000
@@ -31,12 +37,18 @@ def payload(chance: random.Random, service: str, start_ms: int, error_rate: floa
         {
             "id": f"{chance.getrandbits(180):056}",
             "timestamp": start_ms + offset_ms,
-            "message": "ERROR upstream timed out" if chance.random() < error_rate else "INFO request served",
+            "message": line(service, start_ms + offset_ms, is_error=chance.random() < error_rate),
         }
         for offset_ms in sorted(chance.sample(range(BATCH_MS), chance.randint(15, 35)))
     ]
     source = {"owner": "123456789012", "logGroup": service, "logStream": "main", "subscriptionFilters": ["all"]}
     return {"messageType": "DATA_MESSAGE", **source, "logEvents": events}
+
+
+def line(service: str, time_ms: int, is_error: bool) -> str:
+    level, text = ("ERROR", "upstream timed out") if is_error else ("INFO", "request served")
+    moment = time.strftime(f"%Y-%m-%dT%H:%M:%S.{time_ms % 1000:03}Z", time.gmtime(time_ms // 1000))
+    return LINES[service].format(level=level, time=moment, request=uuid.uuid4(), text=text)
 
 
 def delivery(batch: list[Record], access_key: str) -> tuple[bytes, dict[str, str]]:

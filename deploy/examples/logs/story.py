@@ -55,7 +55,7 @@ def expected_rates(events: list[Record]) -> list[Rate]:
     failures: dict[tuple[int, str], list[bool]] = collections.defaultdict(list)
     for event in events:
         start_ms = event["timestamp"] - event["timestamp"] % cloudwatch.MINUTE_MS
-        failures[start_ms, event["service"]].append(event["message"].startswith("ERROR"))
+        failures[start_ms, event["service"]].append("ERROR" in event["message"])
     return [(start_ms, service, len(failed), sum(failed)) for (start_ms, service), failed in failures.items()]
 
 
