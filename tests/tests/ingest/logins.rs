@@ -1,5 +1,8 @@
 //! Who may write.
 
+use std::process::Command;
+
+use ottla_tests::broker::binary;
 use ottla_tests::http::Caller;
 use ottla_tests::security::{AUDIENCE, ISSUER, Security, jwks};
 
@@ -163,4 +166,24 @@ async fn a_source_is_open_only_if_operator_and_connector_say_so() {
     assert_refused(post(address, "a", &[page], "{}").await, 403, "web pages");
     assert_eq!(post(address, "a", &[], "{}").await.0, 200);
     assert_eq!(values(&broker, "a").await.len(), 1);
+}
+
+#[test]
+fn a_file_is_validated_without_a_worker() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("a.json");
+    for (keys, code) in [
+        (json!({"http.auth.token": TOKEN}), 0),
+        (json!({"http.auth.users": "alice"}), 0),
+        (json!({}), 1),
+    ] {
+        let connector = json!({"name": "a", "config": source("a", keys)});
+        std::fs::write(&file, connector.to_string()).expect("a file");
+        let output = Command::new(binary())
+            .args(["connector", "validate", "--strict"])
+            .arg(&file)
+            .output()
+            .expect("it runs");
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use ottla_connect::config::files::{self, ConnectorFile};
+use ottla_connect::config::tables::rest::INGEST_LISTENERS;
 use ottla_connect::config::worker::STRICT;
 
 use super::{Outcome, named_text, runtime};
@@ -19,6 +20,10 @@ pub(super) fn run(file: &Path, strict: bool) -> Outcome {
     let keys = [
         ("key.converter", converter),
         ("value.converter", converter),
+        // The real worker is not known, so it is assumed to have what an HTTP source needs. Nothing listens.
+        (INGEST_LISTENERS, "http://127.0.0.1:0"),
+        ("ottla.ingest.username", "assumed-user"),
+        ("ottla.ingest.password", "assumed-password"),
         (STRICT, if strict { "true" } else { "false" }),
     ];
     let keys = keys.map(|(key, value)| (key.to_owned(), value.to_owned()));
