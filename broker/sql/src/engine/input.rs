@@ -5,6 +5,9 @@ use super::{Event, Lookups, Origin, Rule};
 use crate::plan::Stage;
 use crate::value::{DataError, Datum, Row};
 
+/// An earlier Kafka timestamp, before September 2001, is absent or in the wrong unit.
+const PLAUSIBLE_TIMESTAMP: i64 = 1_000_000_000_000;
+
 /// What becomes of a record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Accepted {
@@ -67,9 +70,14 @@ impl Input {
             Accepted::Event(self.event(row, time, origin)?)
         };
         self.active = Some(now);
-        // One producer with a fast clock must not make the records of all others late.
+        // One sender with a fast clock must not make the records of all others late. In a backlog,
+        // only the Kafka timestamp shows that a time was in the future.
+        let written = match origin.timestamp {
+            ..PLAUSIBLE_TIMESTAMP => now,
+            timestamp => timestamp.min(now),
+        };
         let watermark = time
-            .min(now)
+            .min(written)
             .saturating_sub(self.rule.settings().lateness_ms);
         if watermark > self.watermark {
             self.watermark = watermark;

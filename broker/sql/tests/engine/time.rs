@@ -139,6 +139,22 @@ fn a_time_ahead_of_the_clock_makes_no_current_record_late() {
 }
 
 #[test]
+fn a_time_ahead_of_its_kafka_timestamp_makes_no_backlog_late() {
+    let sql = "SELECT COUNT(*) OVER (ORDER BY ts RANGE INTERVAL '5' SECOND PRECEDING) AS n FROM e";
+    let mut task = Task::new(&rule(sql, settings(1_000)), 1);
+    let then = NOW - 600_000;
+    for ts in [then, then + 1_800_000, then] {
+        task.row(0, vec![Datum::Integer(ts)], then).unwrap();
+    }
+    assert_eq!(task.column("n"), json!([1, 1, 2]));
+    assert_eq!(task.state.watermark(), then - 1_000);
+
+    // A Kafka timestamp in seconds does not stop the watermark.
+    task.row(0, vec![Datum::Integer(NOW)], NOW / 1000).unwrap();
+    assert_eq!(task.state.watermark(), NOW - 1_000);
+}
+
+#[test]
 fn numbers_are_seconds_only_by_a_setting() {
     let sql = format!("SELECT COUNT(*) {} AS n FROM e", range(5));
     let mut task = Task::new(
