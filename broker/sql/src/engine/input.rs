@@ -26,6 +26,8 @@ pub struct Input {
     lag: i64,
     /// The clock at the last record, or else at the first call of `idle`.
     active: Option<i64>,
+    /// The clock at the last call of `available`.
+    last_available: Option<i64>,
     key: Vec<u8>,
 }
 
@@ -36,6 +38,7 @@ impl Input {
             watermark: i64::MIN,
             lag: 0,
             active: None,
+            last_available: None,
             key: Vec::new(),
         }
     }
@@ -149,6 +152,15 @@ impl Input {
     pub fn resume(&mut self, watermark: i64, lag: i64) {
         self.watermark = watermark;
         self.lag = lag.max(0);
+    }
+
+    /// Call this whenever the partition's leader has answered. A gap above `max_gap_ms` is an outage.
+    /// It restarts the idle timeout, because producers still hold the records of that time.
+    pub fn available(&mut self, now: i64, max_gap_ms: i64) {
+        let previous = self.last_available.replace(now).or(self.active);
+        if previous.is_some_and(|time| now.saturating_sub(time) > max_gap_ms) {
+            self.active = Some(now);
+        }
     }
 
     /// Call this regularly, and only while the partition has no unread records. After the idle

@@ -90,6 +90,19 @@ fn an_idle_partition_of_old_data_advances_only_by_the_time_that_passed() {
 }
 
 #[test]
+fn an_outage_restarts_the_idle_timeout() {
+    let mut task = counting("TUMBLE", &[10], settings(0), 1);
+    task.send(&record("a", 1, NOW));
+    let input = &mut task.inputs[0];
+    for second in (0..5).chain(60..=90) {
+        assert_eq!(input.watermark(), NOW, "before second {second}");
+        input.available(NOW + second * 1000, 4_000);
+        input.idle(NOW + second * 1000);
+    }
+    assert_eq!(input.watermark(), NOW + 90_000);
+}
+
+#[test]
 fn without_an_idle_timeout_the_clock_moves_nothing() {
     let mut task = counting(
         "TUMBLE",

@@ -23,6 +23,8 @@ const ROUND_RECORDS: usize = 2000;
 const ROUND_BYTES: usize = 512 << 10;
 /// The longest wait for end offsets. Without them, no partition counts as idle.
 const END_WAIT: Duration = Duration::from_secs(1);
+/// A partition has had an outage if its end offset was unknown for this much more than a commit interval.
+const OUTAGE: Duration = Duration::from_secs(4);
 /// The time between deletions of processed repartition records.
 const PURGE_EVERY: Duration = Duration::from_secs(5);
 
@@ -224,10 +226,12 @@ impl Active {
             return;
         };
         counts.lag = 0;
+        let max_gap_ms = (self.commit_interval + OUTAGE).as_millis() as i64;
         for (index, partition) in &mut self.partitions {
             let Some(end) = ends.get(index) else { continue };
             let lag = u64::try_from(end - partition.progress.next).unwrap_or(0);
             counts.lag += lag;
+            partition.input.available(now, max_gap_ms);
             // Otherwise a higher watermark would only make records late.
             let is_awaited = (partition.outbox.is_some() || setup.config.rule.has_windows())
                 && partition.input.watermark() < partition.progress.horizon;
