@@ -163,6 +163,12 @@ impl Input {
         }
     }
 
+    /// Takes the newest event time of all partitions that feed the same state. Once idle, this
+    /// partition does not stay behind it, however old its own last event is.
+    pub fn follow(&mut self, newest: i64, now: i64) {
+        self.lag = self.lag.min(now.saturating_sub(newest).max(0));
+    }
+
     /// Call this regularly, and only while the partition has no unread records. After the idle
     /// timeout the watermark follows the clock, at the distance of the lag and the lateness.
     pub fn idle(&mut self, now: i64) {

@@ -90,6 +90,18 @@ fn an_idle_partition_of_old_data_advances_only_by_the_time_that_passed() {
 }
 
 #[test]
+fn an_idle_partition_of_old_data_follows_the_newest_partition() {
+    let mut task = counting("TUMBLE", &[10], settings(1000), 1);
+    task.send(&record("a", 1, 5_000));
+    let input = &mut task.inputs[0];
+    for (passed, watermark) in [(0, 4_000), (30_000, 929_000)] {
+        input.follow(900_000, NOW + passed);
+        input.idle(NOW + passed);
+        assert_eq!(input.watermark(), watermark);
+    }
+}
+
+#[test]
 fn an_outage_restarts_the_idle_timeout() {
     let mut task = counting("TUMBLE", &[10], settings(0), 1);
     task.send(&record("a", 1, NOW));

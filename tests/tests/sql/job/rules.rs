@@ -314,12 +314,10 @@ async fn repartitioned_windows_close_with_idle_upstreams_and_then_nothing_is_com
         ("tasks.max", "2"),
     ];
     api.run(&totals(1), &keys).await;
-    // An idle partition advances at the clock's pace from its last event.
-    alerts.expect(&[("c1", 2), ("c2", 1)]);
-    kafka.put(0, &payment("", "c3", 200)).await;
-    kafka.put(1, &payment("", "c3", 209)).await;
-    kafka.put(0, &payment("", "c3", 209)).await;
-    alerts.expect(&[("c1", 1), ("c2", 1), ("c1", 1), ("c3", 3)]);
+    // An idle partition advances at the clock's pace from the newest event of any partition.
+    alerts.expect(&[("c1", 2), ("c2", 1), ("c1", 1), ("c2", 1), ("c1", 1)]);
+    kafka.put(0, &payment("", "c3", 86_409)).await;
+    alerts.expect(&[("c3", 1)]);
     assert_eq!(
         Vec::from_iter(kafka.tail("late").records(1).iter().map(text)),
         [late]

@@ -10,7 +10,7 @@ use super::consumers::{Polled, Reader};
 use super::decode::RecordDecoder;
 use super::fault::Fault;
 use super::partition::Partition;
-use super::process::{Halt, Processor};
+use super::process::{Halt, Processor, horizon_lead};
 use super::restore::Stored;
 use super::session::Setup;
 use super::tables::Tables;
@@ -237,6 +237,10 @@ impl Active {
                 && partition.input.watermark() < partition.progress.horizon;
             if lag == 0 && !paused && is_awaited {
                 let input = &mut partition.input;
+                if partition.outbox.is_some() {
+                    let lead = horizon_lead(&setup.config.rule);
+                    input.follow(partition.progress.horizon.saturating_sub(lead), now);
+                }
                 input.idle(now);
                 input.resume(
                     input.watermark().min(partition.progress.horizon),

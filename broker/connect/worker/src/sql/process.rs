@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_connect::data::{RawHeader, RawRecord, TimestampType};
 use ottla_connect::errors::{Attempts, Decision, ErrorHandler, Failure};
-use ottla_sql::engine::{Accepted, Event, Lookups, Origin, Output};
+use ottla_sql::engine::{Accepted, Event, Lookups, Origin, Output, Rule};
 use ottla_sql::plan::{Plan, Stage, WindowKind};
 use ottla_sql::value::DataError;
 use rdkafka::Message;
@@ -44,6 +44,15 @@ fn closing_delay(plan: &Plan) -> i64 {
         // An event exactly at a session's end still extends it.
         Some(Stage::Window(window)) if matches!(window.kind, WindowKind::Session { .. }) => 2,
         _ => 1,
+    }
+}
+
+/// How far the horizon is beyond the newest event time.
+pub fn horizon_lead(rule: &Rule) -> i64 {
+    match rule.has_windows() {
+        true => rule.plan().history.millis + 1,
+        // For OVER, an idle partition only needs to keep up with the busiest one.
+        false => -rule.settings().lateness_ms,
     }
 }
 
@@ -186,11 +195,7 @@ impl Processor<'_> {
                 self.handler.connector
             );
         }
-        // For OVER, an idle partition only needs to keep up with the busiest one.
-        let ahead = match rule.has_windows() {
-            true => rule.plan().history.millis + 1,
-            false => -rule.settings().lateness_ms,
-        };
+        let ahead = horizon_lead(rule);
         progress.horizon = progress.horizon.max(event.time().saturating_add(ahead));
         progress.lead = progress
             .lead
