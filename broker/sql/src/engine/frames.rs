@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use super::keys::make_room;
 use super::packed::{Packed, allocation};
-use crate::expr::aggregate::{Accumulator, Aggregate};
+use crate::expr::aggregate::{Accumulator, Aggregate, Kind};
 use crate::plan::{Frame, Over, OverCall};
-use crate::value::{DataError, Datum};
+use crate::value::{DataError, Datum, Type};
 
 /// A frame of up to this many events is scanned. A longer one gets running accumulators, which stay
 /// until the key has half as many events.
@@ -69,6 +69,23 @@ impl Group {
             });
         }
         groups
+    }
+
+    /// Whether the entry gives an undeclared MIN or MAX a value such as "n/a", which could be the
+    /// result for a whole frame. The other aggregates convert their values before the stage.
+    pub fn is_spoiled_by(&self, entry: &Entry) -> bool {
+        self.members.iter().any(|member| {
+            let value = entry
+                .values
+                .values()
+                .nth(member.argument)
+                .unwrap_or_default();
+            matches!(member.aggregate.kind(), Kind::Min | Kind::Max)
+                && member.aggregate.ty() == Type::Any
+                && !value.is_null()
+                && value.number().is_none()
+                && value.to_timestamp().is_err()
+        })
     }
 
     fn reset(&self, accumulators: &mut Vec<Accumulator>, removable: bool) {

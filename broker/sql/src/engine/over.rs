@@ -44,7 +44,7 @@ impl Histories {
         }
     }
 
-    /// Answers an event, and keeps it unless that fails.
+    /// Answers an event and keeps it. See [`super::State::process`] for errors.
     pub fn process(
         &mut self,
         event: Event,
@@ -71,10 +71,14 @@ impl Histories {
             time,
             origin: event.origin,
         };
-        let result =
-            (self.answer(slot, position, &mut row)).and_then(|()| emitter.emit(row, subject));
+        let answered = self.answer(slot, position, &mut row);
+        // An earlier event can be why a row fails, as in `x / LAG(x)`. Only a kept event displaces it.
+        let may_keep = answered.is_ok() && emitter.rule.settings().skips_bad_records;
+        let result = answered.and_then(|()| emitter.emit(row, subject));
         let history = self.keys.get(slot).1;
-        if result.is_ok() {
+        let spoils = |group: &Group| group.is_spoiled_by(&history.entries[position]);
+        let is_kept = result.is_ok() || (may_keep && !self.groups.iter().any(spoils));
+        if is_kept {
             let Entry { rank, values, .. } = &history.entries[position];
             log.changed(Place {
                 slot,

@@ -25,6 +25,8 @@ pub struct Settings {
     pub idle_timeout_ms: Option<i64>,
     /// Whether numbers in the time column are seconds instead of milliseconds.
     pub epoch_seconds: bool,
+    /// Whether the caller continues after a bad record, instead of stopping before it.
+    pub skips_bad_records: bool,
 }
 
 impl Default for Settings {
@@ -37,6 +39,7 @@ impl Default for Settings {
             max_future_ms: 3_600_000,
             idle_timeout_ms: Some(30_000),
             epoch_seconds: false,
+            skips_bad_records: false,
         }
     }
 }

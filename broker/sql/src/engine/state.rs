@@ -57,7 +57,8 @@ impl State {
         }
     }
 
-    /// Processes an event. After an error the state is as it was before.
+    /// Processes an event. After an error the state is as it was before, unless the rule skips bad
+    /// records: OVER then keeps an event if only its row has failed.
     pub fn process(
         &mut self,
         event: Event,

@@ -292,3 +292,28 @@ fn memory_does_not_grow_with_a_sorted_file_and_a_closed_pipe_is_no_error() {
         "{stderr}"
     );
 }
+
+#[test]
+fn a_skipped_record_does_not_make_the_rest_of_its_key_bad() {
+    for (value, amounts, rows) in [
+        (
+            "amount / LAG(amount) OVER w",
+            "0 5 10 30",
+            "0 null; 2 2; 3 3",
+        ),
+        ("amount - LAG(amount) OVER w", "n/a 5 10 30", "2 5; 3 20"),
+        (
+            "MAX(amount) OVER (w ROWS 9 PRECEDING) + 1",
+            "1 n/a 10 3",
+            "0 2; 2 11; 3 11",
+        ),
+    ] {
+        let rule = format!("SELECT {value} AS x FROM payments WINDOW w AS (ORDER BY ts)");
+        let mut data = String::new();
+        for amount in amounts.split(' ') {
+            writeln!(data, r#"{{"amount":"{amount}","ts":1767261600000}}"#).unwrap();
+        }
+        let run = folder(&rule, &data).run(&format!("{RUN} --skip-bad-records"));
+        assert_eq!(run.ends(0, "read 4,").rows("_offset x"), rows, "{value}");
+    }
+}

@@ -88,6 +88,7 @@ impl Setup {
             .iter()
             .map(|table| take(&table.source.name));
         let lookups = lookups.collect::<Result<_, _>>()?;
+        statement.settings.skips_bad_records = options.skip_bad_records;
         statement.settings.topic = match (&input, keys.get("topics")) {
             (Source::Topic(topic), _) | (_, Some(topic)) => topic.trim().to_owned(),
             _ => tables.input,

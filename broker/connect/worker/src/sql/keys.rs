@@ -122,6 +122,8 @@ pub fn settings(props: &Props) -> Result<Settings, Problem> {
         max_future_ms: values.long("sql.future.max.ms"),
         idle_timeout_ms: Some(values.long("sql.idle.timeout.ms")).filter(|ms| *ms > 0),
         epoch_seconds: values.required_text("sql.time.unit") == "seconds",
+        skips_bad_records: trimmed(props, "errors.tolerance")
+            .is_some_and(|value| value.eq_ignore_ascii_case("all")),
     })
 }
 
