@@ -22,7 +22,7 @@ async fn a_range_of_committed_records_is_read_from_a_secured_broker() {
     within(300, "backtest of a topic", async {
         let (broker, security) = Broker::start_secured(&[]).await;
         let mut connection = Connection::open(broker.address).await.unwrap();
-        for (name, partitions) in [("raw", 3), ("blocked", 1)] {
+        for (name, partitions) in [("raw", 3), ("blocked", 1), ("listed", 1)] {
             let configs = &[("retention.ms", "-1")];
             let topic = Topic {
                 name,
@@ -51,6 +51,7 @@ async fn a_range_of_committed_records_is_read_from_a_secured_broker() {
         pay(&[0, 1, 2, 3, 4, 5]);
         for (key, value) in [
             ("c0", Some(r#"{"reason":"x"}"#)),
+            ("c1", Some("corrected below")),
             ("c1", Some(r#"{"reason":"lost"}"#)),
             ("c0", None),
         ] {
@@ -58,13 +59,20 @@ async fn a_range_of_committed_records_is_read_from_a_secured_broker() {
             record.payload = value;
             producer.send(record).unwrap();
         }
+        let listed = BaseRecord::<str, str>::to("listed").key("c1");
+        producer.send(listed.payload("not JSON")).unwrap();
         producer.commit_transaction(WAIT).unwrap();
         pay(&[6, 7]);
         producer.abort_transaction(WAIT).unwrap();
         pay(&[8, 9]);
 
         let properties = std::fs::read_to_string(security.java_properties(ADMIN)).unwrap();
-        let folder = Folder::with(&[("rule.sql", RULE), ("client.properties", &properties)]);
+        let by_key = "SELECT p.n FROM payments p JOIN listed b ON p.card = b.card";
+        let folder = Folder::with(&[
+            ("rule.sql", RULE),
+            ("key.sql", by_key),
+            ("client.properties", &properties),
+        ]);
         let run = |topic: &str, range: &str| {
             let address = broker.address;
             folder.run(&format!(
@@ -87,6 +95,12 @@ async fn a_range_of_committed_records_is_read_from_a_secured_broker() {
         assert_eq!(by_offset.ends(0, "read 1,").rows("n _topic"), "3 raw");
         run("raw", " --from 2030-01-01").ends(0, "it has no records");
         run("absent", "").ends(2, "topic absent: UnknownTopicOrPartition");
+        let joined = folder.run(&format!(
+            "key.sql --input payments=topic:raw --input listed=topic:listed \
+             --bootstrap-server {} --command-config client.properties",
+            broker.address
+        ));
+        assert_eq!(joined.ends(0, "read 6,").rows("n"), "4; 5");
         let committed = connection.committed("ottla-sql-backtest", "raw", 0).await;
         assert_eq!(committed.unwrap(), -1);
     })

@@ -112,6 +112,8 @@ impl Feed<'_> {
                 })?;
             }
             Source::Topic(name) => {
+                // As in the connector, a later record of its key corrects a bad one.
+                let mut bad = BTreeMap::new();
                 topic::read(
                     &self.options.kafka,
                     name,
@@ -124,15 +126,27 @@ impl Feed<'_> {
                                 Ok(())
                             }
                             (Some(key), Some(json)) => {
-                                let stored = decoder
-                                    .json(json)
-                                    .and_then(|row| lookups.upsert(index, key, row));
+                                let row = match table.source.width() {
+                                    0 => Ok(Vec::new()),
+                                    _ => decoder.json(json),
+                                };
+                                let stored = row.and_then(|row| lookups.upsert(index, key, row));
                                 stored.map_err(|error| error.to_string())
                             }
                         };
-                        loaded(place, outcome, lookups)
+                        let key = message.key().unwrap_or_default();
+                        bad.remove(key);
+                        if let Err(why) = outcome {
+                            lookups.delete(index, key);
+                            bad.insert(key.to_vec(), (place, why));
+                        }
+                        loaded(place, Ok(()), lookups)
                     },
                 )?;
+                for (place, why) in bad.into_values() {
+                    self.bad
+                        .while_checking(source, place, why, &decoder, &mut first_bad)?;
+                }
             }
         }
         self.bad.after_checking(&decoder, first_bad)?;
