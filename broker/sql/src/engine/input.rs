@@ -166,7 +166,11 @@ impl Input {
     /// Takes the newest event time of all partitions that feed the same state. Once idle, this
     /// partition does not stay behind it, however old its own last event is.
     pub fn follow(&mut self, newest: i64, now: i64) {
-        self.lag = self.lag.min(now.saturating_sub(newest).max(0));
+        let lag = now.saturating_sub(newest).max(0);
+        // An empty partition expects its events to be as delayed as those of the others.
+        if self.watermark == i64::MIN || lag < self.lag {
+            self.lag = lag;
+        }
     }
 
     /// Call this regularly, and only while the partition has no unread records. After the idle

@@ -102,6 +102,17 @@ fn an_idle_partition_of_old_data_follows_the_newest_partition() {
 }
 
 #[test]
+fn an_empty_partition_does_not_overtake_delayed_partitions() {
+    let mut task = counting("TUMBLE", &[10], settings(1000), 1);
+    let input = &mut task.inputs[0];
+    for now in [NOW, NOW + 30_000] {
+        input.follow(now - 60_000, now);
+        input.idle(now);
+    }
+    assert_eq!(input.watermark(), NOW - 31_000);
+}
+
+#[test]
 fn an_outage_restarts_the_idle_timeout() {
     let mut task = counting("TUMBLE", &[10], settings(0), 1);
     task.send(&record("a", 1, NOW));
