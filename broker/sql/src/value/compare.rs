@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use super::time::parse_timestamp;
 use super::{DataError, Datum, ShortText, Type, binary};
 
 impl Datum {
@@ -32,13 +33,19 @@ impl Datum {
         })
     }
 
-    /// As `compare`, but orders two texts as numbers if both are numeric.
+    /// As `compare`, but orders two texts as numbers or as times if both can be read so.
     pub(crate) fn compare_undeclared(&self, other: &Datum) -> Result<Ordering, DataError> {
         if let (Datum::Text(a), Datum::Text(b)) = (self, other)
             && let Some(a) = Datum::parse_number(a)
             && let Some(b) = Datum::parse_number(b)
         {
             return a.compare(&b);
+        }
+        if let (Datum::Text(a), Datum::Text(b)) = (self, other)
+            && let Some(a) = parse_timestamp(a)
+            && let Some(b) = parse_timestamp(b)
+        {
+            return Ok(a.cmp(&b));
         }
         self.compare(other)
     }

@@ -326,3 +326,14 @@ fn equal_keys_of_different_types_share_a_history() {
     }
     assert_eq!(task.column("n"), json!([1, 2, 3, 1, 1, 2]));
 }
+
+#[test]
+fn undeclared_times_are_ordered_as_times() {
+    let sql = "SELECT c > '2026-01-13 10:01:00' AS x FROM e";
+    let mut task = Task::new(&untyped(sql, settings(0)), 1);
+    for time in ["10:00:00Z", "11:00:00+01:00", "10:02:00Z"] {
+        task.json(&format!(r#"{{"c":"2026-01-13T{time}"}}"#))
+            .unwrap();
+    }
+    assert_eq!(task.column("x"), json!([false, false, true]));
+}
