@@ -5,6 +5,7 @@
 mod changes;
 mod kills;
 mod modes;
+mod order;
 mod rules;
 mod scene;
 mod topics;

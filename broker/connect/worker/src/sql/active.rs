@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use rdkafka::consumer::Consumer as _;
 use rdkafka::{Message, Offset, TopicPartitionList};
 
-use super::consumers::{Polled, Reader};
+use super::consumers::{END_WAIT, Polled, Reader};
 use super::decode::RecordDecoder;
 use super::fault::Fault;
+use super::ordered::Ordered;
 use super::partition::Partition;
 use super::process::{Halt, Processor, horizon_lead};
 use super::restore::Stored;
@@ -21,8 +21,6 @@ use crate::base::system::now_ms;
 /// A round ends after this many records or bytes, so that commits stay on time.
 const ROUND_RECORDS: usize = 2000;
 const ROUND_BYTES: usize = 512 << 10;
-/// The longest wait for end offsets. Without them, no partition counts as idle.
-const END_WAIT: Duration = Duration::from_secs(1);
 /// A partition has had an outage if its end offset was unknown for this much more than a commit interval.
 const OUTAGE: Duration = Duration::from_secs(4);
 /// The time between deletions of processed repartition records.
@@ -32,6 +30,7 @@ pub struct Active {
     writer: Writer,
     reader: Reader,
     partitions: BTreeMap<i32, Partition>,
+    ordered: Option<Ordered>,
     commit_interval: Duration,
     next_commit: Instant,
     next_purge: Instant,
@@ -66,6 +65,7 @@ impl Active {
         Ok(Active {
             writer,
             reader,
+            ordered: Ordered::new(setup, &partitions),
             partitions,
             // A repartitioned event passes through two transactions.
             commit_interval: setup.config.commit_interval
@@ -127,6 +127,10 @@ impl Active {
             std::thread::sleep(wait);
             Polled::Nothing
         } else {
+            let wait = self
+                .ordered
+                .as_ref()
+                .map_or(wait, |o| wait.min(o.max_wait()));
             // The client busy-waits for less than a millisecond.
             self.reader.poll(wait.max(Duration::from_millis(1)))?
         };
@@ -145,11 +149,12 @@ impl Active {
         let (mut records, mut bytes, mut outcome) = (0, 0, Ok(()));
         while let Polled::Record(message) = polled {
             if let Some(partition) = self.partitions.get_mut(&message.partition()) {
-                outcome = match partition.outbox.is_none() || message.topic() == setup.config.input
-                {
-                    true => processor.input(partition, &message),
-                    false => processor.repartitioned(partition, &message),
-                };
+                let is_input = partition.outbox.is_none() || message.topic() == setup.config.input;
+                match (is_input, &mut self.ordered) {
+                    (true, Some(ordered)) => ordered.push(&mut processor, &message),
+                    (true, None) => outcome = processor.input(partition, &message),
+                    (false, _) => outcome = processor.repartitioned(partition, &message),
+                }
             }
             records += 1;
             bytes += message.payload_len();
@@ -158,6 +163,15 @@ impl Active {
             }
             drop(message);
             polled = self.reader.poll(Duration::ZERO)?;
+        }
+        match &mut self.ordered {
+            Some(ordered) if paused => ordered.restart_wait(),
+            Some(ordered) if outcome.is_ok() => {
+                // More than a round reads, so that the buffers drain.
+                let (partitions, limit) = (&mut self.partitions, 2 * ROUND_RECORDS);
+                outcome = ordered.release(setup, &self.reader, &mut processor, partitions, limit);
+            }
+            _ => {}
         }
         if !matches!(outcome, Err(Halt::Now(_))) {
             for partition in self.partitions.values_mut() {
@@ -198,18 +212,10 @@ impl Active {
     pub fn check_ends(&mut self, setup: &Setup, paused: bool, counts: &mut Counts) {
         let input = &setup.topics.input.name;
         self.purge(setup);
-        // The position also passes transaction markers and aborted records.
-        for element in self
-            .reader
-            .consumer()
-            .position()
-            .unwrap_or_default()
-            .elements_for_topic(input)
-        {
-            if let (Offset::Offset(next), Some(partition)) = (
-                element.offset(),
-                self.partitions.get_mut(&element.partition()),
-            ) {
+        for (index, next) in self.reader.positions(input) {
+            if let Some(partition) = self.partitions.get_mut(&index)
+                && !self.ordered.as_ref().is_some_and(|o| o.holds(index))
+            {
                 partition.move_to(next);
             }
         }

@@ -15,6 +15,8 @@ use crate::clients::start::list_offsets;
 
 /// The longest wait for an answer that the task cannot do without.
 pub const ASK_WAIT: Duration = Duration::from_secs(10);
+/// The longest wait for the end offsets of the input, which a task asks for repeatedly.
+pub const END_WAIT: Duration = Duration::from_secs(1);
 
 /// Defaults that `consumer.override.*` can change.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -124,6 +126,27 @@ impl Reader {
             // The client has logged the error, and retries.
             Some(Err(_)) | None => Ok(Polled::Nothing),
         }
+    }
+
+    /// The next offset of each partition that was read. It also passes transaction markers and aborted records.
+    pub fn positions(&self, topic: &str) -> Vec<(i32, i64)> {
+        let list = self.consumer.position().unwrap_or_default();
+        let elements = list.elements_for_topic(topic).into_iter();
+        let known = elements.filter_map(|element| match element.offset() {
+            Offset::Offset(next) => Some((element.partition(), next)),
+            _ => None,
+        });
+        known.collect()
+    }
+
+    pub fn set_paused(&self, topic: &str, partition: i32, paused: bool) -> Result<(), Fault> {
+        let mut list = TopicPartitionList::new();
+        list.add_partition(topic, partition);
+        let result = match paused {
+            true => self.consumer.pause(&list),
+            false => self.consumer.resume(&list),
+        };
+        result.map_err(|error| self.failed(&error))
     }
 
     /// Resolves a logical offset or a time. A partition that has no record at that time is omitted.

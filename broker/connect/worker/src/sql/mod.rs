@@ -21,6 +21,8 @@ mod decode;
 mod fault;
 mod group;
 pub mod keys;
+mod merge;
+mod ordered;
 mod partition;
 mod partitioners;
 mod process;

@@ -65,6 +65,10 @@ impl Partition {
         self.is_dirty || self.outbox.as_ref().is_some_and(must_broadcast)
     }
 
+    pub fn is_outbox_full(&self) -> bool {
+        self.outbox.as_ref().is_some_and(Outbox::is_full)
+    }
+
     pub fn sync(&mut self) {
         self.progress.watermark = self.input.watermark();
         self.progress.lag = self.input.lag();

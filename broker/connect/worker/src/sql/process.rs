@@ -1,13 +1,14 @@
 //! What one input record or repartition record does to a partition, and the records that it produces.
 
 use std::cmp::Ordering;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use ottla_connect::data::{RawHeader, RawRecord, TimestampType};
 use ottla_connect::errors::{Attempts, Decision, ErrorHandler, Failure};
 use ottla_sql::engine::{Accepted, Event, Lookups, Origin, Output, Rule};
 use ottla_sql::plan::{Plan, Stage, WindowKind};
-use ottla_sql::value::DataError;
+use ottla_sql::value::{DataError, Row};
 use rdkafka::Message;
 use rdkafka::message::BorrowedMessage;
 
@@ -56,6 +57,15 @@ pub fn horizon_lead(rule: &Rule) -> i64 {
     }
 }
 
+/// An input record that the consumer or a buffer holds.
+pub struct InputRecord<'a> {
+    pub origin: Origin,
+    pub key: Option<&'a [u8]>,
+    pub value_bytes: usize,
+    /// Copies the record, which is needed only if it is late or bad.
+    pub raw: &'a dyn Fn() -> RawRecord,
+}
+
 /// Processes the records of one round.
 pub struct Processor<'a> {
     pub config: &'a Config,
@@ -71,22 +81,49 @@ pub struct Processor<'a> {
 }
 
 impl Processor<'_> {
+    pub fn origin(&self, message: &BorrowedMessage<'_>) -> Origin {
+        Origin {
+            partition: message.partition(),
+            offset: message.offset(),
+            timestamp: message.timestamp().to_millis().unwrap_or(self.now),
+        }
+    }
+
     pub fn input(
         &mut self,
         partition: &mut Partition,
         message: &BorrowedMessage<'_>,
     ) -> Result<(), Halt> {
-        let origin = Origin {
-            partition: partition.index,
-            offset: message.offset(),
-            timestamp: message.timestamp().to_millis().unwrap_or(self.now),
+        let record = InputRecord {
+            origin: self.origin(message),
+            key: message.key(),
+            value_bytes: message.payload_len(),
+            raw: &|| native::record(message, message.topic().into()),
         };
+        let row = self.decoder.decode(message);
+        self.decoded(partition, &record, row)?;
+        if partition.is_outbox_full() {
+            partition.send_events(self.writer, self.topics)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the hash of the event's key if the event is now in the partition's outbox.
+    pub fn decoded(
+        &mut self,
+        partition: &mut Partition,
+        record: &InputRecord<'_>,
+        row: Result<Option<Row>, Rejection>,
+    ) -> Result<Option<u64>, Halt> {
+        let (origin, mut key_hash) = (record.origin, None);
         partition.move_to(origin.offset);
         let is_replay = partition.progress.is_replaying();
-        let accepted = self.accept(partition, message, origin);
+        let accepted = row.and_then(|row| self.accept(partition, record, row));
         let outcome = match accepted {
             Ok(Accepted::Event(event)) => {
-                self.check_partitioner(partition, message)?;
+                self.check_partitioner(partition, record)?;
+                let hash = || BuildHasherDefault::<DefaultHasher>::new().hash_one(event.key());
+                key_hash = partition.outbox.is_some().then(hash);
                 self.route(partition, event, is_replay)
             }
             Ok(Accepted::Filtered) => {
@@ -95,28 +132,22 @@ impl Processor<'_> {
             }
             Ok(Accepted::Late) if is_replay => Ok(()),
             Ok(Accepted::Late) => {
-                self.late(message)?;
+                self.late((record.raw)())?;
                 Ok(())
             }
             Err(rejection) => Err(rejection),
         };
         if !is_replay {
             self.counts.records += 1;
-            self.counts.bytes += (message.key_len() + message.payload_len()) as u64;
+            self.counts.bytes += (record.key.map_or(0, <[u8]>::len) + record.value_bytes) as u64;
             if let Err(rejection) = outcome {
-                self.reject(rejection, native::record(message, message.topic().into()))?;
+                self.reject(rejection, (record.raw)())?;
             }
         }
         partition.progress.newest = partition.progress.newest.max(origin.timestamp);
         partition.move_to(origin.offset + 1);
-        if partition
-            .outbox
-            .as_ref()
-            .is_some_and(|outbox| outbox.is_full())
-        {
-            partition.send_events(self.writer, self.topics)?;
-        }
-        Ok(self.emit(partition)?)
+        self.emit(partition)?;
+        Ok(key_hash)
     }
 
     fn checks_keys(&self) -> bool {
@@ -126,19 +157,19 @@ impl Processor<'_> {
     fn accept(
         &mut self,
         partition: &mut Partition,
-        message: &BorrowedMessage<'_>,
-        origin: Origin,
+        record: &InputRecord<'_>,
+        row: Option<Row>,
     ) -> Result<Accepted, Rejection> {
-        let Some(row) = self.decoder.decode(message)? else {
+        let Some(row) = row else {
             return Ok(Accepted::Filtered);
         };
         let accepted = partition
             .input
-            .accept(row, origin, self.now, self.lookups)?;
+            .accept(row, record.origin, self.now, self.lookups)?;
         if let Accepted::Event(event) = &accepted
             && self.checks_keys()
-            && !message
-                .key()
+            && !record
+                .key
                 .is_some_and(|key| self.decoder.key_equals(key, event.key()))
         {
             let field = self.config.key_field.as_deref().unwrap_or_default();
@@ -155,9 +186,9 @@ impl Processor<'_> {
     fn check_partitioner(
         &self,
         partition: &mut Partition,
-        message: &BorrowedMessage<'_>,
+        record: &InputRecord<'_>,
     ) -> Result<(), Halt> {
-        let Some(key) = message.key().filter(|_| self.checks_keys()) else {
+        let Some(key) = record.key.filter(|_| self.checks_keys()) else {
             return Ok(());
         };
         let (input, index, known) = (
@@ -170,7 +201,7 @@ impl Processor<'_> {
                 "the record at offset {} of {}-{index} was not partitioned by {}. The producers use different or \
                  unknown partitioners, so a key's records may be in several partitions. Remove sql.key.field to \
                  repartition the input",
-                message.offset(),
+                record.origin.offset,
                 input.name,
                 known.names()
             )))
@@ -337,10 +368,10 @@ impl Processor<'_> {
         Ok(())
     }
 
-    fn late(&mut self, message: &BorrowedMessage<'_>) -> Result<(), Fault> {
+    fn late(&mut self, raw: RawRecord) -> Result<(), Fault> {
         let late = &mut self.counts.sql.get_or_insert_default().late;
         *late += 1;
-        let (topic, partition, offset) = (message.topic(), message.partition(), message.offset());
+        let (topic, partition, offset) = (&*raw.topic, raw.partition, raw.offset);
         if *late == 1 {
             tracing::warn!(
                 "{}: the record at offset {offset} of {topic}-{partition} is late, so the statement does not see it. \
@@ -351,7 +382,7 @@ impl Processor<'_> {
         let Some(late_topic) = &self.config.late_topic else {
             return Ok(());
         };
-        let mut all = native::headers(message);
+        let mut all = raw.headers;
         let source = [
             ("topic", topic.to_owned()),
             ("partition", partition.to_string()),
@@ -362,7 +393,7 @@ impl Processor<'_> {
             value: Some(value.into()),
         }));
         let mut record = Record::to(late_topic).headers(headers(&all));
-        (record.key, record.payload) = (message.key(), message.payload());
+        (record.key, record.payload) = (raw.key.as_deref(), raw.value.as_deref());
         self.writer.send(record)
     }
 
