@@ -26,7 +26,7 @@ pub const KEYS: &[Definition] = &[
     key("sql.late.topic", Kind::String, NULL, "The topic for late records. If not set, they are only counted."),
     key("sql.key.field", Kind::String, NULL, "Declares that the record key equals this column, which the statement partitions or groups by. The input is then not repartitioned."),
     key("sql.state.ttl.ms", Kind::Long, text("86400000"), "How long events are kept for LAG and for ROWS frames.").check(DURATION),
-    key("sql.state.max.bytes", Kind::Long, text("1073741824"), "The memory that one task may use for state and lookup tables. The task fails above it.").check(Check::AtLeast(1)),
+    key("sql.state.max.bytes", Kind::Long, text("536870912"), "The memory that one task may use for state and lookup tables. The task fails above it.").check(Check::AtLeast(1)),
     key("sql.commit.interval.ms", Kind::Long, text("100"), "The time between commits. Output is visible after its commit.").check(Check::Between(1, 10_000)),
     key("sql.replication.factor", Kind::Short, text("-1"), "The replication factor of the topics that the connector creates; -1 is the brokers' default.").check(Check::By(replication_factor)),
 ];
