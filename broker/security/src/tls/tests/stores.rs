@@ -11,7 +11,9 @@ use super::*;
 const KEYS_JKS: &[u8] = include_bytes!("stores/keys.jks");
 
 fn fixture(name: &str) -> String {
-    format!("{}/src/tls/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
+    // Read at run time, because checkouts share a target directory.
+    let package = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo");
+    format!("{package}/src/tls/tests/stores/{name}")
 }
 
 fn key_store(name: &str) -> Keys {
