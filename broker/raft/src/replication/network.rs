@@ -18,8 +18,11 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, Instant as _};
+use ottla_log::StoreError;
 use ottla_proto::ids::METADATA_GROUP;
-use ottla_proto::limits::{HEARTBEAT_MS, PEER_COMMIT_WAIT_MS, PEER_DIAL_MS, PEER_SESSION_APPENDS};
+use ottla_proto::limits::{
+    HEAL_RETRY_MS, HEARTBEAT_MS, PEER_COMMIT_WAIT_MS, PEER_DIAL_MS, PEER_SESSION_APPENDS,
+};
 use ottla_proto::peer::{self, AppendReply, Call, call, call_reply};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -466,7 +469,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 // Of today, by the next try.
                 return Err(TransferError::Refused(SPARED.to_owned()));
             }
-            snapshot_send::send(self, vote).await
+            let sent = snapshot_send::send(self, vote).await;
+            if let Err(TransferError::Store(error @ StoreError::Healing(_))) = &sent {
+                tracing::warn!(%error, group = %self.log.id, to = self.to, "cannot send a snapshot until an intact replica has repaired this one");
+                tokio::time::sleep(Duration::from_millis(HEAL_RETRY_MS)).await;
+            }
+            sent
         };
         tokio::select! {
             biased;
