@@ -10,7 +10,7 @@ use ottla_proto::limits::{AUDIT_FLUSH_WAIT_MS, AUDIT_WINDOW_MS};
 use ottla_security::http::Observer;
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::producer::FutureRecord;
+use rdkafka::producer::{FutureRecord, Producer as _};
 use tokio::runtime::Handle;
 
 use super::listener::Listening;
@@ -82,6 +82,7 @@ impl AuditTopic {
             admin_config: config(Role::Admin)?,
             producer_config,
             producer: None,
+            partitions: 1,
             runtime: worker.runtime().clone(),
         };
         let ((stop, stopped), (done, flushed)) = (mpsc::channel(), mpsc::channel());
@@ -109,6 +110,8 @@ struct Delivery {
     producer_config: KafkaConfig,
     /// `None` before the first event and after a failure.
     producer: Option<Producer>,
+    /// A topic that the worker did not create may have fewer partitions than there are queues.
+    partitions: usize,
     runtime: Handle,
 }
 
@@ -155,14 +158,19 @@ impl Delivery {
             let producer = match self.producer.take().filter(|p| !p.is_outdated()) {
                 Some(producer) => producer,
                 None => {
-                    self.create_topic()?;
-                    self.producer_config.producer()?
+                    let is_new = self.create_topic()?;
+                    let producer = self.producer_config.producer()?;
+                    self.partitions = match is_new {
+                        true => self.queues.partitions(),
+                        false => self.count_partitions(&producer)?,
+                    };
+                    producer
                 }
             };
             let mut deliveries = Vec::new();
             for json in &records {
                 let record = FutureRecord::<[u8], [u8]>::to(&self.topic)
-                    .partition(partition as i32)
+                    .partition((partition % self.partitions) as i32)
                     .payload(json.as_bytes());
                 deliveries.push(producer.send_result(record).map_err(|(error, _)| error)?);
             }
@@ -176,8 +184,19 @@ impl Delivery {
         }
     }
 
-    /// A refusal is not an error: the worker needs no right to create a topic that exists.
-    fn create_topic(&self) -> KafkaResult<()> {
+    fn count_partitions(&self, producer: &Producer) -> KafkaResult<usize> {
+        let metadata = producer
+            .client()
+            .fetch_metadata(Some(&self.topic), RETRY_MAX)?;
+        let topic = metadata.topics().first();
+        match topic.and_then(|topic| topic.error()) {
+            Some(code) => Err(KafkaError::MetadataFetch(code.into())),
+            None => Ok(topic.map_or(0, |topic| topic.partitions().len()).max(1)),
+        }
+    }
+
+    /// Returns whether the topic is new. A refusal is not an error: the worker needs no right to create a topic that exists.
+    fn create_topic(&self) -> KafkaResult<bool> {
         use RDKafkaErrorCode::{
             ClusterAuthorizationFailed, TopicAlreadyExists, TopicAuthorizationFailed,
         };
@@ -194,14 +213,14 @@ impl Delivery {
             .block_on(admin.create_topics([&new], &options))?;
         for result in results {
             match result {
-                Ok(_)
-                | Err((
+                Ok(_) => return Ok(true),
+                Err((
                     _,
                     TopicAlreadyExists | TopicAuthorizationFailed | ClusterAuthorizationFailed,
                 )) => {}
                 Err((_, code)) => return Err(KafkaError::AdminOp(code)),
             }
         }
-        Ok(())
+        Ok(false)
     }
 }
