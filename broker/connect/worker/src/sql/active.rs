@@ -51,7 +51,12 @@ impl Active {
         let reads = repartition.map_or(input.to_owned(), |topic| {
             format!("{input} or {}", topic.name)
         });
-        let reader = Reader::new(&setup.consumer, &reads, &[])?;
+        let ordered = Ordered::new(setup, &partitions);
+        let bytes = ordered.as_ref().map(|o| o.fetch_bytes().to_string());
+        let limit = bytes
+            .as_deref()
+            .map(|bytes| ("max.partition.fetch.bytes", bytes));
+        let reader = Reader::new(&setup.consumer, &reads, limit.as_slice())?;
         reader.assign(partitions.values().flat_map(|partition| {
             let progress = &partition.progress;
             let offset = progress
@@ -65,7 +70,7 @@ impl Active {
         Ok(Active {
             writer,
             reader,
-            ordered: Ordered::new(setup, &partitions),
+            ordered,
             partitions,
             // A repartitioned event passes through two transactions.
             commit_interval: setup.config.commit_interval
@@ -151,7 +156,9 @@ impl Active {
             if let Some(partition) = self.partitions.get_mut(&message.partition()) {
                 let is_input = partition.outbox.is_none() || message.topic() == setup.config.input;
                 match (is_input, &mut self.ordered) {
-                    (true, Some(ordered)) => ordered.push(&mut processor, &message),
+                    (true, Some(ordered)) => {
+                        ordered.push(&self.reader, &mut processor, &message)?
+                    }
                     (true, None) => outcome = processor.input(partition, &message),
                     (false, _) => outcome = processor.repartitioned(partition, &message),
                 }

@@ -23,6 +23,8 @@ struct Queue<T> {
     /// The next offset that the consumer delivers.
     position: i64,
     end: i64,
+    /// Nothing waits for this partition until it delivers a record.
+    is_stalled: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -54,6 +56,7 @@ impl<T> Merge<T> {
             bytes: 0,
             position,
             end: position,
+            is_stalled: false,
         };
         Merge {
             queues: starts.map(|(index, start)| (index, queue(start))).collect(),
@@ -64,7 +67,15 @@ impl<T> Merge<T> {
         }
     }
 
-    pub fn push(&mut self, partition: i32, offset: i64, time: Time, bytes: usize, record: T) {
+    /// Returns the bytes that the partition has buffered.
+    pub fn push(
+        &mut self,
+        partition: i32,
+        offset: i64,
+        time: Time,
+        bytes: usize,
+        record: T,
+    ) -> usize {
         let queue = self
             .queues
             .get_mut(&partition)
@@ -82,7 +93,9 @@ impl<T> Merge<T> {
         });
         queue.bytes += bytes;
         queue.position = offset + 1;
+        queue.is_stalled = false;
         self.arrivals += 1;
+        queue.bytes
     }
 
     pub fn pop(&mut self) -> Next<T> {
@@ -129,18 +142,18 @@ impl<T> Merge<T> {
         }
     }
 
-    /// Stops waiting for the partitions that are behind, until their ends move. Returns them.
+    /// Stops waiting for the partitions that are behind, and returns them.
     pub fn stop_waiting(&mut self) -> BTreeSet<i32> {
-        let behind = self.behind.clone();
-        for partition in &behind {
-            self.skip_to(*partition, self.queues[partition].end);
+        let behind = std::mem::take(&mut self.behind);
+        for (partition, queue) in &mut self.queues {
+            queue.is_stalled |= behind.contains(partition);
         }
         behind
     }
 
     fn review(&mut self, partition: i32) {
         let queue = &self.queues[&partition];
-        match queue.records.is_empty() && queue.position < queue.end {
+        match queue.records.is_empty() && queue.position < queue.end && !queue.is_stalled {
             true => self.behind.insert(partition),
             false => self.behind.remove(&partition),
         };
@@ -221,7 +234,8 @@ mod tests {
         assert_eq!(merge.stop_waiting(), BTreeSet::from([2]));
         assert_eq!(merge.pop(), Next::Record("first"));
         merge.push(0, 1, (2, 2), 1, "second");
-        merge.set_ends(&ends);
+        // An open transaction keeps growing.
+        merge.set_ends(&HashMap::from([(2, 9)]));
         assert_eq!(merge.pop(), Next::Record("second"));
     }
 }

@@ -27,6 +27,10 @@ const BUFFER_BYTES: usize = 32 << 20;
 const LIST_INTERVAL: Duration = Duration::from_millis(10);
 /// The longest wait for offsets that exist but are not delivered, as behind an open transaction.
 const MAX_WAIT: Duration = Duration::from_secs(30);
+/// After this many failed requests in a row, about 30 seconds, the task starts over and reports the cause.
+const LIST_ATTEMPTS: u32 = 20;
+/// How far a producer's clock may be ahead of the worker's.
+const MAX_SKEW_MS: i64 = 5000;
 /// All outboxes are sent when they hold this many keys.
 const UNSENT_KEYS: usize = 50_000;
 
@@ -39,12 +43,13 @@ struct Decoded {
 pub struct Ordered {
     topic: Arc<str>,
     merge: Merge<Decoded>,
+    share_bytes: usize,
     paused: BTreeSet<i32>,
     /// By a key's hash, the partition whose outbox may hold its previous event.
     unsent: HashMap<u64, i32>,
     next_listing: Instant,
     backoff: Backoff,
-    has_listing_failed: bool,
+    failed_listings: u32,
     waiting_since: Option<Instant>,
     has_more: bool,
 }
@@ -67,11 +72,12 @@ impl Ordered {
         (partitions.len() > 1).then(|| Ordered {
             topic: input.name.as_str().into(),
             merge: Merge::new(partitions.values().map(|p| (p.index, p.progress.next))),
+            share_bytes: BUFFER_BYTES / partitions.len(),
             paused: BTreeSet::new(),
             unsent: HashMap::new(),
             next_listing: Instant::now(),
             backoff: Backoff::new(LIST_INTERVAL, END_WAIT),
-            has_listing_failed: false,
+            failed_listings: 0,
             waiting_since: None,
             has_more: false,
         })
@@ -91,21 +97,40 @@ impl Ordered {
         self.merge.holds(partition)
     }
 
-    pub fn push(&mut self, processor: &mut Processor<'_>, message: &BorrowedMessage<'_>) {
+    pub fn push(
+        &mut self,
+        reader: &Reader,
+        processor: &mut Processor<'_>,
+        message: &BorrowedMessage<'_>,
+    ) -> Result<(), Fault> {
         let (origin, row) = (processor.origin(message), processor.decoder.decode(message));
+        let raw = native::record(message, self.topic.clone());
         let values = row.as_ref().ok().and_then(Option::as_ref);
         let event_time = values.and_then(|row| processor.config.rule.time_of(row, origin).ok());
-        // A timestamp in the future would hold back its partition.
+        // A record without a usable timestamp directly follows the one before it, and does not hold back its partition.
+        let timestamp = raw
+            .timestamp
+            .filter(|ms| *ms <= processor.now + MAX_SKEW_MS);
         let time = (
-            origin.timestamp.min(processor.now),
+            timestamp.unwrap_or(i64::MIN),
             event_time.unwrap_or(i64::MIN),
         );
-        let raw = native::record(message, self.topic.clone());
         let row_bytes = values.map_or(0, Row::len) * size_of::<Datum>();
         let bytes = size_of::<Decoded>() + 2 * raw.size_bytes() + row_bytes;
-        let record = Decoded { origin, raw, row };
-        self.merge
-            .push(origin.partition, origin.offset, time, bytes, record);
+        let (index, record) = (origin.partition, Decoded { origin, raw, row });
+        if !self.merge.holds(index) {
+            self.waiting_since = None;
+        }
+        let buffered = self.merge.push(index, origin.offset, time, bytes, record);
+        if buffered > self.share_bytes && self.paused.insert(index) {
+            reader.set_paused(&self.topic, index, true)?;
+        }
+        Ok(())
+    }
+
+    /// For `max.partition.fetch.bytes`. The client discards what it has fetched for a partition that is paused.
+    pub fn fetch_bytes(&self) -> usize {
+        (self.share_bytes / 8).clamp(1024, 1 << 20)
     }
 
     /// Processes up to `limit` buffered records whose turn has come.
@@ -129,7 +154,7 @@ impl Ordered {
                     (released, self.waiting_since) = (released + 1, None);
                     self.process(processor, partitions, record)?;
                 }
-                Next::NeedsEnds if Instant::now() >= self.next_listing => self.list_ends(setup),
+                Next::NeedsEnds if Instant::now() >= self.next_listing => self.list_ends(setup)?,
                 Next::NeedsRecords => {
                     self.wait_for_records(setup);
                     break;
@@ -138,7 +163,7 @@ impl Ordered {
             }
         }
         self.has_more = released == limit;
-        Ok(self.limit_buffers(reader)?)
+        Ok(self.resume_drained(reader)?)
     }
 
     /// Call this while the connector is paused, which does not count as waiting.
@@ -173,32 +198,36 @@ impl Ordered {
         for index in previous.into_iter().chain(full).chain(all) {
             // A commit empties the outbox.
             if let Some(partition) = partitions.get_mut(&index).filter(|p| p.is_dirty) {
-                partition.send_events(processor.writer, processor.topics)?;
+                partition.send_events(processor.writer, processor.topics, false)?;
             }
         }
         Ok(())
     }
 
-    fn list_ends(&mut self, setup: &Setup) {
+    fn list_ends(&mut self, setup: &Setup) -> Result<(), Fault> {
         let indexes = self.merge.sizes().map(|(partition, _)| partition);
         let count = indexes.len();
-        let ends = setup
+        match setup
             .probe
-            .offsets(&self.topic, indexes, Offset::End, END_WAIT);
-        let ends = ends.ok().filter(|ends| ends.len() == count);
-        if let Some(ends) = &ends {
-            self.merge.set_ends(ends);
-            self.backoff.reset();
-        } else if !self.has_listing_failed {
-            tracing::warn!(
-                "{}: failed to list the end offsets of {}; the rule waits until all its partitions are available",
-                setup.context.connector,
-                self.topic
-            );
+            .offsets(&self.topic, indexes, Offset::End, END_WAIT)
+        {
+            Ok(ends) if ends.len() == count => {
+                self.merge.set_ends(&ends);
+                self.backoff.reset();
+                self.failed_listings = 0;
+            }
+            _ if self.failed_listings < LIST_ATTEMPTS => self.failed_listings += 1,
+            Ok(_) => {
+                return Err(Fault::Retry(format!(
+                    "a partition of {} has no leader",
+                    self.topic
+                )));
+            }
+            Err(fault) => return Err(fault),
         }
-        self.has_listing_failed = ends.is_none();
         self.waiting_since = None;
         self.next_listing = Instant::now() + self.backoff.next_delay();
+        Ok(())
     }
 
     fn wait_for_records(&mut self, setup: &Setup) {
@@ -220,12 +249,9 @@ impl Ordered {
         );
     }
 
-    fn limit_buffers(&mut self, reader: &Reader) -> Result<(), Fault> {
-        let share = BUFFER_BYTES / self.merge.sizes().len();
+    fn resume_drained(&mut self, reader: &Reader) -> Result<(), Fault> {
         for (partition, bytes) in self.merge.sizes() {
-            if bytes > share && self.paused.insert(partition) {
-                reader.set_paused(&self.topic, partition, true)?;
-            } else if bytes <= share / 2 && self.paused.remove(&partition) {
+            if bytes <= self.share_bytes / 2 && self.paused.remove(&partition) {
                 reader.set_paused(&self.topic, partition, false)?;
             }
         }

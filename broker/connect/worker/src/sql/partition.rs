@@ -75,7 +75,12 @@ impl Partition {
         self.progress.floor = self.progress.floor.max(self.state.watermark());
     }
 
-    pub fn send_events(&mut self, writer: &mut Writer, topics: &Topics) -> Result<(), Fault> {
+    pub fn send_events(
+        &mut self,
+        writer: &mut Writer,
+        topics: &Topics,
+        may_broadcast: bool,
+    ) -> Result<(), Fault> {
         let (Some(outbox), Some(topic)) = (&mut self.outbox, &topics.repartition) else {
             return Ok(());
         };
@@ -88,7 +93,7 @@ impl Partition {
             first: -1,
             last: -1,
         };
-        outbox.send(writer, &topic.name, header)
+        outbox.send(writer, &topic.name, header, may_broadcast)
     }
 
     /// Writes everything that is uncommitted to the transaction, and adds the input offset to `offsets`.
@@ -98,7 +103,7 @@ impl Partition {
         topics: &Topics,
         offsets: &mut TopicPartitionList,
     ) -> Result<(), Fault> {
-        self.send_events(writer, topics)?;
+        self.send_events(writer, topics, true)?;
         self.sync();
         self.progress.stamp = rand::random();
         let mut mark = Mark {

@@ -103,7 +103,7 @@ impl Processor<'_> {
         let row = self.decoder.decode(message);
         self.decoded(partition, &record, row)?;
         if partition.is_outbox_full() {
-            partition.send_events(self.writer, self.topics)?;
+            partition.send_events(self.writer, self.topics, true)?;
         }
         Ok(())
     }

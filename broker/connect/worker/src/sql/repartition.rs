@@ -152,9 +152,16 @@ impl Outbox {
         self.announce || (self.broadcast < horizon && cell(watermark) > cell(self.broadcast))
     }
 
-    /// Sends the events. `header` supplies all fields but `first` and `last`.
-    pub fn send(&mut self, writer: &mut Writer, topic: &str, header: Header) -> Result<(), Fault> {
-        let to_all = self.must_broadcast(header.watermark, header.horizon);
+    /// Sends the events. `header` supplies all fields but `first` and `last`. Without `may_broadcast`, targets that get
+    /// no event learn the watermark at the next commit.
+    pub fn send(
+        &mut self,
+        writer: &mut Writer,
+        topic: &str,
+        header: Header,
+        may_broadcast: bool,
+    ) -> Result<(), Fault> {
+        let to_all = may_broadcast && self.must_broadcast(header.watermark, header.horizon);
         for (target, batch) in (0..).zip(&mut self.batches) {
             let Some(mut batch) = batch.take().or_else(|| to_all.then(|| Batch::new(-1))) else {
                 continue;
