@@ -23,6 +23,8 @@ def test_a_clone_never_gets_a_program_built_from_other_sources(tmp_path):
         run("git", "init")
         run("git", "add", ".")
         if in_ci:
+            # The clone may be older than the last build.
+            os.utime(clone / "src" / "main.rs", (1, 1))
             run(MTIMES, "restore")
         result = run("cargo", "run", "--offline")
         if in_ci:
