@@ -95,6 +95,8 @@ impl Worker {
             .arg(self.command)
             .args(&self.arguments)
             .env("TEST_SECRET_KEY", super::seaweed::SECRET_KEY)
+            // The tests bring their own CAs. Parsing the system's takes a third of a second for each HTTP client.
+            .env("SSL_CERT_FILE", "/dev/null")
             .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a log"))
