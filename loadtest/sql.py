@@ -320,7 +320,7 @@ def main() -> None:
     parser.add_argument("ottla", type=Path, help="the program to measure")
     parser.add_argument("--part", action="append", choices=PARTS, help="can be repeated (default: all)")
     parser.add_argument("--scale", type=float, default=1, help="multiplies the sizes; below 1 the figures are noise")
-    parser.add_argument("--flink-heap", default="768m", help="Flink's maximum heap (default: %(default)s)")
+    parser.add_argument("--flink-heap", default="1536m", help="Flink's maximum heap (default: %(default)s)")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     for part in options.part or PARTS:
