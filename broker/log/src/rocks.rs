@@ -12,6 +12,7 @@ use rocksdb::{
     MultiThreaded, ReadOptions,
 };
 
+use crate::direct::OpenFiles;
 use crate::freed::Freed;
 use crate::health::{Health, Trouble};
 use crate::keys::{self, StateKey, Table, Tag};
@@ -24,6 +25,7 @@ use crate::reclaim::Reclaimer;
 use crate::routes::{RouteMap, Routes};
 use crate::space::Monitor;
 use crate::store::{IndexRow, Store, StoreError, Write, take_rows};
+use crate::syncer::Syncer;
 use crate::unreadable::Unreadable;
 use crate::verify::find_damaged;
 use crate::writer::{Job, Writer};
@@ -33,6 +35,7 @@ type KeyValue = (Box<[u8]>, Box<[u8]>);
 pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
 
 pub(crate) struct Database {
+    pub(crate) files: OpenFiles,
     pub(crate) inner: Db,
     pub(crate) families: Families,
     pub(crate) routes: Routes,
@@ -155,11 +158,12 @@ impl RocksStore {
         let compactions = Arc::new(Compactions::default());
         let Opened {
             db,
+            files,
             families,
             durable,
             syncs,
             losses,
-        } = open::open(path, options, |database| {
+        } = open::open(path, options, &health, |database| {
             database.add_event_listener(Listener {
                 health: health.clone(),
                 compactions: compactions.clone(),
@@ -168,14 +172,18 @@ impl RocksStore {
         let freed = Arc::new(Freed::load(&db)?);
         let db = Arc::new(Database {
             routes: Routes::new(RouteMap::load(&db)?),
+            files,
             inner: db,
             families,
         });
         let durable = Arc::new(durable);
+        let syncer = Syncer::new(db.files.0.clone(), health.clone(), durable.clone());
+        let (rounds, unsynced) = channel();
         let writer = Writer::new(
             db.clone(),
             health.clone(),
-            durable.clone(),
+            syncer.clone(),
+            rounds,
             syncs,
             freed.clone(),
             &options.memory,
@@ -202,6 +210,7 @@ impl RocksStore {
         let (monitoring, stop) = channel();
         let threads = [
             spawn("log-writer", move || writer.run(writes))?,
+            spawn("log-sync", move || syncer.run(unsynced))?,
             spawn("log-space", move || monitor.run(stop))?,
             spawn("log-reclaim", move || reclaimer.run())?,
         ];
@@ -223,7 +232,7 @@ impl RocksStore {
     }
 
     /// Stores batches in a column family per expected lifetime ([`Store::expect_lifetimes`]) from the time at which
-    /// `is_permitted` first returns true. Release 0.1.0 cannot open a database with such families.
+    /// `is_permitted` first returns true. Direct write starts then, too. Release 0.1.0 supports neither.
     pub fn separate_lifetimes_when(&self, is_permitted: impl Fn() -> bool + Send + 'static) {
         self.send(Job::Permit(Box::new(is_permitted)));
     }

@@ -112,7 +112,7 @@ async fn a_failed_write_is_final() {
 async fn a_failed_flush_loses_nothing() {
     within(240, "flush EIO", async {
         let (mut broker, disk, _, mut connection) = started().await;
-        disk.fail_writes(kind::SST | kind::BLOB, Errno::EIO, u32::MAX);
+        disk.fail_writes(kind::SST, Errno::EIO, u32::MAX);
         let mut acknowledged = Vec::new();
         // More than a memtable: somewhere on the way it is flushed.
         for number in 0..1000 {
