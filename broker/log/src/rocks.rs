@@ -20,7 +20,7 @@ use crate::lifetime::{Class, Lifetime};
 use crate::listener::{Compactions, Listener};
 use crate::open::{self, Opened};
 use crate::options::{Families, StoreOptions};
-use crate::read;
+use crate::read::{self, ReadAhead};
 use crate::reclaim::Reclaimer;
 use crate::routes::{RouteMap, Routes};
 use crate::space::Monitor;
@@ -136,6 +136,7 @@ pub struct RocksStore {
     monitoring: Option<Sender<()>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     unreadable: Unreadable,
+    ahead: ReadAhead,
     /// Who looks for the place of damage.
     looking: Mutex<Option<JoinHandle<()>>>,
     path: PathBuf,
@@ -215,6 +216,7 @@ impl RocksStore {
             spawn("log-reclaim", move || reclaimer.run())?,
         ];
         Ok(RocksStore {
+            ahead: ReadAhead::new(db.clone()),
             db,
             health,
             queue: Some(queue),
@@ -283,7 +285,7 @@ impl RocksStore {
         StoreStats {
             disk_bytes: sum("rocksdb.total-sst-files-size") + sum("rocksdb.total-blob-file-size"),
             memtable_bytes: sum("rocksdb.size-all-mem-tables"),
-            block_cache_bytes: self.db.property(keys::LOG, "rocksdb.block-cache-usage"),
+            block_cache_bytes: self.db.families.caches.used_bytes(),
         }
     }
 
@@ -495,7 +497,8 @@ impl Store for RocksStore {
                 _ => damaged("a batch", what),
             }
         };
-        read::batches(&self.db, partition, (offset, end_offset), max_bytes, failed)
+        let offsets = (offset, end_offset);
+        read::batches(&self.db, &self.ahead, partition, offsets, max_bytes, failed)
     }
 
     fn index_at(
