@@ -97,6 +97,8 @@ pub struct LoadResult {
     pub caught_up: Option<bool>,
     /// Requests hardly ever waited for an answer to an earlier one.
     pub seldom_waited: bool,
+    /// See `librdkafka::may_spin`.
+    pub client_may_spin: bool,
     /// What ended the run early, or kept the records from being read back.
     pub failure: Option<LoadError>,
 }
@@ -211,6 +213,7 @@ async fn measure(
     let mut result = LoadResult {
         replicas: topic.replicas,
         seldom_waited: producers.seldom_waited(),
+        client_may_spin: librdkafka::may_spin(plan, topic),
         caught_up: audience.caught_up(),
         failure,
         ..LoadResult::default()
@@ -358,6 +361,12 @@ fn notes(report: &mut Report, plan: &LoadPlan, result: &LoadResult) {
         report.note(
             "requests seldom waited for an acknowledgement: the harness is the bottleneck; raise \
              --threads or --connections",
+        );
+    }
+    if result.client_may_spin {
+        report.note(
+            "a broker leads at most five partitions, so librdkafka's idempotent producer can busy-wait \
+             and take CPU from local brokers: raise --partitions",
         );
     }
     if plan.acks == 0 {
