@@ -123,7 +123,8 @@ impl<'a> Round<'a> {
                     measured.figures.push((SHARE_OF_QUOTA.to_string(), share));
                 }
                 if row.floor == name {
-                    measured.figures.extend(self.of.floor.beside(name, value));
+                    let related = self.of.floor.beside(name, value, self.of.replicas());
+                    measured.figures.extend(related);
                 }
             }
             measured.notes = report.notes;
@@ -243,7 +244,7 @@ impl<'a> Round<'a> {
         let before = self.write(STEADY, options, interrupt).await?;
         let missing = self.cluster.last();
         self.cluster.stop(&missing).await?;
-        self.fill(records, 16, &[]).await?;
+        let missed = self.fill(records, 16, &[]).await?;
         let (target, topic) = (self.reading(&[])?.target, self.topic.clone());
         let noticed = wait_for_replicas(target.clone(), topic.clone(), |behind| behind > 0);
         tokio::time::timeout(MISSED_TIMEOUT, noticed)
@@ -266,10 +267,18 @@ impl<'a> Round<'a> {
         self.read_back().await?;
         let mut report = Report::new("return");
         report.number("in_sync_ms", "", in_sync.as_secs_f64() * 1000.0, 1, "ms");
-        for (name, load) in [("before_p99_ms", &before), ("p99_ms", &during)] {
-            let p99 = load.numbers().find(|(name, _)| *name == "p99_ms");
-            report.number(name, "", p99.map_or(f64::NAN, |(_, ms)| ms), 3, "ms");
-        }
+        let hosted = self.of.replicas() as f64 / self.of.brokers as f64;
+        let mb = (produced_mb(&missed) + produced_mb(&during)) * hosted;
+        report.number(
+            "catch_up_mb_per_s",
+            "",
+            mb / in_sync.as_secs_f64(),
+            1,
+            "MB/s",
+        );
+        let (before_p99, p99) = (figure(&before, "p99_ms"), figure(&during, "p99_ms"));
+        report.number("before_p99_ms", "", before_p99, 3, "ms");
+        report.number("p99_ms", "", p99, 3, "ms");
         report.notes = during.notes;
         report.series = during.series;
         report.curves = during.curves;
@@ -295,8 +304,7 @@ impl<'a> Round<'a> {
         let config = self.cluster.command_config();
         words.extend(config.map(|path| format!("--command-config={}", path.display())));
         if !["consume", "share"].contains(&scenario) {
-            // Three replicas, or as many as there are brokers.
-            words.push(format!("--replication-factor={}", self.of.brokers.min(3)));
+            words.push(format!("--replication-factor={}", self.of.replicas()));
         }
         if !self.of.args.output.progress() {
             words.push("--quiet".into());
@@ -343,6 +351,16 @@ impl<'a> Round<'a> {
         }
         Ok(())
     }
+}
+
+/// NaN if the report lacks it. Reports show NaN as a missing value.
+fn figure(report: &Report, name: &str) -> f64 {
+    let found = report.numbers().find(|(known, _)| *known == name);
+    found.map_or(f64::NAN, |(_, value)| value)
+}
+
+fn produced_mb(load: &Report) -> f64 {
+    figure(load, "mb_per_s") * figure(load, "seconds")
 }
 
 /// Returns once so many replicas are not in sync; who does not answer is asked again.

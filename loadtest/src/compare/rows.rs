@@ -70,6 +70,7 @@ const STREAM: &[&str] = &[
     "p99_ms",
     "p999_ms",
     "broker_rss_peak_mb",
+    "write_amplification",
     "own_cpu_s_per_gb",
     "machine_busy_cores",
 ];
@@ -328,11 +329,12 @@ pub const ROWS: &[Row] = &[
     Row {
         brokers: 3,
         least: 3,
+        floor: "catch_up_mb_per_s",
         ..row(
             "return",
             "a broker that missed 5 GB, until it is in sync again, while 10 MB/s are produced",
             &[Return { records: 5_000_000 }],
-            &["in_sync_ms", "before_p99_ms", "p99_ms"],
+            &["in_sync_ms", "catch_up_mb_per_s", "before_p99_ms", "p99_ms"],
         )
     },
     row(

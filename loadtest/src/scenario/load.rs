@@ -316,6 +316,14 @@ pub fn report(plan: &LoadPlan, result: &LoadResult) -> Report {
         let per_request = result.broker_cpu_us_per_request();
         let name = "broker_cpu_us_per_request";
         report.number(name, "broker CPU", per_request, 1, "us/request");
+        if let Some(written) = result.measured.device_bytes {
+            let stored = produced.counts.bytes * replicas as u64;
+            let (ratio, unit) = (
+                written as f64 / stored.max(1) as f64,
+                "bytes per byte and replica",
+            );
+            report.number("write_amplification", "written to disk", ratio, 2, unit);
+        }
     }
     let refused = result.unacknowledged_batches;
     report.count(
