@@ -9,6 +9,7 @@ pub mod process;
 mod round;
 mod rows;
 mod security;
+mod sockets;
 mod table;
 
 use std::fs;

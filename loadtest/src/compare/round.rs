@@ -1,5 +1,7 @@
 //! One contender, measured once: started, warmed, measured and ended.
 
+mod degraded;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -62,7 +64,7 @@ impl<'a> Round<'a> {
         if of.args.output.progress() {
             eprintln!("{}: {}", of.row.name, contender.label);
         }
-        let started = Cluster::start(contender, of.args, of.brokers, folder);
+        let started = Cluster::start(contender, of.args, of.brokers, of.row.properties, folder);
         let Some(cluster) = of.undisturbed(started).await? else {
             return Ok(None);
         };
@@ -170,6 +172,8 @@ impl<'a> Round<'a> {
             }
             Step::Failover { restart } => self.failover(restart, options).await,
             Step::Return { records } => self.miss_and_return(records, options).await,
+            Step::Degraded { partitions } => self.degraded(partitions, options).await,
+            Step::LongOutage => self.long_outage(options).await,
         }
     }
 
@@ -195,10 +199,7 @@ impl<'a> Round<'a> {
         options: &[String],
         interrupt: &Interrupt,
     ) -> Result<Report> {
-        let Some(plan) = scenario::stream(&self.parse(line, options)?.scenario) else {
-            unreachable!("{line} sends a stream");
-        };
-        let plan = plan?;
+        let plan = self.producing(line, options)?;
         let result = load::write(&plan, interrupt, &mut self.written).await?;
         sound(load::report(&plan, &result))
     }
@@ -246,10 +247,7 @@ impl<'a> Round<'a> {
         self.cluster.stop(&missing).await?;
         let missed = self.fill(records, 16, &[]).await?;
         let (target, topic) = (self.reading(&[])?.target, self.topic.clone());
-        let noticed = wait_for_replicas(target.clone(), topic.clone(), |behind| behind > 0);
-        tokio::time::timeout(MISSED_TIMEOUT, noticed)
-            .await
-            .map_err(|_| LoadError::Timeout(format!("nobody misses {missing}, which is gone")))?;
+        self.wait_until_missed(&missing).await?;
 
         let (begin, in_sync) = (Instant::now(), Arc::new(OnceLock::new()));
         self.cluster.bring_back(&missing)?;
@@ -283,6 +281,20 @@ impl<'a> Round<'a> {
         report.series = during.series;
         report.curves = during.curves;
         Ok(report)
+    }
+
+    /// Waits until a stopped broker has left the ISR.
+    async fn wait_until_missed(&self, missing: &str) -> Result<()> {
+        let target = self.reading(&[])?.target;
+        let noticed = wait_for_replicas(target, self.topic.clone(), |behind| behind > 0);
+        tokio::time::timeout(MISSED_TIMEOUT, noticed)
+            .await
+            .map_err(|_| LoadError::Timeout(format!("nobody misses {missing}, which is gone")))
+    }
+
+    fn producing(&self, line: &str, options: &[String]) -> Result<load::LoadPlan> {
+        let plan = scenario::stream(&self.parse(line, options)?.scenario);
+        plan.unwrap_or_else(|| unreachable!("{line} sends a stream"))
     }
 
     /// `consume`, of the topic of this round.
