@@ -11,7 +11,7 @@ use tempfile::tempdir;
 
 use super::Files;
 use crate::health::Health;
-use crate::open::{blob_files, log_files};
+use crate::open::{blob_files, log_files, names};
 use crate::options::{self, Families};
 use crate::rocks::tests::flip_a_byte;
 use crate::rocks::{Db, family};
@@ -74,11 +74,14 @@ fn wait_until(holds: impl Fn() -> bool) {
     }
 }
 
-/// Reads a batch as RocksDB does by itself, and as release 0.1.0 does.
+/// Reads a batch from a copy of the database as RocksDB does by itself, and as release 0.1.0 does.
 fn read_without_filter(path: &Path, offset: i64) -> Result<Option<Vec<u8>>, rocksdb::Error> {
-    let families = Families::new(path, &options()).descriptors(path, false);
-    let db =
-        Db::open_cf_descriptors_read_only(&options::database(&options()), path, families, false)?;
+    let copy = tempdir().unwrap();
+    for name in names(path).iter().filter(|name| *name != "ballast") {
+        fs::copy(path.join(name), copy.path().join(name)).unwrap();
+    }
+    let families = Families::new(path, &options()).descriptors(path, true);
+    let db = Db::open_cf_descriptors(&options::database(&options()), &copy, families).unwrap();
     db.get_cf(&family(&db, keys::LOG), keys::batch(PARTITION, offset))
 }
 
