@@ -91,6 +91,8 @@ const COUNTERS: &[&str] = &[
     "ottla_log_write_bytes_total",
     "ottla_peer_connection_attempts_total",
     "ottla_producers_refused_total",
+    "ottla_raft_catchup_bytes_total",
+    "ottla_raft_catchup_latency_misses_total",
     "ottla_raft_elections_total",
     "ottla_raft_leader_changes_total",
     "ottla_raft_log_reversions_total",

@@ -30,12 +30,12 @@ use crate::format::wire;
 use crate::log::GroupLog;
 use crate::log::storage::SnapshotData;
 use crate::model::types::{Instant, TypeConfig};
+use crate::replication::catch_up::GroupThrottle;
 use crate::replication::disk_state::Room;
 use crate::replication::lease::Lease;
 use crate::replication::snapshot_send::{self, TransferError};
 use crate::transport::link::Link;
 use crate::transport::peers::{Peer, Peers};
-use crate::transport::throttle::Throttle;
 use crate::transport::{Channel, node_of};
 
 type Append = AppendEntriesRequest<TypeConfig>;
@@ -48,7 +48,7 @@ pub(crate) struct Network {
     pub room: Arc<Room>,
     pub replica: u64,
     pub peers: Arc<Peers>,
-    pub throttle: Arc<Throttle>,
+    pub throttle: Arc<GroupThrottle>,
 }
 
 impl Network {
@@ -92,7 +92,7 @@ pub(crate) struct Client {
     pub from: u64,
     pub to: u64,
     pub peer: Arc<Peer>,
-    pub throttle: Arc<Throttle>,
+    pub throttle: Arc<GroupThrottle>,
     channel: Channel,
 }
 
@@ -438,6 +438,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 Channel::Replication => Duration::from_millis(PEER_DIAL_MS),
                 _ => option.hard_ttl(),
             };
+            let (throttle, to) = (self.throttle.clone(), self.to);
+            let input = input.then(move |append: Append| {
+                let throttle = throttle.clone();
+                async move {
+                    throttle.pass_entries(to, &append.entries).await;
+                    append
+                }
+            });
+            let input = Box::pin(input);
             let opened = tokio::time::timeout(wait, self.session(input)).await;
             let session = opened.map_err(|_| unreachable("timed out connecting"))??;
             let answers = futures_util::stream::unfold(session, |mut session| async move {
