@@ -150,7 +150,13 @@ fn references(record: &[u8]) -> Option<Vec<Reference<'_>>> {
     let (mut rest, mut found) = (record.get(HEADER_BYTES..)?, Vec::new());
     while let Some(&tag) = rest.split_off_first() {
         let start = record.len() - rest.len() - 1;
-        let family = u32::try_from(varint(&mut rest)?).ok()?;
+        // Operations on the default column family have tags of their own and omit its number.
+        let (tag, family) = match tag {
+            0x00 => (DELETE, 0),
+            0x01 => (PUT, 0),
+            0x0f => (DELETE_RANGE, 0),
+            _ => (tag, u32::try_from(varint(&mut rest)?).ok()?),
+        };
         let key = prefixed(&mut rest)?;
         match tag {
             DELETE => {}
@@ -204,6 +210,15 @@ pub(super) fn put_varint(to: &mut Vec<u8>, mut number: u64) {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn operations_on_the_default_column_family_are_parsed() {
+        let mut batch = WriteBatch::default();
+        batch.put("key", "value");
+        batch.delete("key");
+        batch.delete_range("a", "z");
+        assert!(references(batch.data()).unwrap().is_empty());
+    }
 
     proptest! {
         #[test]
