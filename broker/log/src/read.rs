@@ -179,6 +179,10 @@ impl<'a> View<'a> {
 
     /// A cursor at the last batch that begins at or before `offset`, or else at the first batch.
     fn containing(&self, offset: i64, blobs: Blobs) -> Cursor<'_> {
+        // A backward seek would step over the deleted keys of all empty partitions before this one.
+        if offset <= 0 {
+            return self.seek(0, blobs);
+        }
         for segment in (0..=routes::position(&self.route, offset)).rev() {
             let mut cursor = self.open(segment, blobs);
             cursor

@@ -283,7 +283,7 @@ impl RocksStore {
     pub fn stats(&self) -> StoreStats {
         let sum = |property| self.db.sum(property);
         StoreStats {
-            disk_bytes: sum("rocksdb.total-sst-files-size") + sum("rocksdb.total-blob-file-size"),
+            disk_bytes: sum("rocksdb.total-sst-files-size") + sum("rocksdb.live-blob-file-size"),
             memtable_bytes: sum("rocksdb.size-all-mem-tables"),
             block_cache_bytes: self.db.families.caches.used_bytes(),
         }
