@@ -11,6 +11,7 @@ mod relocate;
 #[cfg(test)]
 mod tests;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -62,6 +63,9 @@ pub(crate) struct Reclaimer {
     has_swept: bool,
     /// When, and under which pressure, no file was worth relocating. Listing the files is too slow for every pass.
     found_nothing: Option<(Instant, Pressure)>,
+    /// By family: a RocksDB superversion number, and the blob and garbage bytes in it. Summing them visits every blob
+    /// file under the database mutex.
+    blob_sizes: RefCell<BTreeMap<Class, (u64, u64, u64)>>,
 }
 
 impl Reclaimer {
@@ -88,6 +92,7 @@ impl Reclaimer {
             is_draining: false,
             has_swept: false,
             found_nothing: None,
+            blob_sizes: RefCell::default(),
         }
     }
 
@@ -132,12 +137,22 @@ impl Reclaimer {
     fn usage(&self, class: Class) -> Usage {
         let read = |property| self.db.property(class.name(), property);
         let (freed, waited) = self.freed.of(class);
+        let version = read("rocksdb.current-super-version-number");
+        let mut sizes = self.blob_sizes.borrow_mut();
+        let (blobs, garbage) = match sizes.get(&class) {
+            Some(&(known, blobs, garbage)) if known == version => (blobs, garbage),
+            _ => (
+                read("rocksdb.live-blob-file-size"),
+                read("rocksdb.live-blob-file-garbage-size"),
+            ),
+        };
+        sizes.insert(class, (version, blobs, garbage));
         Usage {
             class,
             sorted: self.db.sorted_bytes(class.name()),
-            blobs: read("rocksdb.live-blob-file-size"),
+            blobs,
             blob_files: read("rocksdb.num-blob-files"),
-            garbage: read("rocksdb.live-blob-file-garbage-size"),
+            garbage,
             freed,
             waited,
         }
@@ -242,7 +257,7 @@ impl Reclaimer {
 
     /// Rewrites the live batches of these files and sweeps their family. False if the store's state prevented it.
     fn relocate(&mut self, class: Class, files: &[BlobFile]) -> bool {
-        let (mut emptied, mut is_finished) = (Vec::new(), true);
+        let (mut emptied, mut is_finished) = (BTreeSet::new(), true);
         let numbers = blob_files(&self.db, class).into_iter().map(|f| f.number);
         let newest = numbers.max().unwrap_or(0);
         for file in files {
@@ -253,7 +268,7 @@ impl Reclaimer {
                         break;
                     }
                     self.note_moved(file, batches, newest);
-                    emptied.push(file.number);
+                    emptied.insert(file.number);
                 }
                 // A compaction may have removed the file since it was listed.
                 Err(_)

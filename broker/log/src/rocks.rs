@@ -12,6 +12,7 @@ use rocksdb::{
     MultiThreaded, ReadOptions,
 };
 
+use crate::direct::OpenFiles;
 use crate::freed::Freed;
 use crate::health::{Health, Trouble};
 use crate::keys::{self, StateKey, Table, Tag};
@@ -19,11 +20,12 @@ use crate::lifetime::{Class, Lifetime};
 use crate::listener::{Compactions, Listener};
 use crate::open::{self, Opened};
 use crate::options::{Families, StoreOptions};
-use crate::read;
+use crate::read::{self, ReadAhead};
 use crate::reclaim::Reclaimer;
 use crate::routes::{RouteMap, Routes};
 use crate::space::Monitor;
 use crate::store::{IndexRow, Store, StoreError, Write, take_rows};
+use crate::syncer::Syncer;
 use crate::unreadable::Unreadable;
 use crate::verify::find_damaged;
 use crate::writer::{Job, Writer};
@@ -33,6 +35,7 @@ type KeyValue = (Box<[u8]>, Box<[u8]>);
 pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
 
 pub(crate) struct Database {
+    pub(crate) files: OpenFiles,
     pub(crate) inner: Db,
     pub(crate) families: Families,
     pub(crate) routes: Routes,
@@ -133,6 +136,7 @@ pub struct RocksStore {
     monitoring: Option<Sender<()>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     unreadable: Unreadable,
+    ahead: ReadAhead,
     /// Who looks for the place of damage.
     looking: Mutex<Option<JoinHandle<()>>>,
     path: PathBuf,
@@ -155,11 +159,12 @@ impl RocksStore {
         let compactions = Arc::new(Compactions::default());
         let Opened {
             db,
+            files,
             families,
             durable,
             syncs,
             losses,
-        } = open::open(path, options, |database| {
+        } = open::open(path, options, &health, |database| {
             database.add_event_listener(Listener {
                 health: health.clone(),
                 compactions: compactions.clone(),
@@ -168,14 +173,18 @@ impl RocksStore {
         let freed = Arc::new(Freed::load(&db)?);
         let db = Arc::new(Database {
             routes: Routes::new(RouteMap::load(&db)?),
+            files,
             inner: db,
             families,
         });
         let durable = Arc::new(durable);
+        let syncer = Syncer::new(db.files.0.clone(), health.clone(), durable.clone());
+        let (rounds, unsynced) = channel();
         let writer = Writer::new(
             db.clone(),
             health.clone(),
-            durable.clone(),
+            syncer.clone(),
+            rounds,
             syncs,
             freed.clone(),
             &options.memory,
@@ -202,10 +211,12 @@ impl RocksStore {
         let (monitoring, stop) = channel();
         let threads = [
             spawn("log-writer", move || writer.run(writes))?,
+            spawn("log-sync", move || syncer.run(unsynced))?,
             spawn("log-space", move || monitor.run(stop))?,
             spawn("log-reclaim", move || reclaimer.run())?,
         ];
         Ok(RocksStore {
+            ahead: ReadAhead::new(db.clone()),
             db,
             health,
             queue: Some(queue),
@@ -223,7 +234,7 @@ impl RocksStore {
     }
 
     /// Stores batches in a column family per expected lifetime ([`Store::expect_lifetimes`]) from the time at which
-    /// `is_permitted` first returns true. Release 0.1.0 cannot open a database with such families.
+    /// `is_permitted` first returns true. Direct write starts then, too. Release 0.1.0 supports neither.
     pub fn separate_lifetimes_when(&self, is_permitted: impl Fn() -> bool + Send + 'static) {
         self.send(Job::Permit(Box::new(is_permitted)));
     }
@@ -272,9 +283,9 @@ impl RocksStore {
     pub fn stats(&self) -> StoreStats {
         let sum = |property| self.db.sum(property);
         StoreStats {
-            disk_bytes: sum("rocksdb.total-sst-files-size") + sum("rocksdb.total-blob-file-size"),
+            disk_bytes: sum("rocksdb.total-sst-files-size") + sum("rocksdb.live-blob-file-size"),
             memtable_bytes: sum("rocksdb.size-all-mem-tables"),
-            block_cache_bytes: self.db.property(keys::LOG, "rocksdb.block-cache-usage"),
+            block_cache_bytes: self.db.families.caches.used_bytes(),
         }
     }
 
@@ -486,7 +497,8 @@ impl Store for RocksStore {
                 _ => damaged("a batch", what),
             }
         };
-        read::batches(&self.db, partition, (offset, end_offset), max_bytes, failed)
+        let offsets = (offset, end_offset);
+        read::batches(&self.db, &self.ahead, partition, offsets, max_bytes, failed)
     }
 
     fn index_at(

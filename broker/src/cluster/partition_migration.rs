@@ -18,6 +18,7 @@ use ottla_proto::limits::{
 use ottla_proto::metadata::{Image, Partition};
 use ottla_proto::peer::{PartitionPiece, PartitionPull};
 use ottla_raft::{AppendError, Command, Group, Groups, Piece};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::cluster::leader_monitor;
@@ -27,6 +28,8 @@ use crate::metadata::Metadata;
 
 /// Questions without an answer in a row, after which another copy gets its turn.
 const TRIES: usize = 20;
+/// The most ticks between two scans for leftovers.
+const SCAN_TICKS_MAX: u64 = 32 * PARTITION_MOVE_LOOKS;
 
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
@@ -66,7 +69,8 @@ impl Moves {
     /// Looks for ever.
     pub async fn run(self: Arc<Moves>) {
         let mut settled = None;
-        let mut released = BTreeMap::new();
+        let (mut released, mut proposals) = (BTreeMap::new(), BTreeMap::new());
+        let (mut scanned_at, mut changed_at, mut offset) = (0, 0, -1);
         let mut ticks = tokio::time::interval(Duration::from_millis(PARTITION_MOVE_LOOK_MS));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         for look in 0u64.. {
@@ -75,10 +79,17 @@ impl Moves {
             let now = self.situation(&image);
             self.waiting().retain(|copy| image.copy(*copy).is_some());
             self.copy(&now.moves, look as usize);
-            if look % PARTITION_MOVE_LOOKS == 0 || settled.as_ref() != Some(&now) {
+            let is_unsettled = settled.as_ref() != Some(&now);
+            if is_unsettled || offset != image.applied_offset() {
+                (changed_at, offset) = (look, image.applied_offset());
+            }
+            // A scan visits every partition. It finds commands that were in flight during a change, so it backs off.
+            let interval = ((look - changed_at) / 2).clamp(PARTITION_MOVE_LOOKS, SCAN_TICKS_MAX);
+            if is_unsettled || look - scanned_at >= interval {
+                scanned_at = look;
                 let was_settled = settled.is_some();
                 // What was proposed may come to nothing: it is looked at again.
-                settled = self.settle(&image, &now).then_some(now);
+                settled = self.settle(&image, &now, &mut proposals).then_some(now);
                 if settled.is_some() && !was_settled {
                     // A partition of groups may be served again, and has timers to run.
                     self.coordinators.load_all().await;
@@ -229,9 +240,20 @@ impl Moves {
     }
 
     /// Has led groups forget what is gone, and takes up partitions that were released in vain. Whether there was none.
-    fn settle(&self, image: &Image, now: &Situation) -> bool {
+    /// Each group has at most one of `proposals` in flight: repeating one would only lengthen the queue that delays it.
+    fn settle(
+        &self,
+        image: &Image,
+        now: &Situation,
+        proposals: &mut BTreeMap<GroupId, JoinHandle<()>>,
+    ) -> bool {
+        proposals.retain(|_, proposal| !proposal.is_finished());
         let mut is_settled = true;
         for (id, _) in &now.led {
+            if proposals.contains_key(id) {
+                is_settled = false;
+                continue;
+            }
             let Some(group) = self.groups.get(*id) else {
                 continue;
             };
@@ -239,8 +261,9 @@ impl Moves {
             let commands: Vec<_> = left.filter_map(|id| leftover(image, &group, id)).collect();
             if !commands.is_empty() {
                 is_settled = false;
-                tracing::info!(group = %group.id, ?commands, "cleaning up after partition migrations");
-                drop(group.append(commands, 0, None));
+                tracing::info!(group = %group.id, partitions = commands.len(), "cleaning up after partition migrations");
+                let outcome = group.append(commands, 0, None).outcome();
+                proposals.insert(*id, tokio::spawn(async { drop(outcome.await) }));
             }
         }
         is_settled

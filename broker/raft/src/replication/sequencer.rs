@@ -22,6 +22,7 @@ use crate::model::tuning::Clock;
 use crate::model::types;
 use crate::replication::Raft;
 use crate::replication::commit_delay::Gathering;
+use crate::transport::throttle::Throttle;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
@@ -52,8 +53,8 @@ type Replies = Vec<(
     oneshot::Sender<Result<Vec<Outcome>, AppendError>>,
     Option<OwnedSemaphorePermit>,
 )>;
-type Answered = (Instant, Replies, Result<Vec<Outcome>, AppendError>);
-/// Entries, since when they are on their way, and what becomes of them.
+type Answered = (Instant, usize, Replies, Result<Vec<Outcome>, AppendError>);
+/// Entries, since when they are on their way, their bytes from producers, and what becomes of them.
 type InFlight = FuturesOrdered<BoxFuture<'static, Answered>>;
 
 pub(crate) async fn run(
@@ -62,6 +63,7 @@ pub(crate) async fn run(
     clock: Clock,
     producer_expiration_ms: Arc<AtomicI64>,
     lost: watch::Receiver<u64>,
+    throttle: Option<Arc<Throttle>>,
 ) {
     let mut waiting = VecDeque::new();
     let mut waiting_bytes = 0;
@@ -71,8 +73,11 @@ pub(crate) async fn run(
     while open || !in_flight.is_empty() || !waiting.is_empty() {
         tokio::select! {
             biased;
-            Some((began, replies, result)) = in_flight.next() => {
+            Some((began, produced, replies, result)) = in_flight.next() => {
                 let (now, answered) = (Instant::now(), replies.len());
+                if let Some(throttle) = &throttle && produced > 0 && result.is_ok() {
+                    throttle.committed(produced, now - began);
+                }
                 answer(replies, result);
                 if in_flight.is_empty() {
                     gathering.begin(now, now - began, answered, waiting.len());
@@ -97,12 +102,23 @@ pub(crate) async fn run(
         }
         while !waiting.is_empty() && may_send(&in_flight, waiting_bytes) {
             let (epoch, commands, replies) = take_entry(&mut waiting, &mut waiting_bytes);
+            let produced: usize = commands.iter().map(produced_bytes).sum();
             let expiration_ms = producer_expiration_ms.load(Ordering::Relaxed);
             let payload = Payload(Arc::new(GroupEntry::new(clock(), expiration_ms, commands)));
             let outcome = propose(&raft, payload, epoch, lost.clone()).await;
             let began = Instant::now();
-            in_flight.push_back(Box::pin(async move { (began, replies, outcome.await) }));
+            in_flight.push_back(Box::pin(async move {
+                (began, produced, replies, outcome.await)
+            }));
         }
+    }
+}
+
+/// Excludes the batches of a partition move, which would otherwise raise their own rate.
+fn produced_bytes(command: &Command) -> usize {
+    match command {
+        Command::Append { meta, .. } if meta.copied.is_none() => command.size_bytes(),
+        _ => 0,
     }
 }
 

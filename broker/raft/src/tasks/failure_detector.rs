@@ -40,6 +40,7 @@ pub(crate) async fn run(group: Weak<Group>) {
         if changed {
             group.end_lease_if_cut_off();
             group.look_for_room(group.role().0);
+            group.exempt_needed_voters();
             group.replace_gone_leader().await;
         } else {
             state.tick(&group).await;
@@ -70,6 +71,7 @@ impl State {
             group.replace_silent_leader().await;
         }
         group.look_for_room(leads);
+        group.exempt_needed_voters();
         group.log.persist_commit();
         self.forget_deleted(group);
         self.make_snapshot_for_unreadable(group).await;
