@@ -166,7 +166,8 @@ impl Bench {
                     .iter()
                     .filter_map(|(_, r)| r.value.as_deref().map(text)),
             );
-            if next == offset {
+            // An empty response is not the end: compaction may have removed batches during the read.
+            if next >= data.last_stable_offset {
                 return values.join(" ");
             }
             offset = next;
