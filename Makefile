@@ -92,8 +92,8 @@ unit: setup-tests build ## the Rust tests; some of them: make unit TESTS=protoco
 clients: setup-tests build ## the daily Kafka clients, against a broker of their own
 	OTTLA_BIN=$(OTTLA) tests/clients/run
 
-test-cluster: setup-tests build ## the same clients against three brokers, every topic with three replicas; then over SASL_SSL
-	OTTLA_BIN=$(OTTLA) tests/clients/run --cluster
+test-cluster: setup-tests build ## clients against three brokers, every topic with three replicas; then over SASL_SSL
+	OTTLA_BIN=$(OTTLA) tests/clients/run --cluster $(if $(filter 1,$(OTTLA_TEST_FULL)),,java librdkafka java-tools)
 	OTTLA_BIN=$(OTTLA) tests/clients/run --secure $(if $(filter 1,$(OTTLA_TEST_FULL)),,security)
 
 deploy: setup-tests build ## the chart, dashboards, alerts, image and unit; no cluster needed

@@ -9,13 +9,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import chart, tools
+from harness import FULL, chart, tools
 from harness.cluster import Cluster, Load, run
 from harness.java import java, with_jars
 from harness.pod import config_maps, isolated
 from harness.ports import wait_for
 
 pytestmark = pytest.mark.skipif(not isolated(), reason="hosts of their own need root")
+FULL_PROFILE = pytest.mark.skipif(not FULL, reason="runs six or more pods under load")
 
 BEFORE = {"config": {"num.partitions": 6}}
 AFTER = {"config": {"num.partitions": 5, "log.retention.hours": 24}}
@@ -81,6 +82,7 @@ SEPARATE = {"controllers": {"separate": True}}
 
 
 @pytest.mark.parametrize("cluster", [SEPARATE], ids=["separate"], indirect=True)
+@FULL_PROFILE
 def test_controllers_of_their_own_are_upgraded(cluster, load):
     cluster.start()
     assert len(cluster.controllers) == 3
@@ -128,6 +130,7 @@ def test_controllers_that_are_ready_are_counted_on(cluster):
 
 
 @pytest.mark.parametrize("cluster", [{"controllers": {"separate": True, "replicas": 5}}], ids=["five"], indirect=True)
+@FULL_PROFILE
 def test_three_controllers_become_five(cluster, load):
     """New ones first, then each of the old ones with its new file, as the StatefulSet does it."""
     old, new = cluster.controllers[:3], cluster.controllers[3:]
