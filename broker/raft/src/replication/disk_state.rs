@@ -58,6 +58,11 @@ impl Room {
             .send_if_modified(|state| state.rejections.remove(&replica).is_some());
     }
 
+    pub(crate) fn clear_all_rejections(&self) {
+        self.0
+            .send_if_modified(|state| !std::mem::take(&mut state.rejections).is_empty());
+    }
+
     pub(crate) fn shortage(&self) -> Shortage {
         self.0.borrow().verdict.shortage
     }

@@ -103,8 +103,9 @@ fn unreachable(why: impl ToString) -> Unreachable<TypeConfig> {
 /// Why a replica gets no entries that could.
 const SPARED: &str = "replication is paused: the replica is not running, or its disk is full";
 
-/// How often the pause between failed snapshot transfers doubles.
-const SNAPSHOT_BACKOFF_DOUBLINGS: u32 = 4;
+/// How often the pause between failed snapshot transfers doubles. openraft does not reset it when the follower returns,
+/// so it must stay below a second.
+const SNAPSHOT_BACKOFF_DOUBLINGS: u32 = 2;
 
 impl Client {
     /// Asks and waits for the answer, for as long as openraft gives it.

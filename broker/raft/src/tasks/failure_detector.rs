@@ -64,6 +64,10 @@ impl State {
         let (leads, term) = group.role();
         if leads {
             group.look_at_followers(term);
+            if group.leader_epoch().is_none() {
+                // Without a majority, openraft suspends for seconds the heartbeats that would end a pause.
+                group.room.clear_all_rejections();
+            }
             self.notice_loss(group, term);
             self.notice_refusal(group, term).await;
         } else {

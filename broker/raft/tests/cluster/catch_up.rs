@@ -7,7 +7,7 @@ use ottla_proto::limits::SNAPSHOT_TRANSFERS;
 use ottla_raft::Group;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::harness::{Cluster, WAIT, batch, replica, sized_batch};
+use crate::harness::{Cluster, GROUP, WAIT, batch, replica, sized_batch};
 
 const P: PartitionId = PartitionId(1);
 
@@ -115,4 +115,27 @@ async fn catch_up_slows_down_when_commits_do() {
         took.push(began.elapsed());
     }
     assert!(took[1] > took[0] + Duration::from_millis(400), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_a_majority_resumes_a_paused_follower() {
+    let (mut cluster, [_, other, away]) = one_down(1, false).await;
+    let (groups, _store) = cluster.open(away);
+    sleep(Duration::from_secs(3)).await;
+    cluster.crash(other).await;
+    // The leader sends no heartbeats from one to three seconds after it has lost its majority.
+    sleep(Duration::from_millis(1300)).await;
+    let late = groups.start(GROUP, replica(away), &[]).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(late.partition(P).bounds().high_watermark, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_start_does_not_postpone_the_snapshot() {
+    let (mut cluster, [_, _, away]) = one_down(1, true).await;
+    let (groups, _store) = cluster.open(away);
+    sleep(Duration::from_secs(3)).await;
+    let late = groups.start(GROUP, replica(away), &[]).await.unwrap();
+    sleep(Duration::from_millis(1500)).await;
+    assert!(late.partition(P).bounds().high_watermark > 0);
 }
