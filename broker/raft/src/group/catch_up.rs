@@ -1,15 +1,21 @@
 //! Finds the voters that must not be throttled.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::group::Group;
 use crate::group::members::MemberProgress;
 use crate::transport::peers::Presence;
 
+/// The default of `replica.lag.time.max.ms`.
+const IN_SYNC_LAG: Duration = Duration::from_secs(30);
+
 impl Group {
     pub(crate) fn exempt_needed_voters(&self) {
         let current = self.current_members();
         self.see_voter_sets(|sets| self.throttle.exempt_needed(sets, &current));
+        let in_sync = self.role().0.then(|| self.in_sync(IN_SYNC_LAG));
+        self.throttle.exempt_in_sync(in_sync.unwrap_or_default());
     }
 
     /// The members that can acknowledge a new entry promptly. Empty unless this replica serves as leader, so a new

@@ -1,7 +1,7 @@
-//! Applies the node's throttle to one Raft group, except to the voters that its majority needs.
+//! Applies the node's throttle to one Raft group, except to the voters that its majority needs or that are in sync.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
 
@@ -19,6 +19,7 @@ pub(crate) struct GroupThrottle {
     pub node: Arc<Throttle>,
     clock: Clock,
     needed: watch::Sender<BTreeSet<u64>>,
+    in_sync: Mutex<Vec<u64>>,
 }
 
 impl GroupThrottle {
@@ -27,6 +28,7 @@ impl GroupThrottle {
             node,
             clock,
             needed: watch::Sender::default(),
+            in_sync: Mutex::default(),
         })
     }
 
@@ -43,6 +45,18 @@ impl GroupThrottle {
         }
         self.needed
             .send_if_modified(|known| std::mem::replace(known, needed) != *known);
+    }
+
+    /// As in Kafka, entries for in-sync replicas are not throttled: after a short stall they would fall further behind.
+    pub fn exempt_in_sync(&self, replicas: Vec<u64>) {
+        *self.in_sync.lock().expect("never poisoned") = replicas;
+    }
+
+    fn is_in_sync(&self, replica: u64) -> bool {
+        self.in_sync
+            .lock()
+            .expect("never poisoned")
+            .contains(&replica)
     }
 
     /// Waits until the majority needs the replica, or until it does not.
@@ -65,7 +79,9 @@ impl GroupThrottle {
             EntryPayload::Normal(payload) => Some(payload.0.time_ms),
             _ => None,
         });
-        if newest_ms.is_some_and(|ms| (self.clock)().saturating_sub(ms) > LIVE_MS) {
+        if newest_ms.is_some_and(|ms| (self.clock)().saturating_sub(ms) > LIVE_MS)
+            && !self.is_in_sync(to)
+        {
             self.pass(to, record_bytes(entries), Purpose::CatchUp).await;
         }
     }

@@ -139,3 +139,21 @@ async fn a_slow_start_does_not_postpone_the_snapshot() {
     sleep(Duration::from_millis(1500)).await;
     assert!(late.partition(P).bounds().high_watermark > 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_in_sync_follower_is_not_throttled_after_a_stall() {
+    let cluster = Cluster::start(11, 3).await;
+    cluster.agree().await;
+    let leader = cluster.leader().await;
+    let (other, stalled) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.groups(leader).set_old_records_rate(Some(1));
+    sleep(Duration::from_secs(1)).await;
+    cluster.network.isolate(stalled, [leader, other]);
+    backlog(&cluster.group(leader), P.0, 4, false).await;
+    // The connection times out, so the entries are sent again.
+    sleep(Duration::from_secs(4)).await;
+    cluster.network.heal();
+    cluster
+        .until("catch-up", || end(&cluster, stalled) == 4)
+        .await;
+}
