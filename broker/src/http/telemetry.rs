@@ -130,7 +130,8 @@ pub struct Telemetry {
 /// Sizes that are looked up when somebody asks.
 pub struct Sources {
     pub store: Arc<RocksStore>,
-    pub groups: Arc<Groups>,
+    /// Set once the node has joined a cluster.
+    pub groups: Arc<OnceLock<Arc<Groups>>>,
     pub memory: MemoryShares,
 }
 
@@ -199,8 +200,10 @@ impl Telemetry {
         metrics::gauge!("ottla_log_disk_bytes").set(stats.disk_bytes as f64);
         metrics::gauge!("ottla_log_memtable_bytes").set(stats.memtable_bytes as f64);
         metrics::gauge!("ottla_log_block_cache_bytes").set(stats.block_cache_bytes as f64);
-        metrics::gauge!("ottla_producer_bytes").set(sources.groups.producer_bytes() as f64);
-        metrics::gauge!("ottla_tail_cache_bytes").set(sources.groups.tail_cache_bytes() as f64);
+        if let Some(groups) = sources.groups.get() {
+            metrics::gauge!("ottla_producer_bytes").set(groups.producer_bytes() as f64);
+            metrics::gauge!("ottla_tail_cache_bytes").set(groups.tail_cache_bytes() as f64);
+        }
         let mut text = self.handle.render();
         if let Some(board) = self.board.get() {
             board.write(&mut text);
