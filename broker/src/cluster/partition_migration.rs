@@ -65,11 +65,34 @@ struct Situation {
     led: Vec<(GroupId, i32)>,
 }
 
+/// Each group has at most one cleanup in flight: repeating one would only lengthen the queue that delays it.
+#[derive(Default)]
+struct Proposals(BTreeMap<GroupId, JoinHandle<()>>);
+
+impl Proposals {
+    /// Proposes what `scan` finds. True if nothing was found and nothing is in flight.
+    fn settle(&mut self, group: &Group, scan: impl FnOnce() -> Vec<Command>) -> bool {
+        self.0.retain(|_, proposal| !proposal.is_finished());
+        if self.0.contains_key(&group.id) {
+            return false;
+        }
+        let commands = scan();
+        if commands.is_empty() {
+            return true;
+        }
+        tracing::info!(group = %group.id, partitions = commands.len(), "cleaning up after partition migrations");
+        let outcome = group.append(commands, 0, None).outcome();
+        self.0
+            .insert(group.id, tokio::spawn(async { drop(outcome.await) }));
+        false
+    }
+}
+
 impl Moves {
     /// Looks for ever.
     pub async fn run(self: Arc<Moves>) {
         let mut settled = None;
-        let (mut released, mut proposals) = (BTreeMap::new(), BTreeMap::new());
+        let (mut released, mut proposals) = (BTreeMap::new(), Proposals::default());
         let (mut scanned_at, mut changed_at, mut offset) = (0, 0, -1);
         let mut ticks = tokio::time::interval(Duration::from_millis(PARTITION_MOVE_LOOK_MS));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -240,31 +263,13 @@ impl Moves {
     }
 
     /// Has led groups forget what is gone, and takes up partitions that were released in vain. Whether there was none.
-    /// Each group has at most one of `proposals` in flight: repeating one would only lengthen the queue that delays it.
-    fn settle(
-        &self,
-        image: &Image,
-        now: &Situation,
-        proposals: &mut BTreeMap<GroupId, JoinHandle<()>>,
-    ) -> bool {
-        proposals.retain(|_, proposal| !proposal.is_finished());
+    fn settle(&self, image: &Image, now: &Situation, proposals: &mut Proposals) -> bool {
         let mut is_settled = true;
-        for (id, _) in &now.led {
-            if proposals.contains_key(id) {
-                is_settled = false;
-                continue;
-            }
-            let Some(group) = self.groups.get(*id) else {
-                continue;
-            };
-            let left = group.partition_ids().into_iter();
-            let commands: Vec<_> = left.filter_map(|id| leftover(image, &group, id)).collect();
-            if !commands.is_empty() {
-                is_settled = false;
-                tracing::info!(group = %group.id, partitions = commands.len(), "cleaning up after partition migrations");
-                let outcome = group.append(commands, 0, None).outcome();
-                proposals.insert(*id, tokio::spawn(async { drop(outcome.await) }));
-            }
+        for group in now.led.iter().filter_map(|(id, _)| self.groups.get(*id)) {
+            is_settled &= proposals.settle(&group, || {
+                let left = group.partition_ids().into_iter();
+                left.filter_map(|id| leftover(image, &group, id)).collect()
+            });
         }
         is_settled
     }
@@ -364,4 +369,28 @@ pub async fn give(
     tracing::info!(partition = %from, %copy, "released a partition to its migration target");
     let rest = read().await;
     rest.map(Piece::put).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_log::MemoryStore;
+    use ottla_proto::memory::{MIN_MEMORY_BYTES, MemoryShares};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cleanup_is_not_repeated_while_it_is_in_flight() {
+        let memory = MemoryShares::of(MIN_MEMORY_BYTES);
+        let groups = Groups::new(Arc::new(MemoryStore::default()), Arc::new(|| 0), &memory);
+        let group = groups.start_alone(GroupId(1), 7).await.unwrap();
+        let wait = Duration::from_secs(10);
+        group.wait_for_leadership(wait).await.expect("elected");
+        let (mut proposals, partition) = (Proposals::default(), PartitionId(1));
+
+        assert!(!proposals.settle(&group, || vec![Command::Remove { partition }]));
+        assert!(!proposals.settle(&group, || panic!("the cleanup was repeated")));
+        proposals.0.get_mut(&group.id).unwrap().await.unwrap();
+        assert!(proposals.settle(&group, Vec::new));
+        groups.shutdown().await;
+    }
 }
