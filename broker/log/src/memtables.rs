@@ -41,6 +41,12 @@ impl Memtables {
         *self.direct_bytes.entry(class).or_default() += bytes as u64;
     }
 
+    /// Starts a flush of every family that has directly written batches.
+    pub(crate) fn flush_all_direct(&mut self, db: &Database) {
+        self.direct_bytes
+            .retain(|class, _| !start_flush(db, class.name()));
+    }
+
     fn flush_direct(&mut self, db: &Database) {
         if self.direct_bytes.values().sum::<u64>() < self.memtable_bytes {
             return;

@@ -52,7 +52,7 @@ pub(crate) fn batches(
     }
 }
 
-/// Looks up each blob that the cursor skips. `None` if the batches are too small for that, or one was deleted meanwhile.
+/// Looks up each blob that the cursor skips. `None` if the batches are too small for that, or may have changed meanwhile.
 fn collect(
     mut cursor: Cursor,
     ahead: &ReadAhead,
@@ -67,6 +67,7 @@ fn collect(
     let (mut found, mut bytes, mut next) = (Vec::new(), 0, offset);
     // The base offset of the last batch that is being read ahead.
     let mut requested = -1;
+    let mut has_looked_up = false;
     let status = loop {
         let Some((key, value)) = cursor.rows.item() else {
             break cursor.rows.status();
@@ -87,6 +88,11 @@ fn collect(
             let detail = format!("the batch header has offset {base}");
             return Err(damaged(&what(), detail));
         }
+        // A lookup sees a later state than the cursor, in which batches may have been split or merged.
+        if has_looked_up && base != next {
+            return Ok(None);
+        }
+        has_looked_up |= is_skipped_blob;
         let size = batch.len();
         if last >= offset {
             if !found.is_empty() && bytes + size > max_bytes {

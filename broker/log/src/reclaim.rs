@@ -6,6 +6,7 @@
 //! both within the erasure time.
 
 mod erase;
+mod leaked;
 mod policy;
 mod relocate;
 #[cfg(test)]
@@ -61,6 +62,8 @@ pub(crate) struct Reclaimer {
     is_draining: bool,
     /// Whether a sweep ran since the last rest.
     has_swept: bool,
+    /// Whether a search for leaked blob files is due.
+    may_have_leaked: bool,
     /// When, and under which pressure, no file was worth relocating. Listing the files is too slow for every pass.
     found_nothing: Option<(Instant, Pressure)>,
     /// By family: a RocksDB superversion number, and the blob and garbage bytes in it. Summing them visits every blob
@@ -91,6 +94,7 @@ impl Reclaimer {
             moved: BTreeMap::new(),
             is_draining: false,
             has_swept: false,
+            may_have_leaked: false,
             found_nothing: None,
             blob_sizes: RefCell::default(),
         }
@@ -188,6 +192,7 @@ impl Reclaimer {
                 self.give_back_stretches(class, least_bytes.max(RECLAIM_BYTES));
             }
         }
+        self.may_have_leaked = self.may_have_leaked && !leaked::remove(&self.db);
         match self.plan(&usages, pressure) {
             Some((class, files)) => self.relocate(class, &files),
             None => false,
@@ -326,6 +331,7 @@ impl Reclaimer {
             self.compact(keys::INDEX, Way::Needed);
         }
         (self.found_nothing, self.has_swept) = (None, true);
+        self.may_have_leaked = true;
         let after = self.usage(class);
         let shrunk_bytes = before.total().saturating_sub(after.total());
         if self.is_hindered() || (!is_whole && shrunk_bytes == 0) {

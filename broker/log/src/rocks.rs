@@ -27,7 +27,6 @@ use crate::space::Monitor;
 use crate::store::{IndexRow, Store, StoreError, Write, take_rows};
 use crate::syncer::Syncer;
 use crate::unreadable::Unreadable;
-use crate::verify::find_damaged;
 use crate::writer::{Job, Writer};
 
 type KeyValue = (Box<[u8]>, Box<[u8]>);
@@ -137,8 +136,6 @@ pub struct RocksStore {
     threads: Mutex<Vec<JoinHandle<()>>>,
     unreadable: Unreadable,
     ahead: ReadAhead,
-    /// Who looks for the place of damage.
-    looking: Mutex<Option<JoinHandle<()>>>,
     path: PathBuf,
     losses: u64,
     accepts_loss: bool,
@@ -226,7 +223,6 @@ impl RocksStore {
             monitoring: Some(monitoring),
             threads: Mutex::new(threads.into()),
             unreadable: Unreadable::default(),
-            looking: Mutex::default(),
             path: path.to_owned(),
             losses,
             accepts_loss: options.accept_loss,
@@ -289,23 +285,6 @@ impl RocksStore {
         }
     }
 
-    /// Looks for the file and the byte of a damaged batch, off the caller's way, one at a time.
-    fn tell_place(&self, partition: PartitionId, offset: i64) {
-        let mut looking = self.looking.lock().expect("never poisoned");
-        if looking.as_ref().is_some_and(|thread| !thread.is_finished()) {
-            return;
-        }
-        let path = self.path.clone();
-        let look = move || {
-            if let Some(found) = find_damaged(&path, partition, offset) {
-                let file = path.join(found.file);
-                tracing::error!(%partition, offset, file = %file.display(), byte = found.byte, "located the corrupt batch");
-            }
-        };
-        // Without a thread for it, `ottla doctor` tells the place.
-        *looking = spawn("log-damage", look).ok();
-    }
-
     /// An error of a read: damage, or a disk that does not give back what it holds.
     fn unreadable(&self, error: rocksdb::Error) -> StoreError {
         self.health.note_damage(error.as_ref());
@@ -358,7 +337,10 @@ impl Drop for RocksStore {
     }
 }
 
-fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StoreError> {
+pub(crate) fn spawn(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>, StoreError> {
     std::thread::Builder::new()
         .name(name.into())
         .spawn(work)
@@ -489,8 +471,11 @@ impl Store for RocksStore {
             let what = format!("partition {partition}, from offset {from}: {error}");
             self.unreadable.note(partition, from);
             let names_file = [".sst", ".blob"].iter().any(|e| what.contains(e));
-            if self.health.note_damage(&what) && !names_file {
-                self.tell_place(partition, from);
+            if self.health.note_damage(&what) {
+                self.send(Job::FlushDirect);
+                if !names_file {
+                    self.unreadable.locate(&self.path, partition, from);
+                }
             }
             match io(error) {
                 StoreError::Io(_) => StoreError::Io(what.into()),
@@ -499,6 +484,10 @@ impl Store for RocksStore {
         };
         let offsets = (offset, end_offset);
         read::batches(&self.db, &self.ahead, partition, offsets, max_bytes, failed)
+    }
+
+    fn evict_cached_batches(&self) {
+        self.db.families.caches.evict_blobs();
     }
 
     fn index_at(

@@ -39,6 +39,8 @@ pub(crate) enum Job {
     Expect(Vec<(PartitionId, Option<Lifetime>)>),
     Permit(Permission),
     Rewrite(Rewrite),
+    /// A read found corruption. In an unflushed blob file it would refuse the next start, even after a repair.
+    FlushDirect,
 }
 
 /// Writes the current values of these keys again, which moves them to a new blob file.
@@ -107,6 +109,7 @@ impl Writer {
                     Job::Permit(permission) => self.placement.permit_when(permission),
                     // Set aside, so that it delays no acknowledgement.
                     Job::Rewrite(rewrite) => rewrites.push(rewrite),
+                    Job::FlushDirect => self.memtables.flush_all_direct(&self.db),
                 }
                 if bytes >= SYNC_BYTES {
                     break;

@@ -18,6 +18,7 @@ use std::time::Duration;
 use super::replay::Restored;
 use crate::health::Health;
 use crate::listener::kind;
+use crate::space::give_up_ballast;
 
 /// The error with which file creation is refused while the database closes.
 pub(crate) const CLOSING: &str = "the database is closing";
@@ -277,6 +278,8 @@ impl Files {
                 }
                 Err(error) => return Err(self.fail(what, path, &error)),
             };
+            // The monitor may be blocked: RocksDB can hold its database mutex while it waits for this write.
+            give_up_ballast(&self.directory);
             if self.restored.get().is_none() || !self.health.pause_for_space(&error, pause) {
                 return Err(self.error.get_or_init(|| error).clone());
             }

@@ -10,7 +10,7 @@ use ottla_proto::memory::{MIN_MEMORY_BYTES, MemoryShares};
 use tempfile::tempdir;
 
 use super::Files;
-use crate::health::Health;
+use crate::health::{Health, Pressure};
 use crate::open::{blob_files, log_files, names};
 use crate::options::{self, Families};
 use crate::rocks::tests::flip_a_byte;
@@ -66,7 +66,7 @@ fn wal_bytes(path: &Path) -> u64 {
         .sum()
 }
 
-fn wait_until(holds: impl Fn() -> bool) {
+fn wait_until(mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !holds() {
         assert!(Instant::now() < deadline);
@@ -282,4 +282,67 @@ fn mixed_writes_complete_in_order_and_leave_little_to_replay() {
     drop(store);
     let store = open(path);
     (0..end).for_each(|offset| assert_has(&store, offset, size(offset)));
+}
+
+#[test]
+fn a_corrupt_batch_that_a_read_has_found_does_not_refuse_the_next_start() {
+    let directory = tempdir().unwrap();
+    let (path, store) = (directory.path(), open(directory.path()));
+    (0..3).for_each(|offset| put(&store, offset, LARGE));
+    flip_a_byte(&path.join(&blob_files(path)[0]));
+    let error = store.batches(PARTITION, 0, 1, 1).unwrap_err();
+    assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
+    wait_until(|| store.db.property(keys::LOG, "rocksdb.num-blob-files") == 1);
+    // As a repair from another replica does.
+    put(&store, 0, LARGE);
+    drop(store);
+    let store = open(path);
+    (0..3).for_each(|offset| assert_has(&store, offset, LARGE));
+}
+
+#[test]
+fn a_blob_file_that_dies_during_a_read_is_removed_after_it() {
+    let directory = tempdir().unwrap();
+    let (path, store) = (directory.path(), open(directory.path()));
+    store.stop_reclaimer();
+    let mut reclaimer = store.reclaimer(&options());
+    put(&store, 1, LARGE);
+    store.db.flush().unwrap();
+    put(&store, 0, LARGE);
+    let dead = path.join(&blob_files(path)[1]);
+    let reader = store.db.inner.raw_iterator_cf(&store.db.family(keys::LOG));
+    let delete = Op::DeleteBatches {
+        partition: PARTITION,
+        from: 0,
+        to: 1,
+        bytes: 1 << 30,
+    };
+    store.write(vec![delete]).unwrap();
+    reclaimer.pass(Pressure::Full);
+    assert!(dead.exists());
+    drop(reader);
+    put(&store, 2, LARGE);
+    wait_until(|| {
+        reclaimer.pass(Pressure::None);
+        !dead.exists()
+    });
+    drop((reclaimer, store));
+    let store = open(path);
+    (1..3).for_each(|offset| assert_has(&store, offset, LARGE));
+}
+
+#[test]
+fn a_write_that_finds_the_disk_full_frees_the_ballast_itself() {
+    let directory = tempdir().unwrap();
+    let path = directory.path();
+    let (ballast, blob) = (path.join("ballast"), path.join("1.blob"));
+    fs::write(&ballast, "x").unwrap();
+    std::os::unix::fs::symlink("/dev/full", &blob).unwrap();
+    let health = Arc::new(Health::new(path));
+    health.stop_waiting();
+    let files = Files::new(path, true, health);
+    files.opened(Default::default());
+    let blob = files.create(&blob, None, true).unwrap().unwrap();
+    assert!(files.append(&blob, 0, b"value").is_err());
+    assert!(!ballast.exists());
 }

@@ -60,7 +60,7 @@ impl ReadAhead {
     }
 
     fn cache_bytes(&self) -> usize {
-        self.db.families.caches.blobs.get_capacity()
+        self.db.families.caches.blob_capacity_bytes
     }
 
     /// How many batches of `batch_bytes` to request for a reader that is expected to read `bytes`.

@@ -14,6 +14,7 @@ const BLOB_SHARD_BITS: i32 = 2;
 pub(crate) struct Caches {
     pub blocks: Cache,
     pub blobs: Cache,
+    pub blob_capacity_bytes: usize,
 }
 
 impl Caches {
@@ -24,7 +25,15 @@ impl Caches {
         Caches {
             blocks: Cache::new_lru_cache(total_bytes / 2),
             blobs: Cache::new_lru_cache_opts(&blobs),
+            blob_capacity_bytes: total_bytes / 2,
         }
+    }
+
+    /// Evicts every blob that no reader holds. RocksDB has no read option that bypasses the cache.
+    pub(crate) fn evict_blobs(&self) {
+        let mut blobs = self.blobs.clone();
+        blobs.set_capacity(0);
+        blobs.set_capacity(self.blob_capacity_bytes);
     }
 
     pub(crate) fn used_bytes(&self) -> u64 {

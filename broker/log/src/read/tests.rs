@@ -8,7 +8,9 @@ use tempfile::TempDir;
 
 use super::ahead::Counters;
 use super::*;
+use crate::open::blob_files;
 use crate::rocks::io;
+use crate::rocks::tests::flip_a_byte;
 use crate::{BATCH_HEAD_BYTES, Op, RocksStore, Store, StoreOptions, lost_batch};
 
 const PARTITION: PartitionId = PartitionId(1);
@@ -124,6 +126,39 @@ fn a_deletion_during_a_read_leaves_no_gap() {
     let ahead = ReadAhead::new(store.db.clone());
     let found = collect(cursor, &ahead, 0, usize::MAX, |error, _| io(error));
     assert!(found.unwrap().is_none());
+}
+
+#[test]
+fn a_replacement_during_a_read_leaves_no_gap_or_overlap() {
+    let spanning = |base_offset, count| put(&lost_batch(base_offset, count, 0));
+    let delete = Op::DeleteBatch {
+        partition: PARTITION,
+        base_offset: 10,
+        bytes: 0,
+    };
+    let split = vec![spanning(0, 5), spanning(5, 5)];
+    let merge = vec![spanning(0, 20), delete];
+    for change in [split, merge] {
+        let (_folder, store, _) = stored(&[LARGE, 100]);
+        let view = View::new(&store.db, PARTITION, i64::MAX).unwrap();
+        let cursor = view.containing(0, Blobs::Skip);
+        store.write(change).unwrap();
+        let ahead = ReadAhead::new(store.db.clone());
+        let found = collect(cursor, &ahead, 0, usize::MAX, |error, _| io(error));
+        assert!(found.unwrap().is_none());
+    }
+}
+
+#[test]
+fn eviction_reveals_the_corruption_of_a_cached_batch() {
+    let (folder, store, written) = stored(&[LARGE; 2]);
+    read(&store, 0, usize::MAX);
+    flip_a_byte(&folder.path().join(&blob_files(folder.path())[0]));
+    assert!(read(&store, 0, usize::MAX).0 == written);
+    store.evict_cached_batches();
+    let error = store.batches(PARTITION, 0, i64::MAX, 1).unwrap_err();
+    assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
+    assert_eq!([read(&store, 10, 1).1, read(&store, 10, 1).1], [1, 0]);
 }
 
 #[test]
