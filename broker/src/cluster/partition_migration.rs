@@ -26,7 +26,9 @@ use crate::controller_client::{ControlError, Controllers};
 use crate::coordinator::Coordinators;
 use crate::metadata::Metadata;
 
-/// Questions without an answer in a row, after which another copy gets its turn.
+/// The delays after consecutive failed pulls. After the last, another copy gets its turn.
+const PULL_BACKOFF_MS: [u64; 7] = [100, 100, 200, 400, 400, 400, 400];
+/// Consecutive refused pieces after which the copy restarts.
 const TRIES: usize = 20;
 /// The most ticks between two scans for leftovers.
 const SCAN_TICKS_MAX: u64 = 32 * PARTITION_MOVE_LOOKS;
@@ -177,10 +179,10 @@ impl Moves {
             }
             let piece = match self.pull(from, &to, end, is_ready, next_producer).await {
                 Ok(piece) => piece,
-                Err(error) if failures >= TRIES => return Err(error),
+                Err(error) if failures >= PULL_BACKOFF_MS.len() => return Err(error),
                 Err(_) => {
+                    pause(PULL_BACKOFF_MS[failures]).await;
                     failures += 1;
-                    pause(PARTITION_MOVE_LOOK_MS).await;
                     continue;
                 }
             };

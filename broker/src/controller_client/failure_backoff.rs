@@ -9,6 +9,11 @@ use tokio::time::{Instant, sleep_until};
 
 const MAX_DELAY: Duration = Duration::from_secs(1);
 
+/// The pause between two attempts to find the active controller. It grows only once an election should be over.
+pub fn search_pause(round: usize) -> Duration {
+    Duration::from_millis(CONTROL_PAUSE_MS << (round.saturating_sub(30) / 10).min(2))
+}
+
 pub struct FailureBackoff(Mutex<Backoff>);
 
 impl Default for FailureBackoff {
@@ -37,6 +42,12 @@ impl FailureBackoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_search_backs_off_only_after_an_election_should_be_over() {
+        let pauses = [0, 39, 40, 50, 1000].map(|round| search_pause(round).as_millis());
+        assert_eq!(pauses, [50, 50, 100, 200, 200]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn immediate_failures_back_off_until_a_success() {

@@ -34,7 +34,7 @@ use ottla_proto::peer::{
 use ottla_security::Principal;
 use tokio::time::{Instant, timeout_at};
 
-use crate::controller_client::failure_backoff::FailureBackoff;
+use crate::controller_client::failure_backoff::{FailureBackoff, search_pause};
 use crate::controller_client::rpc::{CallError, Calls};
 use crate::metadata::Metadata;
 
@@ -408,7 +408,7 @@ impl Controllers {
                 Some(control_reply::Kind::NotController(_)) | None => {}
                 Some(kind) => return Ok(kind),
             }
-            let pause = Instant::now() + Duration::from_millis(CONTROL_PAUSE_MS);
+            let pause = Instant::now() + search_pause(round);
             if pause >= deadline {
                 break;
             }
