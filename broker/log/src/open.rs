@@ -88,6 +88,13 @@ pub(crate) fn open(
     sync_logs(path)?;
     let logs = Logs::link_aside(path).map_err(failed)?;
     let lost = is_loss_accepted(path, options, &durable, &logs).map_err(failed)?;
+    if lost {
+        for (number, file) in log_files(path) {
+            if let Err(error) = wal::isolate_corruption(&file, number) {
+                tracing::warn!(%error, file = %file.display(), "failed to isolate corrupt records; the rest of their blocks is lost");
+            }
+        }
+    }
     let mut families = Families::new(path, options);
     families.is_direct = options.direct_write;
     let open = |way: Way| -> Result<_, String> {
