@@ -2,7 +2,7 @@
 //!
 //! Group commit without a timer: while an entry is on its way to the disk, requests queue; what has
 //! queued becomes the next entry, with those who were just answered and send again (`replication/commit_delay.rs`). Under load
-//! a second entry starts as soon as a full one has gathered, so that building overlaps with syncing.
+//! a second entry starts as soon as [`OVERLAP_BYTES`] are waiting, so that building overlaps with syncing.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,6 +23,10 @@ use crate::model::types;
 use crate::replication::Raft;
 use crate::replication::commit_delay::Gathering;
 use crate::transport::throttle::Throttle;
+
+/// Waiting bytes that justify a sync of their own. With a full entry as the threshold, producers that have about that much
+/// in flight move in lockstep, and the disk and the CPU take turns.
+const OVERLAP_BYTES: usize = 384 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
@@ -94,9 +98,9 @@ pub(crate) async fn run(
         }
         let may_send = |in_flight: &InFlight, bytes: usize| {
             in_flight.is_empty()
-                || (bytes >= GROUP_ENTRY_BYTES && in_flight.len() < GROUP_ENTRIES_IN_FLIGHT)
+                || (bytes >= OVERLAP_BYTES && in_flight.len() < GROUP_ENTRIES_IN_FLIGHT)
         };
-        let is_full = waiting_bytes >= GROUP_ENTRY_BYTES;
+        let is_full = waiting_bytes >= OVERLAP_BYTES;
         if !gathering.is_over(Instant::now(), waiting.len(), is_full) {
             continue;
         }
