@@ -14,7 +14,6 @@
 mod batch;
 mod compact;
 mod dead;
-mod direct;
 mod durable;
 mod freed;
 mod health;
@@ -34,7 +33,6 @@ mod rocks;
 mod routes;
 mod space;
 mod store;
-mod syncer;
 #[cfg(test)]
 mod table_tests;
 mod unreadable;

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_client::Backoff;
 use ottla_proto::config::QuorumVoter;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId};
 use ottla_proto::limits::{
@@ -19,12 +18,10 @@ use ottla_proto::limits::{
 use ottla_proto::metadata::Image;
 use ottla_raft::{Group, Groups, MembershipError, node_of};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::controller_client::rpc::Calls;
 use crate::metadata::Metadata;
-
-const RETRY_MAX: Duration = Duration::from_secs(4);
 
 pub struct Membership {
     pub metadata: Arc<Metadata>,
@@ -37,42 +34,20 @@ pub struct Membership {
 /// Groups that a step is being made in. It may lead to members that are not wanted any more: while one is under way a
 /// group's move is not done, even if its voters are the right ones.
 #[derive(Default)]
-pub struct Steps {
-    under_way: Mutex<HashSet<GroupId>>,
-    /// Groups whose last step failed, and when the next may begin.
-    failed: Mutex<BTreeMap<GroupId, (Backoff, Instant)>>,
-}
+pub struct Steps(Mutex<HashSet<GroupId>>);
 
 impl Steps {
-    /// False: one is under way, or has just failed.
+    /// False: one is under way.
     fn begin(&self, group: GroupId) -> bool {
-        let failed = self.failed.lock().expect("never poisoned");
-        failed
-            .get(&group)
-            .is_none_or(|(_, at)| *at <= Instant::now())
-            && self.under_way.lock().expect("never poisoned").insert(group)
+        self.0.lock().expect("never poisoned").insert(group)
     }
 
-    fn end(&self, group: GroupId, has_failed: bool) {
-        let mut failed = self.failed.lock().expect("never poisoned");
-        let earlier = failed.remove(&group).map(|(backoff, _)| backoff);
-        if has_failed {
-            let first = Duration::from_millis(MEMBERSHIP_LOOK_MS / 2);
-            let mut backoff = earlier.unwrap_or_else(|| Backoff::new(first, RETRY_MAX));
-            let at = Instant::now() + backoff.next_delay();
-            failed.insert(group, (backoff, at));
-        }
-        self.under_way
-            .lock()
-            .expect("never poisoned")
-            .remove(&group);
+    fn end(&self, group: GroupId) {
+        self.0.lock().expect("never poisoned").remove(&group);
     }
 
     pub fn is_under_way(&self, group: GroupId) -> bool {
-        self.under_way
-            .lock()
-            .expect("never poisoned")
-            .contains(&group)
+        self.0.lock().expect("never poisoned").contains(&group)
     }
 }
 
@@ -220,11 +195,10 @@ impl Membership {
                 Ok(()) => tracing::info!(group = %id, ?step, "changed the Raft group's membership"),
                 Err(MembershipError::NotLeader | MembershipError::Late) => {}
                 Err(error) => {
-                    tracing::warn!(group = %id, ?step, %error, "failed to change the Raft group's membership");
-                    return steps.end(id, true);
+                    tracing::warn!(group = %id, ?step, %error, "failed to change the Raft group's membership")
                 }
             }
-            steps.end(id, false);
+            steps.end(id);
         });
     }
 
@@ -412,22 +386,6 @@ mod tests {
                 present.voters = voters;
             }
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn failed_steps_back_off() {
-        let (steps, group, mut attempts) = (Steps::default(), GroupId(1), 0);
-        for _ in 0..120 {
-            if steps.begin(group) {
-                attempts += 1;
-                steps.end(group, true);
-            }
-            assert!(!steps.is_under_way(group));
-            tokio::time::sleep(Duration::from_millis(MEMBERSHIP_LOOK_MS)).await;
-        }
-        assert!((15..=22).contains(&attempts), "{attempts}");
-        steps.end(group, false);
-        assert!(steps.begin(group));
     }
 
     #[test]

@@ -2,7 +2,6 @@
 //! the leaders that it asks to hand over.
 
 pub mod clock_skew;
-mod failure_backoff;
 pub mod producer_ids;
 pub mod registration;
 pub mod rpc;
@@ -34,7 +33,6 @@ use ottla_proto::peer::{
 use ottla_security::Principal;
 use tokio::time::{Instant, timeout_at};
 
-use crate::controller_client::failure_backoff::{FailureBackoff, search_pause};
 use crate::controller_client::rpc::{CallError, Calls};
 use crate::metadata::Metadata;
 
@@ -73,8 +71,6 @@ pub struct Controllers {
     /// `None` where there are no other nodes.
     calls: Option<Arc<dyn Calls>>,
     voters: Vec<NodeId>,
-    registrations: FailureBackoff,
-    leader_reports: FailureBackoff,
 }
 
 impl Controllers {
@@ -92,16 +88,13 @@ impl Controllers {
             metadata,
             calls,
             voters,
-            registrations: FailureBackoff::default(),
-            leader_reports: FailureBackoff::default(),
         }
     }
 
     /// Answers the broker epoch.
     pub async fn register(&self, request: &RegisterBroker) -> Result<i64, ControlError> {
         let kind = control_request::Kind::Register(to_wire(request));
-        let asked = self.ask(kind, CONTROL_CALL_WAIT_MS);
-        match self.registrations.call(asked).await? {
+        match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
             control_reply::Kind::Registered(registered) => Ok(registered.broker_epoch),
             other => Err(unexpected(&other)),
         }
@@ -151,8 +144,7 @@ impl Controllers {
             broker_epoch,
             reports: reports.collect(),
         });
-        let asked = self.ask(kind, LEADER_REPORT_WAIT_MS);
-        match self.leader_reports.call(asked).await? {
+        match self.ask(kind, LEADER_REPORT_WAIT_MS).await? {
             control_reply::Kind::Done(_) => Ok(()),
             other => Err(unexpected(&other)),
         }
@@ -408,7 +400,7 @@ impl Controllers {
                 Some(control_reply::Kind::NotController(_)) | None => {}
                 Some(kind) => return Ok(kind),
             }
-            let pause = Instant::now() + search_pause(round);
+            let pause = Instant::now() + Duration::from_millis(CONTROL_PAUSE_MS);
             if pause >= deadline {
                 break;
             }

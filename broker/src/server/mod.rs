@@ -9,7 +9,7 @@ mod security;
 mod storage;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ottla_log::{RocksStore, Store};
@@ -77,15 +77,6 @@ impl Server {
         raise_open_files();
         let memory = memory_limit::shares(config.memory_bytes);
         let store = storage::open(&mut folder, &config, memory).await?;
-        let late_groups = Arc::new(OnceLock::new());
-        if let Some(listener) = ports.metrics {
-            let sources = Arc::new(Sources {
-                store: store.clone(),
-                groups: late_groups.clone(),
-                memory,
-            });
-            tokio::spawn(endpoint.serve(listener, telemetry.clone(), sources));
-        }
         // Other nodes are answered from here on; clients wait.
         let peers = PeerServer::new(peering::first_introduction(&folder, &config));
         let network = Network::start(
@@ -130,7 +121,14 @@ impl Server {
             None => Groups::new(store.clone(), clock.clone(), &memory),
         });
         groups.set_producer_expiration_ms(config.transactions.producer_id_expiration_ms as i64);
-        late_groups.get_or_init(|| groups.clone());
+        if let Some(listener) = ports.metrics {
+            let sources = Arc::new(Sources {
+                store: store.clone(),
+                groups: groups.clone(),
+                memory,
+            });
+            tokio::spawn(endpoint.serve(listener, telemetry.clone(), sources));
+        }
 
         tokio::spawn(diagnosis::run(
             identity.clone(),

@@ -1,7 +1,5 @@
 //! One contender, measured once: started, warmed, measured and ended.
 
-mod degraded;
-
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -64,7 +62,7 @@ impl<'a> Round<'a> {
         if of.args.output.progress() {
             eprintln!("{}: {}", of.row.name, contender.label);
         }
-        let started = Cluster::start(contender, of.args, of.brokers, of.row.properties, folder);
+        let started = Cluster::start(contender, of.args, of.brokers, folder);
         let Some(cluster) = of.undisturbed(started).await? else {
             return Ok(None);
         };
@@ -125,8 +123,7 @@ impl<'a> Round<'a> {
                     measured.figures.push((SHARE_OF_QUOTA.to_string(), share));
                 }
                 if row.floor == name {
-                    let related = self.of.floor.beside(name, value, self.of.replicas());
-                    measured.figures.extend(related);
+                    measured.figures.extend(self.of.floor.beside(name, value));
                 }
             }
             measured.notes = report.notes;
@@ -172,8 +169,6 @@ impl<'a> Round<'a> {
             }
             Step::Failover { restart } => self.failover(restart, options).await,
             Step::Return { records } => self.miss_and_return(records, options).await,
-            Step::Degraded { partitions } => self.degraded(partitions, options).await,
-            Step::LongOutage => self.long_outage(options).await,
         }
     }
 
@@ -199,7 +194,10 @@ impl<'a> Round<'a> {
         options: &[String],
         interrupt: &Interrupt,
     ) -> Result<Report> {
-        let plan = self.producing(line, options)?;
+        let Some(plan) = scenario::stream(&self.parse(line, options)?.scenario) else {
+            unreachable!("{line} sends a stream");
+        };
+        let plan = plan?;
         let result = load::write(&plan, interrupt, &mut self.written).await?;
         sound(load::report(&plan, &result))
     }
@@ -245,9 +243,12 @@ impl<'a> Round<'a> {
         let before = self.write(STEADY, options, interrupt).await?;
         let missing = self.cluster.last();
         self.cluster.stop(&missing).await?;
-        let missed = self.fill(records, 16, &[]).await?;
+        self.fill(records, 16, &[]).await?;
         let (target, topic) = (self.reading(&[])?.target, self.topic.clone());
-        self.wait_until_missed(&missing).await?;
+        let noticed = wait_for_replicas(target.clone(), topic.clone(), |behind| behind > 0);
+        tokio::time::timeout(MISSED_TIMEOUT, noticed)
+            .await
+            .map_err(|_| LoadError::Timeout(format!("nobody misses {missing}, which is gone")))?;
 
         let (begin, in_sync) = (Instant::now(), Arc::new(OnceLock::new()));
         self.cluster.bring_back(&missing)?;
@@ -265,36 +266,14 @@ impl<'a> Round<'a> {
         self.read_back().await?;
         let mut report = Report::new("return");
         report.number("in_sync_ms", "", in_sync.as_secs_f64() * 1000.0, 1, "ms");
-        let hosted = self.of.replicas() as f64 / self.of.brokers as f64;
-        let mb = (produced_mb(&missed) + produced_mb(&during)) * hosted;
-        report.number(
-            "catch_up_mb_per_s",
-            "",
-            mb / in_sync.as_secs_f64(),
-            1,
-            "MB/s",
-        );
-        let (before_p99, p99) = (figure(&before, "p99_ms"), figure(&during, "p99_ms"));
-        report.number("before_p99_ms", "", before_p99, 3, "ms");
-        report.number("p99_ms", "", p99, 3, "ms");
+        for (name, load) in [("before_p99_ms", &before), ("p99_ms", &during)] {
+            let p99 = load.numbers().find(|(name, _)| *name == "p99_ms");
+            report.number(name, "", p99.map_or(f64::NAN, |(_, ms)| ms), 3, "ms");
+        }
         report.notes = during.notes;
         report.series = during.series;
         report.curves = during.curves;
         Ok(report)
-    }
-
-    /// Waits until a stopped broker has left the ISR.
-    async fn wait_until_missed(&self, missing: &str) -> Result<()> {
-        let target = self.reading(&[])?.target;
-        let noticed = wait_for_replicas(target, self.topic.clone(), |behind| behind > 0);
-        tokio::time::timeout(MISSED_TIMEOUT, noticed)
-            .await
-            .map_err(|_| LoadError::Timeout(format!("nobody misses {missing}, which is gone")))
-    }
-
-    fn producing(&self, line: &str, options: &[String]) -> Result<load::LoadPlan> {
-        let plan = scenario::stream(&self.parse(line, options)?.scenario);
-        plan.unwrap_or_else(|| unreachable!("{line} sends a stream"))
     }
 
     /// `consume`, of the topic of this round.
@@ -316,7 +295,8 @@ impl<'a> Round<'a> {
         let config = self.cluster.command_config();
         words.extend(config.map(|path| format!("--command-config={}", path.display())));
         if !["consume", "share"].contains(&scenario) {
-            words.push(format!("--replication-factor={}", self.of.replicas()));
+            // Three replicas, or as many as there are brokers.
+            words.push(format!("--replication-factor={}", self.of.brokers.min(3)));
         }
         if !self.of.args.output.progress() {
             words.push("--quiet".into());
@@ -363,16 +343,6 @@ impl<'a> Round<'a> {
         }
         Ok(())
     }
-}
-
-/// NaN if the report lacks it. Reports show NaN as a missing value.
-fn figure(report: &Report, name: &str) -> f64 {
-    let found = report.numbers().find(|(known, _)| *known == name);
-    found.map_or(f64::NAN, |(_, value)| value)
-}
-
-fn produced_mb(load: &Report) -> f64 {
-    figure(load, "mb_per_s") * figure(load, "seconds")
 }
 
 /// Returns once so many replicas are not in sync; who does not answer is asked again.

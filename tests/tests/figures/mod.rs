@@ -4,7 +4,6 @@
 mod disk;
 mod disk_small;
 mod groups;
-mod partitions;
 mod producers;
 mod topics;
 

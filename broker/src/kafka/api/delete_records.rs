@@ -110,7 +110,7 @@ impl Trims {
             outcomes.push(answered);
         }
         if !trimmed.is_empty() {
-            tokio::task::spawn_blocking(move || retention::reclaim(&trimmed));
+            tokio::task::spawn_blocking(move || trimmed.iter().for_each(retention::reclaim));
         }
         Outcomes(outcomes)
     }
