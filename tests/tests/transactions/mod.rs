@@ -158,16 +158,30 @@ impl Bench {
     async fn committed(&self, partition: i32, mut offset: i64) -> String {
         let mut values = Vec::new();
         loop {
-            let data = self.fetch(partition, offset, READ_COMMITTED).await;
-            let (records, next) = delivered(&data, offset).expect("valid batches");
+            // The response is empty if compaction removed batches during the read.
+            let (records, next) = wait_for("batches below the last stable offset", async || {
+                let data = self.fetch(partition, offset, READ_COMMITTED).await;
+                let (records, next) = delivered(&data, offset).expect("valid batches");
+                let stable = data.last_stable_offset;
+                if next == offset && offset < stable {
+                    // Compaction may also have removed every batch up to that offset.
+                    let all = self.fetch(partition, offset, READ_UNCOMMITTED).await;
+                    let left = ottla_tests::batch::read_all(all.records.unwrap_or_default());
+                    let left = left.expect("valid batches");
+                    if left.iter().any(|batch| batch.base_offset < stable) {
+                        return Err(format!("an empty response at offset {offset}"));
+                    }
+                }
+                Ok((records, next))
+            })
+            .await;
             let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
             values.extend(
                 records
                     .iter()
                     .filter_map(|(_, r)| r.value.as_deref().map(text)),
             );
-            // An empty response is not the end: compaction may have removed batches during the read.
-            if next >= data.last_stable_offset {
+            if next == offset {
                 return values.join(" ");
             }
             offset = next;
