@@ -1,4 +1,4 @@
-"""What the examples with SQL rules need in addition to the servers of local.py."""
+"""What the examples need in addition to the servers of local.py."""
 
 import email.message
 import http.server
@@ -79,6 +79,16 @@ class Pipeline(Servers):
 
         result: T = wait_for(what, checked)
         return result
+
+    def audit(self, arguments: list[str], expected_text: str) -> None:
+        """Repeats an audit command until the sinks have written enough for it to succeed and print `expected_text`."""
+
+        def output() -> str | None:
+            done = self.run("audit", *arguments, "--endpoint", self.url("s3"), codes=(0, 1, 2, 3))
+            return done.stdout if done.returncode == 0 and expected_text in done.stdout else None
+
+        print("\n$ ottla audit", *arguments)
+        print(self.wait_for(f"ottla audit {arguments[0]}", output), end="")
 
     def receive(self, accept: Callable[[Headers, bytes], bool]) -> None:
         """Serves ALERT_URL. `accept` is given each request, and decides between the statuses 200 and 401."""

@@ -5,7 +5,7 @@ import pathlib
 import random
 import time
 
-from local import Failed, Servers, openssl, wait_for
+from local import Failed, openssl
 
 HERE = pathlib.Path(__file__).resolve().parent
 EVENTS = 5000
@@ -32,22 +32,13 @@ def play(servers):
     servers.produce("events", events())
     print(f"\n{EVENTS} events are in the topic. Users and addresses are hashed, IP addresses masked, in both sinks.")
 
-    store = ["--endpoint", servers.environment["S3_URL"]]
-    index = f"{servers.environment['OPENSEARCH_URL']}/events"
-
-    def linked():
-        done = servers.run("audit", "link", "s3://archive/topics", index, *store, codes=(0, 1, 2, 3))
-        # The bucket is empty at first, and the index not there.
-        return done.returncode == 0 and f"{EVENTS} documents" in done.stdout and done.stdout
-
-    print("\n$ ottla audit link s3://archive/topics", index)
-    print(wait_for("documents with their objects", linked), end="")
+    servers.audit(["link", "s3://archive/topics", f"{servers.url('opensearch')}/events"], f"{EVENTS} documents")
     # The auditor gets only the public key, which cannot sign.
     key = servers.folder / "audit.pub"
     key.write_text(openssl("pkey", "-pubout", given=servers.environment["AUDIT_KEY"]))
-    brokers = ["--bootstrap-server", f"127.0.0.1:{servers.port['broker']}"]
-    print("\n$ ottla audit verify s3://archive/topics --key audit.pub", *brokers)
-    print(verify(servers, "s3://archive/topics", "events", [*store, "--key", key, *brokers]), end="")
+    verify_options = ["--key", str(key), "--bootstrap-server", servers.bootstrap]
+    # An empty archive verifies too, so wait until the report lists a partition.
+    servers.audit(["verify", "s3://archive/topics", *verify_options], "\nevents ")
 
     servers.search("POST", "events/_refresh")
     query = {"size": 1, "query": {"term": {"action": "delete"}}}
@@ -60,18 +51,7 @@ def play(servers):
     if len(found) != 1 or hit["ip"] or "@" in hit["email"]:
         raise Failed(f"the evidence of {hit} is not in {evidence}")
     print(f"and its evidence, one of {len(lines)} lines of {evidence['object']}:\n ", found[0])
-    security_log(servers, [*store, "--key", key, *brokers])
-
-
-def verify(servers: Servers, archive: str, topic: str, options: list[object]) -> str:
-    """Waits until an archive verifies, and returns the report. It is unproven (status 3) until its first checkpoint."""
-
-    def verified() -> str:
-        done = servers.run("audit", "verify", archive, *options, codes=(0, 1, 2, 3))
-        # An empty archive is whole too, so wait until it lists a partition.
-        return done.stdout if done.returncode == 0 and f"\n{topic} " in done.stdout else ""
-
-    return wait_for(f"a verified archive at {archive}", verified)
+    security_log(servers, verify_options)
 
 
 def security_log(servers, verify_options):
@@ -79,10 +59,8 @@ def security_log(servers, verify_options):
     print("\nThe broker records logins, denials and administrative changes in __security_audit.")
     servers.connector(HERE / "security.json")
     first = "security/__security_audit/partition=0/__security_audit+0+0000000000.json"
-    print("\n$ ottla audit verify s3://archive/security --key audit.pub", *verify_options[-2:])
-    print(verify(servers, "s3://archive/security", "__security_audit", verify_options), end="")
-    lines = servers.read(first)
-    changes = [json.loads(line) for line in lines.splitlines()] if isinstance(lines, bytes) else [lines]
+    servers.audit(["verify", "s3://archive/security", *verify_options], "\n__security_audit ")
+    changes = servers.read_records(first)
     created = [change for change in changes if change.get("resource") == "events"]
     if not created:
         raise Failed(f"{first} does not record the creation of the topic: {changes}")

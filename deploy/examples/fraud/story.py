@@ -66,7 +66,7 @@ def receive_webhooks(servers: Pipeline) -> set[str]:
 
 def show_evidence(servers: Pipeline, count: int) -> None:
     """Follows a search hit to the archived alert, and from there to the archived payment."""
-    audit(servers, ["link", "s3://archive/alerts", f"{servers.url('opensearch')}/alerts"], f"{count} documents")
+    servers.audit(["link", "s3://archive/alerts", f"{servers.url('opensearch')}/alerts"], f"{count} documents")
     servers.search("POST", "alerts/_refresh")
     query = {"size": 1, "query": {"term": {"_rule": "impossible-travel"}}, "sort": {"amount": "desc"}}
     hit = servers.search("GET", "alerts/_search", query)[1]["hits"]["hits"][0]["_source"]
@@ -85,18 +85,7 @@ def show_evidence(servers: Pipeline, count: int) -> None:
     public_key.write_text(openssl("pkey", "-pubout", given=servers.environment["AUDIT_KEY"]))
     options = ["--key", str(public_key), "--bootstrap-server", servers.bootstrap]
     for topic in ("alerts", "payments"):
-        audit(servers, ["verify", f"s3://archive/{topic}", *options], f"\n{topic} ")
-
-
-def audit(servers: Pipeline, arguments: list[str], expected_text: str) -> None:
-    """Repeats an audit command until the sinks have written enough for it to succeed and print `expected_text`."""
-
-    def output() -> str | None:
-        done = servers.run("audit", *arguments, "--endpoint", servers.url("s3"), codes=(0, 1, 2, 3))
-        return done.stdout if done.returncode == 0 and expected_text in done.stdout else None
-
-    print("\n$ ottla audit", *arguments)
-    print(servers.wait_for(f"ottla audit {arguments[0]}", output), end="")
+        servers.audit(["verify", f"s3://archive/{topic}", *options], f"\n{topic} ")
 
 
 def archived_payment(servers: Pipeline, partition: int, offset: int) -> tuple[str, Record]:
