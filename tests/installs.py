@@ -4,6 +4,7 @@ Each install is pinned by some bytes (mostly of a file: requirements.txt, packag
 again when they change: the folder's name carries a digest of them. What was interrupted is begun anew.
 """
 
+import fcntl
 import hashlib
 import os
 import pathlib
@@ -13,6 +14,7 @@ import subprocess
 import sys
 import tarfile
 import zipfile
+from collections.abc import Callable
 
 TIMEOUT_S = 600
 MICROMAMBA = "https://micro.mamba.pm/api/micromamba/linux-{}/2.9.0"
@@ -30,11 +32,19 @@ def root(area):
 def install(area, name, pin, fill, registry):
     """The folder of one install; `fill(folder, run)` makes it if it is not there as a whole."""
     folder = root(area) / f"{name}-{hashlib.sha256(pin).hexdigest()[:12]}"
-    if (folder / "complete").exists():
-        return folder
+    root(area).mkdir(parents=True, exist_ok=True)
+    # Tests run at the same time: one installs, and the others wait.
+    with (root(area) / f"{name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / "complete").exists():
+            _create(folder, name, fill, registry)
+    return folder
+
+
+def _create(folder: pathlib.Path, name: str, fill: Callable[..., None], registry: str) -> None:
     shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
-    log = root(area) / f"{name}-install.log"
+    folder.mkdir()
+    log = folder.parent / f"{name}-install.log"
 
     def run(*command, cwd=folder, limit_s=TIMEOUT_S):
         with log.open("ab") as out:
@@ -47,7 +57,6 @@ def install(area, name, pin, fill, registry):
     except (OSError, subprocess.SubprocessError, tarfile.TarError, zipfile.BadZipFile) as error:
         raise InstallError(f"cannot install {name} from {registry}: {error} (see {log})") from error
     (folder / "complete").touch()
-    return folder
 
 
 def program(area, name, package):

@@ -12,11 +12,12 @@ _reservations: list[socket.socket] = []
 def reserve(port: int) -> bool:
     """Reserves an unused port until this process ends. Returns False if it is in use or reserved.
 
-    The reservation is an abstract Unix socket, so it also holds before a server starts and while it restarts.
+    The reservation is the UDP port of the same number, so it also holds before a server starts and while it restarts.
+    The Rust tests, the browser tests and the load harness reserve their ports in the same way.
     """
-    reservation = socket.socket(socket.AF_UNIX)
+    reservation = socket.socket(type=socket.SOCK_DGRAM)
     try:
-        reservation.bind(f"\0ottla-test-port-{port}")
+        reservation.bind(("127.0.0.1", port))
         with socket.socket() as probe:
             probe.bind(("127.0.0.1", port))
     except OSError:

@@ -18,7 +18,6 @@
 | nextest | cargo-nextest, which runs the Rust tests | conda-forge |
 """
 
-import fcntl
 import pathlib
 import sys
 
@@ -136,12 +135,7 @@ WHAT = {"java-clients": java_clients, "seaweedfs": seaweedfs, "opensearch": open
 
 
 def installed(name):
-    """The folder. Tests run at the same time; one installs, and the others wait."""
-    root = installs.root("servers")
-    root.mkdir(parents=True, exist_ok=True)
-    with (root / f"{name}.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        return WHAT[name]()
+    return WHAT[name]()
 
 
 if __name__ == "__main__":

@@ -1,9 +1,10 @@
 //! `start`: from the start of a broker's process to its first ApiVersions answer.
 
-use std::net::SocketAddr;
+use std::collections::VecDeque;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -94,14 +95,24 @@ async fn answers(access: &Access, address: &str) -> bool {
 }
 
 /// An address on loopback that nothing listens on now, another one each time.
+///
+/// Holding the UDP port of the same number keeps other runs and tests from choosing it while its broker is down.
 pub fn free_address() -> Result<SocketAddr> {
+    // Older reservations belong to clusters that have been stopped.
+    const RESERVED_MAX: usize = 64;
+    static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
     static NEXT: LazyLock<AtomicUsize> =
         LazyLock::new(|| AtomicUsize::new(uuid::Uuid::new_v4().as_fields().0 as usize));
     let steps = PORTS.map(|_| NEXT.fetch_add(1, Ordering::Relaxed) % PORTS.len());
-    steps
+    let (address, reservation) = steps
         .map(|step| SocketAddr::from(([127, 0, 0, 1], PORTS.start + step as u16)))
-        .find(|address| std::net::TcpListener::bind(address).is_ok())
-        .ok_or_else(|| LoadError::Usage(format!("no port of {PORTS:?} is free on 127.0.0.1")))
+        .filter_map(|address| Some((address, UdpSocket::bind(address).ok()?)))
+        .find(|(address, _)| TcpListener::bind(address).is_ok())
+        .ok_or_else(|| LoadError::Usage(format!("no port of {PORTS:?} is free on 127.0.0.1")))?;
+    let mut reserved = RESERVED.lock().expect("no holder panics");
+    reserved.push_front(reservation);
+    reserved.truncate(RESERVED_MAX);
+    Ok(address)
 }
 
 pub fn report(plan: &StartPlan, result: &StartResult) -> Report {

@@ -32,14 +32,12 @@ pub fn run(program: &Path, arguments: &[&str]) {
     );
 }
 
-fn command(server: &Server<4>) -> Command {
+fn command(server: &Server<8>) -> Command {
     let identities = server.directory.join("s3.json");
     let identity = format!(
         r#"{{"identities":[{{"name":"t","credentials":[{{"accessKey":"{ACCESS_KEY}","secretKey":"{SECRET_KEY}"}}],"actions":["Admin"]}}]}}"#
     );
     std::fs::write(&identities, identity).expect("a file");
-    // Each gRPC port is 10000 above its HTTP port.
-    let [s3, filer, master, volume] = server.addresses.map(|address| address.port());
     let mut command = Command::new(installed("seaweedfs").join("bin/weed"));
     command
         .args(["server", "-master.telemetry=false"])
@@ -48,17 +46,18 @@ fn command(server: &Server<4>) -> Command {
         // Each bucket takes up to seven volumes.
         .args(["-master.volumeSizeLimitMB=64", "-volume.max=500"])
         .arg(format!("-dir={}", server.directory.display()))
-        .arg(format!("-s3.config={}", identities.display()))
-        .arg(format!("-s3.port={s3}"))
-        .arg(format!("-master.port={master}"))
-        .arg(format!("-volume.port={volume}"))
-        .arg(format!("-filer.port={filer}"));
+        .arg(format!("-s3.config={}", identities.display()));
+    let (http, grpc) = server.addresses.split_at(4);
+    for (index, service) in ["s3", "filer", "master", "volume"].iter().enumerate() {
+        command.arg(format!("-{service}.port={}", http[index].port()));
+        command.arg(format!("-{service}.port.grpc={}", grpc[index].port()));
+    }
     command
 }
 
 /// A new, empty bucket and its server.
 pub struct Seaweed {
-    server: Server<4>,
+    server: Server<8>,
     pub bucket: String,
 }
 
@@ -73,7 +72,7 @@ impl Seaweed {
         Seaweed::on(Server::private(command))
     }
 
-    fn on(server: Server<4>) -> Seaweed {
+    fn on(server: Server<8>) -> Seaweed {
         let bucket = format!("archive-{}", Uuid::new_v4().simple());
         let seaweed = Seaweed { server, bucket };
         seaweed.wait_until_up();
@@ -93,7 +92,7 @@ impl Seaweed {
     /// A new one creates its first volume for the first assignment, so it takes two to find out.
     fn wait_until_up(&self) {
         let began = Instant::now();
-        let [s3, _, master, _] = self.server.addresses;
+        let [s3, _, master, ..] = self.server.addresses;
         let assigns = || matches!(http(master, "GET", "/dir/assign", b""), Some((200, _)));
         while http(s3, "GET", "/", b"").is_none() || !(0..2).all(|_| assigns()) {
             assert!(began.elapsed() < START_WAIT, "SeaweedFS accepts no writes");

@@ -2,6 +2,7 @@
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { randomInt } from 'node:crypto'
+import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -27,6 +28,11 @@ let nextPort = randomInt(10_000, 19_000)
 export async function freeAddress(): Promise<string> {
   for (;;) {
     const port = nextPort++
+    // All test suites reserve a port by holding the UDP port of the same number.
+    const reservation = createSocket('udp4').unref()
+    const reserved = once(reservation, 'listening').catch(() => false)
+    reservation.bind(port, '127.0.0.1')
+    if (!(await reserved)) continue
     const probe = createServer().listen(port, '127.0.0.1')
     if (await once(probe, 'listening').catch(() => false)) {
       await once(probe.close(), 'close')
