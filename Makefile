@@ -13,12 +13,14 @@ OTTLA := $(CARGO_TARGET_DIR)/release/ottla
 ifeq ($(OTTLA_TEST_FULL),1)
 NEXTEST_PROFILE ?= full
 KILLS ?= 100
+TEST_JOBS ?= 1
 unit: export OTTLA_CONNECT_HISTORIES ?= 3
 unit: export OTTLA_HISTORY_SEEDS ?= 1000
 unit: export OTTLA_SQL_SEEDS ?= 2000
 else
 NEXTEST_PROFILE ?= default
 KILLS ?= 10
+TEST_JOBS ?= 2
 unit: export OTTLA_CHAOS_ROUNDS ?= 1
 unit: export OTTLA_COMPACTION_KILLS ?= 4
 unit: export OTTLA_CONNECT_KILLS ?= 3
@@ -56,6 +58,9 @@ BENCH ?= --scenario produce --brokers 1,3 --kafka-fsync
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
 E2E := OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --test e2e -- --nocapture
+# Measurements need an optimised client (see .cargo/rustc-wrapper). The other opt-level gives it its own binary.
+MEASURE := RUSTC_WRAPPER= OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --config profile.release.package.ottla-tests.opt-level=2 \
+	--test e2e -- --nocapture --ignored --test-threads=1
 
 .PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console unit clients deploy deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console example
 
@@ -77,7 +82,10 @@ setup: ## what the build needs from Debian, and a Rust compiler
 setup-tests: ## and what the tests need
 	@.ci/setup --tests
 
-test: build verify unit clients test-cluster test-console deploy ## every kind of test, with small counts: what CI runs
+# Tests often wait for timers, so the Rust tests run beside the other suites unless TEST_JOBS is 1.
+test: build verify ## every kind of test, with small counts: what CI runs
+	printf '%s\n' unit 'clients test-cluster test-console deploy' | \
+		xargs -L 1 -P $(TEST_JOBS) $(MAKE) --no-print-directory -o setup-tests -o build
 
 test-full: ## every scenario, with full counts, and a short run of the fuzzer
 	$(MAKE) build
@@ -157,7 +165,7 @@ sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=100
 	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(CARGO_FLAGS) --test cluster --bin ottla simulation:: -- --nocapture
 
 bench-connect: setup-tests build ## what a task of the S3 sink costs, how late records are, OpenSearch beside a script; see docs/performance.md
-	$(E2E) --ignored --test-threads=1 --skip write_fixtures connect::
+	$(MEASURE) --skip write_fixtures connect::
 
 bench-sql: setup-tests build-broker ## the SQL connector beside Flink, its latency, memory and restore time; one part: BENCH_SQL="--part latency"
 	python=$$(set -o pipefail; python3 tests/servers.py python-clients | tail -n 1) && "$$python" -B loadtest/sql.py $(OTTLA) $(BENCH_SQL)
@@ -172,5 +180,5 @@ bench: setup-tests build ## real Apache Kafka and Ottla in one run, one broker a
 	$(CARGO_TARGET_DIR)/release/ottla-loadtest compare --ottla-bin $(OTTLA) $(BENCH)
 
 figures: setup-tests build ## p99 while compaction works, a start after ten million commits, disk space, many producers, groups and topics, a host that vanishes
-	$(E2E) --ignored --test-threads=1 figures:: chaos:: registry::load::
+	$(MEASURE) figures:: chaos:: registry::load::
 	cargo test $(CARGO_FLAGS) --lib -- --ignored --nocapture figures_
