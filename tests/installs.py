@@ -47,6 +47,9 @@ def _create(folder: pathlib.Path, name: str, fill: Callable[..., None], registry
     log = folder.parent / f"{name}-install.log"
 
     def run(*command, cwd=folder, limit_s=TIMEOUT_S):
+        if command[0] == "mvn":
+            # Maven 3.8 does not lock its local repository.
+            command = ("flock", "--no-fork", str(root("maven.lock")), *command)
         with log.open("ab") as out:
             subprocess.run(command, cwd=cwd, stdout=out, stderr=out, stdin=subprocess.DEVNULL, check=True, timeout=limit_s)
 
