@@ -5,15 +5,22 @@
 use std::path::Path;
 use std::{fs, io};
 
-use crate::durable::Mark;
+use crate::durable;
 use crate::keys;
 use crate::open::has_data_files;
 use crate::rocks::Db;
 
+/// Whether the directory has neither data files nor a record of a sync. Opening it may then create a new database,
+/// which deletes the files that an unfinished restore adds later.
+pub fn has_no_data(path: &Path) -> bool {
+    let mark = durable::read(path).map(|mark| mark.ok().flatten().unwrap_or_default());
+    mark.is_ok_and(|mark| mark.syncs == 0) && !has_data_files(path)
+}
+
 /// Makes RocksDB create the database again. The state column family is created before the first write, so a database
 /// without it has never held data.
-pub(crate) fn discard_if_interrupted(path: &Path, synced: &Mark) -> io::Result<()> {
-    if *synced != Mark::default() || has_data_files(path) {
+pub(crate) fn discard_if_interrupted(path: &Path) -> io::Result<()> {
+    if !has_no_data(path) {
         return Ok(());
     }
     let families = Db::list_cf(&rocksdb::Options::default(), path);

@@ -48,6 +48,7 @@ pub use batch::{
     BatchFacts, BatchKind, abort_marker, batch_max_timestamp, batch_span, has_lost_records,
     lost_batch,
 };
+pub use creation::has_no_data;
 pub use health::{FAILURE_KINDS, Trouble};
 pub use keys::{StateKey, Table, Tag, aborted_key};
 pub use lifetime::Lifetime;

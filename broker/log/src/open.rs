@@ -78,7 +78,7 @@ pub(crate) fn open(
     fs::create_dir_all(path).map_err(failed)?;
     let durable = Durable::open(path).map_err(failed)?;
     check_manifest(path, &durable.mark())?;
-    creation::discard_if_interrupted(path, &durable.mark()).map_err(failed)?;
+    creation::discard_if_interrupted(path).map_err(failed)?;
     // Replaying may have to flush: what is kept for a full disk is given up first.
     space::give_up_ballast(path);
     let last_failure = health::failure_of_last_run(path);
@@ -464,7 +464,11 @@ impl Logs {
             }
             false => {
                 self.forget();
-                format!("{}: {error}", path.display())
+                let advice = match error.starts_with("Corruption") {
+                    true => ". Restore the data directory from a copy",
+                    false => "",
+                };
+                format!("{}: {error}{advice}", path.display())
             }
         };
         match error.starts_with("Corruption") || error.contains("No such file") {

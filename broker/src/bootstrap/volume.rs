@@ -45,11 +45,7 @@ pub fn check_files(
         return Err(VolumeError::Recovering(directory.to_owned()));
     }
     let path = Identity::database(directory);
-    let is_missing = match std::fs::read_dir(&path) {
-        Ok(entries) => entries.flatten().all(|e| e.file_name() == "lost+found"),
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-    };
-    match is_missing && !accept_loss {
+    match ottla_log::has_no_data(&path) && !accept_loss {
         true => Err(VolumeError::Missing(path)),
         false => Ok(()),
     }

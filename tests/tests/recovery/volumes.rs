@@ -75,6 +75,39 @@ async fn a_single_broker_does_not_start_empty_unasked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_start_during_a_restore_changes_no_file() {
+    let mut broker = Broker::start_with(&[]).await;
+    let places = Places::of(&[broker.address]);
+    create(&places, TOPIC, 1).await;
+    put(&places, "first").await;
+    broker.kill9();
+    let (database, backup) = (broker.data().join("db"), broker.data().join("backup"));
+    fs::rename(&database, &backup).unwrap();
+    fs::create_dir(&database).unwrap();
+    let current = fs::read_to_string(backup.join("CURRENT")).unwrap();
+    let identity = fs::read_to_string(backup.join("IDENTITY")).unwrap();
+    let restored = [
+        ("IDENTITY", identity.as_str()),
+        ("CURRENT", current.as_str()),
+        (current.trim(), ""),
+    ];
+    for (index, (name, content)) in restored.iter().enumerate() {
+        fs::write(database.join(name), content).unwrap();
+        assert!(broker.refusal().await.contains("Mount or restore it"));
+        assert_eq!(fs::read_dir(&database).unwrap().count(), index + 1);
+        for (name, content) in &restored[..=index] {
+            assert_eq!(fs::read_to_string(database.join(name)).unwrap(), *content);
+        }
+    }
+    for file in fs::read_dir(&backup).unwrap().map(Result::unwrap) {
+        fs::rename(file.path(), database.join(file.file_name())).unwrap();
+    }
+    fs::remove_dir(&backup).unwrap();
+    broker.restart().await;
+    assert_eq!(get(&places).await, ["first"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_old_backup_is_refused_and_rejoins_as_a_new_replica() {
     let mut cluster = Cluster::start(SETTINGS).await;
     let places = cluster.places();
