@@ -6,7 +6,7 @@
 pub enum GroupError {
     /// COORDINATOR_NOT_AVAILABLE: the shard has no memory for this.
     /// Clients back off and retry.
-    #[error("the coordinator has no room left")]
+    #[error("the coordinator has reached its memory limit")]
     CoordinatorNotAvailable,
     #[error("the generation is not the group's current one")]
     IllegalGeneration,

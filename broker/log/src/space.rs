@@ -210,7 +210,7 @@ impl Monitor {
 pub(crate) fn give_up_ballast(folder: &Path) {
     let path = folder.join(BALLAST_FILE);
     match fs::remove_file(&path) {
-        Ok(()) => tracing::debug!(file = %path.display(), "the ballast file is given up"),
+        Ok(()) => tracing::debug!(file = %path.display(), "deleted the ballast file"),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         Err(error) => {
             tracing::warn!(%error, file = %path.display(), "failed to remove the ballast file")

@@ -73,7 +73,7 @@ enum Command {
         #[arg(long)]
         json: bool,
         /// Skip the checks and copy all readable data into this empty directory, which a broker can then serve.
-        #[arg(long, value_name = "FOLDER", conflicts_with_all = ["all", "json"])]
+        #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["all", "json"])]
         salvage: Option<PathBuf>,
     },
     /// Prepare the data directory of a stopped node after a restore or the loss of other nodes.

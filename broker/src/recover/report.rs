@@ -100,7 +100,7 @@ fn kept(contents: &Contents, partition: &Partition) -> String {
     };
     let _ = write!(text, "records from offset {next} on may be missing");
     if end.is_unclear || group.is_some_and(|group| !group.is_certain) {
-        text += "; its log is damaged, so earlier records may be missing too";
+        text += "; its log is corrupt, so earlier records may be missing too";
     }
     text
 }

@@ -169,7 +169,7 @@ impl Healer {
                 if is_final && !std::mem::replace(&mut damage.is_beyond_help, true) {
                     tracing::error!(group = %group.id, partition = %id, offset, %error, "failed to repair corrupt data");
                 } else {
-                    tracing::debug!(group = %group.id, partition = %id, offset, %error, "damaged data is not healed yet");
+                    tracing::debug!(group = %group.id, partition = %id, offset, %error, "corrupt data is not repaired yet");
                 }
             }
         }

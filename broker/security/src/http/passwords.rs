@@ -27,7 +27,7 @@ impl PasswordFile {
     pub fn open(path: &Path, read: ReadProperties) -> Result<Arc<PasswordFile>, String> {
         let passwords = read(path).map_err(|e| format!("{}: {e}", path.display()))?;
         if passwords.is_empty() {
-            tracing::warn!("{} is empty, so nobody can log in with it", path.display());
+            tracing::warn!("{} is empty, so no user can log in", path.display());
         }
         let state = State {
             passwords: passwords.into_iter().collect(),

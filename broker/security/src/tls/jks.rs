@@ -14,7 +14,7 @@ const DIGEST_BYTES: usize = 20;
 /// The format hashes this text between the password and the entries.
 const DIGEST_SALT: &[u8] = b"Mighty Aphrodite";
 const KEY_PROTECTOR: &str = "1.3.6.1.4.1.42.2.17.1.1";
-const DAMAGED: &str = "the JKS file is damaged or incomplete";
+const DAMAGED: &str = "the JKS file is corrupt or incomplete";
 
 pub struct Entry<'a> {
     /// `None` for a trusted certificate.
@@ -35,7 +35,7 @@ pub fn entries<'a>(
     let is_intact = |password| memcmp::eq(&keyed_sha1(password, &[DIGEST_SALT, signed]), digest);
     match password.is_none_or(is_intact) {
         true => Ok(entries),
-        false => Err(format!("{password_key} is wrong, or the file is damaged")),
+        false => Err(format!("{password_key} is wrong, or the file is corrupt")),
     }
 }
 

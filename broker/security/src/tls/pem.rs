@@ -34,7 +34,7 @@ pub fn certificates(text: &str) -> Result<Vec<X509>, String> {
             let der = STANDARD.decode(block.body.split_whitespace().collect::<String>());
             let certificate = der.ok().and_then(|der| X509::from_der(&der).ok());
             let number = certificates.len() + 1;
-            certificates.push(certificate.ok_or(format!("PEM certificate {number} is damaged"))?);
+            certificates.push(certificate.ok_or(format!("PEM certificate {number} is corrupt"))?);
         }
     }
     Ok(certificates)
@@ -70,6 +70,6 @@ pub fn key(text: &str, password: Option<&str>) -> Result<PKey<Private>, String> 
     match is_encrypted {
         true => with_legacy_ciphers(parse)
             .map_err(|_| "cannot decrypt the private key: ssl.key.password is wrong".into()),
-        false => parse().map_err(|_| "the PEM private key is damaged".into()),
+        false => parse().map_err(|_| "the PEM private key is corrupt".into()),
     }
 }

@@ -12,7 +12,7 @@ pub enum StateError {
     Version(u8),
     #[error("the event was written for a statement with other columns or another key")]
     OtherRule,
-    #[error("the stored data is damaged: {0}")]
+    #[error("the stored data is corrupt: {0}")]
     Damaged(String),
 }
 

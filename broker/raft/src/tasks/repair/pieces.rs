@@ -259,7 +259,7 @@ pub(crate) async fn answer(
         let (id, from) = (GroupId(ask.group), ask.from);
         let answered = answer_one(directory, node, ask, sender).await;
         if let Err(error) = answered {
-            tracing::debug!(%error, node, "a replica with damaged data was not helped");
+            tracing::debug!(%error, node, "failed to send repair data to a replica");
             let _ = put(sender, Kind::Failed(error.to_string())).await;
             // What was said last is read before the connection goes.
             let _ = receiver.recv().await;

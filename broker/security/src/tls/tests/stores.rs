@@ -148,7 +148,7 @@ fn errors_name_the_key_and_the_cause() {
         ),
         (file("b", &pkcs12), "set ssl.keystore.password"),
         (file("c", &pkcs12[..500]), "not a complete"),
-        (file("d", &KEYS_JKS[..500]), "damaged or incomplete"),
+        (file("d", &KEYS_JKS[..500]), "corrupt or incomplete"),
         (file("e", &pem.as_bytes()[..pem.len() - 40]), "incomplete"),
         (file("f", b""), "empty"),
         (file("g", &[0xce; 8]), "JCEKS"),

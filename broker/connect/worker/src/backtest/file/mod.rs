@@ -206,7 +206,7 @@ fn json_format(start: &[u8]) -> Result<Option<Format>, Stop> {
                     .to_owned(),
             ));
         }
-        // The first line is damaged or a comment, which the reader reports.
+        // The first line is corrupt or a comment, which the reader reports.
         _ if lines.iter().any(|line| line.starts_with(b"{\"")) => Some(Format::JsonLines),
         _ if lines.iter().any(|line| matches!(*line, b"[" | b"{")) => Some(Format::JsonValues),
         _ => None,
@@ -267,7 +267,7 @@ impl<R: Read> Read for Compressed<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let codec = self.0;
         let explain =
-            |error| io::Error::other(format!("the {codec} data is damaged or truncated: {error}"));
+            |error| io::Error::other(format!("the {codec} data is corrupt or truncated: {error}"));
         self.1.read(buffer).map_err(explain)
     }
 }

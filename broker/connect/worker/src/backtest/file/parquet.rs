@@ -62,7 +62,7 @@ fn guarded<T, E: Display>(read: impl FnOnce() -> Result<T, E>) -> Result<T, Stop
 
 fn damaged(why: impl Display) -> Stop {
     Stop::Setup(format!(
-        "cannot read the Parquet file, which is truncated, damaged or uses an unsupported feature: {why}"
+        "cannot read the Parquet file, which is truncated, corrupt or uses an unsupported feature: {why}"
     ))
 }
 

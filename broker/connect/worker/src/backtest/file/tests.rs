@@ -296,7 +296,7 @@ fn a_malformed_file_gets_its_cause() {
         (b"PAR1\0\0\0\0\0\0\0\0\0", "truncated"),
         (
             &truncated[..truncated.len() - 9],
-            "the gzip data is damaged or truncated",
+            "the gzip data is corrupt or truncated",
         ),
     ] {
         assert_says(bytes, &["a"], expected);
