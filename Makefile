@@ -58,9 +58,10 @@ BENCH ?= --scenario produce --brokers 1,3 --kafka-fsync
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
 E2E := OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --test e2e -- --nocapture
-# Measurements need an optimised client (see .cargo/rustc-wrapper). The other opt-level gives it its own binary.
-MEASURE := RUSTC_WRAPPER= OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --config profile.release.package.ottla-tests.opt-level=2 \
-	--test e2e -- --nocapture --ignored --test-threads=1
+# $(call measure,PACKAGE,TARGET) runs ignored tests with the optimisation that .cargo/rustc-wrapper would remove.
+# Changing the package's profile makes Cargo keep these binaries apart from the ordinary ones.
+measure = RUSTC_WRAPPER= OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --config profile.release.package.$(1).incremental=false \
+	$(2) -- --nocapture --ignored --test-threads=1
 
 .PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console unit clients deploy deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console example
 
@@ -87,7 +88,7 @@ test: build verify ## every kind of test, with small counts: what CI runs
 	printf '%s\n' unit 'clients test-cluster test-console deploy' | \
 		xargs -L 1 -P $(TEST_JOBS) $(MAKE) --no-print-directory -o setup-tests -o build
 
-test-full: ## every scenario, with full counts, and a short run of the fuzzer
+test-full: ## every scenario except those of test-deploy, with full counts, and a short run of the fuzzer
 	$(MAKE) build
 	tests/fixtures/build-release ca1dd58
 	$(MAKE) OTTLA_TEST_FULL=1 test fuzz-short
@@ -165,7 +166,7 @@ sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=100
 	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(CARGO_FLAGS) --test cluster --bin ottla simulation:: -- --nocapture
 
 bench-connect: setup-tests build ## what a task of the S3 sink costs, how late records are, OpenSearch beside a script; see docs/performance.md
-	$(MEASURE) --skip write_fixtures connect::
+	$(call measure,ottla-tests,--test e2e) --skip write_fixtures connect::
 
 bench-sql: setup-tests build-broker ## the SQL connector beside Flink, its latency, memory and restore time; one part: BENCH_SQL="--part latency"
 	python=$$(set -o pipefail; python3 tests/servers.py python-clients | tail -n 1) && "$$python" -B loadtest/sql.py $(OTTLA) $(BENCH_SQL)
@@ -180,5 +181,6 @@ bench: setup-tests build ## real Apache Kafka and Ottla in one run, one broker a
 	$(CARGO_TARGET_DIR)/release/ottla-loadtest compare --ottla-bin $(OTTLA) $(BENCH)
 
 figures: setup-tests build ## p99 while compaction works, a start after ten million commits, disk space, many producers, groups and topics, a host that vanishes
-	$(MEASURE) figures:: chaos:: registry::load::
-	cargo test $(CARGO_FLAGS) --lib -- --ignored --nocapture figures_
+	$(call measure,ottla-tests,--test e2e) figures:: chaos:: registry::load::
+	$(call measure,ottla-log,--lib) figures_
+	$(call measure,ottla-sql,--test sql) cost::figures

@@ -16,7 +16,7 @@ from harness.pod import config_maps, isolated
 from harness.ports import wait_for
 
 pytestmark = pytest.mark.skipif(not isolated(), reason="hosts of their own need root")
-FULL_PROFILE = pytest.mark.skipif(not FULL, reason="runs six or more pods under load")
+FULL_PROFILE = pytest.mark.skipif(not FULL, reason="runs many pods, or takes long")
 
 BEFORE = {"config": {"num.partitions": 6}}
 AFTER = {"config": {"num.partitions": 5, "log.retention.hours": 24}}
@@ -301,7 +301,7 @@ def test_metrics_tell_of_partitions_without_a_leader(cluster):
     wait_for("metrics that say so", lambda: told(others, OFFLINE) == [2 * len(others)])
 
 
-@pytest.mark.full
+@FULL_PROFILE
 @pytest.mark.parametrize("cluster", [{"controllers": {"separate": True}}], indirect=True)
 def test_brokers_move_to_a_port_of_their_own_under_load(cluster, load):
     cluster.start()

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from harness import chart
+from harness import FULL, chart
 from harness.cluster import ADDRESS, DOMAIN, Hosts
 from harness.pod import Pod, config_maps, isolated, node
 from harness.ports import wait_for
@@ -78,7 +78,7 @@ def test_the_test_pod_produces_and_consumes(release):
     assert f"connector-{record}" in release.broker.kcat("-C", "-t", topic, "-e", "-q", "-f", "%k\n").split()
 
 
-@pytest.mark.full
+@pytest.mark.skipif(not FULL, reason="takes long")
 def test_the_test_pod_fails_without_a_broker(release):
     release.broker.kill()
     pod = release.pod("ottla-test")

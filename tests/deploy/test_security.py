@@ -7,10 +7,11 @@ import subprocess
 
 import pytest
 
-from harness import chart, tools
+from harness import FULL, chart, tools
 from harness.cluster import ADDRESS, DOMAIN, Cluster, Hosts, Load
 from harness.pod import Pod, config_maps, isolated, node
 
+FULL_PROFILE = pytest.mark.skipif(not FULL, reason="takes long")
 needs_root = pytest.mark.skipif(not isolated(), reason="a container of its own needs root")
 
 SHOP_ACLS = [
@@ -150,7 +151,7 @@ class Pods:
 
 
 @needs_root
-@pytest.mark.parametrize("listener", ["shared", pytest.param("dedicated", marks=pytest.mark.full)])
+@pytest.mark.parametrize("listener", ["shared", pytest.param("dedicated", marks=FULL_PROFILE)])
 def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, listener):
     tmp_path.chmod(0o755)
     connect = {"enabled": True, "mode": "distributed", "connectors": {"alerts": SINK, "rule": RULE}}
@@ -206,7 +207,7 @@ def assert_undisturbed(seen):
 
 
 @needs_root
-@pytest.mark.full
+@FULL_PROFILE
 @pytest.mark.parametrize("separate", [False, True], ids=["combined", "separate"])
 def test_a_plaintext_release_is_secured_by_rolling_upgrades(tmp_path, separate):
     tmp_path.chmod(0o755)

@@ -4,6 +4,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
+from harness import FULL
 from harness.kafka import VERSIONS, alter_topic, create_topic, kafka, only_result, topic_settings
 from harness.ports import running, wait_for
 from harness.prometheus import Broker
@@ -141,7 +142,7 @@ def accepted(admin, pairs):
     return {pair for pair, topic in zip(pairs, topics, strict=True) if futures[topic.topic].exception(60) is None}
 
 
-@pytest.mark.full
+@pytest.mark.skipif(not FULL, reason="starts two versions of Kafka")
 @pytest.mark.parametrize("version", VERSIONS)
 def test_ottla_accepts_what_kafka_accepts(version, broker, tmp_path):
     values = {value for values in SETTINGS.values() for value in values}
