@@ -270,7 +270,10 @@ fn a_manifest_that_has_grown_is_replaced() {
     let rows = open().unwrap().raft_rows(GROUP, 0, 99, 1 << 20).unwrap();
     assert_eq!(rows.len(), 5);
     let file = OpenOptions::new().write(true).open(current().1).unwrap();
-    file.set_len(file.metadata().unwrap().len() - 1).unwrap();
+    // A background compaction may have appended to the manifest since the mark was written.
+    let synced = crate::durable::Durable::open(folder.path()).unwrap().mark();
+    assert_eq!(synced.manifest, current().0);
+    file.set_len(synced.manifest_bytes - 1).unwrap();
     assert!(matches!(open(), Err(StoreError::Lost(_))));
 }
 
