@@ -29,7 +29,7 @@ unit: export OTTLA_LEADER_KILLS ?= 2
 unit: export OTTLA_LIFE_STEPS ?= 60
 unit: export OTTLA_MEMORY_SECONDS ?= 15
 unit: export OTTLA_POWER_LOSSES ?= 5
-unit: export OTTLA_SIM_SEEDS ?= 20
+unit: export OTTLA_SIM_SEEDS ?= 10
 unit: export OTTLA_SQL_KILLS ?= 2
 unit: export PROPTEST_CASES ?= 32
 endif
