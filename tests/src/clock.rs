@@ -79,4 +79,29 @@ mod tests {
             );
         }
     }
+
+    /// Exits with 0 if a wait on a condition variable times out, and not before its deadline.
+    const TIMED_WAIT: &str = "
+import ctypes, errno, time
+libc = ctypes.CDLL(None)
+condition, mutex = ctypes.create_string_buffer(64), ctypes.create_string_buffer(64)
+deadline = time.time_ns() + 200_000_000
+libc.pthread_mutex_lock(mutex)
+result = libc.pthread_cond_timedwait(condition, mutex, (ctypes.c_long * 2)(*divmod(deadline, 10**9)))
+assert result == errno.ETIMEDOUT and time.time_ns() >= deadline
+";
+
+    #[test]
+    fn a_timed_wait_ends_at_its_deadline_on_the_shifted_clock() {
+        let clock = Clock::new();
+        for off in [-7_200_999, 0, 3_600_999] {
+            clock.set_off_ms(off);
+            let waited = std::process::Command::new("timeout")
+                .args(["120", "python3", "-c", TIMED_WAIT])
+                .envs(clock.environment())
+                .output()
+                .expect("python3 runs");
+            assert!(waited.status.success(), "{off} ms: {waited:?}");
+        }
+    }
 }
