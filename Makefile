@@ -102,7 +102,7 @@ clients: setup-tests build ## the daily Kafka clients, against a broker of their
 	OTTLA_BIN=$(OTTLA) tests/clients/run
 
 test-cluster: setup-tests build ## clients against three brokers, every topic with three replicas; then over SASL_SSL
-	OTTLA_BIN=$(OTTLA) tests/clients/run --cluster $(if $(filter 1,$(OTTLA_TEST_FULL)),,java librdkafka java-tools)
+	OTTLA_BIN=$(OTTLA) tests/clients/run --cluster $(if $(filter 1,$(OTTLA_TEST_FULL)),,java librdkafka)
 	OTTLA_BIN=$(OTTLA) tests/clients/run --secure $(if $(filter 1,$(OTTLA_TEST_FULL)),,security)
 	$(if $(filter 1,$(OTTLA_TEST_FULL)),,PYTEST_ADDOPTS="-m secure" OTTLA_BIN=$(OTTLA) tests/clients/run --secure cli)
 

@@ -106,6 +106,7 @@ def waits_for(leaving, missing):
 
 
 @pytest.mark.parametrize("cluster", [SEPARATE], ids=["separate"], indirect=True)
+@FULL_PROFILE
 def test_controllers_that_are_ready_are_counted_on(cluster):
     """One has an empty volume, and the next goes as soon as it is ready, which is what disruption budgets allow."""
     cluster.start()
@@ -168,6 +169,7 @@ def test_a_broker_is_emptied_and_goes(cluster, load):
     assert_nothing_shown_or_lost(clients.finish())
 
 
+@FULL_PROFILE
 def test_a_broker_that_stops_waits_for_one_that_is_gone(cluster, load):
     """As when a node fails in the middle of an upgrade. Without both, nobody could write."""
     cluster.start()
@@ -181,6 +183,7 @@ def test_a_broker_that_stops_waits_for_one_that_is_gone(cluster, load):
     assert_nothing_shown_or_lost(clients.finish())
 
 
+@FULL_PROFILE
 def test_a_lost_volume_comes_back_before_its_pod_is_ready(cluster, load):
     """A node dies with its disk: the pod gets an empty volume, and is ready once it has all of it again."""
     cluster.start()
@@ -214,6 +217,7 @@ def kafka_scripts(folder):
     return with_jars() | {"PATH": f"{folder}:{os.environ['PATH']}"}
 
 
+@FULL_PROFILE
 def test_one_broker_becomes_three_and_its_topics_get_copies(cluster, tmp_path):
     """By the page's own commands."""
     first, *others = cluster.pods

@@ -54,6 +54,7 @@ def ottla(cluster, *arguments):
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.full
 def test_a_broker_comes_and_another_is_drained(started, name):
     cluster = started()
     admin = client(cluster)
@@ -123,6 +124,7 @@ def test_a_broker_that_is_gone_is_replaced(started, name):
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.full
 def test_controllers_that_are_no_brokers(started, name):
     cluster = started(controllers=(101, 102, 103))
     admin = client(cluster)

@@ -174,6 +174,7 @@ def test_a_rolling_restart(cluster, admin, name):
 
 
 @pytest.mark.timeout(480)
+@pytest.mark.full
 def test_a_disk_is_lost(cluster, admin, name):
     make(admin, name)
     with loaded(cluster, name) as load:

@@ -112,6 +112,7 @@ def completed(reassign, wanted):
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.full
 def test_one_partition_of_many_moves_under_load(cluster, admin, mover, reassign, name):
     make(admin, name)
     wait_until_whole(admin, name)
