@@ -42,6 +42,13 @@ pub(crate) struct Durable {
     last: Mutex<(Mark, u64)>,
 }
 
+/// The path of the file, if it does not exist. It is created before the database, so a crash cannot leave a database
+/// without it. A power loss can leave it empty.
+pub fn missing_sync_marker(folder: &Path) -> Option<PathBuf> {
+    let path = folder.join(FILE);
+    matches!(path.try_exists(), Ok(false)).then_some(path)
+}
+
 /// Reads the file without changing it: the newest whole mark, or none where there is no file. `Err` in
 /// the inner result: there is a file, and no mark in it is whole.
 pub(crate) fn read(folder: &Path) -> io::Result<Result<Option<Mark>, PathBuf>> {

@@ -49,6 +49,7 @@ pub use batch::{
     lost_batch,
 };
 pub use creation::has_no_data;
+pub use durable::missing_sync_marker;
 pub use health::{FAILURE_KINDS, Trouble};
 pub use keys::{StateKey, Table, Tag, aborted_key};
 pub use lifetime::Lifetime;

@@ -15,10 +15,16 @@ use crate::base::identity::Identity;
 pub enum VolumeError {
     #[error(
         "{} is missing or empty, although this node has stored data in it. Mount or restore it. To start without \
-         that data: ottla server --override ottla.storage.accept.loss=true",
+         that data, empty this directory and run: ottla server --override ottla.storage.accept.loss=true",
         .0.display()
     )]
     Missing(PathBuf),
+    #[error(
+        "the sync marker {} is missing, so the database may be incomplete. Finish restoring the directory. If only this \
+         file is lost, create an empty one in its place",
+        .0.display()
+    )]
+    NoSyncMarker(PathBuf),
     #[error(
         "{} does not belong to the meta.properties beside it: it was written by node {node} with a directory.id that \
          starts with {directory:08x}. Put both back as they were",
@@ -44,10 +50,17 @@ pub fn check_files(
     if identity.recovering {
         return Err(VolumeError::Recovering(directory.to_owned()));
     }
+    if accept_loss {
+        return Ok(());
+    }
     let path = Identity::database(directory);
-    match ottla_log::has_no_data(&path) && !accept_loss {
-        true => Err(VolumeError::Missing(path)),
-        false => Ok(()),
+    if ottla_log::has_no_data(&path) {
+        return Err(VolumeError::Missing(path));
+    }
+    // Without the marker, RocksDB takes a partly copied manifest or log for a torn write and deletes what follows it.
+    match ottla_log::missing_sync_marker(&path) {
+        Some(marker) => Err(VolumeError::NoSyncMarker(marker)),
+        None => Ok(()),
     }
 }
 

@@ -1,9 +1,11 @@
 //! A member of a cluster comes back on the wrong volume.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use ottla_tests::broker::{Broker, copy_directory, free_address};
 use ottla_tests::cluster::{Cluster, NODES, wait_for};
+use ottla_tests::damage::{files, flush_at_start};
 use ottla_tests::http;
 use ottla_tests::places::Places;
 
@@ -105,6 +107,41 @@ async fn a_start_during_a_restore_changes_no_file() {
     fs::remove_dir(&backup).unwrap();
     broker.restart().await;
     assert_eq!(get(&places).await, ["first"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_without_its_sync_marker_is_refused_unchanged() {
+    let mut broker = Broker::start_with(&[]).await;
+    let places = Places::of(&[broker.address]);
+    create(&places, TOPIC, 1).await;
+    put(&places, "flushed").await;
+    broker.kill9();
+    flush_at_start(&broker);
+    broker.restart().await;
+    put(&places, "logged").await;
+    broker.kill9();
+    let database = broker.data().join("db");
+    let sizes = || -> BTreeMap<_, _> {
+        let entries = fs::read_dir(&database).unwrap().map(Result::unwrap);
+        entries
+            .map(|entry| (entry.path(), entry.metadata().unwrap().len()))
+            .collect()
+    };
+    let marker = database.join("durable");
+    fs::remove_file(&marker).unwrap();
+    let current = fs::read_to_string(database.join("CURRENT")).unwrap();
+    let newest_log = files(&broker.data(), ".log").into_iter().max().unwrap();
+    for file in [database.join(current.trim()), newest_log] {
+        let content = fs::read(&file).unwrap();
+        fs::write(&file, &content[..content.len() / 2]).unwrap();
+        let before = sizes();
+        assert!(broker.refusal().await.contains("Finish restoring"));
+        assert_eq!(sizes(), before);
+        fs::write(&file, content).unwrap();
+    }
+    fs::write(marker, "").unwrap();
+    broker.restart().await;
+    assert_eq!(get(&places).await, ["flushed", "logged"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
