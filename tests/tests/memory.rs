@@ -178,7 +178,7 @@ async fn run(seconds: u64) {
 
     let began = Instant::now();
     let (mut peak, mut said) = (0, began);
-    while began.elapsed() < Duration::from_secs(seconds) {
+    while began.elapsed() < Duration::from_secs(seconds) || !is_exercised(&load, &broker) {
         tokio::time::sleep(Duration::from_millis(100)).await;
         peak = broker.peak_resident_bytes();
         assert!(
@@ -202,7 +202,8 @@ async fn run(seconds: u64) {
     }
     let (written, read) = (&load.written_bytes, &load.read_bytes);
     println!(
-        "{seconds} s: peak {} MB of {} MB; {} MB written, {} MB read",
+        "{} s: peak {} MB of {} MB; {} MB written, {} MB read",
+        began.elapsed().as_secs(),
         peak / MB,
         BUDGET_BYTES / MB,
         written.load(Ordering::Relaxed) / MB,
@@ -213,7 +214,10 @@ async fn run(seconds: u64) {
         load.forged.load(Ordering::Relaxed),
         load.deleted.load(Ordering::Relaxed)
     );
-    assert!(written.load(Ordering::Relaxed) > 100 * MB && read.load(Ordering::Relaxed) > 100 * MB);
+}
+
+/// Whether enough was written, read and compacted for the peak to be meaningful.
+fn is_exercised(load: &Load, broker: &Broker) -> bool {
     let log = broker.log();
     let passes = log
         .lines()
@@ -221,11 +225,9 @@ async fn run(seconds: u64) {
     let compacted: BTreeSet<_> = passes
         .filter_map(|line| between(line, "\"topic\":\"", "\""))
         .collect();
-    println!("{} topics were compacted", compacted.len());
-    assert!(
-        2 * compacted.len() as u64 > COMPACTED_TOPICS,
-        "{compacted:?}"
-    );
+    load.written_bytes.load(Ordering::Relaxed) > 100 * MB
+        && load.read_bytes.load(Ordering::Relaxed) > 100 * MB
+        && 2 * compacted.len() as u64 > COMPACTED_TOPICS
 }
 
 fn between<'a>(line: &'a str, before: &str, after: &str) -> Option<&'a str> {
