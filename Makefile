@@ -13,14 +13,12 @@ OTTLA := $(CARGO_TARGET_DIR)/release/ottla
 ifeq ($(OTTLA_TEST_FULL),1)
 NEXTEST_PROFILE ?= full
 KILLS ?= 100
-TEST_JOBS ?= 1
 unit: export OTTLA_CONNECT_HISTORIES ?= 3
 unit: export OTTLA_HISTORY_SEEDS ?= 1000
 unit: export OTTLA_SQL_SEEDS ?= 2000
 else
 NEXTEST_PROFILE ?= default
 KILLS ?= 10
-TEST_JOBS ?= 2
 unit: export OTTLA_CHAOS_ROUNDS ?= 1
 unit: export OTTLA_COMPACTION_KILLS ?= 4
 unit: export OTTLA_CONNECT_KILLS ?= 3
@@ -83,10 +81,7 @@ setup: ## what the build needs from Debian, and a Rust compiler
 setup-tests: ## and what the tests need
 	@.ci/setup --tests
 
-# Tests often wait for timers, so the Rust tests run beside the other suites unless TEST_JOBS is 1.
-test: build verify ## every kind of test, with small counts: what CI runs
-	printf '%s\n' unit 'clients test-cluster test-console deploy' | \
-		xargs -L 1 -P $(TEST_JOBS) $(MAKE) --no-print-directory -o setup-tests -o build
+test: build verify unit clients test-cluster test-console deploy ## every kind of test, with small counts: what CI runs
 
 test-full: ## every scenario except those of test-deploy, with full counts, and a short run of the fuzzer
 	$(MAKE) build
