@@ -83,9 +83,15 @@ impl Group {
     /// Milliseconds until the group is stable with this many members; `None` after an interrupt.
     fn resize(&mut self, members: usize) -> Result<Option<f64>> {
         let (began, failed) = (Instant::now(), refused("joining the group"));
+        let timeout = Duration::from_secs(self.args.timeout_seconds);
         self.members.truncate(members);
         while self.members.len() < members && !self.interrupt.is_set() {
             let member: BaseConsumer = self.client.create().map_err(&failed)?;
+            // librdkafka reports that it owns nothing while it looks up the topic of its first assignment. The broker may
+            // then give those partitions to another member, so the lookup comes first.
+            member
+                .fetch_metadata(Some(&self.args.topic), timeout)
+                .map_err(&failed)?;
             member.subscribe(&[&self.args.topic]).map_err(&failed)?;
             self.members.push(member);
         }
@@ -93,7 +99,7 @@ impl Group {
             if self.is_stable()? {
                 return Ok(Some(began.elapsed().as_secs_f64() * 1000.0));
             }
-            if began.elapsed().as_secs() >= self.args.timeout_seconds {
+            if began.elapsed() >= timeout {
                 let what = format!("the group of {members} members did not become stable");
                 return Err(LoadError::Timeout(what));
             }

@@ -94,6 +94,12 @@ class Load:
         last_commit = time.monotonic()
         while not self._stop.is_set():
             message = consumer.poll(0.1)
+            if message is not None and message.error():
+                print(f"consumer: {message.error()}")
+                # librdkafka does not repeat this OffsetFetch, and would never start to fetch: see docs/compatibility.md.
+                if message.error().code() in (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE):
+                    consumer.unsubscribe()
+                    consumer.subscribe([self.topic])
             if time.monotonic() - last_commit > 0.2 and message and not message.error():
                 last_commit = time.monotonic()
                 self._commit(consumer)
