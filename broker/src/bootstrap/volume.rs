@@ -5,7 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_log::{Store, StoreError};
+use ottla_log::verify::Offline;
+use ottla_log::{Store, StoreError, Tag};
 use ottla_proto::ids::{METADATA_GROUP, NodeId};
 use ottla_raft::{node_of, takeover};
 
@@ -41,7 +42,7 @@ pub enum VolumeError {
     Store(#[from] StoreError),
 }
 
-/// The checks that need no open database. Opening a missing one would create it.
+/// The checks that come before the database is opened for writing, which would create a missing one.
 pub fn check_files(
     identity: &Identity,
     directory: &Path,
@@ -59,9 +60,24 @@ pub fn check_files(
     }
     // Without the marker, RocksDB takes a partly copied manifest or log for a torn write and deletes what follows it.
     match ottla_log::missing_sync_marker(&path) {
-        Some(marker) => Err(VolumeError::NoSyncMarker(marker)),
-        None => Ok(()),
+        Some(marker) if !is_unused_salvage(identity, &path) => {
+            Err(VolumeError::NoSyncMarker(marker))
+        }
+        _ => Ok(()),
     }
+}
+
+/// `ottla doctor --salvage` writes no sync marker. Its last write clears the sync count and counts a new loss.
+fn is_unused_salvage(identity: &Identity, database: &Path) -> bool {
+    let Some(store) = Offline::open(database, &mut Vec::new()) else {
+        return false;
+    };
+    let mut has_new_loss = false;
+    let scanned = store.state_rows(|key, value| {
+        has_new_loss |=
+            key.is_some_and(|key| key.tag == Tag::Losses) && value != identity.losses.to_be_bytes();
+    });
+    scanned.is_ok() && has_new_loss && store.syncs() == Ok(0)
 }
 
 pub fn check(identity: &Identity, directory: &Path, store: &dyn Store) -> Result<(), VolumeError> {
