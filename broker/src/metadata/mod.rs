@@ -49,7 +49,7 @@ pub struct Unsaved {
     pub since_ms: i64,
 }
 
-/// The metadata log holds what this release cannot read: going on would be guessing.
+/// The metadata log is corrupt or incomplete, or a newer release wrote it.
 #[derive(Debug, thiserror::Error)]
 #[error("metadata at offset {offset}: {reason}")]
 pub struct Unreadable {

@@ -391,7 +391,8 @@ async fn start_metadata(
     tasks.spawn(async move {
         if let Err(error) = follower.follow(caught_up).await {
             // Going on with metadata that can't be read would be guessing.
-            tracing::error!(%error, "stopping: the metadata log is not readable by this release");
+            tracing::error!(%error, "stopping: failed to read the metadata log. If a file is corrupt or missing, check the \
+                data directory with `ottla doctor`");
             std::process::exit(1);
         }
     });

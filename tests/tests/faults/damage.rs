@@ -182,6 +182,30 @@ async fn damage_is_an_error_and_never_wrong_data() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_without_an_sst_file_names_it_and_restoring_it_recovers_every_record() {
+    let (mut broker, _) = prepared().await;
+    let backup = tempfile::tempdir().unwrap();
+    copy(&broker.data(), backup.path());
+    for saved in files(backup.path(), ".sst") {
+        let name = saved.file_name().unwrap().to_str().unwrap();
+        let table = broker.data().join("db").join(name);
+        copy(backup.path(), &broker.data());
+        fs::remove_file(&table).unwrap();
+        let before = broker.log().len();
+        look(&mut broker, name, &mut Seen::default()).await;
+        let log = &broker.log()[before..];
+        assert!(log.contains(name) && log.contains("ottla doctor"), "{log}");
+
+        fs::copy(&saved, &table).unwrap();
+        let mut seen = Seen::default();
+        look(&mut broker, name, &mut seen).await;
+        assert_eq!(seen.whole, 1, "{name}: {}", broker.log_tail());
+    }
+    let log = broker.log();
+    assert!(log.contains("failed to read the metadata log"), "{log}");
+}
+
 /// Where a record's value begins in these files.
 fn place(files: &[PathBuf], number: u64, partition: i32) -> Option<(PathBuf, u64)> {
     let id = ottla_tests::history::Id {
