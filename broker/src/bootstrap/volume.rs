@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use ottla_log::verify::Offline;
-use ottla_log::{Store, StoreError, Tag};
+use ottla_log::{Store, StoreError};
 use ottla_proto::ids::{METADATA_GROUP, NodeId};
 use ottla_raft::{node_of, takeover};
 
@@ -67,17 +67,9 @@ pub fn check_files(
     }
 }
 
-/// `ottla doctor --salvage` writes no sync marker. Its last write clears the sync count and counts a new loss.
 fn is_unused_salvage(identity: &Identity, database: &Path) -> bool {
-    let Some(store) = Offline::open(database, &mut Vec::new()) else {
-        return false;
-    };
-    let mut has_new_loss = false;
-    let scanned = store.state_rows(|key, value| {
-        has_new_loss |=
-            key.is_some_and(|key| key.tag == Tag::Losses) && value != identity.losses.to_be_bytes();
-    });
-    scanned.is_ok() && has_new_loss && store.syncs() == Ok(0)
+    Offline::open(database, &mut Vec::new())
+        .is_some_and(|store| store.is_unused_copy(identity.losses))
 }
 
 pub fn check(identity: &Identity, directory: &Path, store: &dyn Store) -> Result<(), VolumeError> {

@@ -31,6 +31,7 @@ use ottla_proto::metadata::Image;
 
 use crate::base::identity::{Identity, IdentityError};
 use crate::base::progress::Progress;
+use crate::bootstrap::volume;
 use catalog::Catalog;
 use report::{Check, Finding, Report};
 use rows::Stored;
@@ -89,6 +90,11 @@ pub fn check(folder: &Path, progress: &Progress) -> Result<Report, DoctorError> 
     })?;
     let files = verify::check_files(&path, |bytes| progress.read(bytes)).map_err(failed)?;
     report.files(&files);
+    if let Some(identity) = &identity
+        && let Err(refusal) = volume::check_files(identity, folder, false)
+    {
+        report.find(Finding::new(Check::Files, refusal.to_string()));
+    }
     let mut failures = Vec::new();
     let opened = Offline::open(&path, &mut failures);
     for failure in failures {

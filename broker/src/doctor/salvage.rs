@@ -40,7 +40,7 @@ fn copy(folder: &Path, to: &Path, progress: &Progress) -> Result<Copied, DoctorE
         move |source| DoctorError::Folder { path, source }
     };
     // Whose it is: without that nobody could start on the copy.
-    Identity::read(folder)?;
+    let identity = Identity::read(folder)?;
     let database = Identity::database(folder);
     let _held = verify::hold(&database).map_err(|source| DoctorError::Locked {
         path: folder.to_owned(),
@@ -57,7 +57,8 @@ fn copy(folder: &Path, to: &Path, progress: &Progress) -> Result<Copied, DoctorE
         return Err(failed(&database)(source));
     };
     progress.expect(store.table_bytes() + store.payload_bytes());
-    let copied = store.copy_to(&Identity::database(to), |bytes| progress.read(bytes));
+    let target = Identity::database(to);
+    let copied = store.copy_after_losses(identity.losses, &target, |bytes| progress.read(bytes));
     let copied = copied.map_err(|e| failed(to)(io::Error::other(e)))?;
     // The identity last: a copy that was cut short is no data folder.
     for entry in fs::read_dir(folder).map_err(failed(folder))? {

@@ -115,6 +115,8 @@ async fn damaged_files_are_found_and_named() {
         copy(&good, &bad);
         fs::write(bad.join("db/durable"), vec![7; 1024]).expect("written");
         doctor_with(&bad, &[]).assert(DAMAGED, &["durable"]);
+        fs::remove_file(bad.join("db/durable")).expect("removed");
+        doctor_with(&bad, &[]).assert(DAMAGED, &["durable is missing"]);
         copy(&good, &bad);
         gone(&bad.join("db/CURRENT"));
         doctor_with(&bad, &[]).assert(DAMAGED, &["CURRENT"]);

@@ -1,11 +1,12 @@
 //! A folder with a damaged table, copied: a broker serves the copy, with all but what was in the damaged block.
 
 use std::collections::BTreeSet;
+use std::fs;
 
 use ottla_tests::batch::read_all;
 use ottla_tests::broker::Broker;
 use ottla_tests::client::{FetchAsk, code};
-use ottla_tests::damage::{files, find, flip, flush};
+use ottla_tests::damage::{cut, files, find, flip, flush};
 use ottla_tests::history::{Id, batch, name_of, value};
 use ottla_tests::within;
 
@@ -92,4 +93,61 @@ async fn a_copy_has_all_but_what_is_damaged() {
         assert_eq!(checked.code, 0, "{}", checked.text);
     })
     .await;
+}
+
+/// Salvages the stopped broker's directory and points the broker at the copy. Returns the command's output.
+fn salvage(broker: &mut Broker, name: &str) -> String {
+    let to = broker.data().with_file_name(name);
+    let copied = doctor_with(&broker.data(), &["--salvage", to.to_str().unwrap()]);
+    assert_eq!(copied.code, 0, "{}", copied.text);
+    broker.set_data(to);
+    copied.text
+}
+
+/// A stopped broker on an unused copy that holds record 0.
+async fn salvaged_once() -> Broker {
+    let mut broker = Broker::start().await;
+    create(&broker, TOPIC, &[]).await;
+    let mut connection = connect(&broker).await;
+    let sent = connection.produce(TOPIC, 0, batch(0, 0, SIZE)).await;
+    assert_eq!(sent.unwrap().error_code, 0);
+    broker.terminate().await;
+    salvage(&mut broker, "first");
+    broker
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_loss_is_counted_although_the_count_is_corrupt() {
+    let mut broker = salvaged_once().await;
+    let checked = doctor(&broker);
+    assert_eq!(checked.code, 0, "{}", checked.text);
+    broker.restart().await;
+    broker.terminate().await;
+    // The end of the table property `rocksdb.column.family.name`, and its value.
+    let (state, _) = find(&files(&broker.data(), ".sst"), b"namestate").unwrap();
+    flip(&state, 10, 0);
+    assert!(salvage(&mut broker, "second").contains("LEFT OUT"));
+    broker.restart().await;
+    assert_eq!(numbers(&broker).await, Ok(([0].into(), 1)));
+    let identity = fs::read_to_string(broker.data().join("meta.properties")).unwrap();
+    assert!(identity.contains("ottla.losses=2\n"), "{identity}");
+}
+
+/// Release 0.1.0 makes such a copy when the stored count is unreadable.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_with_an_uncounted_loss_needs_no_sync_marker_until_it_is_used() {
+    let mut broker = salvaged_once().await;
+    let path = broker.data().join("meta.properties");
+    let identity = fs::read_to_string(&path).unwrap();
+    assert!(identity.contains("losses=0"), "{identity}");
+    fs::write(path, identity.replace("losses=0", "losses=1")).unwrap();
+    broker.restart().await;
+    assert_eq!(numbers(&broker).await, Ok(([0].into(), 1)));
+
+    broker.kill9();
+    fs::remove_file(broker.data().join("db/durable")).unwrap();
+    for log in files(&broker.data(), ".log") {
+        cut(&log, 0);
+    }
+    assert!(broker.refusal().await.contains("Finish restoring"));
 }

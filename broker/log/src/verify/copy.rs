@@ -10,8 +10,12 @@ use rocksdb::{WriteBatch, WriteOptions};
 
 use super::{Db, Offline, Rows};
 use crate::keys::{self, StateKey, Tag};
+use crate::open::manifest;
 use crate::options::{self, Families, StoreOptions};
 use crate::rocks::{classes, family, number};
+
+/// The manifest number of a database that release 0.1.0 has just created. Each open for writing starts a new manifest.
+const FIRST_MANIFEST: u64 = 5;
 
 /// What was copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +27,17 @@ pub struct Copied {
 
 impl Offline {
     /// Copies all that can be read into a new database at `to`, and syncs it. `told` hears of bytes.
-    pub fn copy_to(&self, to: &Path, mut told: impl FnMut(u64)) -> Result<Copied, rocksdb::Error> {
+    pub fn copy_to(&self, to: &Path, told: impl FnMut(u64)) -> Result<Copied, rocksdb::Error> {
+        self.copy_after_losses(0, to, told)
+    }
+
+    /// Like [`Offline::copy_to`]. The copy's loss count exceeds `known_losses` even if the stored count is unreadable.
+    pub fn copy_after_losses(
+        &self,
+        known_losses: u64,
+        to: &Path,
+        mut told: impl FnMut(u64),
+    ) -> Result<Copied, rocksdb::Error> {
         let options = StoreOptions::new(MemoryShares::of(DOCTOR_MEMORY_BYTES));
         let families = Families::new(to, &options).descriptors(to, false);
         let mut database = options::database(&options);
@@ -40,7 +54,7 @@ impl Offline {
             self.copy_family((class.name(), keys::LOG), &db, &mut copied, &mut told)?;
         }
         let state = family(&db, keys::STATE);
-        let losses = number(&db, StateKey::node(Tag::Losses))? + 1;
+        let losses = number(&db, StateKey::node(Tag::Losses))?.max(known_losses) + 1;
         let mut last = WriteBatch::default();
         // These rows describe the old store's files.
         last.delete_cf(&state, StateKey::node(Tag::Synced).encode());
@@ -55,6 +69,16 @@ impl Offline {
         let all = keys::ALL.map(|name| family(&db, name));
         db.flush_cfs_opt(&all.iter().collect::<Vec<_>>(), &Default::default())?;
         Ok(copied)
+    }
+
+    /// Whether this is a complete copy that no broker has used. Such a copy has no sync marker: its last write clears
+    /// the sync count and counts a new loss.
+    pub fn is_unused_copy(&self, known_losses: u64) -> bool {
+        // Release 0.1.0 restarts an unreadable count at 1, which may equal the known one.
+        let is_never_reopened = matches!(manifest(&self.path), Ok(Some((FIRST_MANIFEST, _))));
+        self.syncs() == Ok(0)
+            && number(&self.db, StateKey::node(Tag::Losses))
+                .is_ok_and(|losses| losses > 0 && (losses != known_losses || is_never_reopened))
     }
 
     fn copy_family(
