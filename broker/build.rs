@@ -19,7 +19,7 @@ const FEATURES: &[(&str, &str)] = &[
 ];
 
 fn main() {
-    println!("cargo:rerun-if-changed=src/server/cpu_check.c");
+    println!("cargo:rerun-if-changed=src/cpu_check.c");
     if env::var("CARGO_CFG_TARGET_ARCH").as_deref() != Ok("x86_64") {
         return;
     }
@@ -30,7 +30,7 @@ fn main() {
         .map(|(_, builtin)| format!("REQUIRE(\"{builtin}\")"))
         .collect();
     cc::Build::new()
-        .file("src/server/cpu_check.c")
+        .file("src/cpu_check.c")
         .define("REQUIRED_FEATURES", checks.as_str())
         // The check itself must run on any x86-64 CPU.
         .flag("-march=x86-64")

@@ -1,25 +1,7 @@
 //! `ottla`: one binary. See `ottla help`.
 
-mod base;
-mod bootstrap;
-mod cleanup;
 mod cli;
-mod cluster;
-mod controller_client;
-mod coordinator;
-mod doctor;
-mod http;
-mod kafka;
-mod metadata;
-mod migrate;
-mod partitions;
-mod recover;
-mod security;
-mod server;
-mod share;
-#[cfg(test)]
-mod simulation;
-mod transactions;
+mod logs;
 
 /// Request buffers of a megabyte come and go; glibc would give each back to the system.
 #[global_allocator]

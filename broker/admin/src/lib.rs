@@ -7,6 +7,8 @@ pub mod groups;
 pub mod health;
 mod log_dirs;
 pub mod metadata;
+#[doc(hidden)]
+pub mod migrate;
 mod names;
 pub mod offsets;
 mod pool;

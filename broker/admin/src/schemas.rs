@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
+use ottla_client::rest_client::{Method, RestClient, RestError};
 pub use ottla_connect::converter::registry::Reference;
-use ottla_connect_worker::rest_client::{Method, RestClient, RestError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

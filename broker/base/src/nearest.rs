@@ -30,7 +30,6 @@ fn edits(a: &[u8], b: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::definitions::broker;
 
     #[test]
     fn edit_distances() {
@@ -44,26 +43,6 @@ mod tests {
         ] {
             assert_eq!(edits(a.as_bytes(), b.as_bytes()), n, "{a} {b}");
             assert_eq!(edits(b.as_bytes(), a.as_bytes()), n, "{b} {a}");
-        }
-    }
-
-    #[test]
-    fn finds_what_was_meant() {
-        let names = || broker::all().map(|def| def.name);
-        for (typed, meant) in [
-            ("num.partitons", Some("num.partitions")),
-            ("log.dri", Some("log.dir")),
-            ("log.retention.hour", Some("log.retention.hours")),
-            ("advertised.listener", Some("advertised.listeners")),
-            (
-                "auto.create.topic.enable",
-                Some("auto.create.topics.enable"),
-            ),
-            ("cfg.node.id", None),
-            ("something.entirely.different", None),
-            ("", None),
-        ] {
-            assert_eq!(nearest(typed, names()), meant, "{typed}");
         }
     }
 }

@@ -8,6 +8,15 @@ use std::time::{Duration, Instant};
 const REDRAW: Duration = Duration::from_millis(200);
 const BAR: usize = 30;
 
+/// Shows how far a check is.
+pub trait Meter: Send + Sync {
+    /// So many bytes more are to be read.
+    fn expect(&self, bytes: u64);
+    fn read(&self, bytes: u64);
+    /// Takes away what is shown.
+    fn clear(&self);
+}
+
 pub struct Progress {
     shown: bool,
     began: Instant,
@@ -58,7 +67,7 @@ impl Progress {
     }
 }
 
-impl ottla_connect_worker::audit::Meter for Progress {
+impl Meter for Progress {
     fn expect(&self, bytes: u64) {
         Progress::expect(self, bytes);
     }

@@ -178,8 +178,10 @@ fn code_unit(chars: &mut std::str::Chars<'_>) -> Option<u16> {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
     use super::*;
-    use crate::config::testing::Random;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
         let entries = parse(text).unwrap();
@@ -225,10 +227,10 @@ mod tests {
         let alphabet = [
             0, b'a', b'\n', 0xff, 0xfe, 0xd8, 0xdc, 0xef, 0xbb, 0xbf, 0xc3,
         ];
-        let mut random = Random::new(5);
+        let mut random = StdRng::seed_from_u64(5);
         for _ in 0..20_000 {
-            let bytes: Vec<u8> = (0..random.below(12))
-                .map(|_| alphabet[random.below(alphabet.len())])
+            let bytes: Vec<u8> = (0..random.random_range(0..12))
+                .map(|_| alphabet[random.random_range(0..alphabet.len())])
                 .collect();
             if let Ok(text) = decode(&bytes) {
                 assert!(text.len() <= 2 * bytes.len(), "{bytes:x?}");
@@ -310,10 +312,10 @@ mod tests {
         let alphabet = [
             'a', 'é', '😀', '\\', 'u', 'd', '8', '0', '=', ':', ' ', '\n', '\r', '#', '\x0c',
         ];
-        let mut random = Random::new(1);
+        let mut random = StdRng::seed_from_u64(1);
         for _ in 0..20_000 {
-            let text: String = (0..random.below(40))
-                .map(|_| alphabet[random.below(alphabet.len())])
+            let text: String = (0..random.random_range(0..40))
+                .map(|_| alphabet[random.random_range(0..alphabet.len())])
                 .collect();
             if let Ok(entries) = parse(&text) {
                 let bytes: usize = entries.iter().map(|p| p.key.len() + p.value.len()).sum();
@@ -338,11 +340,11 @@ mod tests {
             };
             text.chars().map(each).collect()
         };
-        let mut random = Random::new(2);
+        let mut random = StdRng::seed_from_u64(2);
         for _ in 0..5_000 {
             let mut word = || -> String {
-                (0..1 + random.below(8))
-                    .map(|_| alphabet[random.below(alphabet.len())])
+                (0..1 + random.random_range(0..8))
+                    .map(|_| alphabet[random.random_range(0..alphabet.len())])
                     .collect()
             };
             let (key, value) = (word(), word());

@@ -9,11 +9,14 @@
 //!
 //! The crate does not retry. Callers that do should wait for [`Backoff::next_delay`].
 
-mod backoff;
 mod batches;
 mod connection;
 mod error;
 mod frame;
+#[doc(hidden)]
+pub mod http;
+mod partitioner;
+pub mod rest_client;
 mod sasl;
 mod security;
 mod settings;
@@ -21,10 +24,11 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use backoff::Backoff;
 pub use batches::{Batches, committed_fetch};
 pub use connection::{Config, Connection, log_in_on};
 pub use error::{ConfigError, Error, ErrorKind};
+pub use ottla_base::Backoff;
+pub use partitioner::murmur2_partition;
 pub use security::Security;
 pub use settings::librdkafka_settings;
 pub use stream::Stream;

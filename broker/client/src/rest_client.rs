@@ -13,8 +13,7 @@ use reqwest::{Client, Url, redirect};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::egress_policy::path_part;
-use super::http::{Answer, exchange};
+use crate::http::{Answer, exchange, path_part};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -63,7 +62,8 @@ impl RestClient {
         RestClient::with_redirects(url, ssl, redirect::Policy::none())
     }
 
-    pub(crate) fn with_redirects(
+    #[doc(hidden)]
+    pub fn with_redirects(
         url: &str,
         ssl: Lookup,
         redirects: redirect::Policy,

@@ -5,7 +5,7 @@ use axum::body::to_bytes;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_admin::ErrorKind;
-use ottla_connect_worker::rest_client::RestError;
+use ottla_client::rest_client::RestError;
 use serde::Serialize;
 
 const MESSAGE_BYTES_MAX: usize = 64 << 10;

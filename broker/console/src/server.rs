@@ -7,7 +7,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use ottla_connect_worker::http::{BOUNDS, read_properties};
+use ottla_security::http::common::{BOUNDS, read_properties};
 use ottla_security::http::{Bounds, Listener, Policy, Service};
 use tokio::net::{TcpListener, lookup_host};
 

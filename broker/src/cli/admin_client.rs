@@ -13,7 +13,7 @@ use ottla_client::Security;
 use ottla_proto::config::properties::{self, MAX_FILE_BYTES, PropertiesError};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::server::providers;
+use crate::cli::providers;
 
 pub const DEFAULT_BOOTSTRAP_SERVER: &str = "127.0.0.1:9092";
 

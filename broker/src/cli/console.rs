@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use ottla_connect_worker::http::read_properties;
 use ottla_console::{Console, Options, Properties, SQL_JOB_FLAG, run_sql_job};
+use ottla_security::http::common::read_properties;
 use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::server::providers;
+use crate::cli::providers;
 
 /// The console mostly waits for other servers, and each thread costs memory.
 const THREADS: usize = 2;

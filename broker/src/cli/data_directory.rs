@@ -7,9 +7,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use ottla_node::base::identity::Identity;
 use ottla_proto::config::ServerConfig;
-
-use crate::base::identity::Identity;
 
 /// In each unused directory; holds the path of the used one.
 const UNUSED: &str = "ottla-data-is-elsewhere";

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use ottla_admin::migrate::{self, Cluster, Report, Selection};
 use ottla_client::Config;
 use ottla_proto::limits::ADMIN_ANSWER_BYTES;
+use ottla_server::kafka::api::APIS;
 
 use super::admin_client::ClientFile;
-use crate::migrate::{self, Cluster, Report, Selection};
 
 #[derive(Subcommand)]
 pub enum MigrateCommand {
@@ -91,7 +92,9 @@ async fn report(command: &MigrateCommand, common: &Common) -> Result<Report, Str
     let (servers, file) = (common.source.as_deref(), common.source_config.as_deref());
     let source = cluster("source", servers, file)?;
     match command {
-        MigrateCommand::Check(_) => migrate::check(&source).await,
+        MigrateCommand::Check(_) => {
+            migrate::check(&source, &APIS.each_ref().map(|api| api.key as i16)).await
+        }
         MigrateCommand::Verify {
             target,
             target_config,

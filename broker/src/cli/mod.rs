@@ -8,6 +8,7 @@ mod console;
 mod data_directory;
 mod image_secrets;
 mod migrate;
+mod providers;
 mod registry;
 mod settings;
 mod startup;
@@ -22,24 +23,24 @@ use std::sync::Arc;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use futures_util::FutureExt;
+use ottla_base::progress::Progress;
 use ottla_connect_worker::audit::{self, AuditCommand};
 use ottla_connect_worker::backtest::{self, SqlCommand};
 use ottla_connect_worker::cli::ConnectorCommand;
 use ottla_connect_worker::role::{Role, Running};
+use ottla_node::security::audit::worker_queues;
+use ottla_offline::doctor;
+use ottla_offline::recover::{self, RecoverCommand};
 use ottla_proto::config::{LogFormat, SecurityProtocol, ServerConfig};
+use ottla_server::server::Server;
+use ottla_server::server::node::is_clustered;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::base::progress::Progress;
 use crate::cli::broker::BrokerCommand;
 use crate::cli::migrate::MigrateCommand;
 use crate::cli::settings::{ConfigCommand, Loaded, Settings};
-use crate::doctor;
-use crate::http::telemetry;
-use crate::recover::{self, RecoverCommand};
-use crate::security::audit::worker_queues;
-use crate::server::Server;
-use crate::server::node::is_clustered;
+use crate::logs::start_logs;
 
 /// An event backbone for Kafka clients: every acknowledged record is replicated and synced to disk.
 #[derive(Parser)]
@@ -140,7 +141,7 @@ pub fn run() -> ExitCode {
         Command::Server(settings) => serve(&settings),
         Command::Admin(command) => admin::run(*command),
         Command::Console(command) => {
-            telemetry::start_logs(LogFormat::Auto);
+            start_logs(LogFormat::Auto);
             console::run(*command)
         }
         Command::Completions { shell } => admin::completions(shell, Cli::command()),
@@ -166,11 +167,11 @@ pub fn run() -> ExitCode {
             connectors,
             strict,
         } => {
-            telemetry::start_logs(LogFormat::Auto);
+            start_logs(LogFormat::Auto);
             ottla_connect_worker::cli::standalone(&worker, &connectors, strict, worker_queues())
         }
         Command::ConnectDistributed { worker, strict } => {
-            telemetry::start_logs(LogFormat::Auto);
+            start_logs(LogFormat::Auto);
             ottla_connect_worker::cli::distributed(worker.as_deref(), strict, worker_queues())
         }
         Command::Connector { command } => ottla_connect_worker::cli::connector(command),
@@ -218,7 +219,7 @@ fn serve(settings: &Settings) -> ExitCode {
         Ok(loaded) => loaded,
         Err(message) => return fail(&message),
     };
-    telemetry::start_logs(config.log_format);
+    start_logs(config.log_format);
     for line in warnings {
         tracing::warn!("{line}");
     }

@@ -7,12 +7,12 @@ use ottla_client::Security;
 use ottla_connect::config::Props;
 use ottla_connect::config::providers::Providers;
 use ottla_connect::config::tables::rest::{ALLOW_UNAUTHENTICATED, HTTPS, KEY_LOCATION, SSL_KEYS};
-use ottla_connect_worker::http::{BOUNDS, CLIENT_AUTH, read_properties};
 use ottla_connect_worker::role::{inherit_login, require_login};
 use ottla_connect_worker::{Endpoint, System, endpoints, secrets};
 use ottla_proto::config::ServerConfig;
 use ottla_registry::{Registry, Settings};
 use ottla_security::Lookup;
+use ottla_security::http::common::{BOUNDS, CLIENT_AUTH, read_properties};
 use ottla_security::http::{Observer, Policy};
 
 const STORE: &str = "kafkastore.";

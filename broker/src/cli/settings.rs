@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use ottla_node::security::credentials::InitialUsers;
 use ottla_proto::config::definitions::broker::{Recognised, recognise};
 use ottla_proto::config::properties::{self, MAX_FILE_BYTES};
 use ottla_proto::config::{self, ConfigErrors, ServerConfig};
+use ottla_server::server::check_security;
 
 use super::{data_directory, fail, image_secrets, registry};
-use crate::security::credentials::InitialUsers;
-use crate::server::{check_security, providers};
+use crate::cli::providers;
 
 /// Where the settings of a broker come from.
 #[derive(Args)]

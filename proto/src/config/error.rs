@@ -2,7 +2,7 @@
 
 use super::check::Fault;
 use super::definitions::{ConfigDef, broker, group, topic};
-use super::nearest::nearest;
+use super::nearest;
 
 /// The texts are for the administrator who sent the request.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]

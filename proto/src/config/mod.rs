@@ -27,8 +27,6 @@ mod describe;
 mod environment;
 mod error;
 mod group_config;
-mod nearest;
-pub mod properties;
 mod reference;
 mod server;
 mod stored;
@@ -47,13 +45,13 @@ pub use describe::{
     ConfigEntry, ConfigSynonym, describe_broker, describe_cluster_default, describe_group,
     describe_topic,
 };
-pub use environment::{key_with_prefix, variable_of};
+pub use environment::variable_of;
 pub use error::ConfigError;
 pub use group_config::{
     GroupSettings, OffsetReset, ShareSettings, group_settings, share_group_settings,
     share_settings, validate_group_configs,
 };
-pub use nearest::nearest;
+pub use ottla_base::{key_with_prefix, nearest, properties};
 pub use reference::{key_reference, reference_markdown};
 pub use server::{
     Cleaner, ConfigErrors, ConfigProblem, Connections, ConsumerGroups, Fetch, Groups, HostPort,

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::definitions::broker::Recognised;
 use super::definitions::{ConfigDef, Effect, Kind, Update, Valid, broker, topic};
 use super::environment;
-use super::nearest::nearest;
+use super::nearest;
 
 /// A reference of every key, as Markdown.
 pub fn reference_markdown() -> String {

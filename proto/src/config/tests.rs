@@ -503,3 +503,23 @@ fn what_is_accepted_can_be_used() {
     }
     assert!(accepted > 1_000);
 }
+
+#[test]
+fn finds_what_was_meant() {
+    let names = || definitions::broker::all().map(|def| def.name);
+    for (typed, meant) in [
+        ("num.partitons", Some("num.partitions")),
+        ("log.dri", Some("log.dir")),
+        ("log.retention.hour", Some("log.retention.hours")),
+        ("advertised.listener", Some("advertised.listeners")),
+        (
+            "auto.create.topic.enable",
+            Some("auto.create.topics.enable"),
+        ),
+        ("cfg.node.id", None),
+        ("something.entirely.different", None),
+        ("", None),
+    ] {
+        assert_eq!(nearest(typed, names()), meant, "{typed}");
+    }
+}

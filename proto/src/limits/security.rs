@@ -1,5 +1,7 @@
 //! Bounds of logins, ACLs, quotas and the security audit log.
 
+use ottla_base::limits::HTTP_CONNECTIONS;
+
 use super::Limit;
 
 pub(super) static REACHABLE: &[&Limit] = &[
@@ -31,10 +33,6 @@ pub static AUDIT_QUEUE: Limit = Limit::new(
     "audit_queue",
     "Check that __security_audit has leaders, and look in it for a client that is refused repeatedly.",
 );
-pub static HTTP_CONNECTIONS: Limit = Limit::new(
-    "http_connections",
-    "Look for a client that opens HTTP connections and does not log in.",
-);
 
 /// The largest frame that a connection may send before it has logged in.
 pub const LOGIN_FRAME_BYTES: usize = 256 << 10;
@@ -60,15 +58,6 @@ pub const ACL_FILTER_MATCHES: usize = 100_000;
 pub const QUOTA_BUCKETS: usize = 100_000;
 /// The longest throttle time, except for Produce. It is below the clients' default request timeout of 30 s.
 pub const THROTTLE_MS_MAX: u64 = 20_000;
-
-/// Connections of one HTTP listener. At the limit, those without a login are closed first.
-pub const HTTP_CONNECTIONS_MAX: usize = 512;
-/// The request line and headers of an HTTP request.
-pub const HTTP_HEADER_BYTES: usize = 16 << 10;
-/// How long an HTTP connection may take to log in, and how long one to the metrics listener may last.
-pub const HTTP_LOGIN_WAIT_MS: u64 = 10_000;
-/// How long an HTTP connection may be idle after a login.
-pub const HTTP_IDLE_MS: u64 = 30_000;
 
 /// Memory for the waiting events of one partition of the security audit log.
 pub const AUDIT_QUEUE_BYTES: usize = 16 << 20;

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_client::rest_client::{Method, RestClient, RestError};
 use ottla_connect::codec;
 use ottla_connect::config::Props;
+use ottla_connect::converter::registry::references::{Stored, resolve};
 use ottla_connect::converter::registry::{Reference, Registered, SchemaId, Uuid};
 use ottla_connect::converter::{DecimalFormat, JsonOptions, write_json};
 use ottla_connect::data::RawRecord;
-use ottla_connect_worker::rest_client::{Method, RestClient, RestError};
-use ottla_connect_worker::schema_references::{Stored, resolve};
 use ottla_schema::{Dependency, Format, Schema};
 use serde::de::IgnoredAny;
 use tokio::time::Instant;

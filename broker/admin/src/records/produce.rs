@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
-use ottla_connect_worker::murmur2_partition;
+use ottla_client::murmur2_partition;
 use ottla_wire::batch::{BatchBuilder, next_sequence};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};

@@ -69,8 +69,8 @@ impl Failed {
         let error = error.without_url();
         Failed {
             timed_out: error.is_timeout() && !error.is_connect(),
-            permanent: crate::clients::egress_policy::is_refused(&error),
-            reason: crate::clients::egress_policy::trace(&error),
+            permanent: super::is_refused(&error),
+            reason: super::trace(&error),
         }
     }
 }

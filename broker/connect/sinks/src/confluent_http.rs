@@ -4,9 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_connect::config::{Check, Definition, Kind, Props, Settings};
 use ottla_connect::error::ConnectError;
-
-use crate::clients::http::tls::tls_keys;
-use crate::sinks::context::{self, NULL, REQUIRED, key, text};
+use ottla_connect_sdk::clients::http::tls::tls_keys;
+use ottla_connect_sdk::sinks::context::{self, NULL, REQUIRED, key, text};
 
 /// Keys with this prefix configure topics for HTTP responses.
 pub const REPORTER: &str = "reporter.";

@@ -193,7 +193,7 @@ impl Keyring {
         let material = match Material::from_der(file) {
             Some(material) => material,
             None => {
-                let text = ottla_proto::config::properties::decode(file);
+                let text = ottla_base::properties::decode(file);
                 Material::parse(text.map_err(|_| InvalidKey::Malformed)?.trim_end())?
             }
         };

@@ -181,7 +181,7 @@ pub fn simple_name(class: &str) -> &str {
 
 /// The nearest connector class, for a message.
 pub fn nearest_connector(name: &str) -> Option<&'static str> {
-    ottla_proto::config::nearest(name, Class::all().map(Class::name))
+    ottla_base::nearest(name, Class::all().map(Class::name))
 }
 
 /// What to use in place of a connector class that is not built in.

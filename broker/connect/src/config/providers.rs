@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use ottla_proto::config::properties;
+use ottla_base::properties;
 use regex::Regex;
 
 use super::{Problem, Props, with_prefix};

@@ -84,7 +84,7 @@ pub(super) fn undefined(key: &str, nearest: Option<&str>) -> String {
 
 /// The defined key that was probably meant, whatever the letter case.
 pub(super) fn nearest<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    ottla_proto::config::nearest(&key.trim().to_ascii_lowercase(), known)
+    ottla_base::nearest(&key.trim().to_ascii_lowercase(), known)
 }
 
 /// JSON has no comments, so people write them as keys: `_comment`, `//`, `# note`, `comment.1`.

@@ -105,7 +105,7 @@ pub struct Variable {
 /// The `CONNECT_*` variables among these, read as Confluent's and Debezium's images read them.
 pub fn environment(variables: impl Iterator<Item = (String, String)>) -> Vec<Variable> {
     let variables = variables.filter_map(|(name, value)| {
-        let key = ottla_proto::config::key_with_prefix("CONNECT_", &name, &value)?;
+        let key = ottla_base::key_with_prefix("CONNECT_", &name, &value)?;
         // The images configure Java's logging with these.
         (!key.starts_with("log4j")).then_some(Variable { name, key, value })
     });

@@ -11,11 +11,10 @@ use std::str::FromStr;
 
 use chrono::{DateTime, Datelike, Days, FixedOffset, NaiveDate, NaiveDateTime, Offset, TimeZone};
 use chrono_tz::{OffsetName, Tz};
+pub use ottla_base::time::iso_timestamp;
+use ottla_base::time::{YEARS, naive};
 
 pub use pattern::{Dialect, Locale, Pattern, PatternError};
-
-/// The years that are written and read: what fits four digits, and what chrono can reckon with.
-const YEARS: std::ops::RangeInclusive<i32> = -9999..=9999;
 
 pub(crate) const NANOS_PER_MS: i128 = 1_000_000;
 
@@ -124,13 +123,6 @@ fn fixed_offset(text: &str) -> Option<FixedOffset> {
     FixedOffset::east_opt(if negative { -seconds } else { seconds })
 }
 
-/// In UTC, if the year can be written.
-fn naive(time_ms: i64) -> Option<NaiveDateTime> {
-    let time = DateTime::from_timestamp_millis(time_ms)?.naive_utc();
-    // A day's room for the zone.
-    YEARS.contains(&time.year()).then_some(time)
-}
-
 /// `2026-11-23`, or the number of days where the year has more than four digits.
 pub fn iso_date(days: i32) -> String {
     let epoch = NaiveDate::default();
@@ -146,14 +138,6 @@ pub fn iso_time(ms: i32) -> String {
     let ms = ms.rem_euclid(86_400_000);
     let (s, ms) = (ms / 1000, ms % 1000);
     format!("{:02}:{:02}:{:02}.{ms:03}Z", s / 3600, s / 60 % 60, s % 60)
-}
-
-/// `2026-11-23T13:05:00.000Z`
-pub fn iso_timestamp(ms: i64) -> String {
-    match naive(ms) {
-        Some(time) => time.format("%Y-%m-%dT%H:%M:%S%.3fZ").to_string(),
-        None => ms.to_string(),
-    }
 }
 
 /// Reads an ISO 8601 date and time, as Joda's `dateTimeParser` does: `2026-11-23`,

@@ -169,7 +169,7 @@ pub(super) fn transform(name: &str) -> Result<(&'static TransformClass, Side), C
     let fitting = all.clone().find(|t| t.sided == side.is_some());
     let found = fitting.or_else(|| all.next());
     let Some(found) = found else {
-        let near = ottla_proto::config::nearest(base, TRANSFORMS.iter().map(|t| t.class));
+        let near = ottla_base::nearest(base, TRANSFORMS.iter().map(|t| t.class));
         let near = near.map_or(String::new(), |n| format!(". Did you mean {n}?"));
         let message = format!("Transformation {name} is not supported{near}");
         return Err(ConnectError::config(message));

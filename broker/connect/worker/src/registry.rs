@@ -4,14 +4,13 @@ use ottla_connect::config::classes::{ConnectorClass, SinkKind, Vendor};
 use ottla_connect::config::{Definition, Props};
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkTask;
-
-use crate::clients::egress_policy::Guard;
-use crate::sinks::confluent_http;
-use crate::sinks::context::{Surroundings, class};
-use crate::sinks::opensearch;
-use crate::sinks::s3;
-use crate::sinks::sns;
-use crate::sinks::webhook;
+use ottla_connect_s3::connector as s3;
+use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::sinks::context::{Surroundings, class};
+use ottla_connect_sinks::confluent_http;
+use ottla_connect_sinks::opensearch;
+use ottla_connect_sinks::sns;
+use ottla_connect_sinks::webhook;
 
 /// The tables of a class's own keys.
 pub fn tables(class: &ConnectorClass) -> Vec<&'static [Definition]> {

@@ -8,9 +8,9 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::stream;
+use ottla_client::rest_client::Method;
 use ottla_connect::config::classes::{SinkKind, connector};
 use ottla_connect_worker::connectors::{Flow, config_of, elements};
-use ottla_connect_worker::rest_client::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

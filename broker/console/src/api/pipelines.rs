@@ -7,11 +7,11 @@ use axum::routing::get;
 use axum::{Json, Router};
 use ottla_admin::offsets::{self, Position};
 use ottla_admin::{Cluster, Error, Warnings, groups};
+use ottla_client::rest_client::Method;
 use ottla_connect::config::classes::Class;
 use ottla_connect::config::whole_regex;
 use ottla_connect_worker::connectors::{Flow, config_of, elements};
 use ottla_connect_worker::masking;
-use ottla_connect_worker::rest_client::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

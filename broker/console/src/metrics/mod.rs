@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use ottla_admin::metadata::Broker;
-use ottla_connect_worker::rest_client::Credentials;
+use ottla_client::rest_client::Credentials;
 use ottla_security::tls::configure_http;
 use reqwest::{Client, Url, redirect};
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! A session's addresses and credentials, in a form that a child process can receive.
 
 use ottla_admin::Cluster;
-use ottla_connect_worker::rest_client::{Credentials, RestClient};
+use ottla_client::rest_client::{Credentials, RestClient};
 use serde::{Deserialize, Serialize};
 
 use super::{Session, login, missing};

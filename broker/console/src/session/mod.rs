@@ -14,7 +14,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use ottla_admin::Cluster;
-use ottla_connect_worker::rest_client::{Credentials, RestClient};
+use ottla_client::rest_client::{Credentials, RestClient};
 
 use crate::error::ApiError;
 use crate::lag_history::LagHistory;

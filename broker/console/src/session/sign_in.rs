@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode, header::SET_COOKIE};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
-use ottla_connect_worker::rest_client::Credentials;
+use ottla_client::rest_client::Credentials;
 use ottla_security::http::Client;
 use ottla_security::sasl::Mechanism;
 use serde::{Deserialize, Serialize};

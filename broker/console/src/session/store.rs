@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ottla_connect_worker::rest_client::Credentials;
+use ottla_client::rest_client::Credentials;
 use ottla_security::sasl::Mechanism;
 use tokio::time::{Instant, sleep};
 

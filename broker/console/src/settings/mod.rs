@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use ottla_client::rest_client::{Credentials, RestClient, RestError};
 use ottla_connect::config::tables::rest::SSL_KEYS;
-use ottla_connect_worker::rest_client::{Credentials, RestClient, RestError};
 use ottla_security::sasl::Mechanism;
 use ottla_security::tls::{Acceptor, KEY_LOCATION, Stores};
 use reqwest::Url;

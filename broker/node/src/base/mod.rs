@@ -5,5 +5,4 @@ pub mod counters;
 pub mod identity;
 pub mod memory_limit;
 pub mod memory_quota;
-pub mod progress;
 pub mod quantiles;

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ottla_connect_worker::metrics::{begin, label};
+use ottla_base::metric_text::{begin, label};
 use ottla_coordinator::{Command, GroupOffsets, Response, TopicOffsets, successor};
 use ottla_proto::limits::{
     GROUP_LAG_LOOK_MS, GROUP_LAG_LOOK_OFFSETS, GROUP_LAG_NAME_BYTES, GROUP_LAG_NAMES,

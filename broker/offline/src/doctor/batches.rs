@@ -2,6 +2,7 @@
 
 use std::iter::Peekable;
 
+use ottla_base::progress::Progress;
 use ottla_log::BatchFacts;
 use ottla_log::verify::{IndexRows, Offline, Unreadable, Visitor};
 use ottla_proto::ids::PartitionId;
@@ -13,7 +14,6 @@ use super::catalog::{Catalog, Standing};
 use super::report::{Check, Finding, PartitionFound, PartitionRow};
 use super::rows::Stored;
 use super::transactions::TransactionCheck;
-use crate::base::progress::Progress;
 
 /// Reads all of a partition.
 pub fn check(

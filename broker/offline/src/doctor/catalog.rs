@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_log::verify::{Offline, Unreadable, Visitor};
+use ottla_node::metadata::content;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, METADATA_PARTITION, PartitionId};
 use ottla_proto::metadata::records::{Config, ConfigResource};
 use ottla_proto::metadata::{CLUSTER_METADATA_TOPIC, Content, Follower, Image, MetadataRecord};
@@ -13,7 +14,6 @@ use ottla_wire::batch::{self, BatchHeader};
 use uuid::Uuid;
 
 use super::report::{Check, Finding, Report};
-use crate::metadata::content;
 
 /// What the metadata says of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -25,13 +25,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use ottla_base::progress::Progress;
 use ottla_log::verify::{self, LockError, Offline};
+use ottla_node::base::identity::{Identity, IdentityError};
+use ottla_node::bootstrap::volume;
 use ottla_proto::limits::DOCTOR_THREADS;
 use ottla_proto::metadata::Image;
 
-use crate::base::identity::{Identity, IdentityError};
-use crate::base::progress::Progress;
-use crate::bootstrap::volume;
 use catalog::Catalog;
 use report::{Check, Finding, Report};
 use rows::Stored;

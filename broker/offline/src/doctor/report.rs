@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ottla_log::verify::{BlobDamage, Files, Offline};
+use ottla_node::base::identity::Identity;
 use ottla_proto::ids::PartitionId;
 use ottla_proto::limits::DOCTOR_FINDINGS;
-
-use crate::base::identity::Identity;
 
 /// What was checked; each is a line of the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use ottla_log::Tag;
 use ottla_log::verify::Offline;
+use ottla_node::base::identity::Identity;
+use ottla_node::cleanup::cleaner::CleanerState;
 use ottla_proto::ids::{GroupId, PartitionId};
 use ottla_raft::verify::{self, GroupCheck, GroupEnd, PartitionEnd};
 
 use super::catalog::{Catalog, Standing};
 use super::report::{Check, Finding, Report};
-use crate::base::identity::Identity;
-use crate::cleanup::cleaner::CleanerState;
 
 pub struct Stored {
     /// Without their partitions, which stand in `ends`.

@@ -5,11 +5,11 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::ExitCode;
 
+use ottla_base::progress::Progress;
 use ottla_log::verify::{self, Copied, Offline};
+use ottla_node::base::identity::Identity;
 
 use super::DoctorError;
-use crate::base::identity::Identity;
-use crate::base::progress::Progress;
 
 pub fn run(folder: &Path, to: &Path) -> ExitCode {
     let progress = Progress::new(io::stderr().is_terminal());

@@ -6,7 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use ottla_base::progress::Progress;
 use ottla_log::{BATCH_HEAD_BYTES, IndexRow, Op, RocksStore, StateKey, Store, StoreOptions, Tag};
+use ottla_node::base::append::append_command;
+use ottla_node::base::identity::{Folder, Identity};
+use ottla_node::cleanup::cleaner::CleanerState;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, METADATA_PARTITION, PartitionId};
 use ottla_proto::memory::MemoryShares;
 use ottla_proto::metadata::records as pb;
@@ -16,10 +20,6 @@ use ottla_wire::batch::{BatchBuilder, BatchHeader, patch_head, retain};
 use uuid::Uuid;
 
 use super::report::{Check, Finding, Report};
-use crate::base::append::append_command;
-use crate::base::identity::{Folder, Identity};
-use crate::base::progress::Progress;
-use crate::cleanup::cleaner::CleanerState;
 
 const GROUP: GroupId = GroupId(1);
 const PLAIN: PartitionId = PartitionId(1);

@@ -13,13 +13,13 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use ottla_log::verify::{self, Held, LockError};
 use ottla_log::{Op, RocksStore, StateKey, Store, StoreError, StoreOptions, Tag};
+use ottla_node::base::identity::{Identity, IdentityError};
+use ottla_node::bootstrap::volume::{self, VolumeError};
+use ottla_node::security::listeners::saved_stores;
 use ottla_proto::ids::{METADATA_GROUP, NodeId};
 use ottla_proto::limits::{CLUSTER_ID_BYTES, DOCTOR_MEMORY_BYTES};
 use ottla_proto::memory::MemoryShares;
 
-use crate::base::identity::{Identity, IdentityError};
-use crate::bootstrap::volume::{self, VolumeError};
-use crate::security::listeners::saved_stores;
 use contents::Contents;
 use survivor::Plan;
 

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use ottla_log::Store;
+use ottla_node::base::identity::Identity;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, METADATA_PARTITION, NodeId};
 use ottla_proto::metadata::{self, Image, MetadataRecord, records};
 use ottla_raft::verify::Members;
@@ -15,7 +16,6 @@ use uuid::Uuid;
 
 use super::RecoverError;
 use super::contents::Contents;
-use crate::base::identity::Identity;
 
 /// How many ids of each kind are skipped. The lost controllers may have given out some that this node never saw.
 const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;

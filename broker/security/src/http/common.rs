@@ -3,15 +3,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ottla_proto::config::properties;
-use ottla_proto::limits::{
+use ottla_base::files::read_text;
+use ottla_base::limits::{
     HTTP_CONNECTIONS, HTTP_CONNECTIONS_MAX, HTTP_HEADER_BYTES, HTTP_IDLE_MS, HTTP_LOGIN_WAIT_MS,
 };
-use ottla_security::http::{Bounds, Policy};
-use ottla_security::tls::Acceptor;
-use ottla_security::{Lookup, SettingsError};
+use ottla_base::properties;
 
-use super::system::read_text;
+use crate::http::{Bounds, Policy};
+use crate::tls::Acceptor;
+use crate::{Lookup, SettingsError};
 
 pub const CLIENT_AUTH: &str = "ssl.client.auth";
 const METRICS_TLS: &str = "ottla.metrics.tls.enable";

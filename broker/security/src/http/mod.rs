@@ -4,6 +4,7 @@
 //! has which permission. [`Listener`] serves a table under a policy, and bounds what a connection may cost before
 //! it has logged in.
 
+pub mod common;
 mod listener;
 mod passwords;
 mod policy;
@@ -15,5 +16,5 @@ mod tests;
 pub use listener::{Bounds, Client, Listener};
 pub use passwords::ReadProperties;
 pub use policy::{Failure, Permission, Policy};
-pub use report::{Observer, Outcome, Report};
+pub use report::{AuditQueues, Observer, Outcome, Report};
 pub use routes::{Routes, Service, error};

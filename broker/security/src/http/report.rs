@@ -90,3 +90,19 @@ impl Reporter {
         Some(std::mem::take(suppressed))
     }
 }
+
+/// The bounded queues of the security audit log, one for each partition.
+pub trait AuditQueues: Send {
+    fn partitions(&self) -> usize;
+
+    /// Queues what an HTTP listener reports.
+    fn observer(&self) -> Observer;
+
+    /// Turns the repeats and drops that have been counted into records.
+    fn close_window(&self);
+
+    /// A batch of the oldest records, as JSON.
+    fn front(&self, partition: usize, worker: &str) -> Vec<String>;
+
+    fn remove_front(&self, partition: usize, count: usize);
+}

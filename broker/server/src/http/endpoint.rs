@@ -6,17 +6,17 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use ottla_connect_worker::http::{METRICS_BOUNDS, metrics_security};
+use ottla_node::security::audit::Audit;
 use ottla_proto::config::ServerConfig;
 use ottla_security::SettingsError;
 use ottla_security::http::Permission::{Open, Read};
+use ottla_security::http::common::{METRICS_BOUNDS, metrics_security};
 use ottla_security::http::{Listener, Policy, Routes};
 use ottla_security::tls::Acceptor;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 use crate::http::telemetry::{Sources, Telemetry};
-use crate::security::audit::Audit;
 
 /// The listener's name in `listener.name.NAME.ssl.*` and in the audit log.
 const NAME: &str = "metrics";

@@ -7,20 +7,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kafka_protocol::error::ResponseError;
-use ottla_connect_worker::metrics::begin;
+use ottla_base::metric_text::begin;
+use ottla_node::base::counters::{RequestCounts, TopicCounts};
+use ottla_node::base::identity::list;
+use ottla_node::cluster::quorum_readiness::Voting;
+use ottla_node::coordinator::lag::Lags;
+use ottla_node::metadata::Metadata;
+use ottla_node::metadata::replicas::{awaits_leader, is_behind};
+use ottla_node::partitions::topics::{Topics, Unavailable};
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::VOTER_SILENT_MS;
 use ottla_proto::metadata::Group;
 use ottla_raft::{FollowerLag, Groups};
 
-use crate::base::counters::{RequestCounts, TopicCounts};
-use crate::base::identity::list;
-use crate::cluster::quorum_readiness::Voting;
-use crate::coordinator::lag::Lags;
 use crate::kafka::api::APIS;
-use crate::metadata::Metadata;
-use crate::metadata::replicas::{awaits_leader, is_behind};
-use crate::partitions::topics::{Topics, Unavailable};
 
 /// As Kafka's exporters name them.
 const QUANTILES: [(&str, f64); 4] = [

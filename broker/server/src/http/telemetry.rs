@@ -1,71 +1,24 @@
-//! Logs and metrics. Metrics are served at `/metrics` (Prometheus text), with `/health/live` and
-//! `/health/ready`, on `ottla.metrics.listener`. Neither ever carries a payload or a secret.
+//! Metrics are served at `/metrics` (Prometheus text), with `/health/live` and
+//! `/health/ready`, on `ottla.metrics.listener`. They never carry a payload or a secret.
 
-use std::io::{self, IsTerminal};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use ottla_connect_worker::loggers;
-use ottla_connect_worker::secrets::Hiding;
 use ottla_log::{RocksStore, Store, Trouble};
-use ottla_proto::config::LogFormat;
+use ottla_node::cleanup::cleaner;
 use ottla_proto::limits::LIMIT_REACHED_METRIC;
 use ottla_proto::memory::MemoryShares;
 use ottla_raft::Groups;
 use tokio::net::TcpListener;
-use tracing_subscriber::{EnvFilter, reload};
 
-use crate::cleanup::cleaner;
 use crate::http::metrics::Board;
 use crate::kafka::api::APIS;
 
 pub const STANDARD_LEVELS: &str = "info,openraft=error";
-
-/// Logs to standard error; `RUST_LOG` chooses levels, `info` by default.
-pub fn start_logs(format: LogFormat) {
-    let standard = || STANDARD_LEVELS.to_owned();
-    let (levels, malformed) = match std::env::var(EnvFilter::DEFAULT_ENV) {
-        Ok(levels) => match EnvFilter::try_new(&levels) {
-            Ok(_) => (levels, None),
-            Err(error) => (standard(), Some(format!("{levels}: {error}"))),
-        },
-        Err(std::env::VarError::NotPresent) => (standard(), None),
-        Err(error) => (standard(), Some(error.to_string())),
-    };
-    let human = match format {
-        LogFormat::Human => true,
-        LogFormat::Json => false,
-        LogFormat::Auto => io::stderr().is_terminal(),
-    };
-    let logs = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(&levels))
-        .with_writer(|| Hiding(io::stderr()));
-    if human {
-        let logs = logs
-            .with_target(false)
-            .with_ansi(io::stderr().is_terminal())
-            .with_filter_reloading();
-        let handle = logs.reload_handle();
-        loggers::install(&levels, Box::new(move |levels| change(&handle, levels)));
-        logs.init();
-    } else {
-        let logs = logs.json().with_filter_reloading();
-        let handle = logs.reload_handle();
-        loggers::install(&levels, Box::new(move |levels| change(&handle, levels)));
-        logs.init();
-    }
-    if let Some(what) = malformed {
-        tracing::warn!("RUST_LOG is not understood ({what}): the level is info");
-    }
-}
-
-fn change<S>(log: &reload::Handle<EnvFilter, S>, levels: &str) -> Result<(), String> {
-    let levels = EnvFilter::try_new(levels).map_err(|e| e.to_string())?;
-    log.reload(levels).map_err(|e| e.to_string())
-}
 
 /// The counters without labels. docs/metrics.md says what each metric means.
 const COUNTERS: &[&str] = &[

@@ -3,23 +3,23 @@
 use std::sync::Arc;
 
 use ottla_controller::Controller;
+use ottla_node::base::memory_quota::{FetchRoom, RequestRoom};
+use ottla_node::controller_client::Controllers;
+use ottla_node::coordinator::Coordinators;
+use ottla_node::metadata::Metadata;
+use ottla_node::partitions::max_timestamp_cache::Newest;
+use ottla_node::partitions::topics::Topics;
+use ottla_node::security::audit::Audit;
+use ottla_node::security::authorizer::Authorizer;
+use ottla_node::security::freshness::Freshness;
+use ottla_node::security::listeners::SecuredListeners;
+use ottla_node::security::quotas::Quotas;
+use ottla_node::share::ShareGroups;
+use ottla_node::transactions::Transactions;
 use ottla_wire::guard::GuardLimits;
 use tokio::sync::watch;
 
-use crate::base::memory_quota::{FetchRoom, RequestRoom};
-use crate::controller_client::Controllers;
-use crate::coordinator::Coordinators;
 use crate::kafka::api::FetchSessions;
-use crate::metadata::Metadata;
-use crate::partitions::max_timestamp_cache::Newest;
-use crate::partitions::topics::Topics;
-use crate::security::audit::Audit;
-use crate::security::authorizer::Authorizer;
-use crate::security::freshness::Freshness;
-use crate::security::listeners::SecuredListeners;
-use crate::security::quotas::Quotas;
-use crate::share::ShareGroups;
-use crate::transactions::Transactions;
 
 pub struct Security {
     pub authorizer: Authorizer,

@@ -3,14 +3,13 @@
 use std::io;
 use std::path::PathBuf;
 
+use ottla_node::base::identity::IdentityError;
+use ottla_node::bootstrap::admission::AdmissionError;
+use ottla_node::bootstrap::formation::FormationError;
+use ottla_node::bootstrap::volume::VolumeError;
+use ottla_node::controller_client::ControlError;
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::GROUP_START_WAIT_MS;
-
-use crate::base::identity::IdentityError;
-use crate::bootstrap::admission::AdmissionError;
-use crate::bootstrap::formation::FormationError;
-use crate::bootstrap::volume::VolumeError;
-use crate::controller_client::ControlError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {

@@ -4,10 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_node::base::identity::{FORMATS, Identity, format_at};
 use ottla_proto::metadata::{Image, OTTLA_VERSION};
 use tokio::sync::watch;
-
-use crate::base::identity::{FORMATS, Identity, format_at};
 
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);

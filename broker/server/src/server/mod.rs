@@ -4,7 +4,6 @@ pub mod error;
 mod format;
 pub mod node;
 mod peering;
-pub mod providers;
 mod security;
 mod storage;
 
@@ -12,7 +11,20 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ottla_base::time::now_ms;
 use ottla_log::{RocksStore, Store};
+use ottla_node::base::identity::{Folder, cluster_name};
+use ottla_node::base::memory_limit;
+use ottla_node::bootstrap::registrations::Registrations;
+use ottla_node::bootstrap::relocation::Trust;
+use ottla_node::bootstrap::voters::Voters;
+use ottla_node::bootstrap::{admission, diagnosis, rejoin};
+use ottla_node::cleanup::cleaner::Cleaner;
+use ottla_node::cleanup::retention::Retention;
+use ottla_node::controller_client::LateMetadata;
+use ottla_node::controller_client::rpc::{Calls, GrpcCalls};
+use ottla_node::coordinator::lag::Lags;
+use ottla_node::security::audit::Audit;
 use ottla_peer::{GrpcTransport, PeerServer};
 use ottla_proto::config::{HostPort, ServerConfig};
 use ottla_proto::ids::{GroupId, METADATA_GROUP};
@@ -22,22 +34,10 @@ use ottla_raft::{Groups, Tuning};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::base::identity::{Folder, cluster_name};
-use crate::base::memory_limit;
-use crate::bootstrap::registrations::Registrations;
-use crate::bootstrap::relocation::Trust;
-use crate::bootstrap::voters::Voters;
-use crate::bootstrap::{admission, diagnosis, rejoin};
-use crate::cleanup::cleaner::Cleaner;
-use crate::cleanup::retention::Retention;
-use crate::controller_client::LateMetadata;
-use crate::controller_client::rpc::{Calls, GrpcCalls};
-use crate::coordinator::lag::Lags;
 use crate::http::endpoint::Endpoint;
 use crate::http::metrics::Board;
 use crate::http::telemetry::{self, Sources, Telemetry};
 use crate::kafka::net::{Bound, Network};
-use crate::security::audit::Audit;
 use crate::server::error::StartError;
 use crate::server::format::FormatMarker;
 use crate::server::node::{Node, Quorum, is_clustered};
@@ -366,10 +366,4 @@ fn raise_open_files() {
     if let Err(error) = raised {
         tracing::warn!(%error, "failed to raise the open file limit");
     }
-}
-
-fn now_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |d| d.as_millis() as i64)
 }

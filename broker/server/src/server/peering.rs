@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt;
+use ottla_node::base::identity::{Folder, Identity};
+use ottla_node::bootstrap::formation::{self, Ask};
+use ottla_node::bootstrap::relocation::Trust;
+use ottla_node::bootstrap::{admission, voter_discovery};
+use ottla_node::controller_client::LateMetadata;
+use ottla_node::metadata::Metadata;
 use ottla_peer::{Addresses, Dial, PeerServer, Registrations};
 use ottla_proto::config::{HostPort, QuorumVoter, ServerConfig};
 use ottla_proto::ids::NodeId;
 use ottla_proto::peer::{IntroduceReply, IntroduceRequest, KnownRegistration};
 
-use crate::base::identity::{Folder, Identity};
-use crate::bootstrap::formation::{self, Ask};
-use crate::bootstrap::relocation::Trust;
-use crate::bootstrap::{admission, voter_discovery};
-use crate::controller_client::LateMetadata;
-use crate::metadata::Metadata;
 use crate::server::error::StartError;
 use crate::server::node::is_clustered;
 

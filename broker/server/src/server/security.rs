@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
+use ottla_node::bootstrap::voter_discovery;
+use ottla_node::controller_client::LateMetadata;
+use ottla_node::metadata::Metadata;
+use ottla_node::security::audit::Audit;
+use ottla_node::security::authorizer::Authorizer;
+use ottla_node::security::credentials::Credentials;
+use ottla_node::security::listeners::{Dialer, PeerAccess, SecuredListeners, saved_stores};
 use ottla_peer::PeerServer;
 use ottla_proto::config::{Migration, SecurityProtocol, ServerConfig};
 use ottla_security::SettingsError;
 
-use crate::bootstrap::voter_discovery;
-use crate::controller_client::LateMetadata;
 use crate::kafka::net::Bound;
-use crate::metadata::Metadata;
-use crate::security::audit::Audit;
-use crate::security::authorizer::Authorizer;
-use crate::security::credentials::Credentials;
-use crate::security::listeners::{Dialer, PeerAccess, SecuredListeners, saved_stores};
 use crate::server::node::{NodeSecurity, is_clustered};
 
 pub struct Security {

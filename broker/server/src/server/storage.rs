@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_log::{RocksStore, Store, StoreError, StoreOptions};
+use ottla_node::base::identity::{Folder, Identity, format_at};
+use ottla_node::bootstrap::volume::{self, VolumeError};
 use ottla_proto::config::ServerConfig;
 use ottla_proto::memory::MemoryShares;
 
-use crate::base::identity::{Folder, Identity, format_at};
-use crate::bootstrap::volume::{self, VolumeError};
 use crate::server::error::StartError;
 
 pub async fn open(

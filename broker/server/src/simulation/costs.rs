@@ -87,7 +87,7 @@ impl<S: Subscriber> Layer<S> for LineCounter {
 /// Counts the lines that a broker logs by default.
 pub fn log_layer<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {
     let levels: Targets = STANDARD_LEVELS.parse().expect("valid levels");
-    LineCounter.with_filter(levels.with_target("ottla::simulation", LevelFilter::OFF))
+    LineCounter.with_filter(levels.with_target("ottla_server::simulation", LevelFilter::OFF))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::PartitionData;
+use ottla_node::partitions::topics::Replica;
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_proto::metadata::Image;
 use ottla_raft::Partition;
@@ -17,7 +18,6 @@ use super::clients::{PARTITIONS, TOPIC, TRANSACTIONAL_TOPIC};
 use super::journal::Journal;
 use super::process::Process;
 use super::world::World;
-use crate::partitions::topics::Replica;
 
 const LOOK_MS: u64 = 10;
 const READ_BYTES: usize = 1 << 20;

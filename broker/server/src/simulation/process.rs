@@ -5,6 +5,9 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use futures_util::future::BoxFuture;
 use ottla_log::Store;
+use ottla_node::base::identity::Identity;
+use ottla_node::cluster::control_service::ControlService;
+use ottla_node::controller_client::rpc::{CallError, Calls};
 use ottla_proto::config::{QuorumVoter, ServerConfig};
 use ottla_proto::ids::NodeId;
 use ottla_proto::memory::{MIN_MEMORY_BYTES, MemoryShares};
@@ -17,9 +20,6 @@ use uuid::Uuid;
 
 use super::costs::Cost;
 use super::world::World;
-use crate::base::identity::Identity;
-use crate::cluster::control_service::ControlService;
-use crate::controller_client::rpc::{CallError, Calls};
 use crate::kafka::services::Services;
 use crate::server::node::{Node, Quorum};
 

@@ -9,6 +9,7 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_node::cluster::preferred_leader;
 use ottla_proto::ids::NodeId;
 use ottla_simulation::child;
 use ottla_tests::lies::Lie;
@@ -21,7 +22,6 @@ use super::journal::Counts;
 use super::process::Process;
 use super::world::World;
 use super::{Broken, Outcome, SETTLE, WHOLE, block_on, costs, finish, run, volumes};
-use crate::cluster::preferred_leader;
 
 const TEST: &str = "simulation::tests::promises_are_kept";
 const SEEDS: u64 = 1000;

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use ottla_node::base::identity::Identity;
+use ottla_node::bootstrap::volume;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::ids::{NodeId, replica_id};
 use ottla_proto::limits::PRODUCER_MEMORY_BYTES;
@@ -21,8 +23,6 @@ use super::Broken;
 use super::costs::CountedTransport;
 use super::journal::Journal;
 use super::process::Process;
-use crate::base::identity::Identity;
-use crate::bootstrap::volume;
 
 const CLUSTER: &str = "simulated";
 /// Where wall clocks begin, ms since 1970.
@@ -283,7 +283,7 @@ impl World {
         let is_founder = node <= self.voters && folder == 1;
         let founders = (1..=self.voters).map(|node| replica_id(node, directory_id(node, 1)));
         Identity {
-            format: *crate::base::identity::FORMATS.end(),
+            format: *ottla_node::base::identity::FORMATS.end(),
             cluster_id: CLUSTER.to_owned(),
             node_id: node,
             directory_id: directory_id(node, folder),

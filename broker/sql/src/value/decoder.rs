@@ -157,7 +157,7 @@ impl Decoder {
             let others = || names().filter(|name| *name != column);
             let nearest = others()
                 .find(|name| name.trim().eq_ignore_ascii_case(&column))
-                .or_else(|| ottla_proto::config::nearest(&column, others()))
+                .or_else(|| ottla_base::nearest(&column, others()))
                 .map(str::to_owned);
             missing.push(MissingColumn { column, nearest });
         }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use ottla_admin::{Error, ErrorKind, Result};
-use ottla_connect_worker::rest_client::{Credentials, RestClient, RestError};
+use ottla_client::rest_client::{Credentials, RestClient, RestError};
 
 use super::Context;
 

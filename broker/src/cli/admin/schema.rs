@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand, value_parser};
 use ottla_admin::schemas::{self, Reference, Schema};
 use ottla_admin::{Error, Result};
-use ottla_connect_worker::rest_client::RestClient;
+use ottla_client::rest_client::RestClient;
 use ottla_proto::config::properties::decode;
 use serde::Serialize;
 use serde_json::{Value, json};

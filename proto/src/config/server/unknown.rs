@@ -3,7 +3,7 @@
 use crate::config::check::{Fault, check, is_default};
 use crate::config::definitions::{ConfigDef, broker, topic};
 use crate::config::environment;
-use crate::config::nearest::nearest;
+use crate::config::nearest;
 use crate::config::values::Origin;
 
 const UNPROTECTED: &str = "the protection that it asks for would be missing";

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ottla_base::progress::size;
 use ottla_proto::config::definitions::broker;
 use ottla_proto::limits::{
     GROUP_MEMBERS, PARTITIONS_PER_BROKER, PARTITIONS_PER_CLUSTER, PARTITIONS_PER_REQUEST,
     PARTITIONS_PER_SMALL_CLUSTER, PARTITIONS_PER_TOPIC,
 };
 
-use crate::base::progress::size;
 use crate::migrate::cluster::Cluster;
 use crate::migrate::groups::Groups;
 use crate::migrate::report::Finding;

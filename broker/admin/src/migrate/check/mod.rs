@@ -10,7 +10,8 @@ use super::cluster::Cluster;
 use super::report::{Finding, Report};
 use super::{groups, topics};
 
-pub async fn check(source: &Cluster) -> Result<Report, String> {
+/// `served` has the keys of the APIs that Ottla serves.
+pub async fn check(source: &Cluster, served: &[i16]) -> Result<Report, String> {
     let listing = topics::list(source).await?;
     let mut report = Report::default();
     if listing.may_hide_topics {
@@ -63,7 +64,7 @@ pub async fn check(source: &Cluster) -> Result<Report, String> {
                     .may_hide
                     .then(|| Finding::hidden("groups", source.side)),
             );
-            report.extend(usage::group_types(&groups));
+            report.extend(usage::group_types(&groups, served));
             report.extend(limits::of_groups(source, &groups).await);
         }
         Err(failure) => {
@@ -76,6 +77,6 @@ pub async fn check(source: &Cluster) -> Result<Report, String> {
             ));
         }
     }
-    report.extend(usage::of_cluster(source).await);
+    report.extend(usage::of_cluster(source, served).await);
     Ok(report)
 }

@@ -7,7 +7,6 @@ use kafka_protocol::messages::{
     ApiVersionsRequest, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
 };
 
-use crate::kafka::api::APIS;
 use crate::migrate::cluster::{Cluster, Failure, text};
 use crate::migrate::groups::Groups;
 use crate::migrate::report::{Finding, counted};
@@ -23,11 +22,7 @@ const GROUP_TYPES: [(&str, &str, i16, &str); 1] = [(
     "Set group.protocol=classic in the Kafka Streams applications.",
 )];
 
-fn is_served(key: i16) -> bool {
-    APIS.iter().any(|api| api.key as i16 == key)
-}
-
-pub fn group_types(groups: &Groups) -> Vec<Finding> {
+pub fn group_types(groups: &Groups, served: &[i16]) -> Vec<Finding> {
     let mut by_kind: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (name, group) in groups
         .all
@@ -45,7 +40,7 @@ pub fn group_types(groups: &Groups) -> Vec<Finding> {
             return Some(finding.action(action).names("groups", names));
         }
         let action = match GROUP_TYPES.iter().find(|known| known.0 == kind) {
-            Some((_, _, key, _)) if is_served(*key) => return None,
+            Some((_, _, key, _)) if served.contains(key) => return None,
             Some((.., action)) => *action,
             None => "Keep these applications on Kafka.",
         };
@@ -56,7 +51,7 @@ pub fn group_types(groups: &Groups) -> Vec<Finding> {
     by_kind.into_iter().filter_map(finding).collect()
 }
 
-pub async fn of_cluster(source: &Cluster) -> Vec<Finding> {
+pub async fn of_cluster(source: &Cluster, served: &[i16]) -> Vec<Finding> {
     let (describe, configs) = ("Describe on the cluster", "DescribeConfigs on the cluster");
     let results = [
         ("acls", "the ACLs", describe, acls(source).await),
@@ -71,7 +66,7 @@ pub async fn of_cluster(source: &Cluster) -> Vec<Finding> {
             "features",
             "the feature levels",
             describe,
-            features(source).await,
+            features(source, served).await,
         ),
     ];
     let mut findings = Vec::new();
@@ -92,7 +87,7 @@ fn if_any(finding: Finding, label: &str, names: BTreeSet<String>) -> Found {
 }
 
 async fn acls(source: &Cluster) -> Found {
-    let request = ottla_admin::acls::list_request();
+    let request = crate::acls::list_request();
     let response = source.ask(1..=1, &request, |response| match response.error_code {
         code if code == ResponseError::SecurityDisabled.code() => 0,
         code => code,
@@ -140,7 +135,7 @@ async fn quotas(source: &Cluster) -> Found {
 }
 
 /// Kafka 4 enables these whether or not a client uses them, so they are only a note.
-async fn features(source: &Cluster) -> Found {
+async fn features(source: &Cluster, served: &[i16]) -> Found {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("ottla"))
         .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
@@ -150,7 +145,7 @@ async fn features(source: &Cluster) -> Found {
     let mut lacking = BTreeSet::new();
     for feature in response.finalized_features {
         let (name, level) = (feature.name.as_str(), feature.max_version_level);
-        if level > 0 && needs.get(name).is_some_and(|key| !is_served(*key)) {
+        if level > 0 && needs.get(name).is_some_and(|key| !served.contains(key)) {
             lacking.insert(format!("{name}={level}"));
         }
     }

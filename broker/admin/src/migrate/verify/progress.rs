@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use crate::base::progress::size;
+use ottla_base::progress::size;
 
 #[derive(Default)]
 pub struct Progress {

@@ -6,13 +6,13 @@ use ottla_connect::config::Props;
 use ottla_connect::config::providers::Providers;
 use ottla_connect::converter::Converter;
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::base::system::System;
+use ottla_connect_sdk::base::{masking, secrets};
+use ottla_connect_sdk::clients::converters::{self, Context};
+use ottla_connect_sdk::clients::egress_policy::Guard;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Stop;
-use crate::base::system::System;
-use crate::base::{masking, secrets};
-use crate::clients::converters::{self, Context};
-use crate::clients::egress_policy::Guard;
 
 /// A backtest fails after waiting this long for one record's schemas.
 const WAIT_MAX: Duration = Duration::from_secs(30);

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use ottla_connect_sdk::base::arguments::duration_ms;
 use ottla_sql::value::Datum;
 
 use super::file::Conventions;
-use crate::audit::duration_ms;
 
 #[derive(Args)]
 pub struct Backtest {

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use ottla_base::nearest;
 use ottla_connect::config::{Problem, Props, Settings, files};
-use ottla_proto::config::nearest;
+use ottla_connect_sdk::base::system::read_text;
 use ottla_sql::engine::Rule;
 use ottla_sql::plan::{Tables, tables};
 
@@ -12,7 +13,6 @@ use super::Stop;
 use super::console::Console;
 use super::file::Conventions;
 use super::options::{Backtest, TimeUnit, TopicRange};
-use crate::base::system::read_text;
 use crate::sql::keys::{KEYS, Statement};
 
 /// Where the records of a table come from.

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use ottla_connect_sdk::base::system::now_ms;
 use ottla_sql::engine::{Accepted, Failure, Input, Lookups, Origin, Output, State};
 use ottla_sql::plan::Stage;
 use ottla_sql::value::{Column, DataError, Decoder, Row, Type};
@@ -12,7 +13,6 @@ use super::file::Wanted;
 use super::rule::{Setup, Source};
 use super::score::{Labels, Score, parse_label};
 use super::{Host, Phase, Place, Record, Stop};
-use crate::base::system::now_ms;
 
 /// Further skipped records are only counted.
 const SHOWN_BAD_MAX: u64 = 10;

@@ -3,15 +3,15 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use ottla_connect_sdk::clients::client::Client;
+use ottla_connect_sdk::clients::command_line::{LastError, client, metadata};
+use ottla_connect_sdk::clients::native;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Message, Offset, TopicPartitionList};
 
 use super::options::{Bound, Kafka, TopicRange};
 use super::{Each, Stop};
-use crate::audit::topic::{LastError, client, metadata};
-use crate::clients::client::Client;
-use crate::clients::native;
 
 const REQUEST_WAIT: Duration = Duration::from_secs(20);
 const POLL_WAIT: Duration = Duration::from_millis(500);

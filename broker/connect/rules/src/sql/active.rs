@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::base::job::{Counts, ROUND};
+use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::native;
 use ottla_sql::engine::Origin;
 use rdkafka::{Message, Offset, TopicPartitionList};
 
@@ -18,9 +21,6 @@ use super::restore::Stored;
 use super::session::Setup;
 use super::tables::Tables;
 use super::writer::Writer;
-use crate::base::job::{Counts, ROUND};
-use crate::base::system::now_ms;
-use crate::clients::native;
 
 /// A round ends after this many records or bytes, so that commits stay on time.
 const ROUND_RECORDS: usize = 2000;

@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::clients::client::{Consumer, KafkaConfig};
+use ottla_connect_sdk::clients::start::list_offsets;
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::fault::{Fault, is_lasting};
-use crate::clients::client::{Consumer, KafkaConfig};
-use crate::clients::start::list_offsets;
 
 /// The longest wait for an answer that the task cannot do without.
 pub const ASK_WAIT: Duration = Duration::from_secs(10);

@@ -7,9 +7,8 @@ use ottla_connect::config::Props;
 use ottla_connect::converter::Converter;
 use ottla_connect::data::{RawRecord, Value};
 use ottla_connect::error::{ConnectError, ErrorKind};
+use ottla_connect_sdk::clients::converters::{self, Context};
 use ottla_sql::value::{DataError, Datum};
-
-use crate::clients::converters::{self, Context};
 
 /// A key or value that may be null, or why it is bad.
 pub type Converted<'a> = Result<Option<Cow<'a, [u8]>>, DataError>;

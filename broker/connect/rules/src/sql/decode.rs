@@ -7,13 +7,13 @@ use ottla_connect::config::classes::simple_name;
 use ottla_connect::data::{RawRecord, Value};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::errors::{Failure, Pipeline, Stage};
+use ottla_connect_sdk::clients::native;
 use ottla_sql::plan::Plan;
 use ottla_sql::value::{DataError, Datum, Decoder, MissingColumn, Row};
 use rdkafka::Message;
 use rdkafka::message::BorrowedMessage;
 
 use super::converted::bare_key;
-use crate::clients::native;
 
 const CLASS: &str = "io.ottla.connect.SqlConnector";
 

@@ -4,9 +4,8 @@ use std::fmt::Display;
 
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::SinkError;
+use ottla_connect_sdk::clients::brokers::BrokerError;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-
-use crate::clients::brokers::BrokerError;
 
 #[derive(Debug)]
 pub enum Fault {

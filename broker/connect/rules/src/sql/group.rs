@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use ottla_connect_sdk::clients::client::{Client, KafkaConfig, Reporter};
 use rdkafka::client::ClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext, ConsumerGroupMetadata};
 use rdkafka::error::KafkaError;
@@ -16,7 +17,6 @@ use rdkafka::{Offset, TopicPartitionList};
 use super::checkpoint::Mark;
 use super::consumers::{ASK_WAIT, ends_consumer};
 use super::fault::Fault;
-use crate::clients::client::{Client, KafkaConfig, Reporter};
 
 pub struct Assignment {
     /// Sorted, and not empty.

@@ -7,11 +7,10 @@ use ottla_connect::config::tables::connector::CONVERTER;
 use ottla_connect::config::validate::Validation;
 use ottla_connect::config::{self, Check, Definition, Kind, Problem, Props};
 use ottla_connect::converter::check_class;
+use ottla_connect_sdk::clients::converters::{self, Context};
+use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
 use ottla_sql::engine::{Rule, Settings};
 use ottla_sql::plan::{self, Catalog, Plan, Table};
-
-use crate::clients::converters::{self, Context};
-use crate::sinks::context::{NULL, REQUIRED, key, text};
 
 /// Ten years. Sums of such durations and times cannot overflow.
 const DURATION: Check = Check::Between(0, 315_360_000_000);

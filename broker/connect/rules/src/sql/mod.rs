@@ -25,7 +25,7 @@ pub mod keys;
 mod merge;
 mod ordered;
 mod partition;
-pub mod partitioners;
+mod partitioners;
 mod process;
 mod reconcile;
 mod repartition;
@@ -50,9 +50,9 @@ use self::fault::Fault;
 use self::keys::Config;
 use self::session::Session;
 pub use self::tables::apply as apply_lookup;
-use crate::base::job::{Counts, Job, ROUND};
-use crate::clients::converters;
-use crate::sinks::context::JobContext;
+use ottla_connect_sdk::base::job::{Counts, Job, ROUND};
+use ottla_connect_sdk::clients::converters;
+use ottla_connect_sdk::sinks::context::JobContext;
 
 /// A task fails when it has been unable to work for this long. The worker then restarts it.
 const BLOCKED_MAX: Duration = Duration::from_secs(120);

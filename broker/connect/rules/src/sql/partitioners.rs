@@ -1,6 +1,7 @@
 //! The hash partitioners of common Kafka clients. If a topic's producers use different ones, a key's records are in
 //! several partitions.
 
+use ottla_client::murmur2_partition;
 use serde::{Deserialize, Serialize};
 
 type Partitioner = fn(&[u8], i32) -> i32;
@@ -40,25 +41,6 @@ impl Partitioners {
     pub fn names(self) -> String {
         Vec::from_iter(self.members().map(|index| KNOWN[index].0)).join(" or ")
     }
-}
-
-pub fn murmur2_partition(key: &[u8], count: i32) -> i32 {
-    const M: u32 = 0x5bd1_e995;
-    let mut hash = 0x9747_b28c ^ key.len() as u32;
-    let (words, tail) = key.as_chunks::<4>();
-    for word in words {
-        let mixed = u32::from_le_bytes(*word).wrapping_mul(M);
-        hash = hash.wrapping_mul(M) ^ (mixed ^ (mixed >> 24)).wrapping_mul(M);
-    }
-    if !tail.is_empty() {
-        let word = tail
-            .iter()
-            .rev()
-            .fold(0, |word, byte| (word << 8) | u32::from(*byte));
-        hash = (hash ^ word).wrapping_mul(M);
-    }
-    hash = (hash ^ (hash >> 13)).wrapping_mul(M);
-    ((hash ^ (hash >> 15)) & 0x7fff_ffff) as i32 % count
 }
 
 fn crc32_partition(key: &[u8], count: i32) -> i32 {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use ottla_connect::data::{RawHeader, RawRecord, TimestampType};
 use ottla_connect::errors::{Attempts, Decision, ErrorHandler, Failure};
+use ottla_connect_sdk::base::job::Counts;
+use ottla_connect_sdk::base::secrets;
 use ottla_sql::engine::{Accepted, Event, Lookups, Origin, Output, Rule};
 use ottla_sql::plan::{Plan, Stage, WindowKind};
 use ottla_sql::value::{DataError, Row};
@@ -19,8 +21,6 @@ use super::partition::Partition;
 use super::repartition::{Header, take_event};
 use super::topics::Topics;
 use super::writer::{Record, Writer, headers};
-use crate::base::job::Counts;
-use crate::base::secrets;
 
 /// Event times that would be in this century if they were seconds.
 const LIKE_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;

@@ -5,12 +5,12 @@
 //! big-endian.
 
 use bytes::{Buf, BufMut};
+use ottla_client::murmur2_partition;
 use ottla_sql::engine::Event;
 use ottla_sql::plan::{Plan, Stage, WindowKind};
 
 use super::checkpoint::Epoch;
 use super::fault::Fault;
-use super::partitioners::murmur2_partition;
 use super::writer::{Record, Writer};
 
 const VERSION: u8 = 1;

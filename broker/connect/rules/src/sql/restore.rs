@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::time::Duration;
 
+use ottla_connect_sdk::base::job::ROUND;
+use ottla_connect_sdk::clients::native;
 use ottla_sql::engine::{Restore, Restored, State};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::{Message, Offset};
@@ -12,8 +14,6 @@ use super::checkpoint::{CHECKPOINT_KEY, Checkpoint, STATE_PREFIX};
 use super::consumers::{ASK_WAIT, Polled, Reader};
 use super::fault::Fault;
 use super::session::Setup;
-use crate::base::job::ROUND;
-use crate::clients::native;
 
 /// One round reads about this much.
 const ROUND_BYTES: usize = 4 << 20;

@@ -4,6 +4,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::base::job::{Counts, ROUND};
+use ottla_connect_sdk::clients::brokers::Brokers;
+use ottla_connect_sdk::clients::client::KafkaConfig;
+use ottla_connect_sdk::clients::converters;
+use ottla_connect_sdk::clients::start::{Reset, StartError, StartPolicy};
+use ottla_connect_sdk::sinks::context::JobContext;
 use rdkafka::Offset;
 
 use super::active::Active;
@@ -18,12 +24,6 @@ use super::restore::{Restorer, Stored};
 use super::tables::Tables;
 use super::topics::{Purger, Topic, Topics};
 use super::writer::{Writer, transactional_id};
-use crate::base::job::{Counts, ROUND};
-use crate::clients::brokers::Brokers;
-use crate::clients::client::KafkaConfig;
-use crate::clients::converters;
-use crate::clients::start::{Reset, StartError, StartPolicy};
-use crate::sinks::context::JobContext;
 
 /// The time between checks of the topics and their end offsets.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -5,6 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::base::job::Counts;
+use ottla_connect_sdk::base::secrets;
+use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::client::KafkaConfig;
+use ottla_connect_sdk::clients::{converters, native};
+use ottla_connect_sdk::sinks::context::JobContext;
 use ottla_sql::engine::{Lookups, Rule};
 use ottla_sql::value::{DataError, Decoder, MissingColumn};
 use rdkafka::Offset;
@@ -14,12 +20,6 @@ use super::converted::TableConverters;
 use super::decode::Held;
 use super::fault::Fault;
 use super::topics::Topic;
-use crate::base::job::Counts;
-use crate::base::secrets;
-use crate::base::system::now_ms;
-use crate::clients::client::KafkaConfig;
-use crate::clients::{converters, native};
-use crate::sinks::context::JobContext;
 
 /// The most records that one poll applies to a table.
 const POLL_RECORDS: usize = 10_000;

@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_connect::audit::hex;
+use ottla_connect_sdk::clients::brokers::{Brokers, Described};
+use ottla_connect_sdk::clients::client::Admin;
+use ottla_connect_sdk::sinks::context::JobContext;
 use rdkafka::TopicPartitionList;
 use rdkafka::admin::{AdminOptions, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -14,9 +17,6 @@ use tokio::runtime::Handle;
 
 use super::fault::Fault;
 use super::keys::{Config, is_topic_character};
-use crate::clients::brokers::{Brokers, Described};
-use crate::clients::client::Admin;
-use crate::sinks::context::JobContext;
 
 /// A record that the job writes can be larger than the record that it read.
 pub const RECORD_BYTES_MAX: &str = "67108864";

@@ -4,6 +4,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use ottla_connect::data::RawHeader;
+use ottla_connect_sdk::clients::client::{Client, KafkaConfig, Reporter};
+use ottla_connect_sdk::clients::native;
 use rdkafka::TopicPartitionList;
 use rdkafka::client::ClientContext;
 use rdkafka::consumer::ConsumerGroupMetadata;
@@ -14,8 +16,6 @@ use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, T
 use super::consumers::ASK_WAIT;
 use super::fault::{Fault, is_lasting};
 use super::topics::RECORD_BYTES_MAX;
-use crate::clients::client::{Client, KafkaConfig, Reporter};
-use crate::clients::native;
 
 /// How long the transaction of a dead task can block readers if no other task takes over.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use ottla_connect::audit::{Keyring, MANIFESTS, Scheme};
+use ottla_connect_sdk::base::secrets;
+use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::client::KafkaConfig;
+use ottla_connect_sdk::clients::command_line::without_group;
 use serde::Serialize;
 
 use super::check::{Policy, check};
 use super::target::Target;
 use super::verdict::Verdict;
 use super::{Meter, NoMeter, topic};
-use crate::base::secrets;
-use crate::base::system::now_ms;
-use crate::clients::client::KafkaConfig;
-use crate::sinks::s3::ArchiveReader;
+use crate::connector::ArchiveReader;
 
 /// What the newest checkpoints claim. Nothing is verified.
 #[derive(Serialize)]
@@ -73,7 +74,7 @@ pub async fn verify(
     let mut notes = Vec::new();
     // A connector needs no permission to read this topic. The verdict then says that the end is unproven.
     let topic = archive.checkpoint_topic().and_then(|name| {
-        let read = topic::read(topic::without_group(consumer), name);
+        let read = topic::read(without_group(consumer), name);
         read.map_err(|why| notes.push(why)).ok()
     });
     let mut policy = Policy {

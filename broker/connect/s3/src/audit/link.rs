@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use clap::Args;
 use ottla_connect::audit::{Manifest, ObjectEntry, manifest_name, parse_manifest_name};
+use ottla_connect_sdk::clients::egress_policy::trace;
 use reqwest::Client;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::target::{File, Target};
 use super::{Meter, S3Options};
-use crate::clients::egress_policy::trace;
 
 /// Documents of one request.
 const BATCH: i64 = 1000;

@@ -7,12 +7,12 @@ use ottla_connect::audit::{
     ChainCheck, Fault, Head, MANIFESTS, Manifest, ManifestError, ObjectEntry, Scheme, Verifier,
     check_object, hex, manifest_name, parse_manifest_name,
 };
+use ottla_connect_sdk::base::secrets;
 use serde::{Deserialize, Serialize};
 
 use super::NoMeter;
 use super::target::{File, Target};
-use crate::base::secrets;
-use crate::sinks::s3::ArchiveReader;
+use crate::connector::ArchiveReader;
 
 /// The search skips this many corrupt manifests.
 const CORRUPT_MAX: usize = 32;

@@ -11,45 +11,35 @@
 
 mod chain;
 mod check;
-pub(crate) mod connector;
+pub mod connector;
 mod evidence;
 mod heads;
 mod link;
-pub(crate) mod locate;
+pub mod locate;
 mod names;
 mod report;
 mod target;
-pub(crate) mod topic;
+mod topic;
 mod verdict;
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
+use ottla_base::progress::Meter;
 use ottla_connect::audit::{DEFAULT_CHECKPOINT_TOPIC, Keyring};
-use ottla_proto::config::properties;
+use ottla_connect_sdk::base::arguments::{duration_ms, named, read_file, read_text};
+use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::command_line;
 
-use crate::base::system::now_ms;
 use check::{Policy, check};
 use heads::Heads;
 use report::Report;
 use target::Target;
 #[cfg(test)]
 pub(crate) use tests::verify_store;
-
-/// The largest key, heads or client file.
-const FILE_BYTES_MAX: u64 = 16 << 20;
-
-/// Shows how far a check is.
-pub trait Meter: Send + Sync {
-    /// So many bytes more are to be read.
-    fn expect(&self, bytes: u64);
-    fn read(&self, bytes: u64);
-    /// Takes away what is shown.
-    fn clear(&self);
-}
 
 struct NoMeter;
 
@@ -190,7 +180,7 @@ fn verify(options: &Verify, meter: &Arc<dyn Meter>) -> Result<Report, String> {
     let runtime = runtime()?;
     let target = Target::open(&options.target, &options.s3)?;
     if let Some(servers) = &options.bootstrap_server {
-        let client = topic::client(servers, options.command_config.as_deref())?;
+        let client = command_line::client(servers, options.command_config.as_deref())?;
         policy.topic = Some(topic::read(client, &options.checkpoint_topic)?);
     }
     let report = runtime.block_on(check(Arc::new(target), &policy, meter))?;
@@ -214,42 +204,6 @@ fn read_keys(options: &[String]) -> Result<Keyring, String> {
             .map_err(|e| named(file, &e))?;
     }
     Ok(keys)
-}
-
-/// A positive whole number and a unit.
-pub(crate) fn duration_ms(text: &str) -> Result<i64, String> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let unit_ms = match unit.trim() {
-        "ms" => Some(1),
-        "s" => Some(1000),
-        "m" => Some(60_000),
-        "h" => Some(3_600_000),
-        "d" => Some(86_400_000),
-        _ => None,
-    };
-    let number = number.parse::<i64>().ok().filter(|number| *number > 0);
-    let product = number.zip(unit_ms).and_then(|(n, ms)| n.checked_mul(ms));
-    product
-        .ok_or_else(|| "expected a positive whole number followed by ms, s, m, h or d".to_owned())
-}
-
-fn read_file(file: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let opened = std::fs::File::open(file);
-    let read = opened.and_then(|f| f.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if read.map_err(|e| named(file, &e))? as u64 > FILE_BYTES_MAX {
-        return Err(named(file, &format!("longer than {FILE_BYTES_MAX} bytes")));
-    }
-    Ok(bytes)
-}
-
-fn read_text(file: &Path) -> Result<String, String> {
-    properties::decode(&read_file(file)?).map_err(|e| named(file, &e))
-}
-
-fn named(file: &Path, error: &dyn std::fmt::Display) -> String {
-    format!("{}: {error}", file.display())
 }
 
 #[cfg(test)]

@@ -9,12 +9,12 @@ use futures_util::StreamExt;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use ottla_connect::audit::{MAX_MANIFEST_BYTES, StoredObject, hex};
+use ottla_connect_sdk::clients::aws::chain;
+use ottla_connect_sdk::clients::egress_policy::{Guard, trace};
 use sha2::{Digest, Sha256};
 
 use super::{Meter, S3Options};
-use crate::clients::aws::chain;
-use crate::clients::egress_policy::{Guard, trace};
-use crate::sinks::s3::{Address, ArchiveReader, builder};
+use crate::connector::{Address, ArchiveReader, builder};
 
 const PIECE_BYTES: usize = 1 << 20;
 

@@ -8,15 +8,15 @@ use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use ottla_connect::config::Settings;
 use ottla_connect::config::classes::{Vendor, simple_name};
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::clients::aws::{self, AwsConnector, Role, Service};
+use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::clients::http::Retries;
 use reqwest::header::{HeaderMap, HeaderValue};
 
 use super::digest;
 use super::keys::ASSUME_ROLE_PROVIDER;
 use super::store::Bucket;
 use super::tags::Tagging;
-use crate::clients::aws::{self, AwsConnector, Role, Service};
-use crate::clients::egress_policy::Guard;
-use crate::clients::http::Retries;
 
 /// A request with all its tries in the library takes no longer.
 const REQUEST_WAIT: Duration = Duration::from_secs(120);

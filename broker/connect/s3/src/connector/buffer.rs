@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::base::spool::Spool;
+use ottla_connect_sdk::base::spool::Spool;
 
 /// What somebody has of the worker's budget of memory. It is given back when this is dropped.
 pub struct Share {

@@ -21,6 +21,12 @@ mod store;
 pub mod table;
 mod tags;
 
+pub use access::{Address, builder};
+pub use audit::ArchiveReader;
+use audit::Audit;
+use evolution::Compatibility;
+pub use keys::tables;
+use layout::Layout;
 use ottla_connect::config::classes::Vendor;
 use ottla_connect::config::tables::CONNECTOR;
 use ottla_connect::config::{ConfigValue, Props, Settings};
@@ -28,15 +34,8 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::rotate::RotationPolicy;
 use ottla_connect::sink::{Passed, SinkTask};
 use ottla_connect::time::Zone;
-
-use crate::clients::egress_policy::Guard;
-use crate::sinks::context::Surroundings;
-pub use access::{Address, builder};
-pub use audit::ArchiveReader;
-use audit::Audit;
-use evolution::Compatibility;
-pub use keys::tables;
-use layout::Layout;
+use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::sinks::context::Surroundings;
 use store::Bucket;
 
 /// An object is put in one request, from memory: a larger one is closed.

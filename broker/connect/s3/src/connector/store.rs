@@ -12,12 +12,12 @@ use object_store::{
 use ottla_connect::audit::hex;
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::clients::aws::{had_no_effect, is_permanent};
+use ottla_connect_sdk::clients::egress_policy::{is_refused, trace};
+use ottla_connect_sdk::clients::http::{Pauses, Retries};
 
 use super::digest;
 use super::tags::Tagging;
-use crate::clients::aws::{had_no_effect, is_permanent};
-use crate::clients::egress_policy::{is_refused, trace};
-use crate::clients::http::{Pauses, Retries};
 
 pub const FIRST_OFFSET: &str = "ottla-first-offset";
 pub const LAST_OFFSET: &str = "ottla-last-offset";

@@ -3,7 +3,7 @@
 //! and auditor, and `audit verify` are real; the brokers, the task loop and the bucket are simulated. When a task
 //! fails, an operator does what its message says. In the end every record is in exactly one object, unless the history
 //! explains why not, and every chain verifies.
-//! `requests/` does the same for the OpenSearch and webhook sinks.
+//! `ottla-connect-sinks` does the same for the OpenSearch and webhook sinks.
 //!
 //! `OTTLA_HISTORY_SEEDS` is the number of seeds, and `OTTLA_HISTORY_FIRST` the first one. The auditor schedules
 //! checkpoints by the real clock, so a seed with auditing may need several runs to fail again.
@@ -11,7 +11,6 @@
 mod checks;
 mod config;
 mod operator;
-mod requests;
 mod store;
 mod task;
 mod world;
@@ -19,15 +18,12 @@ mod world;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use ottla_connect_sdk::testing::{assert_none, variable};
 use rand::RngExt;
 
 use self::world::{Defect, World};
 
 const EVENTS: usize = 40;
-
-fn variable(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-}
 
 impl World {
     fn step(&mut self) {
@@ -88,17 +84,6 @@ fn every_record_is_delivered_once_and_every_chain_verifies() {
     }
     println!("failures that were resolved: {remedies:?}");
     assert_none(&failed);
-}
-
-/// Fails with the first line of each failure, and the whole history of the first.
-fn assert_none(failed: &[String]) {
-    let findings: Vec<_> = failed.iter().filter_map(|w| w.lines().next()).collect();
-    assert!(
-        failed.is_empty(),
-        "{}\n\n{}",
-        findings.join("\n"),
-        failed[0]
-    );
 }
 
 #[test]

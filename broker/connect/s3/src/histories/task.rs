@@ -10,14 +10,14 @@ use ottla_connect::errors::Pipeline;
 use ottla_connect::rotate::Commit;
 use ottla_connect::rotate::segments::Metadata;
 use ottla_connect::sink::{Assigned, Passed, Report, SinkError, SinkTask, Source, TopicPartition};
+use ottla_connect_sdk::sinks::context::Surroundings;
 use rand::RngExt;
 use tokio::runtime::Runtime;
 
 use super::config::Config;
 use super::store::Unreliable;
 use super::world::{Defect, World};
-use crate::sinks::context::Surroundings;
-use crate::sinks::s3;
+use crate::connector as s3;
 
 /// The wall clock runs ten times as fast as the time of requests.
 const ROUND_MS: i64 = 100;

@@ -253,7 +253,7 @@ pub fn unknown(role: Role, prefix: &str, given: &Props) -> Vec<(String, Option<S
     let keys = keys.filter(|key| !(prefix == "admin." && key.starts_with("listeners")));
     let unknown = keys.filter(|key| !is_security(key) && !known.clone().any(|k| k == key));
     let with_nearest = unknown.map(|key| {
-        let nearest = ottla_proto::config::nearest(&key, known.clone());
+        let nearest = ottla_base::nearest(&key, known.clone());
         (
             format!("{prefix}{key}"),
             nearest.map(|nearest| format!("{prefix}{nearest}")),

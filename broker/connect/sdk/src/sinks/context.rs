@@ -54,7 +54,6 @@ pub struct JobContext {
     pub runtime: Handle,
 }
 
-#[cfg(test)]
 impl Surroundings {
     /// Of a test's runtime, with a mebibyte of memory and no spool.
     pub fn of_test() -> Surroundings {
@@ -98,10 +97,7 @@ pub fn any_class(props: &Props) -> Result<Class, ConnectError> {
 }
 
 /// Values of a class's own keys, or all that is wrong with them.
-pub(crate) fn settings(
-    tables: &[&'static [Definition]],
-    props: &Props,
-) -> Result<Settings, ConnectError> {
+pub fn settings(tables: &[&'static [Definition]], props: &Props) -> Result<Settings, ConnectError> {
     let all: Vec<_> = tables.iter().copied().flatten().copied().collect();
     Settings::parse(&all, props).map_err(|problems| {
         let messages: Vec<_> = problems.into_iter().map(|p| p.message).collect();
@@ -109,15 +105,15 @@ pub(crate) fn settings(
     })
 }
 
-pub(crate) const NULL: DefaultValue = DefaultValue::Null;
+pub const NULL: DefaultValue = DefaultValue::Null;
 
-pub(crate) const REQUIRED: DefaultValue = DefaultValue::Required;
+pub const REQUIRED: DefaultValue = DefaultValue::Required;
 
-pub(crate) const fn text(value: &'static str) -> DefaultValue {
+pub const fn text(value: &'static str) -> DefaultValue {
     DefaultValue::Text(value)
 }
 
-pub(crate) const fn key(
+pub const fn key(
     name: &'static str,
     kind: Kind,
     default: DefaultValue,

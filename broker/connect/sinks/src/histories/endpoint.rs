@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::serve::ListenerExt;
 use tokio::task::JoinHandle;
 
-use crate::sinks::opensearch::mock;
+use crate::opensearch::mock;
 
 #[derive(Default)]
 pub struct Received {

@@ -11,12 +11,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use ottla_connect::sink::Replaced;
+use ottla_connect_sdk::clients::mark::MARK_PREFIX;
+use ottla_connect_sdk::testing::{assert_none, variable};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use self::world::{Defect, Partition, Record, Sink, World, topic_partition};
-use super::variable;
-use crate::clients::mark::MARK_PREFIX;
 
 const EVENTS: usize = 24;
 
@@ -402,7 +402,7 @@ async fn run_seeds(sink: Sink) {
     for seed in first..first + variable("OTTLA_HISTORY_SEEDS", 20) {
         failed.extend(run(seed, sink, None).await.err());
     }
-    super::assert_none(&failed);
+    assert_none(&failed);
 }
 
 #[tokio::test]

@@ -9,12 +9,12 @@ use ottla_connect::config::classes::Vendor;
 use ottla_connect::data::{RawRecord, SchemaAndValue, SinkRecord, TimestampType};
 use ottla_connect::rotate::Commit;
 use ottla_connect::sink::{Assigned, Passed, Replaced, SinkTask, Source, TopicPartition};
+use ottla_connect_sdk::sinks::context::Surroundings;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::endpoint::Endpoint;
-use crate::sinks::context::Surroundings;
-use crate::sinks::{opensearch, webhook};
+use crate::{opensearch, webhook};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sink {

@@ -12,13 +12,13 @@ use bytes::Bytes;
 use ottla_connect::data::RawRecord;
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::BadRecord;
+use ottla_connect_sdk::clients::http::{Cluster, Pauses, Retries, typed};
+use ottla_connect_sdk::sinks::in_flight::Permit;
 use reqwest::Method;
 use serde_json::json;
 
 use super::indices::{Indices, Prepared, Target, is_throttled, passes};
 use super::response::{self, ItemResult, Verdict};
-use crate::clients::http::{Cluster, Pauses, Retries, typed};
-use crate::sinks::in_flight::Permit;
 
 const TYPE: &str = "application/x-ndjson";
 

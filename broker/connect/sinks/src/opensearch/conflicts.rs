@@ -16,14 +16,14 @@ use futures_util::FutureExt;
 use ottla_connect::data::RawRecord;
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::{BadRecord, SinkError};
+use ottla_connect_sdk::sinks::context::Surroundings;
+use ottla_connect_sdk::sinks::in_flight::{Limits, Outbox, Reuse, without_panic};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::bulk::{Batch, Bulk, Conflict, Outcome, fatal};
 use super::document::Documents;
 use super::rewrite::{Compare, Remedy, Rewritten, rewrite};
-use crate::sinks::context::Surroundings;
-use crate::sinks::in_flight::{Limits, Outbox, Reuse, without_panic};
 
 /// If nothing is read for this long, the offsets that records wait for are transaction markers or compacted away.
 const IDLE_MS: i64 = 5000;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_connect::data::SchemaRef;
+use ottla_connect_sdk::clients::egress_policy::path_part;
+use ottla_connect_sdk::clients::http::{Answer, Cluster, typed};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::mapping;
-use crate::clients::egress_policy::path_part;
-use crate::clients::http::{Answer, Cluster, typed};
 
 const TYPE: &str = "application/json";
 /// Pairs of an index and a schema that are remembered.

@@ -2,9 +2,8 @@
 
 use ottla_connect::config::classes::Vendor;
 use ottla_connect::config::{Check, Definition, Kind};
-
-use crate::clients::http::tls::tls_keys;
-use crate::sinks::context::{NULL, REQUIRED, key, text};
+use ottla_connect_sdk::clients::http::tls::tls_keys;
+use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
 
 const PAUSES: &str = "partitions are paused while the server is behind";
 const FOLLOWS: &str = "offsets are committed only for written documents";

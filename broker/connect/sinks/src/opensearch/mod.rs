@@ -28,11 +28,11 @@ use ottla_connect::config::{Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect::partition::IndexName;
 use ottla_connect::sink::SinkTask;
+use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::clients::http::{Cluster, Connection, Retries, Signer, basic, tls};
+use ottla_connect_sdk::sinks::context::{self, Surroundings};
+use ottla_connect_sdk::sinks::in_flight;
 
-use crate::clients::egress_policy::Guard;
-use crate::clients::http::{Cluster, Connection, Retries, Signer, basic, tls};
-use crate::sinks::context::{self, Surroundings};
-use crate::sinks::in_flight;
 use bulk::Bulk;
 use conflicts::OnConflict;
 use document::{Documents, IdStrategy, Indexes, OnNull, StreamTime};
@@ -348,7 +348,7 @@ fn cluster(vendor: Vendor, settings: &Settings, guard: &Guard) -> Result<Cluster
     Ok(Cluster::new(Connection {
         client: builder
             .build()
-            .map_err(|e| wrong(&crate::clients::egress_policy::trace(&e)))?,
+            .map_err(|e| wrong(&ottla_connect_sdk::clients::egress_policy::trace(&e)))?,
         urls,
         authorization,
         signer,
@@ -373,7 +373,7 @@ fn signer(settings: &Settings, guard: &Guard) -> Result<Option<Signer>, ConnectE
         }
     };
     Ok(Some(Signer {
-        credentials: crate::clients::aws::credentials(own, region, guard)?,
+        credentials: ottla_connect_sdk::clients::aws::credentials(own, region, guard)?,
         service: settings
             .required_text("aws.service.signing.name")
             .to_owned(),

@@ -1,9 +1,9 @@
 //! The items of a bulk response, and what each one means for its record.
 
+use ottla_connect_sdk::clients::http::Answer;
 use serde::Deserialize;
 
 use super::indices::passes;
-use crate::clients::http::Answer;
 
 /// Only what is looked at comes back.
 pub const PATH: &str = "/_bulk?filter_path=items.*.status,items.*.error.type,items.*.error.reason,\

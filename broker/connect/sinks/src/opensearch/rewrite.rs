@@ -7,15 +7,15 @@ use bytes::Bytes;
 use ottla_connect::data::RawRecord;
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::BadRecord;
+use ottla_connect_sdk::clients::egress_policy::path_part;
+use ottla_connect_sdk::clients::http::{Answer, Pauses, typed};
+use ottla_connect_sdk::sinks::in_flight::Permit;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::bulk::{Batch, Bulk, Conflict, Item, fatal};
 use super::document::{Documents, Version};
 use super::indices::is_throttled;
-use crate::clients::egress_policy::path_part;
-use crate::clients::http::{Answer, Pauses, typed};
-use crate::sinks::in_flight::Permit;
 
 /// How a conflict is resolved.
 #[derive(Clone, Debug)]

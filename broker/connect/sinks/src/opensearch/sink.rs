@@ -12,15 +12,15 @@ use ottla_connect::rotate::Commit;
 use ottla_connect::sink::{
     Assigned, BadRecord, Passed, Report, SinkError, SinkTask, Source, TopicPartition,
 };
+use ottla_connect_sdk::clients::converters::is_connection_key;
+use ottla_connect_sdk::sinks::context::Surroundings;
+use ottla_connect_sdk::sinks::in_flight::{self, Outbox};
 use sha2::{Digest, Sha256};
 
 use super::bulk::{Batch, Bulk, Item, Outcome};
 use super::conflicts::{Conflicts, OnConflict};
 use super::document::{Action, Documents, IdStrategy};
 use super::indices::Target;
-use crate::clients::converters::is_connection_key;
-use crate::sinks::context::Surroundings;
-use crate::sinks::in_flight::{self, Outbox};
 
 /// When a bulk request is full.
 #[derive(Clone, Copy, Debug)]

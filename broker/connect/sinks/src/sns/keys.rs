@@ -1,10 +1,10 @@
 //! Keys of the SNS sink.
 
 use ottla_connect::config::{Check, Definition, Kind};
+use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
 
 use super::message::{check_attribute_name, check_subject};
 use super::topic::Topic;
-use crate::sinks::context::{NULL, REQUIRED, key, text};
 
 const OWN: &[Definition] = &[
     key("sns.topic.arn", Kind::String, REQUIRED, "ARN of the topic. It also gives the region and the topic type.")

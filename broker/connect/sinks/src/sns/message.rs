@@ -9,9 +9,8 @@ use ottla_connect::audit::hex;
 use ottla_connect::config::Settings;
 use ottla_connect::data::{RawRecord, SinkRecord, Value};
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::sinks::in_flight::content::{self, Fields, json_of, text_of};
 use sha2::{Digest, Sha256};
-
-use crate::sinks::in_flight::content::{self, Fields, json_of, text_of};
 
 const SUBJECT_CHARS_MAX: usize = 99;
 const ID_BYTES_MAX: usize = 128;

@@ -16,18 +16,17 @@ mod topic;
 
 use std::time::Duration;
 
+pub use keys::tables;
+use message::Mapping;
 use object_store::aws::AwsCredentialProvider;
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkTask;
-
-use crate::clients::aws::{self, Role};
-use crate::clients::egress_policy::{Guard, trace};
-use crate::clients::http::{Cluster, Connection, Retries, Signer};
-use crate::sinks::context::{self, Surroundings};
-use crate::sinks::in_flight::{Limits, RequestSink};
-pub use keys::tables;
-use message::Mapping;
+use ottla_connect_sdk::clients::aws::{self, Role};
+use ottla_connect_sdk::clients::egress_policy::{Guard, trace};
+use ottla_connect_sdk::clients::http::{Cluster, Connection, Retries, Signer};
+use ottla_connect_sdk::sinks::context::{self, Surroundings};
+use ottla_connect_sdk::sinks::in_flight::{Limits, RequestSink};
 use publish::Publisher;
 use topic::Topic;
 

@@ -10,13 +10,13 @@ use futures_util::future::join_all;
 use ottla_connect::data::{RawRecord, SinkRecord};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::{BadRecord, SinkError};
+use ottla_connect_sdk::clients::http::{Cluster, Pauses, Retries, typed};
+use ottla_connect_sdk::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 use reqwest::Method;
 
 use super::message::{Mapping, Message};
 use super::response::{Verdict, verdicts};
 use super::topic::Topic;
-use crate::clients::http::{Cluster, Pauses, Retries, typed};
-use crate::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 
 /// Rounds in a row that are retried with expired credentials. Each one asks their source again.
 const EXPIRED_RETRIES: u32 = 3;

@@ -1,7 +1,7 @@
 //! What SNS's response says about each message of a request.
 
-use crate::clients::aws::{element, is_transient};
-use crate::clients::http::Answer;
+use ottla_connect_sdk::clients::aws::{element, is_transient};
+use ottla_connect_sdk::clients::http::Answer;
 
 const REASON_CHARS_MAX: usize = 300;
 /// Error codes of a whole request that one of its messages can cause.

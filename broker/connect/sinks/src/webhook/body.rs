@@ -7,11 +7,11 @@ use ottla_connect::converter::write_json;
 use ottla_connect::data::{RawRecord, SchemaAndValue, SinkRecord};
 use ottla_connect::error::ConnectError;
 use ottla_connect::time::iso_timestamp;
+use ottla_connect_sdk::sinks::in_flight::content::{JSON, place, uuid, value};
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::json;
 
 use super::splunk::Envelope;
-use crate::sinks::in_flight::content::{JSON, place, uuid, value};
 
 /// Headers that `http.headers.additional` may set to the values that a receiver expects.
 pub const OVERRIDABLE: [&str; 2] = [SUBSCRIPTION_ARN, SOURCE_ARN];

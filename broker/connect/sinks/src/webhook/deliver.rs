@@ -6,15 +6,15 @@ use bytes::Bytes;
 use ottla_connect::data::{RawRecord, SinkRecord};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::BadRecord;
+use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::http::{Answer, Cluster, Pauses, Retries};
+use ottla_connect_sdk::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue, LOCATION};
 
 use super::body::{Batching, Event, Form, OVERRIDABLE};
 use super::signature::Key;
 use super::splunk;
-use crate::base::system::now_ms;
-use crate::clients::http::{Answer, Cluster, Pauses, Retries};
-use crate::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 
 pub struct Delivery {
     pub endpoint: Cluster,

@@ -1,10 +1,10 @@
 //! Keys of the webhook sink: those of Aiven's HTTP sink, and ours.
 
 use ottla_connect::config::{Check, Definition, Kind};
+use ottla_connect_sdk::clients::http::tls::tls_keys;
+use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
 
 use super::signature;
-use crate::clients::http::tls::tls_keys;
-use crate::sinks::context::{NULL, REQUIRED, key, text};
 
 const NO_OAUTH2: &str = "OAuth 2 is not supported: http.authorization.type must be none or static";
 

@@ -19,12 +19,12 @@ use std::time::Duration;
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkTask;
+use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::clients::http::{Cluster, Connection, Retries, tls};
+use ottla_connect_sdk::sinks::context::{self, Surroundings};
+use ottla_connect_sdk::sinks::in_flight::{Limits, RequestSink};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
-use crate::clients::egress_policy::Guard;
-use crate::clients::http::{Cluster, Connection, Retries, tls};
-use crate::sinks::context::{self, Surroundings};
-use crate::sinks::in_flight::{Limits, RequestSink};
 use body::{Batching, Form};
 use deliver::Delivery;
 pub use keys::tables;
@@ -135,7 +135,8 @@ fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Deliver
     let client = tls::configure(client, "http.", settings)?.build();
     Ok(Delivery {
         endpoint: Cluster::new(Connection {
-            client: client.map_err(|e| wrong(&crate::clients::egress_policy::trace(&e)))?,
+            client: client
+                .map_err(|e| wrong(&ottla_connect_sdk::clients::egress_policy::trace(&e)))?,
             urls: vec![url],
             authorization,
             signer: None,

@@ -9,11 +9,11 @@ use ottla_connect::data::{SinkRecord, Value};
 use ottla_connect::error::ConnectError;
 use ottla_connect::partition::time_ms;
 use ottla_connect::time::{Zone, parse_iso};
+use ottla_connect_sdk::clients::http::Answer;
+use ottla_connect_sdk::sinks::in_flight::content::{Fields, JSON, text_of};
 use reqwest::header::HeaderValue;
 
 use super::deliver::{self, Verdict};
-use crate::clients::http::Answer;
-use crate::sinks::in_flight::content::{Fields, JSON, text_of};
 
 pub const EVENT_PATH: &str = "/services/collector/event";
 pub const TOKEN: &str = "ottla.splunk.token";

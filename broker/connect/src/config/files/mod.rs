@@ -16,7 +16,7 @@ mod yaml;
 use std::collections::HashMap;
 use std::path::Path;
 
-use ottla_proto::config::properties;
+use ottla_base::properties;
 
 use super::{Props, unknown};
 use crate::data::{Map, Value};

@@ -4,6 +4,7 @@ mod cache;
 mod class;
 mod framing;
 pub mod keys;
+pub mod references;
 mod source;
 mod subject;
 

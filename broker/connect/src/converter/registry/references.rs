@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 
-use ottla_connect::converter::registry::{Reference, Registered};
 use ottla_schema::Format;
 use ottla_schema::limits::{MAX_BYTES, MAX_DEPENDENCIES};
 use serde::Deserialize;
+
+use super::{Reference, Registered};
 
 /// A schema in a response of the registry.
 #[derive(Deserialize)]

@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use ottla_base::terminal::note;
+use ottla_client::rest_client::{RestClient, RestError};
 use ottla_connect::config::files::{self, ConnectorFile, InitialState};
 use ottla_connect::config::{HIDDEN, Props};
+use ottla_connect_sdk::base::masking;
+use ottla_connect_sdk::base::system::read_text;
 use serde::Serialize;
 use serde_json::json;
 
 use super::output::{print_json, print_line};
 use super::remote::Reply;
 use super::{Rest, read_connectors};
-use crate::base::masking;
-use crate::base::system::read_text;
-use crate::base::terminal::note;
-use crate::clients::rest_client::{RestClient, RestError};
 use crate::rest::client::{Connector, Review};
 
 #[derive(Args)]

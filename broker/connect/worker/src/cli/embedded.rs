@@ -17,8 +17,9 @@ use tokio::runtime::Runtime;
 
 use super::broker_login;
 pub use super::broker_login::inherit_login;
-use crate::base::error::WorkerError;
-use crate::base::system::read_text;
+use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::base::system::read_text;
+
 use crate::modes::distributed::Distributed;
 use crate::rest::listener::{Listening, Serving};
 use crate::rest::settings::HttpSettings;

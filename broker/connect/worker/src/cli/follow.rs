@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use ottla_base::terminal::json_line;
+use ottla_client::rest_client::{RestClient, RestError};
 use serde_json::{Value, json};
 
 use super::output::{print_error, print_progress};
 use super::remote::Reply;
-use crate::base::terminal::json_line;
-use crate::clients::rest_client::{RestClient, RestError};
 use crate::rest::client::Connector;
 
 const LOOK_AGAIN: Duration = Duration::from_secs(2);

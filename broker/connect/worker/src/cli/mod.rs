@@ -13,18 +13,19 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use ottla_security::http::AuditQueues;
 use clap::{Args, Subcommand};
+use ottla_client::rest_client::RestClient;
 use ottla_connect::config::worker::{STRICT, without_file};
 use ottla_connect::config::{Props, files};
+use ottla_connect_sdk::base::system::{read_text, worker_variables};
 use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::base::system::{read_text, worker_variables};
-use crate::clients::rest_client::RestClient;
 use crate::modes::distributed::Distributed;
 use crate::modes::standalone::Standalone;
-use crate::rest::audit_topic::{AuditQueues, AuditTopic};
+use crate::rest::audit_topic::AuditTopic;
 use crate::rest::listener::Listening;
 use crate::runtime::herder::Herder;
 use crate::runtime::worker::Mode;

@@ -4,10 +4,9 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
+use ottla_base::terminal::{Table, json_line, note, safe, safe_json};
+use ottla_client::rest_client::RestError;
 use serde_json::{Value, json};
-
-use crate::base::terminal::{Table, json_line, note, safe, safe_json};
-use crate::clients::rest_client::RestError;
 
 /// Escapes everything but tabs. Returns `false` if the reader has closed the pipe.
 fn write_line(line: &str) -> bool {

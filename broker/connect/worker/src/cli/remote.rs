@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use ottla_base::terminal::confirm;
+use ottla_client::rest_client::{Credentials, Method, RestClient, RestError};
+use ottla_security::http::common::read_properties;
 use serde_json::{Value, json};
 
 use super::output::{print_json, print_line, print_rows};
 use super::{Connection, runtime};
-use crate::base::http::read_properties;
-use crate::base::terminal::confirm;
-use crate::clients::rest_client::{Credentials, Method, RestClient, RestError};
 use crate::rest::client::{Connector, elements};
 
 pub type Reply = Result<ExitCode, RestError>;

@@ -8,12 +8,12 @@ use ottla_connect::config::providers::Providers;
 use ottla_connect::config::{Props, files};
 use ottla_connect::converter::uses_registry;
 use ottla_connect::time::{Zone, parse_iso};
+use ottla_connect_s3::connector::table::{Question, statements};
+use ottla_connect_sdk::base::system::{System, now_ms};
+use ottla_connect_sdk::clients::converters::{Context, inherit};
 
 use super::{Connection, Outcome, named_text, runtime};
-use crate::base::system::{System, now_ms};
-use crate::clients::converters::{Context, inherit};
 use crate::rest::client::Connector;
-use crate::sinks::s3::table::{Question, statements};
 
 /// A running connector's table covers this multiple of its partitions, because a topic can gain more.
 const PARTITION_HEADROOM: u64 = 4;

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use ottla_connect::config::files::{self, ConnectorFile};
 use ottla_connect::config::tables::rest::INGEST_LISTENERS;
 use ottla_connect::config::worker::STRICT;
+use ottla_connect_sdk::base::error::WorkerError;
 
 use super::{Outcome, named_text, runtime};
-use crate::base::error::WorkerError;
 use crate::runtime::classes;
 use crate::runtime::worker::{Mode, Worker};
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use ottla_connect::config::tables::rest::INGEST_LISTENERS;
 use ottla_connect::config::{Check, Definition, Kind, Props, Settings};
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, settings, text};
 
 use super::login::Logins;
 use super::records::Format;
-use crate::sinks::context::{NULL, REQUIRED, key, settings, text};
 
 pub const RECORD_BYTES: &str = "http.record.max.bytes";
 

@@ -11,6 +11,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::get;
 use bytes::Bytes;
+use ottla_base::time::now_ms;
 use ottla_security::http::{Bounds, Client, Policy, Service};
 use percent_encoding::percent_decode_str;
 use tokio::runtime::Handle;
@@ -31,7 +32,7 @@ use super::writer::{Position, Written};
 /// Firehose can send 50 attributes of 1,280 characters in one header.
 pub const BOUNDS: Bounds = Bounds {
     header_bytes: 96 << 10,
-    ..crate::base::http::BOUNDS
+    ..ottla_security::http::common::BOUNDS
 };
 /// The delay before a failed login is answered, which slows down guessing.
 const LOGIN_DELAY: Duration = Duration::from_millis(100);
@@ -91,11 +92,6 @@ async fn health(State(server): State<Arc<Server>>) -> (StatusCode, &'static str)
         true => (StatusCode::SERVICE_UNAVAILABLE, "stopping\n"),
         false => (StatusCode::OK, "ok\n"),
     }
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::UNIX_EPOCH.elapsed();
-    since.map_or(0, |since| since.as_millis() as i64)
 }
 
 /// The name in `POST /ingest/NAME`. Some SDKs append a slash.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use ottla_connect::config::Props;
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::clients::brokers::Brokers;
+use ottla_connect_sdk::sinks::context::KafkaClients;
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::error::RDKafkaErrorCode;
 use tokio::runtime::Handle;
 
 use super::keys::Config;
-use crate::clients::brokers::Brokers;
-use crate::sinks::context::KafkaClients;
 
 const CREATE_WAIT: Duration = Duration::from_secs(10);
 const CREATION: &str = "topic.creation.enable";

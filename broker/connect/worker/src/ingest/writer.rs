@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::clients::client::{Client, KafkaConfig, Reporter};
 use rdkafka::ClientContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer as _};
@@ -13,7 +14,6 @@ use tokio::time::{Instant, timeout_at};
 use super::keys::Config;
 use super::records::Record;
 use super::refusal::{Reason, Refusal};
-use crate::clients::client::{Client, KafkaConfig, Reporter};
 
 /// librdkafka checks its own timeout once a second, and not while a broker holds the request.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);

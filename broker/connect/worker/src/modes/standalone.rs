@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::Props;
 use ottla_connect::config::files::InitialState;
+use ottla_connect_sdk::base::error::WorkerError;
 
-use crate::base::error::WorkerError;
 use crate::runtime::herder::{Herder, Info, Place, Restart, TaskInfo};
 use crate::runtime::task::{Control, Spec, State, Task};
 use crate::runtime::worker::Worker;

@@ -9,15 +9,15 @@ use axum::extract::{Path, Query, State as Held};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use futures_util::{StreamExt, stream};
+use ottla_connect_s3::audit::locate::{Position, locate};
+use ottla_connect_s3::audit::{connector, duration_ms};
+use ottla_connect_s3::connector::ArchiveReader;
+use ottla_connect_sdk::clients::client::KafkaConfig;
 use serde::Serialize;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::{Answer, Api, Arguments, RestError, blocking};
-use crate::audit::locate::{Position, locate};
-use crate::audit::{connector, duration_ms};
-use crate::clients::client::KafkaConfig;
-use crate::sinks::s3::ArchiveReader;
 
 /// How many requests of a kind run at a time, and for how long. Others wait.
 struct Limit {

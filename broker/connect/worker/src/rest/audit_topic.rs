@@ -6,7 +6,11 @@ use std::time::{Duration, Instant};
 use ottla_client::Backoff;
 use ottla_connect::config::Props;
 use ottla_connect::config::tables::rest::AUDIT_TOPIC;
+use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::clients::client::{KafkaConfig, Producer};
+use ottla_connect_sdk::clients::kafka::{Role, client_config, client_keys};
 use ottla_proto::limits::{AUDIT_FLUSH_WAIT_MS, AUDIT_WINDOW_MS};
+use ottla_security::http::AuditQueues;
 use ottla_security::http::Observer;
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
@@ -14,9 +18,6 @@ use rdkafka::producer::{FutureRecord, Producer as _};
 use tokio::runtime::Handle;
 
 use super::listener::Listening;
-use crate::base::error::WorkerError;
-use crate::clients::client::{KafkaConfig, Producer};
-use crate::clients::kafka::{Role, client_config, client_keys};
 
 /// Events are gathered for this long, so that they cost few requests.
 const LINGER: Duration = Duration::from_millis(200);
@@ -24,22 +25,6 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// 90 days and 256 MiB, the defaults of the brokers' audit topic.
 const RETENTION_MS: &str = "7776000000";
 const RETENTION_BYTES: &str = "268435456";
-
-/// The bounded queues of the security audit log, one for each partition.
-pub trait AuditQueues: Send {
-    fn partitions(&self) -> usize;
-
-    /// Queues what an HTTP listener reports.
-    fn observer(&self) -> Observer;
-
-    /// Turns the repeats and drops that have been counted into records.
-    fn close_window(&self);
-
-    /// A batch of the oldest records, as JSON.
-    fn front(&self, partition: usize, worker: &str) -> Vec<String>;
-
-    fn remove_front(&self, partition: usize, count: usize);
-}
 
 /// A running delivery.
 pub struct AuditTopic {

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 pub use super::config_json;
 use super::review::changed_keys;
 pub use super::review::{Finding, Review};
-use crate::clients::rest_client::{Method, RestClient, RestError};
 pub use crate::runtime::flow::Flow;
+use ottla_client::rest_client::{Method, RestClient, RestError};
 
 /// How long a change is retried while the workers rebalance.
 const REBALANCE_WAIT: Duration = Duration::from_secs(30);

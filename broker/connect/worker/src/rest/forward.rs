@@ -10,12 +10,12 @@ use axum::http::{Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use ottla_connect::config::tables::rest::HTTPS;
+use ottla_connect_sdk::clients::http;
 use ottla_security::tls::configure_http;
 use percent_encoding::percent_decode_str;
 
 use super::settings::ssl_keys;
 use super::{Api, BODY_BYTES_MAX, RestError};
-use crate::clients::http;
 use crate::runtime::herder::Place;
 
 /// Stopping tasks takes a while.
@@ -83,7 +83,7 @@ async fn forward(api: &Api, url: &str, request: Request) -> Result<Response, Str
         url.trim_end_matches('/'),
         parts.uri.path()
     );
-    let wrong = |e: reqwest::Error| crate::clients::egress_policy::trace(&e);
+    let wrong = |e: reqwest::Error| ottla_connect_sdk::clients::egress_policy::trace(&e);
     let mut client = reqwest::Client::builder()
         .timeout(FORWARD_WAIT)
         .no_proxy()

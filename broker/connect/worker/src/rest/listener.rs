@@ -6,18 +6,18 @@ use std::time::Duration;
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::Props;
 use ottla_connect::config::tables::rest::{INGEST_LISTENERS, INGEST_MEMORY};
+use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::sinks::context::KafkaClients;
+use ottla_security::http::common::{BOUNDS, METRICS_BOUNDS};
 use ottla_security::http::{Bounds, Listener, Observer, Policy, Service};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
 use super::settings::{Endpoint, HttpSettings};
 use super::{Api, not_found, routes};
-use crate::base::error::WorkerError;
-use crate::base::http::{BOUNDS, METRICS_BOUNDS};
 use crate::ingest;
 use crate::runtime::herder::Herder;
 use crate::runtime::worker::{Mode, Worker};
-use crate::sinks::context::KafkaClients;
 
 /// A listener with the URL by which the log names it.
 type Bound = (String, Listener);

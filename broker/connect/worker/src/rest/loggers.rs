@@ -6,9 +6,9 @@ use axum::Json;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
+use ottla_base::loggers::{LevelError, Loggers, loggers};
 
 use super::{Answer, Arguments, RestError};
-use crate::base::loggers::{LevelError, Loggers, loggers};
 
 fn here() -> Result<&'static Loggers, RestError> {
     let none = || {

@@ -24,11 +24,11 @@ use ottla_connect::config::classes::{Class, PluginKind};
 use ottla_connect::config::files::{self, InitialState};
 use ottla_connect::config::{HIDDEN, Props, tables::connector};
 use ottla_connect::transform::{PREDICATES, TRANSFORMS};
+use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::base::{masking, secrets};
+use ottla_connect_sdk::clients::group_offsets;
 use serde_json::{Value, json};
 
-use crate::base::error::WorkerError;
-use crate::base::{masking, secrets};
-use crate::clients::group_offsets;
 use crate::runtime::herder::{Herder, Info, Restart, TaskInfo};
 use crate::runtime::metrics;
 use crate::runtime::replay::Replays;
@@ -259,7 +259,7 @@ fn task_json(task: &TaskInfo) -> Value {
 
 /// A body is often a file as an editor saved it, with a byte order mark or in UTF-16.
 fn decoded(body: &[u8]) -> Result<String, RestError> {
-    ottla_proto::config::properties::decode(body).map_err(|e| RestError::bad(e.to_string()))
+    ottla_base::properties::decode(body).map_err(|e| RestError::bad(e.to_string()))
 }
 
 fn flat(body: &[u8]) -> Result<Value, RestError> {

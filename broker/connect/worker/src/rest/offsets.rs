@@ -8,12 +8,12 @@ use axum::extract::{Path, State as Held};
 use axum::response::IntoResponse;
 use ottla_connect::config::classes::PluginKind;
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::clients::group_offsets::{self, Lag};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Answer, Api, RestError, blocking, kind};
-use crate::base::error::WorkerError;
-use crate::clients::group_offsets::{self, Lag};
 use crate::runtime::herder::Herder;
 
 #[derive(Deserialize, Serialize)]

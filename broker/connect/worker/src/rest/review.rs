@@ -7,11 +7,11 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use ottla_connect::config::{Problem, Props};
+use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::base::{masking, secrets};
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, Api, RestError, blocking, props};
-use crate::base::error::WorkerError;
-use crate::base::{masking, secrets};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Review {

@@ -6,12 +6,11 @@ use std::path::Path;
 use ottla_connect::config::tables::WORKER;
 use ottla_connect::config::tables::rest::{ADMIN_HTTPS, HTTPS, INGEST_HTTPS, INGEST_LISTENERS};
 use ottla_connect::config::{ConfigValue, Props, Settings};
+use ottla_connect_sdk::base::error::WorkerError;
 use ottla_security::http::Policy;
+use ottla_security::http::common::{metrics_security, read_properties, requires_certificate};
 use ottla_security::tls::Acceptor;
 use ottla_security::{SettingsError, jaas};
-
-use crate::base::error::WorkerError;
-use crate::base::http::{metrics_security, read_properties, requires_certificate};
 
 const EXTENSIONS: &str = "rest.extension.classes";
 const JAAS_SECTION: &str = "KafkaConnect";

@@ -5,13 +5,13 @@ use ottla_connect::config::providers::Resolved;
 use ottla_connect::config::tables::CONNECTOR;
 use ottla_connect::config::validate::{self, Validation};
 use ottla_connect::config::{self, Definition, Kind, Props};
+use ottla_connect_rules::sql;
+use ottla_connect_sdk::clients::converters::{self, Context};
+use ottla_connect_sdk::clients::kafka::{self, Role};
+use ottla_connect_sdk::sinks::context::{NULL, any_class, key};
 
-use crate::clients::converters::{self, Context};
-use crate::clients::kafka::{self, Role};
 use crate::ingest;
-use crate::sinks::context::{NULL, any_class, key};
-use crate::sinks::registry;
-use crate::sql;
+use crate::registry;
 
 const NO_LICENSE: &str = "there is no license to check";
 /// Keys of licenses, which files for Confluent's connectors have. [`LICENSE_TOPIC`] stands before more of them.

@@ -2,11 +2,11 @@
 
 use ottla_connect::config::Props;
 use ottla_connect::config::classes::Class;
+use ottla_connect_rules::sql;
+use ottla_connect_sdk::sinks::context::any_class;
 use serde::{Deserialize, Serialize};
 
 use crate::ingest;
-use crate::sinks::context::any_class;
-use crate::sql;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flow {

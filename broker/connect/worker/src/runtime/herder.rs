@@ -3,8 +3,8 @@
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::Props;
 use ottla_connect::config::files::InitialState;
+use ottla_connect_sdk::base::error::WorkerError;
 
-use crate::base::error::WorkerError;
 use crate::runtime::task::Counts;
 use crate::runtime::worker::Worker;
 

@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use crate::base::job::SqlCounts;
+pub use ottla_base::metric_text::{begin, label};
+use ottla_connect_sdk::base::job::SqlCounts;
+
 use crate::runtime::herder::Info;
 use crate::runtime::task::{Counts, State};
 
@@ -159,25 +161,6 @@ fn samples(connectors: &[Info], name: &str, value: impl Fn(&Counts) -> Option<u6
         }
     }
     text
-}
-
-/// Says of what kind the values that follow are.
-pub fn begin(text: &mut String, name: &str, kind: &str) {
-    let _ = writeln!(text, "# TYPE {name} {kind}");
-}
-
-/// A label's value: groups and connectors may have any name.
-pub fn label(name: &str) -> String {
-    let mut value = String::new();
-    for letter in name.chars() {
-        match letter {
-            '\\' => value.push_str("\\\\"),
-            '"' => value.push_str("\\\""),
-            '\n' => value.push_str("\\n"),
-            letter => value.push(letter),
-        }
-    }
-    value
 }
 
 #[cfg(test)]

@@ -17,28 +17,28 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{ErrorHandler, ErrorPolicy, Pipeline};
 use ottla_connect::transform::Chain;
+use ottla_connect_rules::sql;
+use ottla_connect_sdk::base::job::Idle;
+use ottla_connect_sdk::base::spool::Spool;
+use ottla_connect_sdk::base::system::{self, System};
+use ottla_connect_sdk::base::{masking, secrets};
+use ottla_connect_sdk::clients::client::KafkaConfig;
+use ottla_connect_sdk::clients::converters::{self, Context};
+use ottla_connect_sdk::clients::credentials::Credentials;
+use ottla_connect_sdk::clients::dead_letters::DeadLetters;
+use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::clients::kafka::{self, Role, client_config, client_keys};
+use ottla_connect_sdk::sinks::context;
+use ottla_connect_sdk::sinks::context::{JobContext, KafkaClients, Surroundings};
 use tokio::runtime::Handle;
 
-use crate::base::job::Idle;
-use crate::base::spool::Spool;
-use crate::base::system::{self, System};
-use crate::base::{masking, secrets};
-use crate::clients::client::KafkaConfig;
-use crate::clients::converters::{self, Context};
-use crate::clients::credentials::Credentials;
-use crate::clients::dead_letters::DeadLetters;
-use crate::clients::egress_policy::Guard;
-use crate::clients::kafka::{self, Role, client_config, client_keys};
 use crate::ingest;
+use crate::registry;
 use crate::runtime::classes;
 use crate::runtime::flow::Flow;
 use crate::runtime::task::{LastSubscription, Spec, Work};
-use crate::sinks::context;
-use crate::sinks::context::{JobContext, KafkaClients, Surroundings};
-use crate::sinks::registry;
-use crate::sql;
 
-pub use crate::base::error::WorkerError;
+pub use ottla_connect_sdk::base::error::WorkerError;
 
 /// A replay is waited for: it commits at least this often.
 const REPLAY_COMMIT_MS: i64 = 1000;

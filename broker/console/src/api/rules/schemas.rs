@@ -5,10 +5,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ottla_admin::records::{fetch_reference, fetch_root};
+use ottla_client::rest_client::RestClient;
+use ottla_connect::converter::registry::references::resolve;
 use ottla_connect::converter::registry::{Registered, SchemaId, SchemaSource};
 use ottla_connect::error::ConnectError;
-use ottla_connect_worker::rest_client::RestClient;
-use ottla_connect_worker::schema_references::resolve;
 use tokio::runtime::Handle;
 
 use crate::error::ApiError;

@@ -11,6 +11,8 @@ mod worker;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ottla_base::time::now_ms;
+
 pub use event::Event;
 pub use log::AuditLog;
 use ottla_proto::config::ServerConfig;
@@ -61,9 +63,4 @@ impl Audit {
         let queue = &self.0.as_ref()?[stream as usize];
         Some(queue.lock().expect("never poisoned"))
     }
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as i64)
 }

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ottla_connect_worker::iso_timestamp;
+use ottla_base::time::iso_timestamp;
 use ottla_proto::limits::{AUDIT_QUEUE_BYTES, AUDIT_REFUSALS_PER_ADDRESS};
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_connect_worker::AuditQueues;
+use ottla_security::http::AuditQueues;
 use ottla_security::http::Observer;
 
 use super::event::Stream;

@@ -2,11 +2,11 @@
 
 use std::fmt::Write;
 
+use ottla_base::progress::size;
 use ottla_proto::limits::DOCTOR_TABLE_ROWS;
 use serde_json::{Value, json};
 
 use super::{Check, Finding, PartitionRow, Report};
-use crate::base::progress::size;
 
 impl Report {
     fn total(&self) -> PartitionRow {

@@ -3,10 +3,10 @@
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_coordinator::transactions::Producer;
+use ottla_node::coordinator::OFFSETS_TOPIC;
 
 use super::RequestContext;
 use super::end_txn::{FIRST_WITH_PRODUCER_FENCED, code_for};
-use crate::coordinator::OFFSETS_TOPIC;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

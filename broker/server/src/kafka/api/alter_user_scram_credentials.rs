@@ -12,11 +12,11 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_controller::scram::ScramError;
 use ottla_proto::metadata::records::{ScramCredential, ScramKeys};
 use ottla_security::sasl::scram::{Credential, Hash};
+use ottla_node::security::credentials::stored_keys;
 
 use super::RequestContext;
 use super::errors::Refusal;
 use crate::kafka::services::Services;
-use crate::security::credentials::stored_keys;
 
 pub(super) async fn handle(
     services: &Services,

@@ -10,16 +10,16 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::topic_name;
+use ottla_node::cluster::leader_monitor;
+use ottla_node::metadata::replicas::newest_leader;
+use ottla_node::partitions::topics::Replica;
 use ottla_proto::ids::{GroupId, NodeId};
 use ottla_proto::metadata::{Broker, Group, Image, Listener, Topic};
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::errors::NONE;
-use crate::cluster::leader_monitor;
 use crate::kafka::services::Services;
-use crate::metadata::replicas::newest_leader;
-use crate::partitions::topics::Replica;
 
 /// Kafka's number for "nobody", where a leader or a controller is named.
 pub(super) const NOBODY: NodeId = -1;
@@ -371,9 +371,10 @@ pub(super) fn deadline(timeout_ms: i32) -> Instant {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::*;
     use ottla_proto::metadata::{MetadataRecord, records, restore};
     use ottla_raft::replica_id;
+
+    use super::*;
 
     /// Broker ids, and which of them are fenced. Each has a listener PLAINTEXT on port 9000 + id.
     pub(in crate::kafka::api) fn image(brokers: &[(NodeId, bool)]) -> Arc<Image> {

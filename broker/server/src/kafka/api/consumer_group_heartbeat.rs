@@ -11,10 +11,10 @@ use ottla_coordinator::{
 };
 use ottla_proto::metadata::{GROUP_VERSION, OTTLA_VERSION};
 use ottla_security::acl::{Operation, ResourceType};
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::errors::Refusal;
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

@@ -4,10 +4,10 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_coordinator::{Command, Response};
+use ottla_node::coordinator::CoordinatorError;
 
 use super::{RequestContext, share_offsets};
 use super::errors::{Refusal, group_code};
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

@@ -17,13 +17,13 @@ use ottla_proto::limits::{BATCH_OVERHEAD_BYTES, GROUP_ENTRY_BATCHES};
 use ottla_proto::metadata::is_internal_topic;
 use ottla_raft::{Command, Group, Outcome};
 use tokio::time::{Instant, timeout_at};
+use ottla_node::cleanup::retention;
+use ottla_node::partitions::topics::{Replica, ServedTopic, Unavailable};
 
 use super::RequestContext;
 use super::brokers;
 use super::errors::{NONE, Refusal, offset_of};
-use crate::cleanup::retention;
 use crate::kafka::services::Services;
-use crate::partitions::topics::{Replica, ServedTopic, Unavailable};
 
 /// What a client cannot take for an offset.
 const NO_LOW_WATERMARK: i64 = -1;
@@ -186,10 +186,10 @@ pub(super) fn result(index: i32, outcome: Result<i64, Refusal>) -> DeleteRecords
 #[cfg(test)]
 pub(super) mod tests {
     use proptest::prelude::*;
+    use ottla_proto::config::{ServerConfig, topic_config};
 
     use super::super::responses::{int32, int64, list, outcome, str_bytes};
     use super::*;
-    use ottla_proto::config::{ServerConfig, topic_config};
 
     pub(in crate::kafka::api) fn responses(_: i16) -> BoxedStrategy<DeleteRecordsResponse> {
         let partition = (int32(), outcome(int64()));

@@ -11,7 +11,7 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_connect_worker::loggers::{Loggers, loggers};
+use ottla_base::loggers::{Loggers, loggers};
 use ottla_controller::alter_configs::Resource;
 use ottla_proto::config::{self, ConfigEntry, Source, definitions::Kind};
 
@@ -158,12 +158,13 @@ fn described(entry: ConfigEntry, shown: &Shown) -> DescribeConfigsResourceResult
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::super::responses::{int8, list, outcome, str_bytes, text};
-    use super::*;
     use ottla_proto::config::ConfigSynonym;
     use proptest::option;
     use proptest::prelude::*;
     use proptest::sample::select;
+
+    use super::super::responses::{int8, list, outcome, str_bytes, text};
+    use super::*;
 
     fn entries() -> impl Strategy<Value = Vec<ConfigEntry>> {
         let source = select(vec![

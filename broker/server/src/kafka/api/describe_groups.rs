@@ -9,11 +9,11 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::{self as coordinator, Command, DescribedMember, Response};
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::errors::Refusal;
 use super::reply::Space;
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 /// Everything that can be done to a group, which is what one may do without an authorizer: READ,

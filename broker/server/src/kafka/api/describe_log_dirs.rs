@@ -15,11 +15,11 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, 
 use kafka_protocol::protocol::StrBytes;
 use nix::sys::statvfs::statvfs;
 use ottla_log::Trouble;
+use ottla_node::partitions::topics::ServedTopic;
 
 use super::RequestContext;
 use super::errors::NONE;
 use crate::kafka::services::Services;
-use crate::partitions::topics::ServedTopic;
 
 /// The directory with the size and the free space of its volume.
 #[derive(Debug)]

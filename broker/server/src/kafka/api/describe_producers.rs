@@ -9,12 +9,12 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 use ottla_proto::limits::DESCRIBED_PRODUCERS_LIMIT;
+use ottla_node::partitions::topics::{ServedTopic, Unavailable};
 
 use super::RequestContext;
 use super::errors::{NONE, Refusal};
 use super::reply::Space;
 use crate::kafka::services::Services;
-use crate::partitions::topics::{ServedTopic, Unavailable};
 
 /// The size of one producer in a response.
 const DESCRIBED_BYTES: usize = 37;
@@ -112,11 +112,12 @@ pub(super) fn partition(
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::super::responses::{int16, int32, int64, list, outcome, str_bytes};
-    use super::*;
     use ottla_raft::RememberedBatch;
     use proptest::option;
     use proptest::prelude::*;
+
+    use super::super::responses::{int16, int32, int64, list, outcome, str_bytes};
+    use super::*;
 
     pub(in crate::kafka::api) fn responses(_: i16) -> BoxedStrategy<DescribeProducersResponse> {
         let batch = option::of(int32()).prop_map(|last_sequence| {

@@ -13,14 +13,13 @@ use ottla_controller::{ControllerError, PlacementError};
 use ottla_coordinator::GroupError;
 use ottla_coordinator::share::{AcknowledgeError, Failure};
 use ottla_log::StoreError;
+use ottla_node::coordinator::CoordinatorError;
+use ottla_node::partitions::topics::Unavailable;
+use ottla_node::share::sessions::SessionError;
 use ottla_proto::config::ConfigError;
 use ottla_proto::limits::ERROR_MESSAGE_BYTES;
 use ottla_raft::{AppendError, Outcome};
 use ottla_wire::batch::BatchError;
-
-use crate::coordinator::CoordinatorError;
-use crate::partitions::topics::Unavailable;
-use crate::share::sessions::SessionError;
 
 pub(super) const NONE: i16 = 0;
 

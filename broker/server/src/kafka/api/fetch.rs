@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchRequest;
+use ottla_node::partitions::topics::{Replica, ServedTopic};
 use ottla_proto::ids::NodeId;
 use ottla_wire::fetch;
 use tokio::sync::OwnedSemaphorePermit;
@@ -32,7 +33,6 @@ use super::fetch_sessions::{FetchSet, TopicKey};
 use super::throttle::{self, FetchQuota};
 use super::{Malformed, Reply, RequestContext};
 use crate::kafka::services::Services;
-use crate::partitions::topics::{Replica, ServedTopic};
 use read::Answer;
 
 /// The first version with the endpoints that a leader hint needs.

@@ -2,12 +2,12 @@
 //!
 //! A client follows a hint without a backoff, so no hint is better than an outdated one.
 
+use ottla_node::metadata::replicas::newest_leader;
 use ottla_proto::ids::NodeId;
 use ottla_proto::metadata::Topic;
 
 use super::brokers::endpoint;
 use crate::kafka::services::Services;
-use crate::metadata::replicas::newest_leader;
 
 pub(super) struct LeaderHint {
     pub leader_id: NodeId,

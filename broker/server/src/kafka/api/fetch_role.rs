@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
+use ottla_node::partitions::topics::{Replica, Unavailable};
 use ottla_proto::ids::NodeId;
 use ottla_proto::metadata::Image;
 use ottla_raft::{Bounds, node_of};
 
 use crate::kafka::services::Services;
-use crate::partitions::topics::{Replica, Unavailable};
 
 /// As what this broker answers for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

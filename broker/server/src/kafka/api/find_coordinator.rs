@@ -7,11 +7,11 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_node::transactions::{DISABLED, DISABLED_MESSAGE};
 
 use super::RequestContext;
 use super::errors::Refusal;
 use crate::kafka::services::Services;
-use crate::transactions::{DISABLED, DISABLED_MESSAGE};
 
 pub(super) const GROUP: i8 = 0;
 pub(super) const TRANSACTION: i8 = 1;

@@ -2,10 +2,10 @@
 
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use ottla_coordinator::{Command, Heartbeat, Response};
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::errors::{NONE, Refusal, group_code};
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

@@ -9,11 +9,11 @@ use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::{Command, JoinGroup, Joined, JoinedMember, Protocol, Response};
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::errors::Refusal;
 use super::leave_group::reason;
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

@@ -7,10 +7,10 @@ use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_proto::limits::GROUP_REASON_CHARS;
 use ottla_coordinator::{Command, LeaveGroup, LeavingMember, LeftMember, Response};
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::errors::{Refusal, group_code};
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

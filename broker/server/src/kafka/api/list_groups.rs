@@ -6,10 +6,10 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator as coordinator;
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::errors::Refusal;
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

@@ -17,12 +17,12 @@ use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_proto::limits::{FETCH_READ_BYTES, INDEX_INTERVAL_BYTES};
 use ottla_raft::{Bounds, off_reactor};
 use ottla_wire::batch;
+use ottla_node::partitions::max_timestamp_cache::Searched;
+use ottla_node::partitions::topics::Replica;
 
 use super::RequestContext;
 use super::errors::Refusal;
 use crate::kafka::services::Services;
-use crate::partitions::max_timestamp_cache::Searched;
-use crate::partitions::topics::Replica;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;

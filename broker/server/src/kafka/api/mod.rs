@@ -27,13 +27,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Decodable;
+use ottla_node::base::counters::RequestCounts;
+use ottla_node::cluster::control_service::ForwardedRequests;
+use ottla_node::controller_client::ForwardedClient;
 use ottla_wire::guard;
 use ottla_wire::newer::is_newer;
 use tokio::sync::watch;
 
-use crate::base::counters::RequestCounts;
-use crate::cluster::control_service::ForwardedRequests;
-use crate::controller_client::ForwardedClient;
 use crate::kafka::services::Services;
 use authorization::Permit;
 pub use errors::create_topic_error_code;

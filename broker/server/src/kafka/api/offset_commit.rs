@@ -10,11 +10,11 @@ use kafka_protocol::messages::offset_commit_response::{
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
 use ottla_coordinator::{Command, CommitOffsets, CommitPartition, CommitTopic, Response};
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::consumer_group_heartbeat::accepted;
 use super::errors::{Refusal, group_code};
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

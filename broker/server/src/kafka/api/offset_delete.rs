@@ -8,10 +8,10 @@ use kafka_protocol::messages::offset_delete_response::{
 use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::{Command, DeleteOffsets, Response, TopicPartitions, TopicResult};
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::errors::{Refusal, group_code};
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

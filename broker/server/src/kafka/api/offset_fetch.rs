@@ -16,12 +16,12 @@ use ottla_coordinator::{
     Command, FetchGroup, FetchOffsets, PartitionOffset, Response, TopicOffsets, TopicPartitions,
 };
 use ottla_proto::limits::SMALL_ANSWER_PARTS;
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::consumer_group_heartbeat::accepted;
 use super::errors::group_code;
 use super::reply::Space;
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

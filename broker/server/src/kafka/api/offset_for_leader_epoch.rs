@@ -6,11 +6,11 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use ottla_node::partitions::topics::{ServedTopic, Unavailable};
 
 use super::RequestContext;
 use super::errors::Refusal;
 use crate::kafka::services::Services;
-use crate::partitions::topics::{ServedTopic, Unavailable};
 
 pub(super) async fn handle(
     services: &Services,

@@ -14,6 +14,10 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::produce_response::TopicProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_node::base::counters::TopicCounts;
+use ottla_node::partitions::inspection::{Accepted, ReadError};
+use ottla_node::partitions::topics::{ServedTopic, Topics, Unavailable};
+use ottla_node::partitions::transactions::guard_append;
 use ottla_proto::ids::GroupId;
 use ottla_proto::limits::{BATCH_OVERHEAD_BYTES, PRODUCE_WAIT_MS_MIN, RECORD_ERRORS_PER_RESPONSE};
 use ottla_proto::metadata::{AUDIT_TOPIC, OTTLA_VERSION, is_internal_topic};
@@ -29,11 +33,7 @@ use super::errors::{NONE, Refusal, offset_of, stream_is_busy};
 use super::fetch_leader::leader_hint;
 use super::first_batches::Way;
 use super::{Malformed, Pending, Reply, RequestContext, throttle};
-use crate::base::counters::TopicCounts;
 use crate::kafka::services::Services;
-use crate::partitions::inspection::{Accepted, ReadError};
-use crate::partitions::topics::{ServedTopic, Topics, Unavailable};
-use crate::partitions::transactions::guard_append;
 #[cfg(test)]
 pub(super) use response::tests;
 use response::{add_leader_hints, appended, record_error, refused};

@@ -4,12 +4,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ResponseHeader;
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
+use ottla_node::base::memory_quota::FetchRoom;
 use ottla_proto::limits::{FETCH_ROOM_BYTES_MIN, RESPONSE_MEMORY_LIMIT, RESPONSE_SIZE_LIMIT};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::errors::Refusal;
 use super::{Malformed, RequestContext};
-use crate::base::memory_quota::FetchRoom;
 
 pub struct Reply {
     /// The frame, length included, in the parts it is written in. Empty: nothing is sent (acks=0).

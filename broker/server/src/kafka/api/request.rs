@@ -3,6 +3,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ottla_node::security::authorizer::Access;
+use ottla_node::security::quotas::Throttle;
+use ottla_node::share::sessions::Opened;
 use ottla_proto::limits::REQUEST_ELEMENTS_LIMIT;
 use ottla_security::Principal;
 use ottla_wire::guard::RequestHeader;
@@ -12,9 +15,6 @@ use super::Api;
 use super::first_batches::FirstBatches;
 use super::sequence_gaps::SequenceGaps;
 use crate::kafka::services::Services;
-use crate::security::authorizer::Access;
-use crate::security::quotas::Throttle;
-use crate::share::sessions::Opened;
 
 /// Who is at the other end of a connection.
 #[derive(Debug)]

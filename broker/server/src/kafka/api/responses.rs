@@ -14,6 +14,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ResponseHeader;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use ottla_coordinator::{GroupError, GroupState, TopicResult};
+use ottla_node::coordinator::CoordinatorError;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -24,7 +25,6 @@ use uuid::Uuid;
 use super::brokers::{Endpoint, Placement};
 use super::errors::Refusal;
 use super::{APIS, Api, Peer, Reply, RequestContext};
-use crate::coordinator::CoordinatorError;
 
 /// Random responses of one version of one API.
 const CASES: u32 = 100;

@@ -15,6 +15,8 @@ use ottla_coordinator::share::{AcknowledgeError, Acknowledgement, Rules};
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::SHARE_MEMBER_ID_BYTES;
 use uuid::Uuid;
+use ottla_node::partitions::topics::Replica;
+use ottla_node::share::sessions::{FINAL_EPOCH, Session};
 
 use super::RequestContext;
 use super::errors::{NONE, Refusal};
@@ -22,8 +24,6 @@ use super::fetch_leader::{LeaderHint, leader_hint};
 use super::share_fetch::member_key;
 use super::share_group_heartbeat::check_enabled;
 use crate::kafka::services::Services;
-use crate::partitions::topics::Replica;
-use crate::share::sessions::{FINAL_EPOCH, Session};
 
 /// The acknowledgements of a request. A partition that is named twice has those of both mentions.
 pub(super) type Acknowledgements<'a> = BTreeMap<Partition, Vec<Acknowledgement<'a>>>;

@@ -19,6 +19,7 @@ use kafka_protocol::messages::{ApiKey, ShareFetchRequest, ShareFetchResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::Partition;
 use ottla_coordinator::share::{Acquired, Demand};
+use ottla_node::share::sessions::{FINAL_EPOCH, INITIAL_EPOCH, Session};
 use ottla_wire::guard;
 use ottla_wire::newer::{self, ShareFetchOptions, is_newer};
 use ottla_wire::share::fetch_response;
@@ -34,7 +35,6 @@ use super::share_acknowledge::{
 use super::throttle::{self, FetchQuota};
 use super::{Malformed, Reply, RequestContext};
 use crate::kafka::services::Services;
-use crate::share::sessions::{FINAL_EPOCH, INITIAL_EPOCH, Session};
 use read::{Delivery, Fetch, Rights};
 
 /// Values of `ShareAcquireMode`.

@@ -7,10 +7,10 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::{Command, Response, SyncGroup};
+use ottla_node::coordinator::CoordinatorError;
 
 use super::RequestContext;
 use super::errors::Refusal;
-use crate::coordinator::CoordinatorError;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

@@ -5,10 +5,10 @@ pub(super) mod mutations;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_node::security::quotas::Client;
 
 use super::{Reply, RequestContext};
 use crate::kafka::services::Services;
-use crate::security::quotas::Client;
 
 /// `None` if the cluster has no quotas.
 pub(super) fn client<'a>(

@@ -12,12 +12,12 @@ use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use ottla_coordinator::{Command, CommitOffsets, CommitPartition, CommitTopic, Producer, Response};
 use ottla_proto::limits::TXN_OFFSET_VERIFICATIONS;
 use ottla_proto::metadata::OTTLA_VERSION;
+use ottla_node::coordinator::OFFSETS_TOPIC;
 
 use super::RequestContext;
 use super::consumer_group_heartbeat::accepted;
 use super::errors::{NONE, Refusal};
 use super::offset_commit::Codes;
-use crate::coordinator::OFFSETS_TOPIC;
 use crate::kafka::services::Services;
 
 pub(super) async fn handle(

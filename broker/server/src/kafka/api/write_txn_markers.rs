@@ -10,11 +10,11 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ottla_proto::metadata::AUDIT_TOPIC;
+use ottla_node::partitions::transactions::Marker;
+use ottla_node::transactions::Target;
 
 use super::RequestContext;
 use crate::kafka::services::Services;
-use crate::partitions::transactions::Marker;
-use crate::transactions::Target;
 
 pub(super) async fn handle(
     services: &Services,

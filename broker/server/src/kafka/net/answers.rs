@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
+use ottla_node::base::memory_quota::Room;
 use ottla_proto::limits::{
     CLOSED_CLIENT_LATE_WAIT_MS, CLOSED_CLIENT_WAIT_MS, FETCH_ROOM_BYTES_MIN, RESPONSE_WAIT_MS,
     SLOW_ANSWER_BYTES_MIN, SLOW_ANSWER_MS, WRITE_SLICES,
@@ -16,7 +17,6 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::stream::WriteHalf;
-use crate::base::memory_quota::Room;
 use crate::kafka::api::{Malformed, Pending, Reply};
 use crate::kafka::services::Services;
 

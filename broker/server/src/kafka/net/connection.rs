@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
+use ottla_node::base::memory_quota::Room;
 use ottla_proto::limits::{
     CLOSED_CHECK_MS, COPIED_FRAME_BYTES, FRAME_STEP_BYTES_MIN, FRAME_STEP_MS, FRAME_STEPS,
     FRAME_WAIT_MS, READ_BUFFER_BYTES, REQUEST_SIZE_LIMIT, REQUESTS_IN_FLIGHT_PER_CONNECTION,
@@ -25,7 +26,6 @@ use super::answers::{Queued, Writer};
 use super::login::Authenticated;
 use super::sasl::{Outcome, Sasl};
 use super::stream::{ReadHalf, Stream};
-use crate::base::memory_quota::Room;
 use crate::kafka::api::{self, Peer, Pending};
 use crate::kafka::services::Services;
 

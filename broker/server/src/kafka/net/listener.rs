@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_node::security::listeners::{PeerAccess, SecuredListeners};
 use ottla_peer::PeerServer;
 use ottla_proto::config::{Connections, ServerConfig};
 use ottla_proto::limits::{ACCEPT_RETRY_MS, CONNECTIONS, CONNECTIONS_LIMIT};
@@ -20,7 +21,6 @@ use super::login::{self, Authenticated, Logins, Served};
 use super::stream::Stream;
 use crate::kafka::log_limit::LogLimit;
 use crate::kafka::services::Services;
-use crate::security::listeners::{PeerAccess, SecuredListeners};
 
 /// An HTTP/2 preface begins with these bytes. As a frame length they would be 1.3 GB, so they tell a peer from a client.
 const PREFACE: [u8; 4] = *b"PRI ";

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use ottla_node::security::listeners::SecuredListener;
 use ottla_proto::limits::{CLIENT_START_WAIT_MS, LOGIN_WAIT_MS, PENDING_LOGINS, READ_BUFFER_BYTES};
 use ottla_security::Principal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -21,7 +22,6 @@ use super::sasl::{Outcome, Sasl};
 use super::stream::Stream;
 use crate::kafka::api::{self, Pending};
 use crate::kafka::services::Services;
-use crate::security::listeners::SecuredListener;
 
 /// The first byte of a TLS ClientHello. As the start of a Kafka frame it would announce more than 350 MiB.
 const TLS_HANDSHAKE: u8 = 0x16;

@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
+use ottla_node::security::audit::Event;
+use ottla_node::security::listeners::SecuredListener;
 use ottla_security::Principal;
 use tokio::time::Instant;
 
 use crate::kafka::log_limit::LogLimit;
-use crate::security::audit::Event;
-use crate::security::listeners::SecuredListener;
 
 pub(super) const SUCCESSFUL: &str =
     "kafka_server_socketservermetrics_successful_authentication_total";

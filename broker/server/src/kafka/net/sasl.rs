@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use ottla_node::security::listeners::SecuredListener;
 use ottla_proto::limits::{ACCESS_RECHECK_MS, LOGIN_SIZE_LIMIT, REAUTHENTICATION_INTERVAL_MS};
 use ottla_security::Principal;
 use ottla_security::sasl::oauth::TokenError;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 
 use super::login_events as events;
 use crate::kafka::api::{LoginMessage, LoginRequest, Peer, Pending};
-use crate::security::listeners::SecuredListener;
 
 /// A SCRAM exchange keeps its first message in memory, so its frames get less. No valid message is larger than 40 KiB.
 const SCRAM_FRAME_BYTES: usize = 64 << 10;

@@ -12,6 +12,7 @@ use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, ElectLeadersRequest,
 };
+use ottla_node::coordinator::OFFSETS_TOPIC;
 use ottla_proto::ids::NodeId;
 use ottla_tests::client::code;
 use tokio::time::Instant;
@@ -19,7 +20,6 @@ use tokio::time::Instant;
 use super::{
     Client, PARTITIONS, SHARE_STATE_TOPIC, STATE_TOPIC, TOPIC, TRANSACTIONAL_TOPIC, topic,
 };
-use crate::coordinator::OFFSETS_TOPIC;
 use crate::simulation::world::World;
 
 const CREATE_TOPICS: i16 = 7;

@@ -308,7 +308,7 @@ fn unknown(name: &str) -> TypeError {
         return error.hint(format!("use {instead}"));
     }
     let known = function_names().chain(super::aggregate::Kind::names());
-    match ottla_proto::config::nearest(name, known) {
+    match ottla_base::nearest(name, known) {
         Some(nearest) => error.hint(format!("did you mean {nearest}?")),
         None => error.hint("docs/sql-functions.md lists the functions"),
     }

@@ -15,7 +15,7 @@ mod select;
 mod window;
 
 use indexmap::IndexMap;
-use ottla_proto::config::nearest;
+use ottla_base::nearest;
 use sqlparser::ast;
 use sqlparser::tokenizer::Location;
 

@@ -1,6 +1,6 @@
 //! Parses Flink's types and lists of column declarations.
 
-use ottla_proto::config::nearest;
+use ottla_base::nearest;
 use sqlparser::tokenizer::Token;
 
 use super::cursor::Cursor;

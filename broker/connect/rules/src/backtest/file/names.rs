@@ -1,6 +1,6 @@
 //! Matches the rule's columns with those of a CSV or Parquet file.
 
-use ottla_proto::config::nearest;
+use ottla_base::nearest;
 
 use super::Wanted;
 use crate::backtest::Stop;

@@ -7,10 +7,10 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use ottla_connect::audit::MAX_MANIFEST_BYTES;
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::clients::egress_policy::trace;
+use ottla_connect_sdk::clients::http::Pauses;
 
-use crate::clients::egress_policy::trace;
-use crate::clients::http::Pauses;
-use crate::sinks::s3::store::{Bucket, NewObject, later_or_never, pause};
+use crate::connector::store::{Bucket, NewObject, later_or_never, pause};
 
 /// An audited folder. Names are relative to it.
 #[derive(Clone)]

@@ -9,6 +9,8 @@ use ottla_client::Backoff;
 use ottla_connect::audit::{Head, Link};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::sinks::context::Surroundings;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
@@ -18,9 +20,7 @@ use super::chain::Chain;
 use super::locate::{End, Locator};
 use super::publish::{Published, Publisher, Snapshot};
 use super::recent::Recent;
-use crate::base::system::now_ms;
-use crate::sinks::context::Surroundings;
-use crate::sinks::s3::store::Bucket;
+use crate::connector::store::Bucket;
 
 const LOOKUPS_AT_ONCE: usize = 16;
 const FIRST_RETRY: Duration = Duration::from_millis(500);

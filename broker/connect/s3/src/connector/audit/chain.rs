@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use ottla_connect::audit::{Counts, Head, Link, Manifest, ObjectEntry, hex, manifest_name};
 use ottla_connect::error::ConnectError;
 use ottla_connect::rotate::Segment;
+use ottla_connect_sdk::base::system::now_ms;
 
 use super::archive::{Archive, Lookup};
 use super::locate::End;
 use super::{Audit, Opening};
-use crate::base::system::now_ms;
 
 #[derive(Clone)]
 pub struct Chain(Arc<Shared>);

@@ -10,12 +10,12 @@ use ottla_connect::audit::{
 };
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::SinkError;
+use ottla_connect_sdk::base::system::now_ms;
 use sha2::{Digest, Sha256};
 
 use super::archive::{Archive, File, Lookup};
 use super::recent::{Known, Recent};
 use super::{Audit, Opening};
-use crate::base::system::now_ms;
 
 const NEW_CHAIN: &str = "start a new chain under another topics.dir (or aws.s3.prefix)";
 

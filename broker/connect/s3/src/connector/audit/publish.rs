@@ -7,6 +7,8 @@ use std::time::Duration;
 use ottla_connect::audit::{CHECKPOINT_VERSION, Checkpoint, DEFAULT_CHECKPOINT_TOPIC, Head};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::clients::client::{Consumer, Producer};
+use ottla_connect_sdk::sinks::context::KafkaClients;
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
@@ -15,8 +17,6 @@ use tokio::sync::{Mutex, OnceCell};
 
 use super::Audit;
 use super::archive::Archive;
-use crate::clients::client::{Consumer, Producer};
-use crate::sinks::context::KafkaClients;
 
 /// Keeps a checkpoint below Kafka's default record size.
 const HEADS_MAX: usize = 1000;

@@ -8,15 +8,15 @@ use ottla_connect::audit::{DEFAULT_CHECKPOINT_TOPIC, Keyring};
 use ottla_connect::config::Props;
 use ottla_connect::config::classes::SinkKind;
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::sinks::context::class;
 
 use super::Audit;
 use super::archive::Archive;
 use super::recent::{Known, Recent};
-use crate::clients::egress_policy::Guard;
-use crate::sinks::context::class;
-use crate::sinks::s3::layout::Layout;
-use crate::sinks::s3::settings;
-use crate::sinks::s3::store::Bucket;
+use crate::connector::layout::Layout;
+use crate::connector::settings;
+use crate::connector::store::Bucket;
 
 pub struct ArchiveReader {
     audit: Audit,

@@ -7,9 +7,9 @@ use futures_util::{StreamExt, stream};
 use ottla_connect::audit::{Checkpoint, Head, checkpoint_folder, parse_checkpoint_name};
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::base::system::now_ms;
 
 use super::archive::{Archive, Lookup};
-use crate::base::system::now_ms;
 
 const DAY_MS: i64 = 86_400_000;
 /// The folder may hold years of checkpoints, so it is listed in growing windows that end now.

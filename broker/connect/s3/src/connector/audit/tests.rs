@@ -7,10 +7,10 @@ use ottla_connect::audit::{Counts, Link};
 use ottla_connect::config::Props;
 use ottla_connect::rotate::Segment;
 use ottla_connect::sink::{TopicPartition, is_permanent};
+use ottla_connect_sdk::sinks::context::Surroundings;
 
 use super::*;
-use crate::sinks::context::Surroundings;
-use crate::sinks::s3::store::Bucket;
+use crate::connector::store::Bucket;
 
 const OLD_KEY: &str = "a secret of more than thirty-two bytes";
 const NEW_KEY: &str = "MC4CAQAwBQYDK2VwBCIEIJImrTccpYZhkmkZOwD06V5lbJ4RTXvYvANCua6lx9ra";

@@ -8,7 +8,7 @@ use std::io::{self, BufRead, Read, Write};
 use ottla_connect::error::ConnectError;
 use sha2::{Digest, Sha256};
 
-use crate::sinks::s3::buffer::read_framed;
+use crate::connector::buffer::read_framed;
 
 const MAGIC: &[u8] = b"Obj\x01";
 const SYNC_BYTES: usize = 16;

@@ -2,8 +2,7 @@
 
 use ottla_connect::config::classes::simple_name;
 use ottla_connect::config::{Check, Definition, Kind};
-
-use crate::sinks::context::{NULL, REQUIRED, key, text};
+use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
 
 const PRIVATE_JVM: &str = "there is no JVM";
 const RETRIES: &str = "retries are unlimited, with exponential backoff";

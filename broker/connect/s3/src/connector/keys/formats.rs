@@ -2,8 +2,7 @@
 
 use ottla_connect::config::classes::simple_name;
 use ottla_connect::config::{Check, Definition, Kind};
-
-use crate::sinks::context::{NULL, REQUIRED, key, text};
+use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
 
 const AVRO_FORMAT: &str = "io.confluent.connect.s3.format.avro.AvroFormat";
 /// Checked only if Avro is written.

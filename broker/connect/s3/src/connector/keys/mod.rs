@@ -41,7 +41,8 @@ mod tests {
         ];
         let given = given.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let tables = tables(Vendor::Aiven);
-        let settings = crate::sinks::context::settings(&tables, &Props::from_iter(given));
+        let settings =
+            ottla_connect_sdk::sinks::context::settings(&tables, &Props::from_iter(given));
         let settings = settings.expect("good keys");
         assert_eq!(settings.text("aws.s3.bucket.name"), Some("old"));
         assert_eq!(settings.text("aws.s3.region"), Some("eu-central-1"));

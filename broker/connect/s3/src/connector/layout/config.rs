@@ -12,14 +12,14 @@ use reqwest::Url;
 
 use super::described::{Cache, Encoding, FileKind};
 use super::{Layout, SchemaDirectory, Tombstones};
-use crate::sinks::s3::access::endpoint;
-use crate::sinks::s3::avro::AvroConfig;
-use crate::sinks::s3::evolution::Compatibility;
-use crate::sinks::s3::format::{Compression, Field, Format};
-use crate::sinks::s3::keys::format_class;
-use crate::sinks::s3::parquet::Codec;
-use crate::sinks::s3::source::Source;
-use crate::sinks::s3::zone;
+use crate::connector::access::endpoint;
+use crate::connector::avro::AvroConfig;
+use crate::connector::evolution::Compatibility;
+use crate::connector::format::{Compression, Field, Format};
+use crate::connector::keys::format_class;
+use crate::connector::parquet::Codec;
+use crate::connector::source::Source;
+use crate::connector::zone;
 
 const PARQUET_TYPE: &str = "application/vnd.apache.parquet";
 const AVRO_TYPE: &str = "application/avro";

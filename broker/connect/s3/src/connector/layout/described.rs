@@ -9,11 +9,11 @@ use object_store::PutPayload;
 use ottla_connect::data::{SchemaRef, SinkRecord};
 use ottla_connect::error::ConnectError;
 
-use crate::sinks::s3::avro::{AvroConfig, AvroWriter};
-use crate::sinks::s3::buffer::{Buffer, read_framed, write_framed};
-use crate::sinks::s3::format::{Compression, Field, Format};
-use crate::sinks::s3::parquet::{Codec, Table};
-use crate::sinks::s3::source::Source;
+use crate::connector::avro::{AvroConfig, AvroWriter};
+use crate::connector::buffer::{Buffer, read_framed, write_framed};
+use crate::connector::format::{Compression, Field, Format};
+use crate::connector::parquet::{Codec, Table};
+use crate::connector::source::Source;
 
 /// Combinations of schemas that are cached.
 const CACHED_MAX: usize = 10_000;

@@ -12,7 +12,7 @@ use ottla_connect::data::Value;
 use ottla_connect::error::ConnectError;
 
 use super::shape::{DECIMAL_DIGITS, Kind, Shape};
-use crate::sinks::s3::format::JSON;
+use crate::connector::format::JSON;
 
 /// Writes a value of this shape. Hot path: a typed value costs no allocation. `name` is the column, for messages.
 pub fn write(

@@ -25,6 +25,7 @@ use ottla_connect::rotate::segments::{Bounds, Metadata, Origin, SegmentError, Se
 use ottla_connect::sink::{
     Assigned, BadRecord, Passed, Replaced, Report, SinkError, SinkTask, Source, TopicPartition,
 };
+use ottla_connect_sdk::sinks::context::Surroundings;
 
 use self::ending::Failure;
 use self::partition::Partition;
@@ -32,7 +33,6 @@ use self::place::{NotPlaced, Placer};
 use super::S3Config;
 use super::audit::{Auditor, Opening};
 use super::store::Bucket;
-use crate::sinks::context::Surroundings;
 
 /// New plans wait at most so long for inherited ones to be rebuilt, whose last records may have expired.
 const REBUILD_WAIT_MS: i64 = 30_000;

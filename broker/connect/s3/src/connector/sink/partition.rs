@@ -7,8 +7,8 @@ use ottla_connect::rotate::segments::{Segments, Version};
 
 use super::place::Contents;
 use super::uploads::{Probe, Upload};
-use crate::sinks::s3::audit::{Chain, Opening};
-use crate::sinks::s3::evolution::CurrentSchemas;
+use crate::connector::audit::{Chain, Opening};
+use crate::connector::evolution::CurrentSchemas;
 
 pub(super) struct Partition {
     pub segments: Segments<Contents>,

@@ -8,13 +8,13 @@ use std::sync::atomic::AtomicUsize;
 use ottla_connect::data::{SchemaAndValue, SinkRecord};
 use ottla_connect::error::ConnectError;
 use ottla_connect::rotate::Incoming;
+use ottla_connect_sdk::sinks::context::Surroundings;
 
 use super::partition::Partition;
-use crate::sinks::context::Surroundings;
-use crate::sinks::s3::audit::Audit;
-use crate::sinks::s3::buffer::Buffer;
-use crate::sinks::s3::evolution::{Step, with_value};
-use crate::sinks::s3::layout::{Described, Layout};
+use crate::connector::audit::Audit;
+use crate::connector::buffer::Buffer;
+use crate::connector::evolution::{Step, with_value};
+use crate::connector::layout::{Described, Layout};
 
 /// If a transform has changed a record's topic, its output starts with that topic and this mark. Plans of the first
 /// release have hashes of such outputs.

@@ -9,9 +9,9 @@ use ottla_connect::sink::{SinkError, TopicPartition};
 
 use super::fatal;
 use super::place::Contents;
-use crate::sinks::s3::audit::Audit;
-use crate::sinks::s3::buffer::Share;
-use crate::sinks::s3::store::{
+use crate::connector::audit::Audit;
+use crate::connector::buffer::Share;
+use crate::connector::store::{
     Attempts, Bucket, Created, FIRST_OFFSET, LAST_OFFSET, NewObject, PARTITION, Stored, TOPIC,
 };
 

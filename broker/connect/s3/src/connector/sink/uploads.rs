@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use super::partition::Partition;
 use super::transfer::Transfer;
 use super::{S3Sink, fatal};
-use crate::sinks::s3::audit::Auditor;
-use crate::sinks::s3::buffer::Share;
-use crate::sinks::s3::store::{Attempts, Bucket};
+use crate::connector::audit::Auditor;
+use crate::connector::buffer::Share;
+use crate::connector::store::{Attempts, Bucket};
 
 /// Objects that a task uploads at a time; each is in memory as a whole.
 const UPLOADS_MAX: usize = 4;

@@ -9,9 +9,9 @@ use ottla_schema::{Format, Schema};
 use serde_json::{Value as Json, json};
 
 use super::{Storage, wrong};
-use crate::sinks::s3::avro::{AvroConfig, AvroWriter};
-use crate::sinks::s3::format::Compression;
-use crate::sinks::s3::parquet::DECIMAL_DIGITS;
+use crate::connector::avro::{AvroConfig, AvroWriter};
+use crate::connector::format::Compression;
+use crate::connector::parquet::DECIMAL_DIGITS;
 
 pub fn storage(
     record: &SinkRecord,

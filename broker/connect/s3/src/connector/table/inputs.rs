@@ -7,10 +7,10 @@ use ottla_connect::converter::given_schema;
 use ottla_connect::converter::registry::{Registered, RegistryClass};
 use ottla_connect::data::SchemaRef;
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::clients::schemas::SchemaClient;
 use ottla_schema::{Dependency, Schema};
 
 use super::{Question, wrong};
-use crate::clients::schemas::SchemaClient;
 
 const CONTENT: &str = "value.converter.schema.content";
 

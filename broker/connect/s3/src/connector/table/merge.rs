@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_connect::data::{Schema, SchemaRef, Type};
 
-use crate::sinks::s3::evolution::is_promotable;
+use crate::connector::evolution::is_promotable;
 
 /// Has the fields of both versions, and the wider of two numeric types. `path` names the column in notes.
 pub fn merge(

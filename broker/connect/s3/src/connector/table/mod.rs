@@ -18,14 +18,14 @@ use ottla_connect::converter::DecimalFormat;
 use ottla_connect::data::SinkRecord;
 use ottla_connect::error::ConnectError;
 use ottla_connect::partition::{Naming, Partitioner};
+use ottla_connect_sdk::clients::converters::Context;
+use ottla_connect_sdk::sinks::context;
 
 use super::format::Format;
 use super::layout::Encoding;
 use super::parquet::{Codec, Table};
 use super::source::Source;
 use super::{config, settings};
-use crate::clients::converters::Context;
-use crate::sinks::context;
 use folders::{Folder, Span, Values, of_pattern};
 
 /// What is asked for.

@@ -2,7 +2,6 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `exchange.rs` | one request and its whole answer, of bounded length |
 //! | `nodes.rs` | a service with one or more nodes: the next one takes over for one that does not answer |
 //! | `retry.rs` | pauses between tries |
 //! | `tls.rs` | certificates and keys, and the keys of a file that name them |
@@ -10,7 +9,6 @@
 //!
 //! Which hosts may be asked is in [`crate::clients::egress_policy`].
 
-mod exchange;
 mod nodes;
 mod retry;
 mod sigv4;
@@ -18,8 +16,8 @@ pub mod tls;
 
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 
-pub use exchange::{Answer, exchange};
 pub use nodes::{Cluster, Connection, basic};
+pub use ottla_client::http::{Answer, exchange};
 pub use retry::{Pauses, Retries};
 pub use sigv4::Signer;
 

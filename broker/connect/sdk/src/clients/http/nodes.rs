@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_client::Backoff;
+use ottla_client::http::{Answer, Failed, exchange};
 use reqwest::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, Url};
 
-use super::exchange::{Answer, Failed, exchange};
 use super::sigv4::Signer;
 
 /// A node that did not answer is left out this long, doubled each time.

@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{HttpRequest, HttpRequestBody};
+use ottla_client::http::Failed;
 
-use super::exchange::Failed;
 use crate::clients::aws;
 
 pub struct Signer {

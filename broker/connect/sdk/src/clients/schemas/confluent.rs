@@ -4,6 +4,7 @@ mod history;
 
 use bytes::Bytes;
 use ottla_connect::config::Props;
+use ottla_connect::converter::registry::references::{Stored, resolve};
 use ottla_connect::converter::registry::{Reference, Registered};
 use ottla_connect::error::ConnectError;
 use ottla_schema::Format;
@@ -15,7 +16,6 @@ use serde_json::{Value, json};
 use super::keys::URL;
 use super::login::Login;
 use super::lookup::{Outage, Retrier};
-use super::references::{Stored, resolve};
 use super::{Http, UNKNOWN};
 use crate::clients::egress_policy::path_part;
 use crate::clients::http::Cluster;

@@ -6,7 +6,6 @@ mod history;
 pub mod keys;
 mod login;
 mod lookup;
-pub mod references;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -11,14 +11,14 @@ use ottla_client::{Backoff, Security};
 use ottla_connect::cluster::Unit;
 use ottla_connect::cluster::assign::Leader;
 use ottla_connect::cluster::protocol::{Assignment, CONFIG_MISMATCH, Subscription};
+use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::login::refused;
 use tokio::sync::{oneshot, watch};
 
 use super::client::{Coordinator, GroupError, check};
 use super::runner::Order;
 use super::shared::Shared;
 use super::store::Store;
-use crate::base::system::now_ms;
-use crate::clients::login::refused;
 
 /// The first and the longest delay between retries.
 const RETRY: Duration = Duration::from_millis(200);

@@ -9,11 +9,11 @@ use ottla_connect::cluster::configs::{Restart, Target};
 use ottla_connect::cluster::statuses::{self, Status};
 use ottla_connect::cluster::{Entry, Unit};
 use ottla_connect::config::Props;
+use ottla_connect_sdk::base::secrets;
 use tokio::sync::oneshot;
 
 use super::shared::Shared;
 use super::states::States;
-use crate::base::secrets;
 use crate::runtime::task::{self, Control, Counts, State, Task};
 use crate::runtime::worker::Worker;
 

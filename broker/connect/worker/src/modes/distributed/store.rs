@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use ottla_connect::cluster::configs::task_entries;
 use ottla_connect::cluster::{Entry, Unit, statuses};
+use ottla_connect_sdk::base::error::WorkerError;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::shared::Shared;
 use super::topics::Writer;
-use crate::base::error::WorkerError;
 
 /// Longest wait for what was written to be read, as in Kafka Connect.
 const WRITE_WAIT: Duration = Duration::from_secs(30);

@@ -8,14 +8,13 @@ use std::time::{Duration, Instant};
 
 use ottla_client::Backoff;
 use ottla_connect::cluster::Entry;
+use ottla_connect_sdk::clients::client::{Admin, Client, Consumer, KafkaConfig, Producer};
 use rdkafka::admin::{AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::producer::{DeliveryFuture, FutureRecord, Producer as _};
 use rdkafka::{Offset, TopicPartitionList};
-
-use crate::clients::client::{Admin, Client, Consumer, KafkaConfig, Producer};
 
 /// How long brokers may be away when a worker starts.
 const START_WAIT: Duration = Duration::from_secs(60);

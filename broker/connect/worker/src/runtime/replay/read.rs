@@ -4,13 +4,12 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use ottla_connect::data::RawRecord;
+use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::clients::client::KafkaConfig;
+use ottla_connect_sdk::clients::native;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 use rdkafka::{Message, Offset, TopicPartitionList};
-
-use crate::base::error::WorkerError;
-use crate::clients::client::KafkaConfig;
-use crate::clients::native;
 
 const ASK_WAIT: Duration = Duration::from_secs(30);
 const POLL_WAIT: Duration = Duration::from_millis(500);

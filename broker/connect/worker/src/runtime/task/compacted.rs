@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::clients::client::KafkaConfig;
 use rdkafka::admin::{AdminOptions, ResourceSpecifier};
 use rdkafka::error::KafkaError;
 use tokio::runtime::Handle;
-
-use crate::clients::client::KafkaConfig;
 
 const ASK_WAIT: Duration = Duration::from_secs(30);
 

@@ -9,6 +9,10 @@ use ottla_client::Backoff;
 use ottla_connect::data::RawRecord;
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::clients::brokers::{BrokerError, Brokers};
+use ottla_connect_sdk::clients::client::Client;
+use ottla_connect_sdk::clients::native;
+use ottla_connect_sdk::clients::start::{Reset, StartError, StartPolicy, list_offsets};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
@@ -18,10 +22,6 @@ use super::Spec;
 use super::rebalance::{Context, Event, History, Progress, commit_list, lock};
 use super::sources::Sources;
 use super::subscription::{LastSubscription, Subscription};
-use crate::clients::brokers::{BrokerError, Brokers};
-use crate::clients::client::Client;
-use crate::clients::native;
-use crate::clients::start::{Reset, StartError, StartPolicy, list_offsets};
 
 /// Longest wait for an answer of the brokers.
 const ASK_WAIT: Duration = Duration::from_secs(30);

@@ -5,11 +5,11 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::base::job::Job;
 
 use super::rebalance::lock;
 use super::supervisor::is_stopped;
 use super::{Builder, Control, State, Status};
-use crate::base::job::Job;
 
 /// Runs the job until it is told to stop, or fails.
 pub fn run(

@@ -16,7 +16,7 @@ mod subscription;
 mod supervisor;
 mod waiting;
 
-pub use crate::base::job::Counts;
+pub use ottla_connect_sdk::base::job::Counts;
 pub use subscription::LastSubscription;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -31,16 +31,16 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::errors::ErrorHandler;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::sink::SinkTask;
+use ottla_connect_sdk::base::job::Job;
+use ottla_connect_sdk::base::secrets;
+use ottla_connect_sdk::clients::client::KafkaConfig;
+use ottla_connect_sdk::clients::credentials::Credentials;
+use ottla_connect_sdk::clients::dead_letters::DeadLetters;
+use ottla_connect_sdk::sinks::in_flight::panic_error;
 use tokio::runtime::Handle;
 
 use self::restarts::Restarts;
 use self::supervisor::{Ended, Supervisor};
-use crate::base::job::Job;
-use crate::base::secrets;
-use crate::clients::client::KafkaConfig;
-use crate::clients::credentials::Credentials;
-use crate::clients::dead_letters::DeadLetters;
-use crate::sinks::in_flight::panic_error;
 
 /// After its graceful shutdown timeout, a task has this long to close its clients.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);

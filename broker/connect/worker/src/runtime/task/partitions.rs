@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::rotate::Commit;
 use ottla_connect::sink::{Assigned, Passed, Replaced, Source, TopicPartition};
+use ottla_connect_sdk::base::system::now_ms;
 
 use super::compacted;
 use super::delivered::Delivered;
 use super::epochs::Epochs;
 use super::rebalance::{Event, Opening};
 use super::run::Running;
-use crate::base::system::now_ms;
 
 /// Each pass costs a lookup per partition and a metadata request.
 const PASS_MARKERS_EVERY: Duration = Duration::from_millis(500);

@@ -7,6 +7,11 @@ use std::time::Duration;
 
 use ottla_connect::rotate::Commit;
 use ottla_connect::sink::{Assigned, Replaced, Source, TopicPartition};
+use ottla_connect_sdk::clients::client::Reporter;
+use ottla_connect_sdk::clients::group_offsets::partition_of;
+use ottla_connect_sdk::clients::mark::{MARK_PREFIX, Mark};
+use ottla_connect_sdk::clients::native;
+use ottla_connect_sdk::clients::start::{StartPolicy, list_offsets};
 use rdkafka::client::ClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, RebalanceProtocol};
 use rdkafka::error::{KafkaError, KafkaResult};
@@ -15,11 +20,6 @@ use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::sources::Sources;
-use crate::clients::client::Reporter;
-use crate::clients::group_offsets::partition_of;
-use crate::clients::mark::{MARK_PREFIX, Mark};
-use crate::clients::native;
-use crate::clients::start::{StartPolicy, list_offsets};
 
 /// Longest wait for an answer of the brokers.
 const ASK_WAIT: Duration = Duration::from_secs(30);

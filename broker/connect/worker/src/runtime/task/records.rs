@@ -10,10 +10,10 @@ use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{Attempts, Decision, Failure, Pipeline, SINK_TASK_CLASS, Stage};
 use ottla_connect::sink::{Passed, Report, TopicPartition};
+use ottla_connect_sdk::base::secrets;
+use ottla_connect_sdk::base::system::now_ms;
 
 use super::run::Running;
-use crate::base::secrets;
-use crate::base::system::now_ms;
 
 enum Converted {
     Good(Box<SinkRecord>),

@@ -11,6 +11,9 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{ErrorHandler, Pipeline};
 use ottla_connect::sink::{Replaced, SinkError, SinkTask, Source, TopicPartition};
+use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::client::KafkaConfig;
+use ottla_connect_sdk::clients::dead_letters::DeadLetters;
 use tokio::runtime::Handle;
 
 use super::consumer::{Committed, Polled, TaskConsumer};
@@ -18,9 +21,6 @@ use super::partitions::Position;
 use super::rebalance::Progress;
 use super::waiting::Waiting;
 use super::{Builder, Control, Counts, Spec, State, Status};
-use crate::base::system::now_ms;
-use crate::clients::client::KafkaConfig;
-use crate::clients::dead_letters::DeadLetters;
 
 /// Longest wait for records: how soon a task hears of a stop.
 const POLL_MS: i64 = 100;

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use ottla_client::Backoff;
 use ottla_connect::sink::TopicPartition;
-
-use crate::clients::brokers::{BrokerError, Brokers, Described};
+use ottla_connect_sdk::clients::brokers::{BrokerError, Brokers, Described};
 
 /// How long a request that an assignment depends on is retried.
 const RETRY_FOR: Duration = Duration::from_secs(30);

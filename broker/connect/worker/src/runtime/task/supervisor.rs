@@ -8,12 +8,12 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use ottla_connect::error::{ConnectError, ErrorKind};
+use ottla_connect_sdk::clients::credentials::Credentials;
+use ottla_connect_sdk::clients::login::{Verdict, refused};
 use tokio::runtime::Handle;
 
 use super::Control;
 use super::rebalance::lock;
-use crate::clients::credentials::Credentials;
-use crate::clients::login::{Verdict, refused};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 

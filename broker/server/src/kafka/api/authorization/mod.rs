@@ -25,12 +25,12 @@ mod transactions;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::Request;
+use ottla_node::security::authorizer::Access;
 use ottla_security::acl::{CLUSTER_NAME, Operation, ResourceType};
 
 use super::RequestContext;
 use super::errors::Refusal;
 use crate::kafka::services::Services;
-use crate::security::authorizer::Access;
 pub(super) use records::Permit;
 
 pub(super) trait Rule: Request {

@@ -11,12 +11,12 @@ use std::collections::HashMap;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Request, StrBytes};
+use ottla_node::security::audit::Event;
 use ottla_proto::metadata::Image;
 
 use super::RequestContext;
 use super::errors::NONE;
 use crate::kafka::services::Services;
-use crate::security::audit::Event;
 
 /// Every request type of the API table says what it changes.
 pub(super) trait Audited: Request {

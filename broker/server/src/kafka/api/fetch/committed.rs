@@ -10,14 +10,14 @@
 use bytes::{Buf, Bytes};
 use futures_util::stream::{self, StreamExt};
 use ottla_log::{BATCH_HEAD_BYTES, StoreError};
+use ottla_node::base::memory_quota::FetchRoom;
+use ottla_node::partitions::topics::Replica;
 use ottla_proto::limits::COLD_READS_PER_FETCH;
 use ottla_wire::batch::{BatchError, BatchHeader, HEADER_BYTES};
 use ottla_wire::fetch::AbortedTransaction;
 
 use super::read::Answer;
-use crate::base::memory_quota::FetchRoom;
 use crate::kafka::api::errors::Refusal;
-use crate::partitions::topics::Replica;
 
 /// A summary of consecutive batches. It changes if compaction removes any of their records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

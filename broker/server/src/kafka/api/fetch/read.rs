@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use kafka_protocol::error::ResponseError;
 use ottla_log::StoreError;
+use ottla_node::partitions::topics::Replica;
 use ottla_proto::limits::{COLD_READS_PER_FETCH, FETCH_READ_BYTES};
 use ottla_wire::fetch;
 use tokio::sync::OwnedSemaphorePermit;
@@ -14,7 +15,6 @@ use super::committed::{Lookup, list_aborted};
 use crate::kafka::api::errors::Refusal;
 use crate::kafka::api::fetch_role::{Role, Roles, offset_error, other_leader};
 use crate::kafka::api::fetch_sessions::{Position, Wanted};
-use crate::partitions::topics::Replica;
 
 /// One partition of a response.
 pub(super) struct Answer {

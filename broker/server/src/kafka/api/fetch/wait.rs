@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
+use ottla_node::partitions::topics::Replica;
 use ottla_raft::{Partition, Waiter};
 
 use super::Fetch;
 use super::committed::Extent;
 use crate::kafka::api::fetch_role::{Role, Roles, offset_error};
 use crate::kafka::api::fetch_sessions::Wanted;
-use crate::partitions::topics::Replica;
 
 impl Fetch<'_> {
     /// Returns when `min_bytes` can be read, a partition has an error, or the deadline has passed. False if that is

@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
+use ottla_node::partitions::topics::ServedTopic;
+use ottla_node::partitions::transactions::Guard;
+use ottla_node::transactions::{DISABLED, DISABLED_MESSAGE};
 use ottla_proto::ids::PartitionId;
 use ottla_proto::metadata::is_internal_topic;
 use ottla_wire::batch::BatchHeader;
@@ -17,9 +20,6 @@ use crate::kafka::api::RequestContext;
 use crate::kafka::api::authorization::Permit;
 use crate::kafka::api::errors::Refusal;
 use crate::kafka::services::Services;
-use crate::partitions::topics::ServedTopic;
-use crate::partitions::transactions::Guard;
-use crate::transactions::{DISABLED, DISABLED_MESSAGE};
 
 /// The first version whose clients know TRANSACTION_ABORTABLE.
 const FIRST_WITH_ABORTABLE: i16 = 11;

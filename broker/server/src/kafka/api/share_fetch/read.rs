@@ -8,6 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_coordinator::Partition;
 use ottla_coordinator::share::{Acquired, Batch, Demand, Failure, Rules};
+use ottla_node::partitions::topics::Replica;
+use ottla_node::share::partition::{Next, SharePartition};
+use ottla_node::share::sessions::Session;
 use ottla_proto::config::{OffsetReset, ShareSettings};
 use ottla_proto::limits::FETCH_READ_BYTES;
 use ottla_raft::Waiter;
@@ -22,9 +25,6 @@ use crate::kafka::api::fetch::committed::{Extent, Lookup, batches};
 use crate::kafka::api::list_offsets::first_at_or_after;
 use crate::kafka::api::share_acknowledge::led;
 use crate::kafka::services::Services;
-use crate::partitions::topics::Replica;
-use crate::share::partition::{Next, SharePartition};
-use crate::share::sessions::Session;
 
 #[derive(Default)]
 pub(super) struct Delivery {

@@ -14,13 +14,13 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_node::security::quotas::Client;
 use ottla_proto::limits::PARTITIONS_PER_TOPIC;
 use uuid::Uuid;
 
 use crate::kafka::api::errors::NONE;
 use crate::kafka::api::{self, RequestContext};
 use crate::kafka::services::Services;
-use crate::security::quotas::Client;
 
 const EXCEEDED: ResponseError = ResponseError::ThrottlingQuotaExceeded;
 const MESSAGE: Option<StrBytes> = Some(StrBytes::from_static_str(

@@ -9,14 +9,14 @@ use ottla_connect::config::classes::Vendor::{self, Aiven, Confluent};
 use ottla_connect::data::{
     Header, RawRecord, Schema, SchemaAndValue, Struct, TimestampType, Type, Value,
 };
+use ottla_connect_sdk::clients::egress_policy::Guard;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::clients::egress_policy::Guard;
-use crate::sinks::s3::buffer::Buffer;
+use crate::connector::buffer::Buffer;
 
 /// 2026-01-03T15:04:05Z
 const TIME: i64 = 1_767_452_645_000;
@@ -37,7 +37,7 @@ fn props(keys: &str) -> Props {
 }
 
 fn layout(vendor: Vendor, keys: &str) -> Layout {
-    let settings = crate::sinks::s3::settings(vendor, &props(keys)).unwrap();
+    let settings = crate::connector::settings(vendor, &props(keys)).unwrap();
     Layout::of(vendor, &settings).unwrap()
 }
 
@@ -319,7 +319,7 @@ fn separators_and_nulls_are_written_as_given() {
     for separator in ["\n", "\r\n", "\t", " | ", ""] {
         let mut props = props("format.class=ByteArrayFormat");
         props.insert("format.bytearray.separator".into(), separator.into());
-        let settings = crate::sinks::s3::settings(Confluent, &props).unwrap();
+        let settings = crate::connector::settings(Confluent, &props).unwrap();
         let written = files(
             &mut Layout::of(Confluent, &settings).unwrap(),
             &[bytes.clone(), bytes.clone()],
@@ -570,7 +570,7 @@ fn configurations_that_cannot_work_are_refused() {
             "STS endpoint",
         ),
     ] {
-        let error = crate::sinks::s3::check(vendor, &props(keys), &Guard::default()).unwrap_err();
+        let error = crate::connector::check(vendor, &props(keys), &Guard::default()).unwrap_err();
         assert!(error.to_string().contains(expected), "{keys}: {error}");
     }
 }

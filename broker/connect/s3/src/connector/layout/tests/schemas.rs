@@ -105,7 +105,7 @@ fn plans_of_the_first_release_keep_their_records() {
 
 #[test]
 fn an_unknown_compatibility_gets_a_warning() {
-    let warning = |keys| crate::sinks::s3::overridden(Confluent, &props(keys));
+    let warning = |keys| crate::connector::overridden(Confluent, &props(keys));
     assert_eq!(warning("schema.compatibility=FORWARD"), None);
     assert!(
         warning("schema.compatibility=forward")

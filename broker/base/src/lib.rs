@@ -1,0 +1,19 @@
+//! Utilities that the server, Connect and the tools share. It depends on no other Ottla crate.
+//!
+//! This crate is internal to Ottla: its items may change in any release.
+
+mod backoff;
+mod environment;
+pub mod files;
+pub mod limits;
+pub mod loggers;
+pub mod metric_text;
+mod nearest;
+pub mod progress;
+pub mod properties;
+pub mod terminal;
+pub mod time;
+
+pub use backoff::Backoff;
+pub use environment::key_with_prefix;
+pub use nearest::nearest;

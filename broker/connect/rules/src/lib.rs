@@ -1,0 +1,6 @@
+//! The SQL connector and `ottla sql backtest`.
+//!
+//! This crate is internal to Ottla: its items may change in any release.
+
+pub mod backtest;
+pub mod sql;
