@@ -19,6 +19,7 @@ use crate::controller_client::Controllers;
 use crate::controller_client::registration::Registration;
 use crate::coordinator::Coordinators;
 use crate::metadata::Metadata;
+use crate::metadata::replicas::in_sync;
 
 pub struct Leaderships {
     pub metadata: Arc<Metadata>,
@@ -116,19 +117,6 @@ fn settled(known: &metadata::Group, group: &Group) -> Option<(Vec<NodeId>, LogPo
     let is_there =
         voters.len() == known.members.len() && known.members.iter().all(|id| voters.contains(id));
     is_there.then_some((voters, at))
-}
-
-/// Nodes in sync, by id. A replica in a data folder that its node has no more is not.
-pub fn in_sync(image: &Image, group: &Group, max_lag: Duration) -> Vec<NodeId> {
-    let is_there = |replica: &u64| {
-        let broker = image.broker(node_of(*replica));
-        broker.is_none_or(|broker| broker.replica_id() == *replica)
-    };
-    let replicas = group.in_sync(max_lag).into_iter().filter(is_there);
-    let mut nodes: Vec<_> = replicas.map(node_of).collect();
-    nodes.sort_unstable();
-    nodes.dedup();
-    nodes
 }
 
 /// Removes partitions that were deleted while nobody led the group, or just before this broker stopped.

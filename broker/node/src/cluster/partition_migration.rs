@@ -21,10 +21,10 @@ use ottla_raft::{AppendError, Command, Group, Groups, Piece};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::cluster::leader_monitor;
 use crate::controller_client::{ControlError, Controllers};
 use crate::coordinator::Coordinators;
 use crate::metadata::Metadata;
+use crate::metadata::replicas;
 
 /// The delays after consecutive failed pulls. After the last, another copy gets its turn.
 const PULL_BACKOFF_MS: [u64; 7] = [100, 100, 200, 400, 400, 400, 400];
@@ -223,7 +223,7 @@ impl Moves {
 
     fn is_in_sync(&self, group: &Group) -> bool {
         let image = self.metadata.current();
-        let in_sync = leader_monitor::in_sync(&image, group, self.metadata.max_lag());
+        let in_sync = replicas::in_sync(&image, group, self.metadata.max_lag());
         let known = image.group(group.id);
         known.is_some_and(|known| known.members.iter().all(|id| in_sync.contains(id)))
     }

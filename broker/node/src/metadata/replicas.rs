@@ -1,5 +1,7 @@
 //! Leaders and in-sync replicas of Raft groups, as the metadata records them.
 
+use std::time::Duration;
+
 use ottla_proto::ids::NodeId;
 use ottla_proto::metadata::{Group, Image};
 use ottla_raft::node_of;
@@ -32,6 +34,19 @@ pub fn awaits_leader(image: &Image, group: &Group, me: NodeId) -> bool {
         && group.members.contains(&me)
         && live.count() * 2 > group.members.len()
         && !image.is_lost(group)
+}
+
+/// Nodes in sync, by id. A replica in a data folder that its node has no more is not.
+pub fn in_sync(image: &Image, group: &ottla_raft::Group, max_lag: Duration) -> Vec<NodeId> {
+    let is_there = |replica: &u64| {
+        let broker = image.broker(node_of(*replica));
+        broker.is_none_or(|broker| broker.replica_id() == *replica)
+    };
+    let replicas = group.in_sync(max_lag).into_iter().filter(is_there);
+    let mut nodes: Vec<_> = replicas.map(node_of).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    nodes
 }
 
 #[cfg(test)]

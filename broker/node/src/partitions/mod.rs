@@ -1,5 +1,6 @@
 //! Topics and partitions that this broker serves.
 
+pub mod append;
 pub mod inspection;
 pub mod max_timestamp_cache;
 pub mod topics;

@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use ottla_security::http::AuditQueues;
 use clap::{Args, Subcommand};
 use ottla_client::rest_client::RestClient;
 use ottla_connect::config::worker::{STRICT, without_file};
 use ottla_connect::config::{Props, files};
 use ottla_connect_sdk::base::system::{read_text, worker_variables};
+use ottla_security::http::AuditQueues;
 use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -177,34 +177,6 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// How many replicas must have a record before acks=all is answered, where that is more than the majority that has
-/// every committed record; 0 otherwise. `None`: fewer are in sync. As in Kafka 4, no more are asked for than the
-/// partition has.
-pub(super) fn copies_beyond_majority(
-    services: &Services,
-    replica: &Replica,
-    min_insync_replicas: usize,
-) -> Option<usize> {
-    let image = services.metadata.current();
-    let group = image.group(replica.group.id)?;
-    let replicas = group.members.len().min(replica.group.fewest_voters());
-    let asked = copies_asked(replicas, min_insync_replicas);
-    if asked == 0 {
-        return Some(0);
-    }
-    let in_sync = leader_monitor::in_sync(&image, &replica.group, services.metadata.max_lag());
-    (in_sync.len() >= asked).then_some(asked)
-}
-
-/// The same, whoever is in sync. While a group moves, `replicas` is what it had or will have, whichever is less.
-fn copies_asked(replicas: usize, min_insync_replicas: usize) -> usize {
-    let asked = min_insync_replicas.min(replicas);
-    match asked > replicas / 2 + 1 {
-        true => asked,
-        false => 0,
-    }
-}
-
 /// This broker knows best whether it leads. The only member of a group needs no report, unless its replica `is_lost`.
 fn leader_of(
     group: &Group,
@@ -516,21 +488,6 @@ pub(super) mod tests {
                 (error.code(), NOBODY)
             );
             assert_eq!(placement.leader_epoch, 5);
-        }
-    }
-
-    #[test]
-    fn more_copies_than_a_majority_are_asked_for_where_there_are_any() {
-        for (replicas, min_insync_replicas, expected) in [
-            (1, 2, 0),
-            (3, 2, 0),
-            (3, 3, 3),
-            (3, 5, 3),
-            (5, 3, 0),
-            (5, 4, 4),
-        ] {
-            let asked = copies_asked(replicas, min_insync_replicas);
-            assert_eq!(asked, expected, "{min_insync_replicas} of {replicas}");
         }
     }
 

@@ -14,12 +14,13 @@ use ottla_coordinator::GroupError;
 use ottla_coordinator::share::{AcknowledgeError, Failure};
 use ottla_log::StoreError;
 use ottla_node::coordinator::CoordinatorError;
+use ottla_node::partitions::append;
 use ottla_node::partitions::topics::Unavailable;
 use ottla_node::share::sessions::SessionError;
 use ottla_proto::config::ConfigError;
 use ottla_proto::limits::ERROR_MESSAGE_BYTES;
 use ottla_raft::{AppendError, Outcome};
-use ottla_wire::batch::BatchError;
+use ottla_wire::batch::{BatchError, Rejection};
 
 pub(super) const NONE: i16 = 0;
 
@@ -29,7 +30,7 @@ pub(super) const NONE: i16 = 0;
 const TOO_MANY_PRODUCERS: ResponseError = ResponseError::NotEnoughReplicas;
 
 /// Retriable, with the code of [`TOO_MANY_PRODUCERS`] and for the same reasons.
-pub(super) fn stream_is_busy() -> Refusal {
+fn stream_is_busy() -> Refusal {
     let message = "too many batches that expand beyond the memory budget wait for validation";
     Refusal::new(TOO_MANY_PRODUCERS, message)
 }
@@ -113,6 +114,46 @@ impl From<BatchError> for Refusal {
             BatchError::UnsupportedCompression(_) => ResponseError::UnsupportedCompressionType,
         };
         Refusal::new(code, error.to_string())
+    }
+}
+
+impl From<Rejection> for Refusal {
+    fn from(Rejection { error, records }: Rejection) -> Refusal {
+        let message = match (records.count, records.listed.len()) {
+            (0, _) => error.to_string(),
+            (count, listed) if listed == count || listed == 0 => {
+                format!("{error} ({count} invalid record(s))")
+            }
+            (count, listed) => {
+                format!("{error} ({count} invalid records; the first {listed} are listed)")
+            }
+        };
+        Refusal {
+            message: Some(message),
+            ..error.into()
+        }
+    }
+}
+
+impl From<append::Error> for Refusal {
+    fn from(error: append::Error) -> Refusal {
+        use append::Error::*;
+        match error {
+            Unavailable(error) => error.into(),
+            NotEnoughReplicas => ResponseError::NotEnoughReplicas.into(),
+            Rejected(rejection) => rejection.into(),
+            Busy => stream_is_busy(),
+            Recompression { codec, error } => Refusal {
+                message: Some(format!(
+                    "after recompression to {codec} (the topic's compression.type): {error}"
+                )),
+                ..error.into()
+            },
+            Batch(error) => error.into(),
+            Store(error) => error.into(),
+            Append(error) => error.into(),
+            TimedOut => ResponseError::RequestTimedOut.into(),
+        }
     }
 }
 

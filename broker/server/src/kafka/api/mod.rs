@@ -187,9 +187,7 @@ mod fetch;
 mod fetch_leader;
 mod fetch_role;
 mod fetch_sessions;
-mod first_batches;
 mod produce;
-mod sequence_gaps;
 mod share_fetch;
 mod share_offsets;
 

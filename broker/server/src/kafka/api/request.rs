@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ottla_node::partitions::append::{FirstBatches, SequenceGaps};
 use ottla_node::security::authorizer::Access;
 use ottla_node::security::quotas::Throttle;
 use ottla_node::share::sessions::Opened;
@@ -12,8 +13,6 @@ use ottla_wire::guard::RequestHeader;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, watch};
 
 use super::Api;
-use super::first_batches::FirstBatches;
-use super::sequence_gaps::SequenceGaps;
 use crate::kafka::services::Services;
 
 /// Who is at the other end of a connection.

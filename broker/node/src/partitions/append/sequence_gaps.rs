@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use kafka_protocol::ResponseError;
 use ottla_proto::limits::FIRST_BATCHES;
 
-use super::first_batches::Way;
+use super::first_batches::BatchIdentity;
 
 #[derive(Debug, Default)]
 pub struct SequenceGaps {
@@ -21,7 +21,7 @@ pub struct SequenceGaps {
 
 impl SequenceGaps {
     /// The error code to send instead of `error_code`. Call it for every batch, in the order of the requests.
-    pub fn error_code(&self, way: Way, error_code: i16) -> i16 {
+    pub fn error_code(&self, identity: BatchIdentity, error_code: i16) -> i16 {
         use ResponseError::*;
         let mut failed = self.failed.lock().expect("never poisoned");
         if error_code == 0 && failed.is_empty() {
@@ -29,8 +29,8 @@ impl SequenceGaps {
         }
         // A producer that retries without the failed batch does not ascend, and gets the real error.
         let is_behind_failure = failed
-            .remove(&way.hash)
-            .is_some_and(|sequence| sequence < way.sequence);
+            .remove(&identity.hash)
+            .is_some_and(|sequence| sequence < identity.sequence);
         let error_code = match ResponseError::try_from_code(error_code) {
             Some(OutOfOrderSequenceNumber) if is_behind_failure => NotLeaderOrFollower.code(),
             Some(
@@ -46,7 +46,7 @@ impl SequenceGaps {
             _ => return error_code,
         };
         if failed.len() < FIRST_BATCHES {
-            failed.insert(way.hash, way.sequence);
+            failed.insert(identity.hash, identity.sequence);
         }
         error_code
     }
@@ -66,14 +66,14 @@ mod tests {
     /// The codes sent for batches with these sequence numbers and outcomes.
     fn sent(outcomes: &[(i32, i16)]) -> Vec<i16> {
         let gaps = SequenceGaps::default();
-        let way = |sequence| Way {
+        let identity = |sequence| BatchIdentity {
             hash: 1,
             producer_id: 7,
             sequence,
         };
         let outcomes = outcomes.iter();
         outcomes
-            .map(|(sequence, code)| gaps.error_code(way(*sequence), *code))
+            .map(|(sequence, code)| gaps.error_code(identity(*sequence), *code))
             .collect()
     }
 

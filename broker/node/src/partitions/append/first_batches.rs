@@ -20,14 +20,14 @@ use ottla_wire::batch::BatchHeader;
 
 /// From a producer in one of its epochs to a partition, and a batch's first sequence number.
 #[derive(Clone, Copy, Debug)]
-pub struct Way {
+pub struct BatchIdentity {
     /// Of all of that: names are as long as clients want them.
     pub(super) hash: u64,
     pub producer_id: i64,
     pub(super) sequence: i32,
 }
 
-impl Way {
+impl BatchIdentity {
     pub fn is_first(&self) -> bool {
         self.sequence == 0
     }
@@ -45,42 +45,51 @@ enum First {
 #[derive(Debug, Default)]
 pub struct FirstBatches {
     hasher: RandomState,
-    ways: Mutex<HashMap<u64, First>>,
+    pending: Mutex<HashMap<u64, First>>,
 }
 
 impl FirstBatches {
-    fn ways(&self) -> MutexGuard<'_, HashMap<u64, First>> {
-        self.ways
+    fn pending(&self) -> MutexGuard<'_, HashMap<u64, First>> {
+        self.pending
             .lock()
             .expect("no code panics while it holds them")
     }
 
     /// `None`: its batch is not of an idempotent producer.
-    pub fn way(&self, topic: &TopicProduceData, partition: &PartitionProduceData) -> Option<Way> {
+    pub fn identity(
+        &self,
+        topic: &TopicProduceData,
+        partition: &PartitionProduceData,
+    ) -> Option<BatchIdentity> {
         let header = BatchHeader::parse(partition.records.as_ref()?).ok()?;
         let (id, epoch) = (header.producer_id, header.producer_epoch);
-        let way = (&topic.name, topic.topic_id, partition.index, id, epoch);
-        (id >= 0).then(|| Way {
-            hash: self.hasher.hash_one(way),
+        let identity = (&topic.name, topic.topic_id, partition.index, id, epoch);
+        (id >= 0).then(|| BatchIdentity {
+            hash: self.hasher.hash_one(identity),
             producer_id: id,
             sequence: header.base_sequence,
         })
     }
 
     /// Whether nothing that has to come first would be overtaken in this leader epoch of the partition's group.
-    pub fn admit(&self, way: Way, epoch: i32, knows_producer: impl FnOnce() -> bool) -> bool {
-        if way.is_first() {
+    pub fn admit(
+        &self,
+        identity: BatchIdentity,
+        epoch: i32,
+        knows_producer: impl FnOnce() -> bool,
+    ) -> bool {
+        if identity.is_first() {
             return true;
         }
-        let mut ways = self.ways();
+        let mut pending = self.pending();
         if knows_producer() {
             // Its first batch has come, by whatever way. From here on the partition's state decides.
-            ways.remove(&way.hash);
+            pending.remove(&identity.hash);
             return true;
         }
-        let sequence = way.sequence;
-        let lowest = match ways.get(&way.hash).copied() {
-            None if ways.len() >= FIRST_BATCHES => return true,
+        let sequence = identity.sequence;
+        let lowest = match pending.get(&identity.hash).copied() {
+            None if pending.len() >= FIRST_BATCHES => return true,
             Some(First::Placed { epoch: placed, .. }) => return placed == epoch,
             Some(First::Skipped {
                 epoch: skipped,
@@ -88,7 +97,7 @@ impl FirstBatches {
                 last,
             }) if skipped == epoch => {
                 if (lowest..=last).contains(&sequence) {
-                    ways.insert(way.hash, First::Placed { epoch, sequence });
+                    pending.insert(identity.hash, First::Placed { epoch, sequence });
                     return true;
                 }
                 lowest.min(sequence)
@@ -100,25 +109,25 @@ impl FirstBatches {
             lowest,
             last: sequence,
         };
-        ways.insert(way.hash, skipped);
+        pending.insert(identity.hash, skipped);
         false
     }
 
     /// A first batch has its place, and is not written yet.
-    pub fn place(&self, way: Way, epoch: i32) {
-        let (mut ways, sequence) = (self.ways(), way.sequence);
-        if ways.len() < FIRST_BATCHES || ways.contains_key(&way.hash) {
-            ways.insert(way.hash, First::Placed { epoch, sequence });
+    pub fn place(&self, identity: BatchIdentity, epoch: i32) {
+        let (mut pending, sequence) = (self.pending(), identity.sequence);
+        if pending.len() < FIRST_BATCHES || pending.contains_key(&identity.hash) {
+            pending.insert(identity.hash, First::Placed { epoch, sequence });
         }
     }
 
     /// The outcome of a batch is known. Call it once for every batch, also for those that [`Self::admit`] refused.
-    pub fn answer(&self, way: Way) {
-        if let Entry::Occupied(first) = self.ways().entry(way.hash) {
+    pub fn answer(&self, identity: BatchIdentity) {
+        if let Entry::Occupied(first) = self.pending().entry(identity.hash) {
             let is_over = match *first.get() {
-                First::Placed { sequence, .. } => way.sequence == sequence,
+                First::Placed { sequence, .. } => identity.sequence == sequence,
                 // An earlier batch has failed, so the later ones must be refused again.
-                First::Skipped { last, .. } => way.sequence < last,
+                First::Skipped { last, .. } => identity.sequence < last,
             };
             if is_over {
                 first.remove();
@@ -131,8 +140,8 @@ impl FirstBatches {
 mod tests {
     use super::*;
 
-    fn way(sequence: i32) -> Way {
-        Way {
+    fn identity(sequence: i32) -> BatchIdentity {
+        BatchIdentity {
             hash: 7,
             producer_id: 1,
             sequence,
@@ -142,11 +151,11 @@ mod tests {
     impl FirstBatches {
         /// As Produce handles a batch of an unknown producer.
         fn send(&self, sequence: i32, epoch: i32) -> bool {
-            let is_admitted = self.admit(way(sequence), epoch, || false);
+            let is_admitted = self.admit(identity(sequence), epoch, || false);
             match is_admitted {
-                true if sequence == 0 => self.place(way(0), epoch),
+                true if sequence == 0 => self.place(identity(0), epoch),
                 true => {}
-                false => self.answer(way(sequence)),
+                false => self.answer(identity(sequence)),
             }
             is_admitted
         }
@@ -159,12 +168,12 @@ mod tests {
         assert!(!batches.send(10, 2) && !batches.send(10, 2));
         // The first batch fails again and again before it is placed.
         for _ in 0..3 {
-            batches.answer(way(0));
+            batches.answer(identity(0));
             assert!(!batches.send(5, 3) && !batches.send(10, 3));
         }
         assert!(batches.send(0, 3) && batches.send(5, 3));
-        batches.answer(way(0));
-        assert!(batches.ways().is_empty());
+        batches.answer(identity(0));
+        assert!(batches.pending().is_empty());
     }
 
     #[test]
@@ -179,7 +188,7 @@ mod tests {
     fn a_retry_that_fails_is_not_overtaken() {
         let batches = FirstBatches::default();
         assert!(!batches.send(50, 1) && !batches.send(55, 1));
-        batches.answer(way(50));
+        batches.answer(identity(50));
         assert!(!batches.send(55, 1));
         assert!(!batches.send(50, 1) && !batches.send(55, 1));
         assert!(batches.send(50, 1) && batches.send(55, 1));
@@ -196,22 +205,22 @@ mod tests {
     fn a_known_producer_is_not_held_back() {
         let batches = FirstBatches::default();
         assert!(!batches.send(5, 1));
-        assert!(batches.admit(way(10), 1, || true) && batches.ways().is_empty());
+        assert!(batches.admit(identity(10), 1, || true) && batches.pending().is_empty());
     }
 
     /// For every history of its earlier batches on this connection, with and without a leader change.
     #[test]
     fn a_returning_producer_is_refused_only_once() {
         let pasts: [fn(&FirstBatches); 4] = [
-            |batches| batches.answer(way(0)),
+            |batches| batches.answer(identity(0)),
             |batches| assert!(!batches.send(1, 1)),
             |batches| {
                 assert!(batches.send(0, 1));
-                batches.answer(way(0));
+                batches.answer(identity(0));
             },
             |batches| {
                 assert!(!batches.send(1, 1) && batches.send(1, 1));
-                batches.answer(way(1));
+                batches.answer(identity(1));
             },
         ];
         for (case, past) in pasts.iter().enumerate() {
@@ -228,9 +237,22 @@ mod tests {
     fn the_table_is_bounded() {
         let batches = FirstBatches::default();
         for hash in 0..2 * FIRST_BATCHES as u64 {
-            batches.admit(Way { hash, ..way(5) }, 1, || false);
-            batches.place(Way { hash, ..way(0) }, 1);
+            batches.admit(
+                BatchIdentity {
+                    hash,
+                    ..identity(5)
+                },
+                1,
+                || false,
+            );
+            batches.place(
+                BatchIdentity {
+                    hash,
+                    ..identity(0)
+                },
+                1,
+            );
         }
-        assert_eq!(batches.ways().len(), FIRST_BATCHES);
+        assert_eq!(batches.pending().len(), FIRST_BATCHES);
     }
 }
