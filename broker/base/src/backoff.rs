@@ -10,7 +10,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    pub fn new(first: Duration, max: Duration) -> Backoff {
+    pub const fn new(first: Duration, max: Duration) -> Backoff {
         Backoff {
             first,
             max,
@@ -19,9 +19,26 @@ impl Backoff {
     }
 
     pub fn next_delay(&mut self) -> Duration {
+        self.next_exact_delay()
+            .mul_f64(1.0 - 0.2 * rand::random::<f64>())
+    }
+
+    /// The next delay without jitter, for callers that must be deterministic or add their own.
+    pub fn next_exact_delay(&mut self) -> Duration {
         let delay = self.next;
         self.next = delay.saturating_mul(2).min(self.max);
-        delay.mul_f64(1.0 - 0.2 * rand::random::<f64>())
+        delay
+    }
+
+    /// The delay without jitter after this many earlier delays, for callers that count failures themselves.
+    pub fn delay_after(&self, retries: u32) -> Duration {
+        let factor = 2u32.saturating_pow(retries);
+        self.first.saturating_mul(factor).min(self.max)
+    }
+
+    /// Whether the delays have stopped growing.
+    pub fn is_at_max(&self) -> bool {
+        self.next >= self.max
     }
 
     /// Call after a success.
@@ -33,6 +50,18 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exact_delays_double_up_to_the_maximum() {
+        let ms = Duration::from_millis;
+        let mut backoff = Backoff::new(ms(10), ms(50));
+        for (retries, expected) in (0..).zip([10, 20, 40, 50, 50]) {
+            assert_eq!(backoff.is_at_max(), expected == 50);
+            assert_eq!(backoff.delay_after(retries), ms(expected));
+            assert_eq!(backoff.next_exact_delay(), ms(expected));
+        }
+        assert_eq!(backoff.delay_after(u32::MAX), ms(50));
+    }
 
     #[test]
     fn delays_double_up_to_the_maximum_until_reset() {

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant, SystemTime};
 
+use ottla_base::Backoff;
 use ottla_proto::limits::{
     DAMAGED_COMPACTION_RETRY_MS, RECLAIM_BYTES, RECLAIM_LOOK_MS, RECLAIM_REST_MS,
     RECLAIM_RETRY_DOUBLINGS, RECLAIM_RETRY_MS, RECLAIM_SLACK_BYTES, SPACE_CHECK_MS,
@@ -39,7 +40,8 @@ use crate::writer::Job;
 
 /// How long to wait after so many consecutive failures.
 pub(crate) fn retry(failures: u32) -> Duration {
-    Duration::from_millis(RECLAIM_RETRY_MS << failures.min(RECLAIM_RETRY_DOUBLINGS))
+    let first = Duration::from_millis(RECLAIM_RETRY_MS);
+    Backoff::new(first, first * (1 << RECLAIM_RETRY_DOUBLINGS)).delay_after(failures)
 }
 
 pub(crate) struct Reclaimer {

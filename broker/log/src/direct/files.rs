@@ -15,6 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use ottla_base::Backoff;
+
 use super::replay::Restored;
 use crate::health::Health;
 use crate::listener::kind;
@@ -269,7 +271,7 @@ impl Files {
         path: &Path,
         attempt: impl Fn() -> io::Result<T>,
     ) -> Result<T, String> {
-        let mut pause = RETRY_FIRST;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let error = match attempt() {
                 Ok(done) => return Ok(done),
@@ -280,10 +282,10 @@ impl Files {
             };
             // The monitor may be blocked: RocksDB can hold its database mutex while it waits for this write.
             give_up_ballast(&self.directory);
+            let pause = backoff.next_exact_delay();
             if self.restored.get().is_none() || !self.health.pause_for_space(&error, pause) {
                 return Err(self.error.get_or_init(|| error).clone());
             }
-            pause = (pause * 2).min(RETRY_MAX);
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use ottla_base::Backoff;
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{PEER_REDIAL_MAX_MS, PEER_REDIAL_MIN_MS};
 use ottla_proto::peer::control_request;
@@ -11,20 +12,20 @@ use tokio::time::Instant;
 
 use super::Transactions;
 
-/// For each broker whose last call failed: since when it is not called, and for how many milliseconds.
+/// For each broker whose last call failed: when it may be called again, and the delays after that.
 #[derive(Default)]
-pub(super) struct Outages(Mutex<BTreeMap<NodeId, (Instant, u64)>>);
+pub(super) struct Outages(Mutex<BTreeMap<NodeId, (Instant, Backoff)>>);
 
 impl Outages {
     /// During an outage, one call per pause is admitted.
     fn admit(&self, broker: NodeId) -> bool {
         let mut outages = self.0.lock().expect("never poisoned");
-        let Some((since, pause_ms)) = outages.get_mut(&broker) else {
+        let Some((due, backoff)) = outages.get_mut(&broker) else {
             return true;
         };
-        let is_due = since.elapsed() >= Duration::from_millis(*pause_ms);
+        let is_due = Instant::now() >= *due;
         if is_due {
-            (*since, *pause_ms) = (Instant::now(), (*pause_ms * 2).min(PEER_REDIAL_MAX_MS));
+            *due = Instant::now() + backoff.next_exact_delay();
         }
         is_due
     }
@@ -34,7 +35,9 @@ impl Outages {
         if has_answered {
             outages.remove(&broker);
         } else {
-            let first = (Instant::now(), PEER_REDIAL_MIN_MS);
+            let ms = Duration::from_millis;
+            let mut backoff = Backoff::new(ms(PEER_REDIAL_MIN_MS), ms(PEER_REDIAL_MAX_MS));
+            let first = (Instant::now() + backoff.next_exact_delay(), backoff);
             outages.entry(broker).or_insert(first);
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
+use ottla_base::Backoff;
 use ottla_coordinator::transactions::{Command, Markers};
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{
@@ -29,6 +30,11 @@ pub(super) struct Retries {
     next_log: Mutex<Option<Instant>>,
 }
 
+fn backoff_from(first_ms: u64) -> Backoff {
+    let ms = Duration::from_millis;
+    Backoff::new(ms(first_ms), ms(MARKER_BACKOFF_MAX_MS))
+}
+
 impl Retries {
     /// Has the leaders refuse all earlier calls that are still on their way. Returns a number that is unique in this
     /// process.
@@ -36,10 +42,11 @@ impl Retries {
         self.generation.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    /// Waits before a retry, and doubles `backoff_ms`.
-    async fn pause(&self, backoff_ms: &mut u64) {
-        sleep(Duration::from_millis(*backoff_ms)).await;
-        if *backoff_ms == MARKER_BACKOFF_MAX_MS {
+    /// Waits before a retry.
+    async fn pause(&self, backoff: &mut Backoff) {
+        let is_slow = backoff.is_at_max();
+        sleep(backoff.next_exact_delay()).await;
+        if is_slow {
             let turn = {
                 let mut next = self.next_slow_retry.lock().expect("never poisoned");
                 let turn = next.map_or_else(Instant::now, |next| next.max(Instant::now()));
@@ -48,7 +55,6 @@ impl Retries {
             };
             sleep_until(turn).await;
         }
-        *backoff_ms = (*backoff_ms * 2).min(MARKER_BACKOFF_MAX_MS);
     }
 
     fn should_log(&self, started: Instant) -> bool {
@@ -104,15 +110,15 @@ impl Completion {
 
     /// A request can fail while the shard lives on, if its lease lapses briefly.
     async fn tell_shard(&self, command: impl Fn() -> Command) {
-        let mut backoff_ms = MARKER_BACKOFF_MIN_MS;
+        let mut backoff = backoff_from(MARKER_BACKOFF_MIN_MS);
         let shards = &self.owner.shards;
         while shards.ask_partition(self.index, command()).await.is_err() {
-            self.owner.retries.pause(&mut backoff_ms).await;
+            self.owner.retries.pause(&mut backoff).await;
         }
     }
 
     async fn write_all(&self) {
-        let (started, mut backoff_ms) = (Instant::now(), MARKER_BACKOFF_MIN_MS);
+        let (started, mut backoff) = (Instant::now(), backoff_from(MARKER_BACKOFF_MIN_MS));
         let mut remaining: Vec<Named<'_>> = self.markers.partitions.iter().collect();
         let mut needed_offset = self.markers.metadata_offset;
         let node = &self.owner.node;
@@ -120,7 +126,7 @@ impl Completion {
             let is_current = |offset| node.metadata.current().applied_offset() >= offset;
             // After a disaster recovery, the metadata log may end before the offset in the record.
             if !is_current(needed_offset)
-                && backoff_ms == MARKER_BACKOFF_MAX_MS
+                && backoff.is_at_max()
                 && let Ok(end) = node.controllers.metadata_offset().await
             {
                 needed_offset = needed_offset.min(end);
@@ -147,7 +153,7 @@ impl Completion {
                 );
             }
             remaining = missing.into_iter().map(|(named, _)| named).collect();
-            self.owner.retries.pause(&mut backoff_ms).await;
+            self.owner.retries.pause(&mut backoff).await;
         }
     }
 
@@ -229,9 +235,13 @@ mod tests {
     async fn only_slow_retries_share_a_rate_limit() {
         let (retries, started) = (Retries::default(), Instant::now());
         let retries = &retries;
-        let pause = |mut backoff_ms| async move {
-            retries.pause(&mut backoff_ms).await;
-            (started.elapsed().as_millis() as u64, backoff_ms)
+        let pause = |first_ms| async move {
+            let mut backoff = backoff_from(first_ms);
+            retries.pause(&mut backoff).await;
+            (
+                started.elapsed().as_millis() as u64,
+                backoff.next_exact_delay().as_millis() as u64,
+            )
         };
         let slow = join_all((0..1000).map(|_| pause(MARKER_BACKOFF_MAX_MS)));
         let late = async {

@@ -18,6 +18,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, Instant as _};
+use ottla_base::Backoff;
 use ottla_log::StoreError;
 use ottla_proto::ids::METADATA_GROUP;
 use ottla_proto::limits::{
@@ -535,7 +536,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
             Channel::Snapshot => SNAPSHOT_BACKOFF_DOUBLINGS,
             _ => 0,
         };
-        let pauses = (0u32..).map(move |retry| pause * 2u32.pow(retry.min(doublings)));
+        let mut backoff = Backoff::new(pause, pause * (1 << doublings));
+        let pauses = std::iter::repeat_with(move || backoff.next_exact_delay());
         Some(openraft::network::Backoff::new(pauses))
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use ottla_base::Backoff;
 use ottla_proto::limits::{PEER_REDIAL_MAX_MS, PEER_REDIAL_MIN_MS};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -25,6 +26,7 @@ pub(crate) struct Reconnect {
 struct State {
     /// Zero while the peer is healthy.
     delay: Duration,
+    backoff: Backoff,
     next_attempt: Instant,
     last_failure: Instant,
     random: SmallRng,
@@ -44,6 +46,7 @@ impl Reconnect {
         Reconnect {
             state: Mutex::new(State {
                 delay: Duration::ZERO,
+                backoff: Backoff::new(MIN_DELAY, MAX_DELAY),
                 next_attempt: Instant::now(),
                 last_failure: Instant::now(),
                 random: SmallRng::seed_from_u64(seed),
@@ -76,7 +79,7 @@ impl Reconnect {
     /// An attempt failed.
     pub fn failed(&self) {
         let mut state = self.state();
-        state.delay = (state.delay * 2).clamp(MIN_DELAY, MAX_DELAY);
+        state.delay = state.backoff.next_exact_delay();
         state.last_failure = Instant::now();
         state.schedule();
     }
@@ -96,6 +99,7 @@ impl Reconnect {
     pub fn reset(&self) {
         let mut state = self.state();
         state.delay = Duration::ZERO;
+        state.backoff.reset();
         state.next_attempt = state.next_attempt.min(state.last_failure + MIN_DELAY);
         self.advanced.notify_one();
     }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_base::Backoff;
 use ottla_node::base::identity::{FORMATS, Identity, format_at};
 use ottla_proto::metadata::{Image, OTTLA_VERSION};
 use tokio::sync::watch;
@@ -30,11 +31,10 @@ impl FormatMarker {
     }
 
     async fn follow(mut self) {
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         while self.identity.format < *FORMATS.end() {
             if !self.update().await {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+                tokio::time::sleep(backoff.next_exact_delay()).await;
             } else if self.images.changed().await.is_err() {
                 return;
             }

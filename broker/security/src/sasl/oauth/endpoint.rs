@@ -140,8 +140,6 @@ impl Backoff {
 
     /// The pause after this many failures in a row.
     pub fn after(&self, failures: u32) -> Duration {
-        self.first
-            .saturating_mul(2u32.saturating_pow(failures.saturating_sub(1)))
-            .min(self.max)
+        ottla_base::Backoff::new(self.first, self.max).delay_after(failures.saturating_sub(1))
     }
 }
