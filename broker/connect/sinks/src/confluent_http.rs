@@ -2,14 +2,20 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ottla_connect::config::classes::Vendor;
 use ottla_connect::config::{Check, Definition, Kind, Props, Settings};
 use ottla_connect::error::ConnectError;
+use ottla_connect::sink::SinkTask;
+use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::tls::tls_keys;
-use ottla_connect_sdk::sinks::context::{self, NULL, REQUIRED, key, text};
+use ottla_connect_sdk::sinks::Descriptor;
+use ottla_connect_sdk::sinks::context::{self, NULL, REQUIRED, Surroundings, key, text};
+
+use crate::webhook;
 
 /// Keys with this prefix configure topics for HTTP responses.
-pub const REPORTER: &str = "reporter.";
-pub const NO_REPORTER: &str =
+const REPORTER: &str = "reporter.";
+const NO_REPORTER: &str =
     "responses are not written to topics; use errors.deadletterqueue.topic.name for failures";
 const NO_REGEX: &str = "bodies are not rewritten; use a transform such as MaskField";
 const NO_PROXY: &str = "proxies are not supported";
@@ -169,7 +175,44 @@ const OWN: &[Definition] = &[
 
 const TLS: &[Definition] = tls_keys!("https.");
 
-pub fn tables() -> Vec<&'static [Definition]> {
+/// Describes the webhook sink with Confluent's keys.
+pub struct ConfluentHttpConnector;
+
+impl Descriptor for ConfluentHttpConnector {
+    fn classes(&self) -> &'static [(&'static str, Vendor)] {
+        &[(
+            "io.confluent.connect.http.HttpSinkConnector",
+            Vendor::Confluent,
+        )]
+    }
+
+    fn keys(&self, _: Vendor) -> Vec<&'static [Definition]> {
+        tables()
+    }
+
+    fn check(&self, _: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+        webhook::check(props, guard)
+    }
+
+    fn build(
+        &self,
+        _: Vendor,
+        props: &Props,
+        context: Surroundings,
+    ) -> Result<Box<dyn SinkTask>, ConnectError> {
+        webhook::build(props, context)
+    }
+
+    fn effective(&self, props: &Props) -> Result<Props, ConnectError> {
+        translate(props)
+    }
+
+    fn ignored_prefix(&self) -> Option<(&'static str, &'static str)> {
+        Some((REPORTER, NO_REPORTER))
+    }
+}
+
+pub(crate) fn tables() -> Vec<&'static [Definition]> {
     vec![OWN, TLS]
 }
 
@@ -181,7 +224,7 @@ fn no_placeholder(value: &str) -> Result<(), String> {
 }
 
 /// The connector's configuration with the webhook sink's keys set.
-pub fn translate(props: &Props) -> Result<Props, ConnectError> {
+pub(crate) fn translate(props: &Props) -> Result<Props, ConnectError> {
     let settings = context::settings(&tables(), props)?;
     let mut out = props.clone();
     let mut set = |key: &str, value: &str| out.insert(key.to_owned(), value.to_owned());

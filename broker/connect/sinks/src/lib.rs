@@ -2,9 +2,14 @@
 //!
 //! This crate is internal to Ottla: its items may change in any release.
 
-pub mod confluent_http;
+mod confluent_http;
 #[cfg(test)]
 mod histories;
-pub mod opensearch;
-pub mod sns;
-pub mod webhook;
+mod opensearch;
+mod sns;
+mod webhook;
+
+pub use confluent_http::ConfluentHttpConnector;
+pub use opensearch::OpenSearchConnector;
+pub use sns::SnsConnector;
+pub use webhook::WebhookConnector;

@@ -55,6 +55,7 @@ const fn class(class: &'static str, sink: SinkKind, vendor: Vendor) -> Connector
     }
 }
 
+/// The sink classes of release 0.2.0. A worker takes its classes from the sinks' descriptors, so a new sink is not added here.
 pub const CONNECTORS: &[ConnectorClass] = &[
     class(
         "io.confluent.connect.s3.S3SinkConnector",
@@ -139,13 +140,7 @@ impl Class {
 
     /// Accepts the same spellings as [`connector`].
     pub fn named(name: &str) -> Option<Class> {
-        let name = name.trim();
-        let by_simple_name = |class: &Class| {
-            let simple = simple_name(class.name());
-            simple == name || simple.strip_suffix("Connector") == Some(name)
-        };
-        let by_full_name = Class::all().find(|class| class.name() == name);
-        by_full_name.or_else(|| Class::all().find(by_simple_name))
+        find(name, Class::all().map(|class| (class.name(), class)))
     }
 
     pub fn name(self) -> &'static str {
@@ -172,6 +167,16 @@ pub fn connector(name: &str) -> Option<&'static ConnectorClass> {
         Class::Sink(sink) => Some(sink),
         Class::Sql | Class::HttpSource => None,
     }
+}
+
+/// The value of the first class with this full name, simple name or alias.
+pub fn find<'a, T>(name: &str, classes: impl Iterator<Item = (&'a str, T)>) -> Option<T> {
+    let name = name.trim();
+    let matching = classes.filter(|(class, _)| {
+        let simple = simple_name(class);
+        *class == name || simple == name || simple.strip_suffix("Connector") == Some(name)
+    });
+    matching.map(|(_, value)| value).next()
 }
 
 pub fn simple_name(class: &str) -> &str {

@@ -1,73 +1,101 @@
-//! Sink classes: their keys, what is checked of them, and the sinks they make.
+//! The connector classes that a worker runs.
 
-use ottla_connect::config::classes::{ConnectorClass, SinkKind, Vendor};
-use ottla_connect::config::{Definition, Props};
+use ottla_connect::config::Props;
+use ottla_connect::config::classes::{self, PluginKind, Vendor};
 use ottla_connect::error::ConnectError;
-use ottla_connect::sink::SinkTask;
-use ottla_connect_s3::connector as s3;
-use ottla_connect_sdk::clients::egress_policy::Guard;
-use ottla_connect_sdk::sinks::context::{Surroundings, class};
-use ottla_connect_sinks::confluent_http;
-use ottla_connect_sinks::opensearch;
-use ottla_connect_sinks::sns;
-use ottla_connect_sinks::webhook;
+use ottla_connect_sdk::sinks::Descriptor;
 
-/// The tables of a class's own keys.
-pub fn tables(class: &ConnectorClass) -> Vec<&'static [Definition]> {
-    match class.sink {
-        SinkKind::S3 => s3::tables(class.vendor),
-        SinkKind::OpenSearch => opensearch::tables(class.vendor),
-        SinkKind::Webhook if is_confluent_http(class) => confluent_http::tables(),
-        SinkKind::Webhook => webhook::tables(),
-        SinkKind::Sns => sns::tables(),
+/// Of several classes with one simple name, the first applies.
+const SINKS: &[&dyn Descriptor] = &[
+    &ottla_connect_s3::connector::S3Connector,
+    &ottla_connect_sinks::OpenSearchConnector,
+    &ottla_connect_sinks::ConfluentHttpConnector,
+    &ottla_connect_sinks::WebhookConnector,
+    &ottla_connect_sinks::SnsConnector,
+];
+
+#[derive(Clone, Copy)]
+pub struct SinkClass {
+    name: &'static str,
+    pub vendor: Vendor,
+    pub descriptor: &'static dyn Descriptor,
+}
+
+#[derive(Clone, Copy)]
+pub enum Class {
+    Sink(SinkClass),
+    Sql,
+    HttpSource,
+}
+
+impl Class {
+    pub fn all() -> impl Iterator<Item = Class> {
+        let sinks = SINKS.iter().flat_map(|&descriptor| {
+            let class = move |&(name, vendor)| SinkClass {
+                name,
+                vendor,
+                descriptor,
+            };
+            descriptor.classes().iter().map(class)
+        });
+        sinks
+            .map(Class::Sink)
+            .chain([Class::Sql, Class::HttpSource])
+    }
+
+    /// By full name, or by simple name with or without `Connector` at its end.
+    pub fn named(name: &str) -> Option<Class> {
+        classes::find(name, Class::all().map(|class| (class.name(), class)))
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Class::Sink(sink) => sink.name,
+            Class::Sql => classes::Class::Sql.name(),
+            Class::HttpSource => classes::Class::HttpSource.name(),
+        }
+    }
+
+    /// Connect's tools know only sinks and sources. The SQL connector has a sink's keys and offsets.
+    pub fn kind(self) -> PluginKind {
+        match self {
+            Class::Sink(_) | Class::Sql => PluginKind::Sink,
+            Class::HttpSource => PluginKind::Source,
+        }
     }
 }
 
-fn is_confluent_http(class: &ConnectorClass) -> bool {
-    (class.sink, class.vendor) == (SinkKind::Webhook, Vendor::Confluent)
+/// The class that a misspelt name probably means.
+pub fn nearest(name: &str) -> Option<&'static str> {
+    ottla_base::nearest(name, Class::all().map(Class::name))
 }
 
-/// The configuration that a class's tasks run with.
-pub fn effective(class: &ConnectorClass, props: &Props) -> Result<Props, ConnectError> {
-    if is_confluent_http(class) {
-        confluent_http::translate(props)
-    } else {
-        Ok(props.clone())
-    }
+/// The class that a connector's configuration names.
+pub fn any_class(props: &Props) -> Result<Class, ConnectError> {
+    let name = props.get("connector.class").map_or("", String::as_str);
+    Class::named(name).ok_or_else(|| {
+        let near = nearest(name).map_or(String::new(), |n| format!(" Did you mean {n}?"));
+        ConnectError::config(format!(
+            "Failed to find any class that implements Connector and which name matches {name}.{near}"
+        ))
+    })
 }
 
-/// The prefix of keys that the class accepts and ignores, and the reason.
-pub fn ignored_prefix(class: &ConnectorClass) -> Option<(&'static str, &'static str)> {
-    is_confluent_http(class).then_some((confluent_http::REPORTER, confluent_http::NO_REPORTER))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// A key that is ignored because of another one, with a warning that names the remedy.
-pub fn overridden(props: &Props) -> Option<(&'static str, String)> {
-    let class = class(props).ok().filter(|c| c.sink == SinkKind::S3)?;
-    s3::overridden(class.vendor, props)
-}
-
-/// Finds what is wrong with a combination of keys.
-pub fn check(class: &ConnectorClass, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
-    let props = &effective(class, props)?;
-    match class.sink {
-        SinkKind::S3 => s3::check(class.vendor, props, guard),
-        SinkKind::OpenSearch => opensearch::check(class.vendor, props, guard),
-        SinkKind::Webhook => webhook::check(props, guard),
-        SinkKind::Sns => sns::check(props, guard),
-    }
-}
-
-/// The sink of one task.
-pub fn build(
-    class: &ConnectorClass,
-    props: &Props,
-    around: Surroundings,
-) -> Result<Box<dyn SinkTask>, ConnectError> {
-    match class.sink {
-        SinkKind::S3 => s3::build(class.vendor, props, around),
-        SinkKind::OpenSearch => opensearch::build(class.vendor, props, around),
-        SinkKind::Webhook => webhook::build(props, around),
-        SinkKind::Sns => sns::build(props, around),
+    #[test]
+    fn every_released_spelling_names_the_same_class() {
+        for full in classes::Class::all().map(classes::Class::name) {
+            let simple = classes::simple_name(full);
+            for name in [full, simple, simple.trim_end_matches("Connector")] {
+                let (found, released) = (Class::named(name), classes::Class::named(name));
+                assert_eq!(found.unwrap().name(), released.unwrap().name());
+                if let Some(Class::Sink(sink)) = found {
+                    assert_eq!(sink.vendor, classes::connector(name).unwrap().vendor);
+                }
+            }
+        }
     }
 }

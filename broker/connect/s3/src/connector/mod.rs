@@ -23,19 +23,22 @@ mod tags;
 
 pub use access::{Address, builder};
 pub use audit::ArchiveReader;
+use ottla_connect_sdk::sinks::Descriptor;
+
 use audit::Audit;
 use evolution::Compatibility;
-pub use keys::tables;
-use layout::Layout;
+use keys::tables;
 use ottla_connect::config::classes::Vendor;
 use ottla_connect::config::tables::CONNECTOR;
-use ottla_connect::config::{ConfigValue, Props, Settings};
+use ottla_connect::config::{ConfigValue, Definition, Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect::rotate::RotationPolicy;
 use ottla_connect::sink::{Passed, SinkTask};
 use ottla_connect::time::Zone;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::sinks::context::Surroundings;
+
+use layout::Layout;
 use store::Bucket;
 
 /// An object is put in one request, from memory: a larger one is closed.
@@ -124,15 +127,53 @@ fn zone(text: &str) -> Result<Zone, ConnectError> {
         .map_err(|e| ConnectError::config(format!("timezone: {e}")))
 }
 
+/// Describes the S3 sink.
+pub struct S3Connector;
+
+impl Descriptor for S3Connector {
+    fn classes(&self) -> &'static [(&'static str, Vendor)] {
+        &[
+            ("io.confluent.connect.s3.S3SinkConnector", Vendor::Confluent),
+            (
+                "io.aiven.kafka.connect.s3.AivenKafkaConnectS3SinkConnector",
+                Vendor::Aiven,
+            ),
+            ("io.aiven.kafka.connect.s3.S3SinkConnector", Vendor::Aiven),
+            ("io.ottla.connect.S3SinkConnector", Vendor::Ottla),
+        ]
+    }
+
+    fn keys(&self, vendor: Vendor) -> Vec<&'static [Definition]> {
+        tables(vendor)
+    }
+
+    fn check(&self, vendor: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+        check(vendor, props, guard)
+    }
+
+    fn build(
+        &self,
+        vendor: Vendor,
+        props: &Props,
+        context: Surroundings,
+    ) -> Result<Box<dyn SinkTask>, ConnectError> {
+        build(vendor, props, context)
+    }
+
+    fn overridden(&self, vendor: Vendor, props: &Props) -> Option<(&'static str, String)> {
+        overridden(vendor, props)
+    }
+}
+
 /// What only several keys together get wrong.
-pub fn check(vendor: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+pub(crate) fn check(vendor: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
     let settings = settings(vendor, props)?;
     config(vendor, &settings, 60_000)?;
     Bucket::of(vendor, &settings, guard).map(|_| ())
 }
 
 /// A key that is ignored, and what to do about it.
-pub fn overridden(vendor: Vendor, props: &Props) -> Option<(&'static str, String)> {
+pub(crate) fn overridden(vendor: Vendor, props: &Props) -> Option<(&'static str, String)> {
     ignored_key(vendor, &settings(vendor, props).ok()?)
 }
 
@@ -167,7 +208,7 @@ fn unused_template(settings: &Settings) -> Option<(&'static str, String)> {
     Some((KEY, warning))
 }
 
-pub fn build(
+pub(crate) fn build(
     vendor: Vendor,
     props: &Props,
     around: Surroundings,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use ottla_connect::config::classes::{self, Class, ConnectorClass};
 use ottla_connect::config::{DefaultValue, Definition, Importance, Kind, Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect::errors::ErrorHandler;
@@ -70,30 +69,6 @@ impl Surroundings {
             kafka: None,
         }
     }
-}
-
-/// The class of a connector that must be a sink.
-pub fn class(props: &Props) -> Result<&'static ConnectorClass, ConnectError> {
-    match any_class(props)? {
-        Class::Sink(sink) => Ok(sink),
-        other => Err(ConnectError::config(format!(
-            "{} is not a sink",
-            other.name()
-        ))),
-    }
-}
-
-pub fn any_class(props: &Props) -> Result<Class, ConnectError> {
-    let name = props.get("connector.class").map_or("", String::as_str);
-    let found = Class::named(name);
-    let found = found.ok_or_else(|| {
-        let near = classes::nearest_connector(name);
-        let near = near.map_or(String::new(), |n| format!(" Did you mean {n}?"));
-        ConnectError::config(format!(
-            "Failed to find any class that implements Connector and which name matches {name}.{near}"
-        ))
-    })?;
-    Ok(found)
 }
 
 /// Values of a class's own keys, or all that is wrong with them.

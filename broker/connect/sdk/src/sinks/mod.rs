@@ -1,4 +1,7 @@
 //! What the sinks share.
 
 pub mod context;
+mod descriptor;
 pub mod in_flight;
+
+pub use descriptor::Descriptor;

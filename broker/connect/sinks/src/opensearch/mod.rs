@@ -24,12 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_connect::config::classes::Vendor;
-use ottla_connect::config::{Props, Settings};
+use ottla_connect::config::{Definition, Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect::partition::IndexName;
 use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::{Cluster, Connection, Retries, Signer, basic, tls};
+use ottla_connect_sdk::sinks::Descriptor;
 use ottla_connect_sdk::sinks::context::{self, Surroundings};
 use ottla_connect_sdk::sinks::in_flight;
 
@@ -37,7 +38,7 @@ use bulk::Bulk;
 use conflicts::OnConflict;
 use document::{Documents, IdStrategy, Indexes, OnNull, StreamTime};
 use indices::{Indices, Kind};
-pub use keys::tables;
+use keys::tables;
 use sink::{Behavior, Limits, Malformed, OpenSearchSink};
 
 /// A bulk request with more than one record has no more bytes than this.
@@ -381,14 +382,58 @@ fn signer(settings: &Settings, guard: &Guard) -> Result<Option<Signer>, ConnectE
     }))
 }
 
+/// Describes the OpenSearch sink.
+pub struct OpenSearchConnector;
+
+impl Descriptor for OpenSearchConnector {
+    fn classes(&self) -> &'static [(&'static str, Vendor)] {
+        &[
+            (
+                "io.aiven.kafka.connect.opensearch.OpenSearchSinkConnector",
+                Vendor::Aiven,
+            ),
+            (
+                "io.aiven.kafka.connect.opensearch.OpensearchSinkConnector",
+                Vendor::Aiven,
+            ),
+            (
+                "io.confluent.connect.elasticsearch.ElasticsearchSinkConnector",
+                Vendor::Confluent,
+            ),
+            (
+                "io.aiven.connect.elasticsearch.ElasticsearchSinkConnector",
+                Vendor::Aiven,
+            ),
+            ("io.ottla.connect.OpenSearchSinkConnector", Vendor::Ottla),
+        ]
+    }
+
+    fn keys(&self, vendor: Vendor) -> Vec<&'static [Definition]> {
+        tables(vendor)
+    }
+
+    fn check(&self, vendor: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+        check(vendor, props, guard)
+    }
+
+    fn build(
+        &self,
+        vendor: Vendor,
+        props: &Props,
+        context: Surroundings,
+    ) -> Result<Box<dyn SinkTask>, ConnectError> {
+        build(vendor, props, context)
+    }
+}
+
 /// What only several keys together get wrong.
-pub fn check(vendor: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+pub(crate) fn check(vendor: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
     let settings = settings(vendor, props)?;
     parts(vendor, &settings)?;
     cluster(vendor, &settings, guard).map(|_| ())
 }
 
-pub fn build(
+pub(crate) fn build(
     vendor: Vendor,
     props: &Props,
     around: Surroundings,

@@ -16,10 +16,12 @@ mod topic;
 
 use std::time::Duration;
 
-pub use keys::tables;
-use message::Mapping;
+use ottla_connect::config::classes::Vendor;
+use ottla_connect_sdk::sinks::Descriptor;
+
+use keys::tables;
 use object_store::aws::AwsCredentialProvider;
-use ottla_connect::config::{Props, Settings};
+use ottla_connect::config::{Definition, Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::clients::aws::{self, Role};
@@ -27,6 +29,8 @@ use ottla_connect_sdk::clients::egress_policy::{Guard, trace};
 use ottla_connect_sdk::clients::http::{Cluster, Connection, Retries, Signer};
 use ottla_connect_sdk::sinks::context::{self, Surroundings};
 use ottla_connect_sdk::sinks::in_flight::{Limits, RequestSink};
+
+use message::Mapping;
 use publish::Publisher;
 use topic::Topic;
 
@@ -102,13 +106,42 @@ fn publisher(props: &Props, settings: &Settings, guard: &Guard) -> Result<Publis
     })
 }
 
+/// Describes the SNS sink.
+pub struct SnsConnector;
+
+impl Descriptor for SnsConnector {
+    fn classes(&self) -> &'static [(&'static str, Vendor)] {
+        &[("io.ottla.connect.SnsSinkConnector", Vendor::Ottla)]
+    }
+
+    fn keys(&self, _: Vendor) -> Vec<&'static [Definition]> {
+        tables()
+    }
+
+    fn check(&self, _: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+        check(props, guard)
+    }
+
+    fn build(
+        &self,
+        _: Vendor,
+        props: &Props,
+        context: Surroundings,
+    ) -> Result<Box<dyn SinkTask>, ConnectError> {
+        build(props, context)
+    }
+}
+
 /// Checks the keys in combination.
-pub fn check(props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+pub(crate) fn check(props: &Props, guard: &Guard) -> Result<(), ConnectError> {
     let settings = context::settings(&tables(), props)?;
     publisher(props, &settings, guard).map(|_| ())
 }
 
-pub fn build(props: &Props, around: Surroundings) -> Result<Box<dyn SinkTask>, ConnectError> {
+pub(crate) fn build(
+    props: &Props,
+    around: Surroundings,
+) -> Result<Box<dyn SinkTask>, ConnectError> {
     let settings = context::settings(&tables(), props)?;
     let mut publisher = publisher(props, &settings, &around.guard)?;
     publisher.retries.count = around.retries.clone();

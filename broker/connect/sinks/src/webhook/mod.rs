@@ -16,18 +16,20 @@ mod splunk;
 
 use std::time::Duration;
 
-use ottla_connect::config::{Props, Settings};
+use ottla_connect::config::classes::Vendor;
+use ottla_connect::config::{Definition, Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::{Cluster, Connection, Retries, tls};
+use ottla_connect_sdk::sinks::Descriptor;
 use ottla_connect_sdk::sinks::context::{self, Surroundings};
 use ottla_connect_sdk::sinks::in_flight::{Limits, RequestSink};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
 use body::{Batching, Form};
 use deliver::Delivery;
-pub use keys::tables;
+use keys::tables;
 use signature::Key;
 
 /// Records whose requests, one after the other, are on their way together.
@@ -156,13 +158,48 @@ fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Deliver
     })
 }
 
+/// Describes the webhook sink.
+pub struct WebhookConnector;
+
+impl Descriptor for WebhookConnector {
+    fn classes(&self) -> &'static [(&'static str, Vendor)] {
+        &[
+            (
+                "io.aiven.kafka.connect.http.HttpSinkConnector",
+                Vendor::Aiven,
+            ),
+            ("io.ottla.connect.WebhookSinkConnector", Vendor::Ottla),
+        ]
+    }
+
+    fn keys(&self, _: Vendor) -> Vec<&'static [Definition]> {
+        tables()
+    }
+
+    fn check(&self, _: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+        check(props, guard)
+    }
+
+    fn build(
+        &self,
+        _: Vendor,
+        props: &Props,
+        context: Surroundings,
+    ) -> Result<Box<dyn SinkTask>, ConnectError> {
+        build(props, context)
+    }
+}
+
 /// What only several keys together get wrong.
-pub fn check(props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+pub(crate) fn check(props: &Props, guard: &Guard) -> Result<(), ConnectError> {
     let settings = context::settings(&tables(), props)?;
     delivery(props, &settings, guard).map(|_| ())
 }
 
-pub fn build(props: &Props, around: Surroundings) -> Result<Box<dyn SinkTask>, ConnectError> {
+pub(crate) fn build(
+    props: &Props,
+    around: Surroundings,
+) -> Result<Box<dyn SinkTask>, ConnectError> {
     let settings = context::settings(&tables(), props)?;
     let mut delivery = delivery(props, &settings, &around.guard)?;
     delivery.retries.count = around.retries.clone();

@@ -13,6 +13,7 @@ use ottla_connect_sdk::base::system::{System, now_ms};
 use ottla_connect_sdk::clients::converters::{Context, inherit};
 
 use super::{Connection, Outcome, named_text, runtime};
+use crate::registry::any_class;
 use crate::rest::client::Connector;
 
 /// A running connector's table covers this multiple of its partitions, because a topic can gain more.
@@ -97,6 +98,7 @@ impl TableCommand {
             since_ms,
             now_ms: now_ms(),
         };
+        any_class(&props).map_err(|e| e.to_string())?;
         let statements = statements(&question).map_err(|e| e.to_string())?;
         print!("{}", statements.sql);
         for note in statements.notes {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::Props;
-use ottla_connect::config::classes::Class;
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::sinks::context::KafkaClients;
@@ -18,6 +17,7 @@ use tokio::task::spawn_blocking;
 use super::keys::Config;
 use super::refusal::{Reason, Refusal};
 use super::writer::Writer;
+use crate::registry::Class;
 
 /// How often secrets are read again, and a source that failed to open is tried again.
 pub const REVIEW_EVERY: Duration = Duration::from_secs(2);

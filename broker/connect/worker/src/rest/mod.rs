@@ -20,7 +20,7 @@ use axum::extract::{Path, Query, State as Held};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_connect::cluster::configs::Target;
-use ottla_connect::config::classes::{Class, PluginKind};
+use ottla_connect::config::classes::PluginKind;
 use ottla_connect::config::files::{self, InitialState};
 use ottla_connect::config::{HIDDEN, Props, tables::connector};
 use ottla_connect::transform::{PREDICATES, TRANSFORMS};
@@ -29,6 +29,7 @@ use ottla_connect_sdk::base::{masking, secrets};
 use ottla_connect_sdk::clients::group_offsets;
 use serde_json::{Value, json};
 
+use crate::registry::Class;
 use crate::runtime::herder::{Herder, Info, Restart, TaskInfo};
 use crate::runtime::metrics;
 use crate::runtime::replay::Replays;

@@ -7,15 +7,14 @@ use axum::Json;
 use axum::extract::{Path, State as Held};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use ottla_connect::config::classes::Class;
 use ottla_connect_rules::sql;
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::clients::group_offsets;
-use ottla_connect_sdk::sinks::context::any_class;
 use serde_json::json;
 
 use super::{Answer, Api, RestError, blocking};
 use crate::ingest;
+use crate::registry::{Class, any_class};
 
 /// As the worker's file says.
 fn allowed(api: &Api, key: &str, otherwise: &str) -> Result<(), RestError> {

@@ -1,6 +1,6 @@
 //! Connector classes of every kind: their keys, their validation, and what their tasks run.
 
-use ottla_connect::config::classes::{self, Class};
+use ottla_connect::config::classes;
 use ottla_connect::config::providers::Resolved;
 use ottla_connect::config::tables::CONNECTOR;
 use ottla_connect::config::validate::{self, Validation};
@@ -8,10 +8,10 @@ use ottla_connect::config::{self, Definition, Kind, Props};
 use ottla_connect_rules::sql;
 use ottla_connect_sdk::clients::converters::{self, Context};
 use ottla_connect_sdk::clients::kafka::{self, Role};
-use ottla_connect_sdk::sinks::context::{NULL, any_class, key};
+use ottla_connect_sdk::sinks::context::{NULL, key};
 
 use crate::ingest;
-use crate::registry;
+use crate::registry::{self, Class, any_class};
 
 const NO_LICENSE: &str = "there is no license to check";
 /// Keys of licenses, which files for Confluent's connectors have. [`LICENSE_TOPIC`] stands before more of them.
@@ -27,7 +27,7 @@ const PLAIN_JSON: &str = "the connector sets no converter class, so it reads pla
 /// The tables of a class's own keys.
 fn tables(class: Class) -> Vec<&'static [Definition]> {
     match class {
-        Class::Sink(sink) => registry::tables(sink),
+        Class::Sink(sink) => sink.descriptor.keys(sink.vendor),
         Class::Sql => vec![sql::keys::KEYS],
         Class::HttpSource => ingest::tables(),
     }
@@ -36,7 +36,7 @@ fn tables(class: Class) -> Vec<&'static [Definition]> {
 /// Prefixes of keys that are accepted and ignored, each with the reason.
 fn ignored_prefixes(class: Class) -> impl Iterator<Item = (&'static str, &'static str)> {
     let own = match class {
-        Class::Sink(sink) => registry::ignored_prefix(sink),
+        Class::Sink(sink) => sink.descriptor.ignored_prefix(),
         Class::Sql | Class::HttpSource => None,
     };
     [(LICENSE_TOPIC, NO_LICENSE)].into_iter().chain(own)
@@ -90,7 +90,7 @@ pub fn validate<'a>(
         Err(error) => {
             // A missing class has been reported, and without one no key can be called unknown.
             if let Some(name) = shown.get("connector.class") {
-                let message = match classes::nearest_connector(name) {
+                let message = match registry::nearest(name) {
                     Some(_) => error.to_string(),
                     None => format!("{error} {}", classes::alternative(name)),
                 };
@@ -125,7 +125,10 @@ pub fn validate<'a>(
         return v;
     }
     let checked = match class {
-        Class::Sink(sink) => registry::check(sink, props, &context.guard),
+        Class::Sink(sink) => {
+            let effective = sink.descriptor.effective(props);
+            effective.and_then(|props| sink.descriptor.check(sink.vendor, &props, &context.guard))
+        }
         Class::HttpSource => ingest::check(props, worker),
         Class::Sql => {
             if let Err(problem) = sql::keys::Config::of(props) {

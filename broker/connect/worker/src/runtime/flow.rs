@@ -1,12 +1,11 @@
 //! The topics that a connector reads and writes, according to its configuration.
 
 use ottla_connect::config::Props;
-use ottla_connect::config::classes::Class;
 use ottla_connect_rules::sql;
-use ottla_connect_sdk::sinks::context::any_class;
 use serde::{Deserialize, Serialize};
 
 use crate::ingest;
+use crate::registry::{Class, any_class};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flow {

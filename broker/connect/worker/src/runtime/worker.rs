@@ -6,7 +6,6 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ottla_connect::config::classes::Class;
 use ottla_connect::config::providers::{Providers, Resolved};
 use ottla_connect::config::tables::{DISTRIBUTED, STANDALONE, WORKER};
 use ottla_connect::config::validate::ConfigInfos;
@@ -28,12 +27,11 @@ use ottla_connect_sdk::clients::credentials::Credentials;
 use ottla_connect_sdk::clients::dead_letters::DeadLetters;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::kafka::{self, Role, client_config, client_keys};
-use ottla_connect_sdk::sinks::context;
 use ottla_connect_sdk::sinks::context::{JobContext, KafkaClients, Surroundings};
 use tokio::runtime::Handle;
 
 use crate::ingest;
-use crate::registry;
+use crate::registry::{Class, any_class};
 use crate::runtime::classes;
 use crate::runtime::flow::Flow;
 use crate::runtime::task::{LastSubscription, Spec, Work};
@@ -306,7 +304,9 @@ impl Worker {
                 validation.error("connector.class", error.to_string());
             }
         }
-        if let Some((key, message)) = registry::overridden(resolved.reveal()) {
+        if let Ok(Class::Sink(sink)) = any_class(resolved.reveal())
+            && let Some((key, message)) = sink.descriptor.overridden(sink.vendor, resolved.reveal())
+        {
             findings.warn(key, message);
         }
         if self.settings.boolean(STRICT) {
@@ -403,9 +403,9 @@ impl Worker {
         paused: bool,
     ) -> Result<Spec, WorkerError> {
         let (resolved, clients) = self.clients(shown)?;
-        let class = context::any_class(&resolved)?;
+        let class = any_class(&resolved)?;
         let props = Arc::new(match class {
-            Class::Sink(sink) => registry::effective(sink, &resolved)?,
+            Class::Sink(sink) => sink.descriptor.effective(&resolved)?,
             Class::Sql | Class::HttpSource => resolved,
         });
         let KafkaClients {
@@ -495,7 +495,8 @@ impl Worker {
 fn work(class: Class, job: JobContext, around: Surroundings) -> Work {
     match class {
         Class::Sink(sink) => Work::Sink(Box::new(move || {
-            registry::build(sink, &job.props, around.clone())
+            sink.descriptor
+                .build(sink.vendor, &job.props, around.clone())
         })),
         Class::Sql => Work::Job(Box::new(move || {
             let context = converter_context(&job.connector, &around);

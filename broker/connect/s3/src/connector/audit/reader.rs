@@ -6,14 +6,14 @@ use std::sync::Arc;
 use object_store::ObjectStore;
 use ottla_connect::audit::{DEFAULT_CHECKPOINT_TOPIC, Keyring};
 use ottla_connect::config::Props;
-use ottla_connect::config::classes::SinkKind;
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::clients::egress_policy::Guard;
-use ottla_connect_sdk::sinks::context::class;
+use ottla_connect_sdk::sinks::Descriptor;
 
 use super::Audit;
 use super::archive::Archive;
 use super::recent::{Known, Recent};
+use crate::connector::S3Connector;
 use crate::connector::layout::Layout;
 use crate::connector::settings;
 use crate::connector::store::Bucket;
@@ -30,12 +30,12 @@ pub struct ArchiveReader {
 impl ArchiveReader {
     /// `None` unless these resolved keys are those of an audited S3 sink.
     pub fn of(props: &Props, guard: &Guard) -> Result<Option<ArchiveReader>, ConnectError> {
-        let Some(class) = class(props).ok().filter(|class| class.sink == SinkKind::S3) else {
+        let Some(vendor) = S3Connector.vendor(props) else {
             return Ok(None);
         };
-        let settings = settings(class.vendor, props)?;
-        let naming = Layout::of(class.vendor, &settings)?.naming;
-        let Some(audit) = Audit::of(class.vendor, &settings, &naming)? else {
+        let settings = settings(vendor, props)?;
+        let naming = Layout::of(vendor, &settings)?.naming;
+        let Some(audit) = Audit::of(vendor, &settings, &naming)? else {
             return Ok(None);
         };
         let mut keys = Keyring::default();
@@ -47,7 +47,7 @@ impl ArchiveReader {
         let given = |key: &str| props.get(key).map_or("", |value| value.trim());
         Ok(Some(ArchiveReader {
             archive: Archive {
-                bucket: Bucket::for_reading(class.vendor, &settings, guard)?,
+                bucket: Bucket::for_reading(vendor, &settings, guard)?,
                 folder: audit.folder.clone(),
             },
             audit,

@@ -12,20 +12,21 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use ottla_connect::config::classes::{SinkKind, Vendor};
+use ottla_connect::config::classes::Vendor;
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::converter::DecimalFormat;
 use ottla_connect::data::SinkRecord;
 use ottla_connect::error::ConnectError;
 use ottla_connect::partition::{Naming, Partitioner};
 use ottla_connect_sdk::clients::converters::Context;
-use ottla_connect_sdk::sinks::context;
+use ottla_connect_sdk::sinks::Descriptor;
 
 use super::format::Format;
 use super::layout::Encoding;
 use super::parquet::{Codec, Table};
 use super::source::Source;
 use super::{config, settings};
+use crate::connector::S3Connector;
 use folders::{Folder, Span, Values, of_pattern};
 
 /// What is asked for.
@@ -62,21 +63,23 @@ fn wrong<T>(message: impl Into<String>) -> Result<T, ConnectError> {
 
 /// A statement for each of the connector's topics.
 pub fn statements(question: &Question<'_>) -> Result<Statements, ConnectError> {
-    let class = context::class(question.props)?;
-    if class.sink != SinkKind::S3 {
+    let Some(vendor) = S3Connector.vendor(question.props) else {
+        let class = question
+            .props
+            .get("connector.class")
+            .map_or("", |c| c.trim());
         return wrong(format!(
-            "{} writes no objects: only S3 sinks have tables",
-            class.class
+            "{class} writes no objects: only S3 sinks have tables"
         ));
-    }
-    let settings = settings(class.vendor, question.props)?;
+    };
+    let settings = settings(vendor, question.props)?;
     let topics = settings.list("topics");
     if topics.is_empty() {
         return wrong(
             "the connector has only topics.regex: name a topic in topics to get its table",
         );
     }
-    if class.vendor == Vendor::Aiven && topics.len() > 1 {
+    if vendor == Vendor::Aiven && topics.len() > 1 {
         return wrong(
             "objects of all topics share one directory: a table needs a connector with one topic",
         );
@@ -84,7 +87,7 @@ pub fn statements(question: &Question<'_>) -> Result<Statements, ConnectError> {
     let mut notes = BTreeSet::new();
     let each = topics
         .iter()
-        .map(|topic| statement(question, class.vendor, &settings, topic, &mut notes));
+        .map(|topic| statement(question, vendor, &settings, topic, &mut notes));
     let sql = each.collect::<Result<Vec<_>, _>>()?.join("\n");
     Ok(Statements { sql, notes })
 }

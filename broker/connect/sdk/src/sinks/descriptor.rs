@@ -1,0 +1,52 @@
+//! Everything that the worker knows about a sink.
+
+use ottla_connect::config::classes::{self, Vendor};
+use ottla_connect::config::{Definition, Props};
+use ottla_connect::error::ConnectError;
+use ottla_connect::sink::SinkTask;
+
+use super::context::Surroundings;
+use crate::clients::egress_policy::Guard;
+
+/// A sink implements this, and has one row in the worker's registry.
+pub trait Descriptor: Sync {
+    /// Its connector classes, each with the vendor whose keys it takes. Of those with one simple name, the first applies.
+    fn classes(&self) -> &'static [(&'static str, Vendor)];
+
+    /// The tables of its own keys.
+    fn keys(&self, vendor: Vendor) -> Vec<&'static [Definition]>;
+
+    /// Checks the combination of the [effective](Self::effective) keys.
+    fn check(&self, vendor: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError>;
+
+    /// Creates the sink of one task from the [effective](Self::effective) keys.
+    fn build(
+        &self,
+        vendor: Vendor,
+        props: &Props,
+        context: Surroundings,
+    ) -> Result<Box<dyn SinkTask>, ConnectError>;
+
+    /// The configuration that its tasks run with.
+    fn effective(&self, props: &Props) -> Result<Props, ConnectError> {
+        Ok(props.clone())
+    }
+
+    /// The prefix of keys that it accepts and ignores, and the reason.
+    fn ignored_prefix(&self) -> Option<(&'static str, &'static str)> {
+        None
+    }
+
+    /// A key that is ignored because of another one, with a warning that names the remedy.
+    fn overridden(&self, _: Vendor, _: &Props) -> Option<(&'static str, String)> {
+        None
+    }
+
+    /// The vendor of a connector's class, if the class is one of this sink's.
+    fn vendor(&self, props: &Props) -> Option<Vendor> {
+        classes::find(
+            props.get("connector.class")?,
+            self.classes().iter().copied(),
+        )
+    }
+}
