@@ -6,30 +6,34 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/ottla/target
 export OTTLA_TEST_CACHE ?= $(HOME)/.cache/ottla
 export PATH := $(HOME)/.cargo/bin:$(PATH)
 CARGO_FLAGS := --release --workspace
+# Tests have overflow checks and debug assertions. The binary that end-to-end tests start is the release build.
+TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/checked.toml
 OTTLA := $(CARGO_TARGET_DIR)/release/ottla
+DIST := $(CARGO_TARGET_DIR)/dist/ottla
+DIST_AARCH64 := $(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/dist/ottla
 
 # `make test` uses small repetition counts and leaves out the slow scenarios (.config/nextest.toml).
 # With OTTLA_TEST_FULL=1, which `make test-full` sets, all scenarios run, with the counts that the tests default to.
 ifeq ($(OTTLA_TEST_FULL),1)
 NEXTEST_PROFILE ?= full
 KILLS ?= 100
-unit: export OTTLA_CONNECT_HISTORIES ?= 3
-unit: export OTTLA_HISTORY_SEEDS ?= 1000
-unit: export OTTLA_SQL_SEEDS ?= 2000
+unit test-crate: export OTTLA_CONNECT_HISTORIES ?= 3
+unit test-crate: export OTTLA_HISTORY_SEEDS ?= 1000
+unit test-crate: export OTTLA_SQL_SEEDS ?= 2000
 else
 NEXTEST_PROFILE ?= default
 KILLS ?= 10
-unit: export OTTLA_CHAOS_ROUNDS ?= 1
-unit: export OTTLA_COMPACTION_KILLS ?= 4
-unit: export OTTLA_CONNECT_KILLS ?= 3
-unit: export OTTLA_DAMAGES ?= 8
-unit: export OTTLA_LEADER_KILLS ?= 2
-unit: export OTTLA_LIFE_STEPS ?= 60
-unit: export OTTLA_MEMORY_SECONDS ?= 15
-unit: export OTTLA_POWER_LOSSES ?= 5
-unit: export OTTLA_SIM_SEEDS ?= 10
-unit: export OTTLA_SQL_KILLS ?= 2
-unit: export PROPTEST_CASES ?= 32
+unit test-crate: export OTTLA_CHAOS_ROUNDS ?= 1
+unit test-crate: export OTTLA_COMPACTION_KILLS ?= 4
+unit test-crate: export OTTLA_CONNECT_KILLS ?= 3
+unit test-crate: export OTTLA_DAMAGES ?= 8
+unit test-crate: export OTTLA_LEADER_KILLS ?= 2
+unit test-crate: export OTTLA_LIFE_STEPS ?= 60
+unit test-crate: export OTTLA_MEMORY_SECONDS ?= 15
+unit test-crate: export OTTLA_POWER_LOSSES ?= 5
+unit test-crate: export OTTLA_SIM_SEEDS ?= 10
+unit test-crate: export OTTLA_SQL_KILLS ?= 2
+unit test-crate: export PROPTEST_CASES ?= 32
 endif
 # Arguments of nextest for `make unit`, such as a part of a test's name.
 TESTS ?=
@@ -55,13 +59,14 @@ FUZZ_SECONDS ?= 600
 BENCH ?= --scenario produce --brokers 1,3 --kafka-fsync
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
-E2E := OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --test e2e -- --nocapture
-# $(call measure,PACKAGE,TARGET) runs ignored tests with the optimisation that .cargo/rustc-wrapper would remove.
-# Changing the package's profile makes Cargo keep these binaries apart from the ordinary ones.
-measure = RUSTC_WRAPPER= OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) --config profile.release.package.$(1).incremental=false \
-	$(2) -- --nocapture --ignored --test-threads=1
+E2E := OTTLA_BIN=$(OTTLA) cargo test $(TEST_FLAGS) --test e2e -- --nocapture
+NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n 1) && \
+	OTTLA_BIN=$(OTTLA) OTTLA_KILLS=$(KILLS) \
+	"$$nextest/bin/cargo-nextest" nextest run $(TEST_FLAGS) --tests --profile $(NEXTEST_PROFILE)
+# $(call measure,TARGET) runs ignored tests with full optimisation.
+measure = OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) $(1) -- --nocapture --ignored --test-threads=1
 
-.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console unit clients deploy deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console example
+.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console example
 
 run: build-broker ## builds, starts Ottla, shows its main job on real input, stays up
 	@deploy/demo $(OTTLA)
@@ -86,12 +91,16 @@ test: build verify unit clients test-cluster test-console deploy ## every kind o
 test-full: ## every scenario except those of test-deploy, with full counts, and a short run of the fuzzer
 	$(MAKE) build
 	tests/fixtures/build-release ca1dd58
-	$(MAKE) OTTLA_TEST_FULL=1 test fuzz-short
+	$(MAKE) OTTLA_TEST_FULL=1 test test-api fuzz-short
 
 unit: setup-tests build ## the Rust tests; some of them: make unit TESTS=protocol::fetch
-	nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n 1) && \
-		OTTLA_BIN=$(OTTLA) OTTLA_KILLS=$(KILLS) \
-		"$$nextest/bin/cargo-nextest" nextest run $(CARGO_FLAGS) --tests --profile $(NEXTEST_PROFILE) $(TESTS)
+	$(NEXTEST) $(TESTS)
+
+test-crate: setup-tests ## the tests of one crate, without the release build: make test-crate CRATE=ottla-server TESTS=produce
+	$(NEXTEST) -E 'package(=$(or $(CRATE),$(error set CRATE, such as CRATE=ottla-server)))' $(TESTS)
+
+test-api: setup-tests ## the public Rust items of the last release still exist, with the same signatures
+	tests/api/check 6d19166e
 
 clients: setup-tests build ## the daily Kafka clients, against a broker of their own
 	OTTLA_BIN=$(OTTLA) tests/clients/run
@@ -107,18 +116,34 @@ test-console: setup-tests build ## the web console in Chromium, against real bro
 deploy: setup-tests build ## the chart, dashboards, alerts, image and unit; no cluster needed
 	OTTLA_BIN=$(OTTLA) tests/deploy/run -m "not full and not kubernetes"
 
-test-deploy: deb ## that, a real Kubernetes, the image, the Debian package, backups, the move from Kafka; needs root
+test-deploy: deb ## that, a real Kubernetes, the image, the Debian package, backups, the move from Kafka, aarch64; needs root
 	@.ci/setup --test-deploy
-	OTTLA_TEST_FULL=1 OTTLA_BIN=$(OTTLA) OTTLA_DEB=$(DEB) tests/deploy/run
+	OTTLA_TEST_FULL=1 OTTLA_BIN=$(DIST) OTTLA_DEB=$(DEB) tests/deploy/run
+	$(MAKE) test-aarch64
+
+test-aarch64: dist-aarch64 ## produces and consumes with the aarch64 build under QEMU
+	OTTLA_BIN=$(DIST_AARCH64)-qemu tests/deploy/run -n 0 test_binary.py -k records
+
+test-install: setup-tests ## cargo install --git of the last commit, then produces and consumes
+	CARGO_TARGET_DIR=$(OTTLA_TEST_CACHE)/install/target \
+		cargo install --locked --force --root $(OTTLA_TEST_CACHE)/install --git "file://$(CURDIR)" ottla-broker
+	OTTLA_BIN=$(OTTLA_TEST_CACHE)/install/bin/ottla tests/deploy/run -n 0 test_binary.py
 
 test-kubernetes: setup-tests build ## the chart in a real API server; needs root
 	OTTLA_TEST_FULL=1 OTTLA_BIN=$(OTTLA) tests/deploy/run -m kubernetes
 
-deb: build ## a Debian package, at $(DEB)
+dist: setup ## the binary that the image and the package ship, at $(DIST)
+	cargo build --locked --profile dist -p ottla-broker
+
+dist-aarch64: ## the same for aarch64, cross-compiled, at $(DIST_AARCH64)
+	@.ci/setup --aarch64
+	deploy/build-aarch64
+
+deb: dist ## a Debian package, at $(DEB)
 	@command -v $(TOOLS)/bin/cargo-deb > /dev/null || \
 		CARGO_TARGET_DIR=$(TOOLS)/target cargo install --locked --root $(TOOLS) cargo-deb@3.8.0
 	mkdir -p $(dir $(DEB))
-	$(TOOLS)/bin/cargo-deb -p ottla-broker --no-build --strip -o $(DEB)
+	$(TOOLS)/bin/cargo-deb -p ottla-broker --profile dist --no-build --no-strip -o $(DEB)
 
 verify: setup-tests ## never writes
 	cargo fmt --all --check
@@ -158,10 +183,10 @@ chaos: setup-tests build ## three brokers on hosts of their own, and faults draw
 	OTTLA_CHAOS_ROUNDS=$(ROUNDS) $(E2E) chaos::rounds
 
 sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=10000, or make sim SEED=72 for one history
-	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(CARGO_FLAGS) --test cluster --bin ottla simulation:: -- --nocapture
+	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(TEST_FLAGS) --test cluster --lib simulation:: -- --nocapture
 
 bench-connect: setup-tests build ## what a task of the S3 sink costs, how late records are, OpenSearch beside a script; see docs/performance.md
-	$(call measure,ottla-tests,--test e2e) --skip write_fixtures connect::
+	$(call measure,--test e2e) --skip write_fixtures connect::
 
 bench-sql: setup-tests build-broker ## the SQL connector beside Flink, its latency, memory and restore time; one part: BENCH_SQL="--part latency"
 	python=$$(set -o pipefail; python3 tests/servers.py python-clients | tail -n 1) && "$$python" -B loadtest/sql.py $(OTTLA) $(BENCH_SQL)
@@ -176,6 +201,6 @@ bench: setup-tests build ## real Apache Kafka and Ottla in one run, one broker a
 	$(CARGO_TARGET_DIR)/release/ottla-loadtest compare --ottla-bin $(OTTLA) $(BENCH)
 
 figures: setup-tests build ## p99 while compaction works, a start after ten million commits, disk space, many producers, groups and topics, a host that vanishes
-	$(call measure,ottla-tests,--test e2e) figures:: chaos:: registry::load::
-	$(call measure,ottla-log,--lib) figures_
-	$(call measure,ottla-sql,--test sql) cost::figures
+	$(call measure,--test e2e) figures:: chaos:: registry::load::
+	$(call measure,--lib) figures_
+	$(call measure,--test sql) cost::figures

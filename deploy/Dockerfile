@@ -1,6 +1,6 @@
 # The image of Ottla: docker build -f deploy/Dockerfile -t ottla:0.2.0 .
 #
-# The binary needs a CPU with AVX2 (x86-64-v3); see .cargo/config.toml. The first build compiles RocksDB and all
+# On x86-64 it needs a CPU with AVX2 (x86-64-v3); see .cargo/config.toml. The first build compiles RocksDB and all
 # dependencies. Later builds reuse them from the cache mounts.
 ARG RUST_IMAGE=rust:1.91-bookworm
 ARG DEBIAN_IMAGE=debian:bookworm-slim
@@ -14,8 +14,8 @@ COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
     --mount=type=cache,target=/rocksdb \
-    CARGO_TARGET_DIR=/target OTTLA_ROCKSDB_CACHE=/rocksdb cargo build --locked --release --workspace --bin ottla \
-    && strip -o /ottla /target/release/ottla
+    CARGO_TARGET_DIR=/target OTTLA_ROCKSDB_CACHE=/rocksdb cargo build --locked --profile dist -p ottla-broker \
+    && cp /target/dist/ottla /ottla
 
 FROM ${DEBIAN_IMAGE}
 RUN apt-get update \

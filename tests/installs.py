@@ -71,10 +71,10 @@ def program(area, name, package):
     return install(area, name, package.encode(), fill, "conda-forge") / "env"
 
 
-def add_program(folder, package, run):
+def add_program(folder, package, run, *more):
     """Makes `folder` for a package of conda-forge, and what that needs."""
     options = ["--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix", str(folder)]
-    run(_micromamba(), "create", *options, package)
+    run(_micromamba(), "create", *options, package, *more)
 
 
 def _micromamba():

@@ -68,7 +68,7 @@ def test_image_is_built_with_the_lock_file_and_the_right_compiler():
     build, _ = stages()
     wanted = tomllib.loads((tools.ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
     assert of(build, "FROM")[0].startswith(f"rust:{wanted}-")
-    assert any("cargo build --locked --release --workspace --bin ottla " in text for text in of(build, "RUN"))
+    assert any("cargo build --locked --profile dist -p ottla-broker " in text for text in of(build, "RUN"))
 
 
 def test_image_build_caches_its_dependencies_and_rocksdb():

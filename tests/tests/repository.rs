@@ -3,98 +3,83 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::hint::black_box;
+use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// A person reads a file in one sitting.
 const LINES_PER_FILE: usize = 600;
 
-/// Crate folder, and those of ours that it may use. A crate that is not listed fails the test.
-const ARROWS: &[(&str, &[&str])] = &[
-    ("proto", &[]),
-    ("broker/wire", &[]),
-    ("broker/security", &[]),
-    ("broker/client", &["ottla-wire", "ottla-security"]),
-    ("broker/coordinator", &[]),
-    ("broker/log", &["ottla-proto"]),
+/// Each crate's directory, and the crates of Ottla that it and its tests may use, without `ottla-`. A crate that is not
+/// listed fails the test.
+const ARROWS: &[(&str, &str)] = &[
+    ("broker/base", ""),
+    ("proto", "base"),
+    ("broker/wire", ""),
+    ("broker/security", "base"),
+    ("broker/client", "base wire security"),
+    ("broker/coordinator", ""),
+    ("broker/log", "base proto"),
+    ("broker/raft", "base proto log simulation"),
+    ("broker/peer", "proto raft log"),
+    ("broker/simulation", "proto log"),
+    ("controller", "proto"),
     (
-        "broker/raft",
-        &["ottla-proto", "ottla-log", "ottla-simulation"],
+        "broker/node",
+        "base proto wire security client coordinator log raft peer controller",
     ),
-    ("broker/peer", &["ottla-proto", "ottla-raft", "ottla-log"]),
-    // Of tests only: raft's own, and the broker's simulation.
-    ("broker/simulation", &["ottla-proto", "ottla-log"]),
-    ("controller", &["ottla-proto"]),
-    ("broker/schema", &[]),
     (
-        "broker/registry",
-        &[
-            "ottla-client",
-            "ottla-proto",
-            "ottla-schema",
-            "ottla-security",
-            "ottla-wire",
-        ],
+        "broker/server",
+        "base proto wire security coordinator log raft peer controller node simulation tests",
     ),
-    ("broker/connect", &["ottla-proto", "ottla-schema"]),
-    ("broker/sql", &["ottla-connect", "ottla-proto"]),
+    ("broker/offline", "base proto wire log raft node"),
+    ("broker/schema", ""),
+    ("broker/registry", "client proto schema security wire"),
+    ("broker/connect", "base schema"),
+    ("broker/sql", "base connect"),
+    ("broker/connect/sdk", "base client connect schema security"),
+    (
+        "broker/connect/s3",
+        "base client connect connect-sdk schema",
+    ),
+    ("broker/connect/sinks", "connect connect-sdk"),
+    (
+        "broker/connect/rules",
+        "base client connect connect-sdk sql",
+    ),
     (
         "broker/connect/worker",
-        &[
-            "ottla-client",
-            "ottla-connect",
-            "ottla-proto",
-            "ottla-security",
-            "ottla-schema",
-            "ottla-sql",
-        ],
+        "base proto client security connect connect-sdk connect-s3 connect-sinks connect-rules",
     ),
     (
         "broker/admin",
-        &[
-            "ottla-client",
-            "ottla-connect",
-            "ottla-connect-worker",
-            "ottla-proto",
-            "ottla-schema",
-            "ottla-security",
-            "ottla-wire",
-        ],
+        "base client connect proto schema security wire",
     ),
     (
         "broker/console",
-        &[
-            "ottla-admin",
-            "ottla-client",
-            "ottla-connect",
-            "ottla-connect-worker",
-            "ottla-proto",
-            "ottla-security",
-            "ottla-sql",
-        ],
+        "admin client connect connect-worker security sql",
     ),
     (
         "broker",
-        &[
-            "ottla-proto",
-            "ottla-log",
-            "ottla-raft",
-            "ottla-peer",
-            "ottla-controller",
-            "ottla-coordinator",
-            "ottla-wire",
-            "ottla-client",
-            "ottla-security",
-            "ottla-connect",
-            "ottla-connect-worker",
-            "ottla-registry",
-            "ottla-admin",
-            "ottla-console",
-            "ottla-simulation",
-            "ottla-tests",
-        ],
+        "base proto client security node server offline connect connect-worker registry admin console",
     ),
-    ("loadtest", &["ottla-client", "ottla-security"]),
-    ("tests", &[]),
+    ("loadtest", "client security"),
+    ("tests", ""),
+];
+
+/// Packages, and prefixes of the other packages that they must not depend on, even indirectly.
+const INDEPENDENT: &[(&str, &str)] = &[
+    (
+        "node server offline",
+        "ottla-connect ottla-sql rdkafka arrow",
+    ),
+    ("admin", "ottla-connect- rdkafka arrow"),
+    ("connect sql connect-sdk", "ottla-proto"),
+    (
+        "connect-s3 connect-sinks connect-rules",
+        "ottla-proto ottla-connect-s3 ottla-connect-sinks ottla-connect-rules",
+    ),
 ];
 
 /// What a crate must never know.
@@ -133,24 +118,32 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 /// The directories of a crate's sources, bottom layer first. Each may import only those before it.
 const LAYERS: &[(&str, &str)] = &[
     (
-        "broker/src",
-        "base metadata partitions cleanup controller_client coordinator transactions share security bootstrap cluster \
-         kafka http server doctor recover migrate cli simulation",
+        "broker/node/src",
+        "base metadata partitions cleanup controller_client coordinator transactions share security bootstrap cluster",
     ),
+    ("broker/server/src", "kafka http server simulation"),
+    ("broker/offline/src", "doctor recover"),
+    ("broker/connect/sdk/src", "base clients sinks testing"),
+    ("broker/connect/s3/src", "connector audit histories"),
+    (
+        "broker/connect/sinks/src",
+        "opensearch sns webhook confluent_http histories",
+    ),
+    ("broker/connect/rules/src", "sql backtest"),
     (
         "broker/raft/src",
         "model format partition transport log replication group tasks node",
     ),
     (
         "broker/connect/worker/src",
-        "base clients sinks sql ingest runtime modes audit rest backtest cli histories",
+        "registry ingest runtime modes rest cli",
     ),
     ("broker/sql/src", "value expr plan engine"),
 ];
 /// Defined in a crate's root file, for every layer.
 const ROOT_ITEMS: &[&str] = &["off_reactor"];
-/// A sink imports neither another sink nor the registry.
-const SINKS: &[&str] = &["s3", "opensearch", "webhook", "sns"];
+/// A sink imports no other sink.
+const SINKS: &[&str] = &["opensearch", "webhook", "sns"];
 
 fn root() -> PathBuf {
     // As cargo says when it runs the test: one target directory may serve several checkouts.
@@ -221,7 +214,9 @@ fn crates_use_only_what_they_may() {
     let mut wrong = Vec::new();
     for (folder, allowed) in ARROWS {
         for name in dependencies(&read(&root.join(folder).join("Cargo.toml"))) {
-            if name.starts_with("ottla") && !allowed.contains(&name.as_str()) {
+            if let Some(ours) = name.strip_prefix("ottla-")
+                && !allowed.split(' ').any(|allowed| allowed == ours)
+            {
                 wrong.push(format!("{folder} depends on {name}"));
             }
         }
@@ -236,6 +231,59 @@ fn crates_use_only_what_they_may() {
         );
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// One line for each package that a build of `package` links, with its features. The first is the package itself.
+fn linked_packages(package: &str) -> String {
+    let output = Command::new("cargo")
+        .args([
+            "tree",
+            "--frozen",
+            "--edges=normal",
+            "--prefix=none",
+            "--format={p} {f}",
+            "-p",
+            package,
+        ])
+        .current_dir(root())
+        .output()
+        .expect("cargo runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+fn independent_crates_have_no_indirect_dependency() {
+    for (packages, forbidden) in INDEPENDENT {
+        for package in packages.split(' ') {
+            let linked = linked_packages(&format!("ottla-{package}"));
+            assert!(linked.contains("\nottla-base "), "{linked}");
+            for line in linked.lines().skip(1) {
+                let is_forbidden = forbidden.split(' ').any(|name| line.starts_with(name));
+                assert!(!is_forbidden, "ottla-{package} depends on {line}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_shipped_binary_has_no_test_clock() {
+    let has_clock = |package| {
+        let is_clock = |line: &str| line.starts_with("tokio ") && line.contains("test-util");
+        linked_packages(package).lines().any(is_clock)
+    };
+    assert!(has_clock("ottla-simulation"));
+    assert!(!has_clock("ottla-broker"));
+}
+
+#[test]
+fn tests_run_with_overflow_checks_and_debug_assertions() {
+    let hint = "pass --config .cargo/checked.toml to Cargo";
+    assert!(catch_unwind(|| black_box(u8::MAX) + 1).is_err(), "{hint}");
+    assert!(
+        catch_unwind(|| debug_assert!(black_box(false))).is_err(),
+        "{hint}"
+    );
 }
 
 #[test]
@@ -283,31 +331,26 @@ fn imports(module: &[&str], source: &str) -> Vec<Vec<String>> {
 fn may_import(layers: &[&str], module: &[&str], path: &[String]) -> bool {
     let rank = |name: &str| layers.iter().position(|layer| *layer == name);
     let is_below = rank(&path[0]).is_some_and(|other| Some(other) <= rank(module[0]));
-    let crosses_sinks = match (module, path) {
-        (["sinks", own, ..], [layer, other, ..]) if layer == "sinks" && SINKS.contains(own) => {
-            other != own && !["context", "in_flight"].contains(&other.as_str())
-        }
-        _ => false,
-    };
+    let (own, other) = (module[0], path[0].as_str());
+    let crosses_sinks = own != other && SINKS.contains(&own) && SINKS.contains(&other);
     (is_below && !crosses_sinks) || ROOT_ITEMS.contains(&path[0].as_str())
 }
 
 #[test]
 fn upward_imports_are_found() {
-    let layers = ["base", "sinks", "cli"];
+    let layers = ["base", "webhook", "sns", "cli"];
     for (source, allowed) in [
         ("use crate::base::spool; // unlike crate::cli", true),
         ("use super::store::Store;", true),
-        ("use crate::sinks::context::{key, text};", true),
+        ("use crate::base::context::{key, text};", true),
         ("let x = crate::cli::run();", false),
-        ("use super::super::super::cli;", false),
+        ("use super::super::cli;", false),
         ("mod tests { use super::super::build; }", true),
         ("use crate::{base, cli};", false),
         ("use crate::ReExported;", false),
         ("use super::super::webhook::keys;", false),
-        ("use crate::sinks::registry;", false),
     ] {
-        let module = ["sinks", "s3", "keys"];
+        let module = ["sns", "keys"];
         let found = imports(&module, source);
         assert_eq!(found.len(), 1, "{source}");
         assert_eq!(may_import(&layers, &module, &found[0]), allowed, "{source}");

@@ -393,7 +393,7 @@ async fn every_metrics_route_checks_every_caller() {
             ("ottla.metrics.read.users", "root;viewer;CN=root"),
         ]));
         broker.restart().await;
-        let routes = routes("broker/src/http/endpoint.rs");
+        let routes = routes("broker/server/src/http/endpoint.rs");
         let open: Vec<_> = routes
             .iter()
             .map(|(_, path, permission)| (&**path, permission == "Open"))
