@@ -27,7 +27,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("controller", "proto"),
     (
         "broker/node",
-        "base proto wire security client coordinator log raft peer controller",
+        "base proto wire security client coordinator log raft peer controller tests",
     ),
     (
         "broker/server",

@@ -11,7 +11,6 @@ pub mod metric_text;
 mod nearest;
 pub mod progress;
 pub mod properties;
-pub mod terminal;
 pub mod time;
 
 pub use backoff::Backoff;

@@ -9,7 +9,7 @@ mod pattern;
 
 use std::str::FromStr;
 
-use chrono::{DateTime, Datelike, Days, FixedOffset, NaiveDate, NaiveDateTime, Offset, TimeZone};
+use chrono::{Datelike, Days, FixedOffset, NaiveDate, NaiveDateTime, Offset, TimeZone};
 use chrono_tz::{OffsetName, Tz};
 pub use ottla_base::time::iso_timestamp;
 use ottla_base::time::{YEARS, naive};

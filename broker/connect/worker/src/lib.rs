@@ -28,14 +28,14 @@ pub use runtime::metrics;
 pub use runtime::worker;
 
 // The stable paths of items that other crates define.
+pub use ottla_base::loggers;
 pub use ottla_base::time::iso_timestamp;
-pub use ottla_base::{loggers, terminal};
 pub use ottla_client::{murmur2_partition, rest_client};
 pub use ottla_connect::converter::registry::references as schema_references;
 pub use ottla_connect_rules::backtest;
 pub use ottla_connect_rules::sql::keys as sql_keys;
 pub use ottla_connect_sdk::base::system::System;
-pub use ottla_connect_sdk::base::{masking, secrets};
+pub use ottla_connect_sdk::base::{masking, secrets, terminal};
 pub use ottla_security::http::{AuditQueues, common as http};
 
 /// `ottla audit`.

@@ -9,7 +9,7 @@ mod storage;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use ottla_base::time::now_ms;
 use ottla_log::{RocksStore, Store};

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::process::{ExitCode, Termination};
 
 use ottla_admin::{Error, ErrorKind, Result};
-use ottla_base::terminal::{self, safe_json};
-pub use ottla_base::terminal::{Table, json_line, note, safe};
+use ottla_connect_worker::terminal::{self, safe_json};
+pub use ottla_connect_worker::terminal::{Table, json_line, note, safe};
 use serde::Serialize;
 
 const UNKNOWN: &str = "-";

@@ -2,6 +2,7 @@
 
 use ottla_connect::config::Problem;
 use ottla_connect::error::ConnectError;
+use ottla_security::SettingsError;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WorkerError {
@@ -29,5 +30,11 @@ pub enum WorkerError {
 impl From<ConnectError> for WorkerError {
     fn from(error: ConnectError) -> WorkerError {
         WorkerError::Other(error.to_string())
+    }
+}
+
+impl From<SettingsError> for WorkerError {
+    fn from(error: SettingsError) -> WorkerError {
+        WorkerError::Other(error.0)
     }
 }

@@ -7,3 +7,4 @@ pub mod masking;
 pub mod secrets;
 pub mod spool;
 pub mod system;
+pub mod terminal;

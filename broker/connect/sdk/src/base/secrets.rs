@@ -39,7 +39,8 @@ pub fn remember(resolved: &Resolved) {
 }
 
 /// Hides these texts from here on.
-pub(crate) fn remember_parts(parts: impl Iterator<Item = String>) {
+#[doc(hidden)]
+pub fn remember_parts(parts: impl Iterator<Item = String>) {
     let mut known = KNOWN.lock().expect("no panic while it is held");
     let before = known.len();
     for part in parts {

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use ottla_base::terminal::note;
 use ottla_client::rest_client::{RestClient, RestError};
 use ottla_connect::config::files::{self, ConnectorFile, InitialState};
 use ottla_connect::config::{HIDDEN, Props};
 use ottla_connect_sdk::base::masking;
 use ottla_connect_sdk::base::system::read_text;
+use ottla_connect_sdk::base::terminal::note;
 use serde::Serialize;
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use ottla_base::terminal::json_line;
 use ottla_client::rest_client::{RestClient, RestError};
+use ottla_connect_sdk::base::terminal::json_line;
 use serde_json::{Value, json};
 
 use super::output::{print_error, print_progress};

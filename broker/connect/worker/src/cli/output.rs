@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
-use ottla_base::terminal::{Table, json_line, note, safe, safe_json};
 use ottla_client::rest_client::RestError;
+use ottla_connect_sdk::base::terminal::{Table, json_line, note, safe, safe_json};
 use serde_json::{Value, json};
 
 /// Escapes everything but tabs. Returns `false` if the reader has closed the pipe.

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use ottla_base::terminal::confirm;
 use ottla_client::rest_client::{Credentials, Method, RestClient, RestError};
+use ottla_connect_sdk::base::terminal::confirm;
 use ottla_security::http::common::read_properties;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! The steps of a request: find the connector, log in, read, check everything, write, answer.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::BodyDataStream;

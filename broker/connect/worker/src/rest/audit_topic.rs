@@ -11,7 +11,6 @@ use ottla_connect_sdk::clients::client::{KafkaConfig, Producer};
 use ottla_connect_sdk::clients::kafka::{Role, client_config, client_keys};
 use ottla_proto::limits::{AUDIT_FLUSH_WAIT_MS, AUDIT_WINDOW_MS};
 use ottla_security::http::AuditQueues;
-use ottla_security::http::Observer;
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::{FutureRecord, Producer as _};

@@ -36,12 +36,6 @@ pub struct HttpSettings {
     pub advertised: (&'static str, String),
 }
 
-impl From<SettingsError> for WorkerError {
-    fn from(error: SettingsError) -> WorkerError {
-        WorkerError::Other(error.0)
-    }
-}
-
 /// Looks up `ssl.*` keys under each prefix in turn, and then without one. As in Kafka Connect, a prefix that has a
 /// key store of its own does not fall back.
 pub fn ssl_keys<'a>(props: &'a Props, prefixes: &'a [&str]) -> impl Fn(&str) -> Option<String> {

@@ -91,7 +91,9 @@ impl Completed {
     /// Also counts an appended batch, for its topic and in `totals`.
     pub fn result(&self, batch: Enqueued, totals: &TopicCounts) -> Result<Applied<'_>, Error> {
         let outcomes = self.0.get(&batch.proposal).ok_or(Error::TimedOut)?;
-        let outcomes = outcomes.as_ref().map_err(|error| Error::Append(*error))?;
+        let outcomes = outcomes
+            .as_ref()
+            .map_err(|error| Error::Append(error.clone()))?;
         let outcome = &outcomes.list[batch.position];
         if matches!(outcome, Outcome::Appended { .. }) {
             batch.counts.add_in(batch.bytes, batch.records);

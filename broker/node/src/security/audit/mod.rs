@@ -9,7 +9,6 @@ mod queue;
 mod worker;
 
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_base::time::now_ms;
 

@@ -82,6 +82,7 @@ pub fn configure(
 }
 
 /// The keys of certificates, behind a prefix.
+#[macro_export]
 macro_rules! tls_keys {
     ($prefix:literal) => {
         &[
@@ -184,4 +185,4 @@ macro_rules! tls_keys {
         ]
     };
 }
-pub(crate) use tls_keys;
+pub use tls_keys;
