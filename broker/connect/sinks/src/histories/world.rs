@@ -14,7 +14,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::endpoint::Endpoint;
-use crate::{opensearch, webhook};
+use crate::opensearch;
+use crate::webhook;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sink {
