@@ -2,28 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::protocol::{Request, StrBytes};
-use ottla_client::{Backoff, Config, Connection, Security};
+use ottla_client::{Backoff, Config, Failover, Router, Security};
 use ottla_proto::limits::{ADMIN_ANSWER_BYTES, ADMIN_CALL_WAIT_MS};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Cause;
 use crate::metadata::{Broker, address};
-use crate::pool::Pool;
 use crate::{Error, Result, check};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(ADMIN_CALL_WAIT_MS);
 /// How long a listing waits for one broker.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection attempt runs before the next broker is tried as well.
-const NEXT_BROKER_DELAY: Duration = Duration::from_millis(500);
 /// No retry starts later than this after the first attempt.
 const RETRY_TIME: Duration = Duration::from_secs(15);
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -62,34 +57,17 @@ where
 ///
 /// The `call` methods send a request once, in the highest of `versions` that the broker supports. See [`retry`].
 #[derive(Clone)]
-pub struct Cluster(Arc<Shared>);
-
-struct Shared {
-    bootstrap: Vec<String>,
-    pool: Pool,
-    known: Mutex<Known>,
-}
-
-#[derive(Default)]
-struct Known {
-    /// Tried first, so that successive reads see the same broker's metadata.
-    last_used: Option<String>,
-    /// From the latest metadata. They are used when no bootstrap server responds.
-    brokers: Vec<String>,
-}
+pub struct Cluster(pub(crate) Arc<Router>);
 
 impl Cluster {
     /// Connects on first use.
     pub fn new(bootstrap: Vec<String>, config: Config) -> Cluster {
-        Cluster(Arc::new(Shared {
-            bootstrap,
-            pool: Pool::new(config),
-            known: Mutex::default(),
-        }))
+        let router = Router::new(bootstrap, config, Failover::Overlapping, REQUEST_TIMEOUT);
+        Cluster(Arc::new(router))
     }
 
     pub fn config(&self) -> &Config {
-        &self.0.pool.config
+        self.0.config()
     }
 
     /// Sends a request to the broker at `HOST:PORT`.
@@ -99,8 +77,7 @@ impl Cluster {
         versions: RangeInclusive<i16>,
         request: &R,
     ) -> Result<R::Response> {
-        let connection = self.0.pool.take(address).await?;
-        self.send(address, connection, versions, request).await
+        Ok(self.0.call(address, versions, request).await?)
     }
 
     /// Like [`Cluster::call`] with a shorter timeout, for a listing that can do without this broker.
@@ -137,9 +114,7 @@ impl Cluster {
         versions: RangeInclusive<i16>,
         request: &R,
     ) -> Result<R::Response> {
-        let (address, connection) = self.connect_any().await?;
-        self.known().last_used = Some(address.clone());
-        self.send(&address, connection, versions, request).await
+        Ok(self.0.call_any(versions, request).await?)
     }
 
     /// Sends a request to the controller. Only Kafka with ZooKeeper requires that; other brokers forward the request,
@@ -150,14 +125,12 @@ impl Cluster {
         request: &R,
     ) -> Result<R::Response> {
         let metadata = self.metadata_of(&[]).await?;
-        if let Some(controller) = metadata.controller.and_then(|id| metadata.broker(id))
-            && let Ok(connection) = self.0.pool.take(&controller.address).await
-        {
-            return self
-                .send(&controller.address, connection, versions, request)
-                .await;
+        match metadata.controller.and_then(|id| metadata.broker(id)) {
+            Some(Broker { address, .. }) => {
+                Ok(self.0.call_preferring(address, versions, request).await?)
+            }
+            None => self.call_any(versions, request).await,
         }
-        self.call_any(versions, request).await
     }
 
     /// Sends a request to the coordinator of a group.
@@ -199,67 +172,9 @@ impl Cluster {
         Ok(coordinators)
     }
 
-    pub(crate) fn remember(&self, brokers: &[Broker]) {
-        self.known().brokers = brokers.iter().map(|b| b.address.clone()).collect();
-    }
-
-    async fn send<R: Request>(
-        &self,
-        address: &str,
-        mut connection: Connection,
-        versions: RangeInclusive<i16>,
-        request: &R,
-    ) -> Result<R::Response> {
-        let response = connection.call(versions, request, REQUEST_TIMEOUT).await;
-        match response.as_ref().map_err(|error| &error.kind) {
-            Ok(_) | Err(ottla_client::ErrorKind::UnsupportedVersion { .. }) => {
-                self.0.pool.put(address, connection)
-            }
-            Err(_) => self.0.pool.clear(address),
-        }
-        Ok(response?)
-    }
-
-    /// Attempts overlap, so that a hung broker delays the result only briefly.
-    async fn connect_any(&self) -> Result<(String, Connection)> {
-        let mut candidates = self.candidates().into_iter();
-        let mut attempts = FuturesUnordered::new();
-        let mut failures = Vec::new();
-        loop {
-            if let Some(address) = candidates.next() {
-                attempts.push(async move {
-                    let connection = self.0.pool.take(&address).await?;
-                    Ok::<_, Error>((address, connection))
-                });
-            }
-            match timeout(NEXT_BROKER_DELAY, attempts.next()).await {
-                Ok(Some(Err(error))) if error.is_retriable() => failures.push(error.message),
-                // Another broker would reject the same credentials.
-                Ok(Some(result)) => return result,
-                Ok(None) => break,
-                Err(_elapsed) => {}
-            }
-        }
-        let failures = failures.join(", ");
-        let message =
-            format!("no broker answers: {failures}. Name one with --bootstrap-server HOST:PORT");
-        Err(Error::unavailable(message).caused_by(Cause::NoBroker))
-    }
-
     /// The bootstrap servers and the brokers of the latest metadata, the most recently used first.
     pub fn candidates(&self) -> Vec<String> {
-        let known = self.known();
-        let mut candidates = Vec::from_iter(known.last_used.clone());
-        for address in self.0.bootstrap.iter().chain(&known.brokers) {
-            if !candidates.contains(address) {
-                candidates.push(address.clone());
-            }
-        }
-        candidates
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.candidates()
     }
 }
 

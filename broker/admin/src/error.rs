@@ -2,6 +2,7 @@
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
+use ottla_client::RouteError;
 use serde::Serialize;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -112,6 +113,21 @@ impl From<ottla_client::Error> for Error {
                 Error::with_code(ResponseError::UnsupportedVersion, message)
             }
             Encode(_) => Error::invalid(message),
+        }
+    }
+}
+
+impl From<RouteError> for Error {
+    fn from(error: RouteError) -> Error {
+        match error {
+            RouteError::Client(error) => error.into(),
+            RouteError::Code(_, code) => Error::with_code(code, error.to_string()),
+            RouteError::NoBroker(failures) => Error::unavailable(format!(
+                "no broker answers: {}. Name one with --bootstrap-server HOST:PORT",
+                failures.join(", ")
+            ))
+            .caused_by(Cause::NoBroker),
+            _ => Error::unavailable(error.to_string()),
         }
     }
 }

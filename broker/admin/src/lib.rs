@@ -11,7 +11,6 @@ pub mod metadata;
 pub mod migrate;
 mod names;
 pub mod offsets;
-mod pool;
 pub mod records;
 mod rights;
 pub mod schemas;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
+use kafka_protocol::messages::{BrokerId, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use ottla_client::metadata_request;
 use serde::Serialize;
 
 use crate::{Cluster, Error, Result, check, retry};
@@ -108,19 +108,13 @@ impl Cluster {
     }
 
     async fn fetch_metadata(&self, topics: Option<&[&str]>, create: bool) -> Result<Metadata> {
-        let request = MetadataRequest::default()
-            .with_topics(topics.map(request_topics))
-            .with_allow_auto_topic_creation(create);
-        let metadata = Metadata::from(retry(|| self.call_any(4..=12, &request)).await?);
-        self.remember(&metadata.brokers);
-        Ok(metadata)
+        let mut topics = topics.map(<[_]>::to_vec);
+        if let Some(names) = &mut topics {
+            names.retain(|name| check_topic_name(name).is_ok());
+        }
+        let request = metadata_request(topics.as_deref()).with_allow_auto_topic_creation(create);
+        retry(|| async { Ok(self.0.metadata(4..=12, &request).await?.0.into()) }).await
     }
-}
-
-fn request_topics(names: &[&str]) -> Vec<MetadataRequestTopic> {
-    let topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
-    let valid = names.iter().filter(|name| check_topic_name(name).is_ok());
-    valid.map(topic).collect()
 }
 
 impl From<MetadataResponse> for Metadata {

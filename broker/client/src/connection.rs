@@ -37,7 +37,7 @@ pub struct Config {
 
 /// Drop the connection after a call fails or is cancelled: the response may still arrive.
 pub struct Connection {
-    address: String,
+    pub(crate) address: String,
     stream: Stream,
     client_id: StrBytes,
     max_response_bytes: usize,

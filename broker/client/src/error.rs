@@ -95,3 +95,35 @@ pub enum ErrorKind {
     #[error("cannot encode the request: {0}")]
     Encode(String),
 }
+
+/// A failure of a request that a [`Router`](crate::Router) directs.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RouteError {
+    #[error(transparent)]
+    Client(#[from] Error),
+    #[error("{0}: {1}")]
+    Code(&'static str, ResponseError),
+    #[error("bootstrap.servers is empty")]
+    NoAddress,
+    /// Why each known broker is unreachable.
+    #[error("{}", .0.join("; "))]
+    NoBroker(Vec<String>),
+}
+
+impl RouteError {
+    /// Turns the error code of a response into a result.
+    pub fn check(api: &'static str, code: i16) -> Result<(), RouteError> {
+        ResponseError::try_from_code(code).map_or(Ok(()), |code| Err(RouteError::Code(api, code)))
+    }
+
+    /// Whether the brokers reject this client, so that a retry does not help.
+    pub fn is_denied(&self) -> bool {
+        match self {
+            RouteError::Client(error) => error.is_refusal(),
+            RouteError::Code(_, code) => *code == ResponseError::GroupAuthorizationFailed,
+            RouteError::NoAddress => true,
+            RouteError::NoBroker(_) => false,
+        }
+    }
+}

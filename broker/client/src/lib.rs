@@ -7,7 +7,9 @@
 //!
 //! A connection re-authenticates before the broker's SASL session expires.
 //!
-//! The crate does not retry. Callers that do should wait for [`Backoff::next_delay`].
+//! A [`Router`] pools connections, looks up brokers and coordinators, and fails over between brokers.
+//!
+//! The crate does not retry otherwise. Callers that do should wait for [`Backoff::next_delay`].
 
 mod batches;
 mod connection;
@@ -16,7 +18,9 @@ mod frame;
 #[doc(hidden)]
 pub mod http;
 mod partitioner;
+mod pool;
 pub mod rest_client;
+mod router;
 mod sasl;
 mod security;
 mod settings;
@@ -26,9 +30,10 @@ mod tests;
 
 pub use batches::{Batches, committed_fetch};
 pub use connection::{Config, Connection, log_in_on};
-pub use error::{ConfigError, Error, ErrorKind};
+pub use error::{ConfigError, Error, ErrorKind, RouteError};
 pub use ottla_base::Backoff;
 pub use partitioner::murmur2_partition;
+pub use router::{Failover, Router, metadata_request};
 pub use security::Security;
 pub use settings::librdkafka_settings;
 pub use stream::Stream;

@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
+use kafka_protocol::messages::MetadataResponse;
 use kafka_protocol::protocol::{Request, StrBytes};
-use ottla_client::{Backoff, Config, Connection, ErrorKind};
+use ottla_client::{Backoff, Config, ErrorKind, Failover, RouteError, Router, metadata_request};
 use ottla_proto::limits::{
     ADMIN_BACKOFF_MAX_MS, ADMIN_BACKOFF_TOTAL_MS, ADMIN_CALL_WAIT_MS, MIGRATE_EXHAUSTED_REQUESTS,
 };
@@ -40,12 +39,13 @@ pub enum Failure {
 impl Failure {
     /// Turns a Kafka error code into a result.
     pub fn check(code: i16) -> Result<(), Failure> {
+        ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(Failure::of(error)))
+    }
+
+    fn of(error: ResponseError) -> Failure {
         use ResponseError::*;
-        let Some(error) = ResponseError::try_from_code(code) else {
-            return Ok(());
-        };
-        let message = format!("the broker returned {error} ({code})");
-        Err(match error {
+        let message = format!("the broker returned {error} ({})", error.code());
+        match error {
             TopicAuthorizationFailed
             | GroupAuthorizationFailed
             | ClusterAuthorizationFailed
@@ -53,7 +53,7 @@ impl Failure {
             OffsetOutOfRange => Failure::OutOfRange,
             _ if error.is_retriable() => Failure::Transient(message),
             _ => Failure::Fatal(message),
-        })
+        }
     }
 
     pub fn omitted(what: &str) -> Failure {
@@ -72,6 +72,16 @@ impl From<ottla_client::Error> for Failure {
     }
 }
 
+impl From<RouteError> for Failure {
+    fn from(error: RouteError) -> Failure {
+        match error {
+            RouteError::Client(error) => error.into(),
+            RouteError::Code(_, code) => Failure::of(code),
+            _ => Failure::Transient(error.to_string()),
+        }
+    }
+}
+
 pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
@@ -79,8 +89,7 @@ pub fn text(text: &str) -> StrBytes {
 pub struct Cluster {
     /// "source" or "target".
     pub side: &'static str,
-    bootstrap: Vec<String>,
-    config: Config,
+    pub router: Router,
     state: Mutex<State>,
     /// Consecutive operations that ran out of retries.
     exhausted: AtomicUsize,
@@ -90,17 +99,14 @@ pub struct Cluster {
 struct State {
     brokers: BTreeMap<i32, String>,
     leaders: BTreeMap<Partition, i32>,
-    idle: BTreeMap<String, Vec<Connection>>,
-    /// The address that last answered a request for any broker.
-    preferred: Option<String>,
 }
 
 impl Cluster {
     pub fn new(side: &'static str, bootstrap: Vec<String>, config: Config) -> Cluster {
         Cluster {
             side,
-            bootstrap,
-            config,
+            router: Router::new(bootstrap, config, Failover::Sequential, TIMEOUT)
+                .with_ipv6_brackets(),
             state: Mutex::default(),
             exhausted: AtomicUsize::new(0),
         }
@@ -115,69 +121,13 @@ impl Cluster {
         self.state().brokers.clone()
     }
 
-    /// Sends a request to one address.
-    pub async fn call_at<R: Request>(
-        &self,
-        address: &str,
-        versions: RangeInclusive<i16>,
-        request: &R,
-    ) -> Result<R::Response, Failure> {
-        let idle = self.state().idle.get_mut(address).and_then(Vec::pop);
-        let mut connection = match idle {
-            Some(connection) => connection,
-            None => Connection::open(address, &self.config, TIMEOUT).await?,
-        };
-        let response = connection.call(versions, request, TIMEOUT).await;
-        let mut state = self.state();
-        let idle = state.idle.entry(address.to_owned()).or_default();
-        match response {
-            Ok(_) => idle.push(connection),
-            // The other connections to this broker are probably closed too.
-            Err(_) => idle.clear(),
-        }
-        Ok(response?)
-    }
-
-    /// Sends a request to the first broker that answers.
-    pub async fn call_any<R: Request>(
-        &self,
-        versions: RangeInclusive<i16>,
-        request: &R,
-    ) -> Result<R::Response, Failure> {
-        let mut addresses = Vec::from_iter(self.state().preferred.clone());
-        addresses.extend_from_slice(&self.bootstrap);
-        addresses.extend(self.brokers().into_values());
-        let mut failures = Vec::new();
-        for (index, address) in addresses.iter().enumerate() {
-            if addresses[..index].contains(address) {
-                continue;
-            }
-            match self.call_at(address, versions.clone(), request).await {
-                Err(Failure::Transient(why)) => failures.push(why),
-                result => {
-                    self.state().preferred = Some(address.clone());
-                    return result;
-                }
-            }
-        }
-        Err(Failure::Transient(failures.join("; ")))
-    }
-
     /// Describes these topics, or all, without creating any. Remembers the brokers and the leaders.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<MetadataResponse, Failure> {
-        let asked =
-            |name: &&str| MetadataRequestTopic::default().with_name(Some(text(name).into()));
-        let request = MetadataRequest::default()
-            .with_topics(topics.map(|names| names.iter().map(asked).collect()))
-            .with_allow_auto_topic_creation(false)
-            .with_include_cluster_authorized_operations(topics.is_none());
-        let response = self.call_any(METADATA_VERSIONS, &request).await?;
+        let request =
+            metadata_request(topics).with_include_cluster_authorized_operations(topics.is_none());
+        let (response, brokers) = self.router.metadata(METADATA_VERSIONS, &request).await?;
         let mut state = self.state();
-        state.brokers.clear();
-        for broker in &response.brokers {
-            let address = address(&broker.host, broker.port);
-            state.brokers.insert(broker.node_id.0, address);
-        }
+        state.brokers = brokers;
         for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
             for partition in &topic.partitions {
@@ -235,7 +185,7 @@ impl Cluster {
         code: fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
         let attempt = || async {
-            let response = self.call_any(versions.clone(), request).await?;
+            let response = self.router.call_any(versions.clone(), request).await?;
             Failure::check(code(&response)).map(|()| response)
         };
         self.retry(Some(&[]), attempt).await
@@ -251,7 +201,10 @@ impl Cluster {
         let attempt = || async {
             let mut responses = Vec::new();
             for address in self.brokers().into_values() {
-                let response = self.call_at(&address, versions.clone(), request).await?;
+                let response = self
+                    .router
+                    .call(&address, versions.clone(), request)
+                    .await?;
                 Failure::check(code(&response))?;
                 responses.push((address, response));
             }
@@ -261,12 +214,5 @@ impl Cluster {
             }
         };
         self.retry(Some(&[]), attempt).await
-    }
-}
-
-pub fn address(host: &str, port: i32) -> String {
-    match host.contains(':') && !host.starts_with('[') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
     }
 }

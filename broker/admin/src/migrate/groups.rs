@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{StreamExt, stream};
-use kafka_protocol::messages::{
-    DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest,
-};
+use kafka_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest};
 use ottla_proto::limits::MIGRATE_PARALLEL_READS;
 
-use super::cluster::{Cluster, Failure, Partition, address, text};
+use super::cluster::{Cluster, Failure, Partition, text};
 use super::topics::{Listing, PROBE};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -94,15 +92,12 @@ async fn committed(cluster: &Cluster, name: &str, group: &Group) -> Result<Commi
         let mut coordinator = group.coordinator.clone();
         // FindCoordinator creates the offsets topic if it is missing, so it is sent only for a listed group.
         if is_retry.swap(true, Ordering::Relaxed) {
-            let request = FindCoordinatorRequest::default().with_key(text(name));
-            let found = cluster.call_any(0..=3, &request).await?;
-            Failure::check(found.error_code)?;
-            coordinator = address(&found.host, found.port);
+            coordinator = cluster.router.group_coordinator(0..=3, name).await?;
         }
         let request = OffsetFetchRequest::default()
             .with_group_id(text(name).into())
             .with_topics(None);
-        let response = cluster.call_at(&coordinator, 5..=5, &request).await?;
+        let response = cluster.router.call(&coordinator, 5..=5, &request).await?;
         Failure::check(response.error_code)?;
         let mut committed = Committed::new();
         for topic in response.topics {

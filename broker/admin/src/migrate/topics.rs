@@ -170,7 +170,7 @@ pub async fn broker_settings(
 ) -> Result<Settings, Failure> {
     let request = describe(BROKER, &[&id.to_string()]);
     let attempt = || async {
-        let response = cluster.call_at(address, 1..=4, &request).await?;
+        let response = cluster.router.call(address, 1..=4, &request).await?;
         let result = response.results.first();
         settings(result.ok_or_else(|| Failure::omitted("the broker"))?)
     };
@@ -244,7 +244,7 @@ async fn list_offsets(
         request.topics.push(topic.with_partitions(asked.collect()));
     }
     let mut offsets = Offsets::new();
-    for topic in cluster.call_at(leader, 5..=5, &request).await?.topics {
+    for topic in cluster.router.call(leader, 5..=5, &request).await?.topics {
         for each in topic.partitions {
             let offset = Failure::check(each.error_code).and(match each.offset {
                 0.. => Ok(each.offset),

@@ -3,6 +3,7 @@
 mod connection;
 mod decoding;
 mod mock;
+mod router;
 mod security;
 
 use proptest::collection::vec;

@@ -11,14 +11,12 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    CreateTopicsRequest, DescribeConfigsRequest, ListOffsetsRequest, MetadataRequest,
-    ProduceRequest, TopicName,
+    CreateTopicsRequest, DescribeConfigsRequest, ListOffsetsRequest, ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use ottla_client::{Config, Connection, committed_fetch};
+use ottla_client::{Config, Failover, Router, committed_fetch, metadata_request};
 use uuid::Uuid;
 
 use crate::error::{Code, Error, Result};
@@ -35,10 +33,7 @@ const EARLIEST: i64 = -2;
 
 pub struct Topic {
     settings: Arc<Settings>,
-    /// The broker that requests go to. Without one, the bootstrap servers take turns.
-    address: Option<String>,
-    connection: Option<Connection>,
-    turn: usize,
+    router: Router,
     brokers: usize,
     pub cluster_id: String,
     /// Set whenever the connection is replaced.
@@ -47,11 +42,17 @@ pub struct Topic {
 
 impl Topic {
     pub fn new(settings: Arc<Settings>) -> Topic {
+        let config = Config {
+            client_id: "ottla-registry".into(),
+            security: settings.security.clone(),
+            max_response_bytes: RESPONSE_BYTES_MAX,
+        };
+        let mut servers = settings.servers.clone();
+        servers.rotate_left(settings.servers.len().min(1));
+        let router = Router::new(servers, config, Failover::NextCall, CALL_TIMEOUT);
         Topic {
             settings,
-            address: None,
-            connection: None,
-            turn: 0,
+            router: router.with_ipv6_brackets(),
             brokers: 0,
             cluster_id: String::new(),
             has_reconnected: false,
@@ -77,7 +78,7 @@ impl Topic {
             None => format!("the {operation} response omits it"),
         };
         // This broker may be cut off from the cluster.
-        (self.address, self.connection) = (None, None);
+        self.router.select(None);
         Err(self.error(cause))
     }
 
@@ -87,39 +88,17 @@ impl Topic {
         versions: RangeInclusive<i16>,
         request: &R,
     ) -> Result<R::Response> {
-        let address = self.address.take().unwrap_or_else(|| {
-            self.turn += 1;
-            self.settings.servers[self.turn % self.settings.servers.len()].clone()
-        });
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => {
-                self.has_reconnected = true;
-                let config = Config {
-                    client_id: "ottla-registry".into(),
-                    security: self.settings.security.clone(),
-                    max_response_bytes: RESPONSE_BYTES_MAX,
-                };
-                Connection::open(&address, &config, CALL_TIMEOUT)
-                    .await
-                    .map_err(|error| self.error(error))?
-            }
-        };
-        let response = connection
-            .call(versions, request, CALL_TIMEOUT)
-            .await
-            .map_err(|error| self.error(error))?;
-        (self.address, self.connection) = (Some(address), Some(connection));
-        Ok(response)
+        self.has_reconnected |= !self.router.is_connected();
+        let response = self.router.call_any(versions, request).await;
+        response.map_err(|error| self.error(error))
     }
 
     /// Directs later requests to the topic's leader. Returns the topic id, or `None` if the broker knows no such topic.
     pub async fn locate(&mut self) -> Result<Option<Uuid>> {
-        let topics = vec![MetadataRequestTopic::default().with_name(Some(self.name()))];
-        let request = MetadataRequest::default()
-            .with_topics(Some(topics))
-            .with_allow_auto_topic_creation(false);
-        let response = self.call(4..=12, &request).await?;
+        let request = metadata_request(Some(&[&self.settings.topic]));
+        self.has_reconnected |= !self.router.is_connected();
+        let metadata = self.router.metadata(4..=12, &request).await;
+        let (response, brokers) = metadata.map_err(|error| self.error(error))?;
         self.brokers = response.brokers.len();
         self.cluster_id = response.cluster_id.unwrap_or_default().to_string();
         let code = response.topics.first().map(|topic| topic.error_code);
@@ -134,18 +113,9 @@ impl Topic {
                 topic.partitions.len()
             )));
         };
-        let leader = response
-            .brokers
-            .iter()
-            .find(|broker| broker.node_id == partition.leader_id);
-        let address = leader.map(|leader| match leader.host.contains(':') {
-            true => format!("[{}]:{}", leader.host, leader.port),
-            false => format!("{}:{}", leader.host, leader.port),
-        });
-        if self.address != address {
-            (self.address, self.connection) = (address, None);
-            self.has_reconnected = true;
-        }
+        let leader = brokers.get(&partition.leader_id.0);
+        self.router.select(leader.cloned());
+        self.has_reconnected |= !self.router.is_connected();
         leader
             .map(|_| Some(topic.topic_id))
             .ok_or_else(|| self.error("it has no leader"))

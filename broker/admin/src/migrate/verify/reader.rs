@@ -62,7 +62,7 @@ impl<'a> Reader<'a> {
         .with_max_wait_ms(WAIT_MS)
         .with_min_bytes(1);
         let leader = self.cluster.leader(self.partition)?;
-        let response = self.cluster.call_at(&leader, 11..=11, &request).await?;
+        let response = self.cluster.router.call(&leader, 11..=11, &request).await?;
         Failure::check(response.error_code)?;
         // A throttled response names no partition.
         let data = response

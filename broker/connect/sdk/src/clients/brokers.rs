@@ -7,7 +7,6 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -15,11 +14,12 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
-    BrokerId, DescribeGroupsRequest, FindCoordinatorRequest, GroupId, InitProducerIdRequest,
-    MetadataRequest, OffsetCommitRequest, OffsetForLeaderEpochRequest, TopicName, TransactionalId,
+    BrokerId, DescribeGroupsRequest, GroupId, InitProducerIdRequest, OffsetCommitRequest,
+    OffsetForLeaderEpochRequest, TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use ottla_client::{Config, Connection};
+pub use ottla_client::RouteError as BrokerError;
+use ottla_client::{Config, Connection, Failover, Router, metadata_request};
 use ottla_connect::sink::TopicPartition;
 use tokio::runtime::Handle;
 
@@ -28,31 +28,6 @@ use super::client::KafkaConfig;
 /// Timeout of each step of a request.
 const WAIT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
-
-#[derive(Debug, thiserror::Error)]
-pub enum BrokerError {
-    #[error(transparent)]
-    Client(#[from] ottla_client::Error),
-    #[error("{0}: {1}")]
-    Code(&'static str, ResponseError),
-    #[error("bootstrap.servers is empty")]
-    NoAddress,
-}
-
-impl BrokerError {
-    /// Whether the brokers reject this client, so that a retry does not help.
-    pub fn is_denied(&self) -> bool {
-        match self {
-            BrokerError::Client(error) => error.is_refusal(),
-            BrokerError::Code(_, code) => *code == ResponseError::GroupAuthorizationFailed,
-            BrokerError::NoAddress => true,
-        }
-    }
-}
-
-fn check(what: &'static str, code: i16) -> Result<(), BrokerError> {
-    ResponseError::try_from_code(code).map_or(Ok(()), |code| Err(BrokerError::Code(what, code)))
-}
 
 /// The requested topics.
 #[derive(Debug, Default)]
@@ -74,12 +49,8 @@ pub struct Leader {
 }
 
 pub struct Brokers {
-    /// The bootstrap servers, then the brokers that they have named.
-    addresses: Vec<String>,
-    next: usize,
-    config: Config,
+    router: Router,
     runtime: Handle,
-    connection: Option<Connection>,
 }
 
 fn text(text: &str) -> StrBytes {
@@ -89,76 +60,44 @@ fn text(text: &str) -> StrBytes {
 impl Brokers {
     /// Uses the addresses and credentials of this client. Connects on the first request.
     pub fn new(client: &KafkaConfig, runtime: Handle) -> Result<Brokers, String> {
-        Ok(Brokers {
-            addresses: client.servers(),
-            next: 0,
-            config: Config {
-                client_id: client.get("client.id").unwrap_or("connect").to_owned(),
-                security: client.security()?,
-                max_response_bytes: RESPONSE_BYTES_MAX,
-            },
-            runtime,
-            connection: None,
-        })
+        let config = Config {
+            client_id: client.get("client.id").unwrap_or("connect").to_owned(),
+            security: client.security()?,
+            max_response_bytes: RESPONSE_BYTES_MAX,
+        };
+        let router = Router::new(client.servers(), config, Failover::RoundRobin, WAIT);
+        Ok(Brokers { router, runtime })
     }
 
-    /// Asks the connected broker. If that fails, asks the next one.
-    fn ask_any<R: Request>(
-        &mut self,
-        versions: RangeInclusive<i16>,
-        request: &R,
-    ) -> Result<R::Response, BrokerError> {
-        if let Some(connection) = &mut self.connection {
-            let call = connection.call(versions.clone(), request, WAIT);
-            match self.runtime.block_on(call) {
-                Ok(response) => return Ok(response),
-                Err(_) => self.connection = None,
-            }
-        }
-        let index = self.next.checked_rem(self.addresses.len());
-        let address = &self.addresses[index.ok_or(BrokerError::NoAddress)?];
-        self.next += 1;
-        let (connection, response) = self.ask(address, versions, request)?;
-        self.connection = Some(connection);
-        Ok(response)
-    }
-
+    /// Uses a new connection: these requests are too rare to keep one open.
     fn ask<R: Request>(
         &self,
         address: &str,
         versions: RangeInclusive<i16>,
         request: &R,
-    ) -> Result<(Connection, R::Response), BrokerError> {
+    ) -> Result<R::Response, BrokerError> {
         self.runtime.block_on(async {
-            let mut connection = Connection::open(address, &self.config, WAIT).await?;
-            let response = connection.call(versions, request, WAIT).await?;
-            Ok((connection, response))
+            let mut connection = Connection::open(address, self.router.config(), WAIT).await?;
+            Ok(connection.call(versions, request, WAIT).await?)
         })
     }
 
     fn coordinator(&mut self, group: &str) -> Result<String, BrokerError> {
-        let request = FindCoordinatorRequest::default().with_key(text(group));
-        let found = self.ask_any(0..=2, &request)?;
-        check("FindCoordinator", found.error_code)?;
-        Ok(format!("{}:{}", found.host, found.port))
+        self.runtime
+            .block_on(self.router.group_coordinator(0..=2, group))
     }
 
     /// Fences the producer that has this transactional id, which aborts its open transaction.
     pub fn fence(&mut self, id: &str) -> Result<(), BrokerError> {
-        const TRANSACTION_KEY: i8 = 1;
-        let request = FindCoordinatorRequest::default()
-            .with_key(text(id))
-            .with_key_type(TRANSACTION_KEY);
-        let found = self.ask_any(1..=2, &request)?;
-        check("FindCoordinator", found.error_code)?;
+        let lookup = self.router.transaction_coordinator(id);
+        let coordinator = self.runtime.block_on(lookup)?;
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(TransactionalId(text(id))))
             .with_transaction_timeout_ms(WAIT.as_millis() as i32);
-        let coordinator = format!("{}:{}", found.host, found.port);
-        match self.ask(&coordinator, 0..=2, &request)?.1.error_code {
+        match self.ask(&coordinator, 0..=2, &request)?.error_code {
             // The abort has begun.
             code if code == ResponseError::ConcurrentTransactions.code() => Ok(()),
-            code => check("InitProducerId", code),
+            code => BrokerError::check("InitProducerId", code),
         }
     }
 
@@ -166,19 +105,9 @@ impl Brokers {
         &mut self,
         topics: impl Iterator<Item = &'a str>,
     ) -> Result<Described, BrokerError> {
-        let named = |name| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
-        let request = MetadataRequest::default()
-            .with_topics(Some(topics.map(named).collect()))
-            .with_allow_auto_topic_creation(false);
-        let response = self.ask_any(4..=12, &request)?;
-        let brokers = response.brokers.iter();
-        let brokers = brokers.map(|b| (b.node_id, format!("{}:{}", b.host, b.port)));
-        let brokers: HashMap<_, _> = brokers.collect();
-        for address in brokers.values() {
-            if !self.addresses.contains(address) {
-                self.addresses.push(address.clone());
-            }
-        }
+        let request = metadata_request(Some(&Vec::from_iter(topics)));
+        let metadata = self.router.metadata(4..=12, &request);
+        let (response, brokers) = self.runtime.block_on(metadata)?;
         let mut described = Described {
             cluster_id: response.cluster_id.map(|id| id.to_string()),
             ..Described::default()
@@ -202,7 +131,7 @@ impl Brokers {
             }
             let name: std::sync::Arc<str> = name.as_str().into();
             for partition in topic.partitions.iter().filter(|p| p.leader_epoch >= 0) {
-                let Some(address) = brokers.get(&partition.leader_id).cloned() else {
+                let Some(address) = brokers.get(&partition.leader_id.0).cloned() else {
                     continue;
                 };
                 let tp = TopicPartition {
@@ -245,9 +174,9 @@ impl Brokers {
             let request = OffsetForLeaderEpochRequest::default()
                 .with_replica_id(BrokerId(-1))
                 .with_topics(topics.collect());
-            for topic in self.ask(address, 3..=3, &request)?.1.topics {
+            for topic in self.ask(address, 3..=3, &request)?.topics {
                 for found in topic.partitions {
-                    check("OffsetForLeaderEpoch", found.error_code)?;
+                    BrokerError::check("OffsetForLeaderEpoch", found.error_code)?;
                     let tp = TopicPartition {
                         topic: topic.topic.as_str().into(),
                         partition: found.partition,
@@ -266,8 +195,8 @@ impl Brokers {
         let coordinator = self.coordinator(group)?;
         let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
         let mut joined = false;
-        for found in self.ask(&coordinator, 0..=4, &request)?.1.groups {
-            check("DescribeGroups", found.error_code)?;
+        for found in self.ask(&coordinator, 0..=4, &request)?.groups {
+            BrokerError::check("DescribeGroups", found.error_code)?;
             joined |= !found.protocol_type.is_empty();
         }
         Ok(joined)
@@ -297,8 +226,9 @@ impl Brokers {
             .with_generation_id_or_member_epoch(-1)
             .with_topics(topics.collect());
         let coordinator = self.coordinator(group)?;
-        let (_, response) = self.ask(&coordinator, 5..=7, &request)?;
+        let response = self.ask(&coordinator, 5..=7, &request)?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.try_for_each(|partition| check("OffsetCommit", partition.error_code))
+        partitions
+            .try_for_each(|partition| BrokerError::check("OffsetCommit", partition.error_code))
     }
 }

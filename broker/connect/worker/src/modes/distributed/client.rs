@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{
-    FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse,
-    LeaveGroupRequest, SyncGroupRequest, SyncGroupResponse,
-    join_group_request::JoinGroupRequestProtocol, leave_group_request::MemberIdentity,
-    sync_group_request::SyncGroupRequestAssignment,
+    GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    SyncGroupRequest, SyncGroupResponse, join_group_request::JoinGroupRequestProtocol,
+    leave_group_request::MemberIdentity, sync_group_request::SyncGroupRequestAssignment,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::{Config, Connection, Security};
+use ottla_client::{Config, Connection, Failover, RouteError, Router, Security};
 use ottla_connect::cluster::protocol;
 
 /// Largest answer: that of JoinGroup to the leader names what every worker runs.
@@ -49,22 +48,27 @@ impl Coordinator {
             max_response_bytes: ANSWER_BYTES_MAX,
         };
         let group = GroupId(StrBytes::from_string(group.to_owned()));
-        let mut last = GroupError::Malformed("bootstrap.servers is empty".into());
+        let router = Router::new(bootstrap.to_vec(), config, Failover::NextCall, wait);
+        let mut last = RouteError::NoAddress;
         for address in bootstrap {
+            router.select(Some(address.clone()));
             let found = async {
-                let mut any = Connection::open(address, &config, wait).await?;
-                let request = FindCoordinatorRequest::default().with_key(group.0.clone());
-                let answer = any.call(0..=2, &request, wait).await?;
-                check("FindCoordinator", answer.error_code)?;
-                let address = format!("{}:{}", answer.host, answer.port);
-                Ok(Connection::open(&address, &config, wait).await?)
+                let address = router.group_coordinator(0..=2, &group).await?;
+                Ok(Connection::open(&address, router.config(), wait).await?)
             };
             match found.await {
                 Ok(connection) => return Ok(Coordinator { connection, group }),
                 Err(error) => last = error,
             }
         }
-        Err(last)
+        Err(match last {
+            RouteError::Client(error) => error.into(),
+            RouteError::Code(what, code) => GroupError::Code {
+                what,
+                code: code.code(),
+            },
+            _ => GroupError::Malformed(last.to_string()),
+        })
     }
 
     pub async fn join(
