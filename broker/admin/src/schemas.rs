@@ -4,10 +4,11 @@ use std::collections::HashMap;
 
 use ottla_client::rest_client::{Method, RestClient, RestError};
 pub use ottla_connect::converter::registry::Reference;
+use ottla_connect::converter::registry::{SchemaId, references::Stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-type Result<T> = std::result::Result<T, RestError>;
+type Result<T, E = RestError> = std::result::Result<T, E>;
 
 const SUBJECT_SOFT_DELETED: i64 = 40404;
 const VERSION_SOFT_DELETED: i64 = 40406;
@@ -121,6 +122,34 @@ pub async fn get_by_id(registry: &RestClient, id: i32) -> Result<Identified> {
         schema: registry.get(&["schemas", "ids", &text]).await?,
         subjects: registry.get(&["schemas", "ids", &text, "versions"]).await?,
     })
+}
+
+/// The subject selects the context. A dead letter or a mirrored record has the schema of another subject.
+pub async fn fetch_root(registry: &RestClient, id: SchemaId, subject: &str) -> Result<Stored> {
+    let (kind, id) = match id {
+        SchemaId::Number(id) => ("ids", id.to_string()),
+        SchemaId::Guid(id) | SchemaId::GlueVersion(id) => ("guids", id.to_string()),
+    };
+    let path = ["schemas", kind, &id];
+    match registry
+        .request(Method::GET, &path, &[("subject", subject)], None)
+        .await
+    {
+        Err(error) if error.status == Some(404) => registry.get(&path).await,
+        other => other,
+    }
+}
+
+pub async fn fetch_reference(
+    registry: &RestClient,
+    reference: Reference,
+) -> Result<Stored, String> {
+    let version = reference.version.to_string();
+    let path = ["subjects", &reference.subject, "versions", &version];
+    let stored = registry
+        .request(Method::GET, &path, &[("deleted", "true")], None)
+        .await;
+    stored.map_err(|error| format!("reference {:?}: {error}", reference.name))
 }
 
 /// Returns the existing version if the subject has this schema already.

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_client::rest_client::{Method, RestClient, RestError};
+use ottla_client::rest_client::RestClient;
 use ottla_connect::codec;
 use ottla_connect::config::Props;
-use ottla_connect::converter::registry::references::{Stored, resolve};
-use ottla_connect::converter::registry::{Reference, Registered, SchemaId, Uuid};
+use ottla_connect::converter::registry::references::resolve;
+use ottla_connect::converter::registry::{Registered, SchemaId, Uuid};
 use ottla_connect::converter::{DecimalFormat, JsonOptions, write_json};
 use ottla_connect::data::RawRecord;
 use ottla_schema::{Dependency, Format, Schema};
@@ -16,6 +16,7 @@ use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use super::view::{Encoding, RecordView};
+use crate::schemas::{fetch_reference, fetch_root};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long failed lookups are remembered.
@@ -193,38 +194,6 @@ impl PartDecoder {
         self.cached_bytes += schema.text.len() + referenced;
         Plan::new(&schema)
     }
-}
-
-/// The subject selects the context. A dead letter or a mirrored record has the schema of another subject.
-pub async fn fetch_root(
-    registry: &RestClient,
-    id: SchemaId,
-    subject: &str,
-) -> Result<Stored, RestError> {
-    let (kind, id) = match id {
-        SchemaId::Number(id) => ("ids", id.to_string()),
-        SchemaId::Guid(id) | SchemaId::GlueVersion(id) => ("guids", id.to_string()),
-    };
-    let path = ["schemas", kind, &id];
-    match registry
-        .request(Method::GET, &path, &[("subject", subject)], None)
-        .await
-    {
-        Err(error) if error.status == Some(404) => registry.get(&path).await,
-        other => other,
-    }
-}
-
-pub async fn fetch_reference(
-    registry: &RestClient,
-    reference: Reference,
-) -> Result<Stored, String> {
-    let version = reference.version.to_string();
-    let path = ["subjects", &reference.subject, "versions", &version];
-    let stored = registry
-        .request(Method::GET, &path, &[("deleted", "true")], None)
-        .await;
-    stored.map_err(|error| format!("reference {:?}: {error}", reference.name))
 }
 
 /// Splits off a magic byte and a schema id. A header can carry these, and Protobuf's message indexes, instead.

@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use ottla_client::Backoff;
 
+pub use crate::schemas::{fetch_reference, fetch_root};
 pub use browse::{Browser, Query, Update, keep_newest};
-pub use decode::{Decoded, Decoder, Part, fetch_reference, fetch_root};
+pub use decode::{Decoded, Decoder, Part};
 pub use merge::Order;
 pub use ottla_connect::data::{RawHeader, RawRecord};
 pub use produce::{Destination, NewRecord, Produced, Producer};
