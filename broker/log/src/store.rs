@@ -246,16 +246,27 @@ pub trait Store: Send + Sync + 'static {
     /// All `state` rows of a tag and group, by id.
     fn states(&self, tag: crate::Tag, group: GroupId) -> Result<Vec<(u64, Bytes)>, StoreError>;
 
-    fn row(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
+    /// One row of a table. The default, for stores without tables, returns an error.
+    fn row(&self, table: Table, _key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        Err(unsupported("row", table))
+    }
 
     /// Keys and values of the rows `from..to`, in key order: at least one if there is one, then up to `max_bytes`.
+    /// The default, for stores without tables, returns an error.
     fn rows(
         &self,
         table: Table,
-        from: &[u8],
-        to: &[u8],
-        max_bytes: usize,
-    ) -> Result<Vec<(Bytes, Bytes)>, StoreError>;
+        _from: &[u8],
+        _to: &[u8],
+        _max_bytes: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        Err(unsupported("rows", table))
+    }
+}
+
+fn unsupported(method: &str, table: Table) -> StoreError {
+    let text = format!("cannot read table {table:?}: Store::{method} is not implemented");
+    StoreError::Io(text.into())
 }
 
 /// Collects the result of [`Store::rows`].
@@ -273,4 +284,61 @@ pub(crate) fn take_rows(
         taken.push((key, value));
     }
     Ok(taken)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Tag;
+
+    type Rows = Result<Vec<(u64, Bytes)>, StoreError>;
+
+    /// An empty store with exactly the methods that release 0.1.0 requires. Do not add any.
+    struct Released;
+
+    impl Store for Released {
+        fn submit(&self, write: Write) {
+            (write.done)(Err(StoreError::Closed));
+        }
+        fn raft_rows(&self, _: GroupId, _: u64, _: u64, _: usize) -> Rows {
+            Ok(Vec::new())
+        }
+        fn last_raft_row(&self, _: GroupId) -> Result<Option<(u64, Bytes)>, StoreError> {
+            Ok(None)
+        }
+        fn batches(
+            &self,
+            _: PartitionId,
+            _: i64,
+            _: i64,
+            _: usize,
+        ) -> Result<Vec<Bytes>, StoreError> {
+            Ok(Vec::new())
+        }
+        fn index_at(&self, _: PartitionId, _: i64) -> Result<Option<IndexRow>, StoreError> {
+            Ok(None)
+        }
+        fn index_rows(
+            &self,
+            _: PartitionId,
+            _: i64,
+            _: usize,
+        ) -> Result<Vec<IndexRow>, StoreError> {
+            Ok(Vec::new())
+        }
+        fn state(&self, _: StateKey) -> Result<Option<Bytes>, StoreError> {
+            Ok(None)
+        }
+        fn states(&self, _: Tag, _: GroupId) -> Rows {
+            Ok(Vec::new())
+        }
+    }
+
+    #[test]
+    fn a_store_of_the_first_release_compiles_and_fails_table_reads() {
+        let row = Released.row(Table::Aborted, b"a").unwrap_err();
+        assert!(row.to_string().contains("Aborted: Store::row is not"));
+        let rows = Released.rows(Table::Aborted, b"a", b"b", 1).unwrap_err();
+        assert!(rows.to_string().contains("Aborted: Store::rows is not"));
+    }
 }
