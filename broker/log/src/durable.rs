@@ -110,6 +110,15 @@ impl Durable {
             .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", self.path.display())))
     }
 
+    /// Stores a sync count that may be lower than the last one. The higher slot wins, so both are written.
+    pub(crate) fn reset_syncs(&self, syncs: u64) -> io::Result<()> {
+        for _slot in 0..2 {
+            self.set(|mark| mark.syncs = syncs)?;
+            self.sync()?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }

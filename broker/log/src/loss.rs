@@ -12,9 +12,10 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use rocksdb::WriteOptions;
+use rocksdb::{WriteBatch, WriteOptions};
 
 use crate::direct::Replay;
+use crate::durable::Durable;
 use crate::inherited;
 use crate::keys::{self, StateKey, Tag};
 use crate::options::{self, Families, StoreOptions};
@@ -81,15 +82,112 @@ pub(crate) fn announce(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Counts an accepted loss, durably; the new number.
-pub(crate) fn record(db: &Db, path: &Path) -> Result<u64, StoreError> {
-    let losses = count(db)? + 1;
-    let state = family(db, keys::STATE);
+/// Counts an accepted loss durably, and returns the new count.
+///
+/// The loss may include the previous count, so the new one also exceeds `known_losses`. The write counts as a sync:
+/// otherwise its corruption could pass for a torn write, and the accepted loss would be forgotten.
+pub(crate) fn record(
+    db: &Db,
+    path: &Path,
+    durable: &Durable,
+    known_losses: u64,
+) -> Result<u64, StoreError> {
+    let losses = count(db)?.max(known_losses).saturating_add(1);
+    let syncs = syncs(db)? + 1;
+    let (state, mut batch) = (family(db, keys::STATE), WriteBatch::default());
+    for (tag, value) in [(Tag::Losses, losses), (Tag::Synced, syncs)] {
+        batch.put_cf(&state, StateKey::node(tag).encode(), value.to_be_bytes());
+    }
     let mut options = WriteOptions::default();
     options.set_sync(true);
-    let key = StateKey::node(Tag::Losses).encode();
-    db.put_cf_opt(&state, key, losses.to_be_bytes(), &options)
-        .map_err(io)?;
+    db.write_opt(&batch, &options).map_err(io)?;
+    durable.reset_syncs(syncs).map_err(io)?;
     fs::remove_file(path.join(ANNOUNCED)).map_err(io)?;
     Ok(losses)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_proto::ids::GroupId;
+    use ottla_proto::memory::{MIN_MEMORY_BYTES, MemoryShares};
+
+    use super::*;
+    use crate::open::log_files;
+    use crate::{Op, RocksStore, Store, wal};
+
+    fn open(path: &Path, accept_loss: bool, known: u64) -> Result<RocksStore, StoreError> {
+        let options = StoreOptions {
+            accept_loss,
+            ..StoreOptions::new(MemoryShares::of(MIN_MEMORY_BYTES))
+        };
+        RocksStore::open_after_losses(path, &options, known)
+    }
+
+    fn write_and_close(store: RocksStore) {
+        for index in 0..10 {
+            let (group, row) = (GroupId(1), vec![7; 1000].into());
+            store
+                .write(vec![Op::PutRaft { group, index, row }])
+                .unwrap();
+        }
+    }
+
+    /// Changes the written part of the newest WAL.
+    fn corrupt(path: &Path, change: fn(&mut Vec<u8>)) {
+        let (number, log) = log_files(path).pop().unwrap();
+        let mut bytes = fs::read(&log).unwrap();
+        bytes.truncate(wal::scan(&log, Some(number)).unwrap().whole_bytes as usize);
+        change(&mut bytes);
+        fs::write(log, bytes).unwrap();
+    }
+
+    #[test]
+    fn every_loss_raises_the_count_wherever_it_is() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        let changes: [fn(&mut Vec<u8>); 6] = [
+            |log| log[5000] ^= 1,
+            |log| log[30] ^= 1,
+            |log| log[4] ^= 1,
+            |log| log[..4096].fill(0),
+            |log| log.truncate(5000),
+            Vec::clear,
+        ];
+        write_and_close(open(path, false, 0).unwrap());
+        for (known, change) in (0..).zip(changes) {
+            corrupt(path, change);
+            let store = open(path, true, known).unwrap();
+            assert_eq!(store.losses(), known + 1);
+            write_and_close(store);
+        }
+        assert_eq!(open(path, true, 6).unwrap().losses(), 6);
+    }
+
+    #[test]
+    fn losing_only_the_count_is_a_loss() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        write_and_close(open(path, false, 0).unwrap());
+        corrupt(path, |log| log.truncate(5000));
+        // Without the store's threads, as after a crash at this point.
+        announce(path).unwrap();
+        let options = StoreOptions::new(MemoryShares::of(MIN_MEMORY_BYTES));
+        let health = crate::health::Health::new(path).into();
+        drop(crate::open::open(path, &options, 0, &health, |_| {}).unwrap());
+        corrupt(path, |log| log[30] ^= 1);
+        assert!(matches!(open(path, false, 0), Err(StoreError::Lost(_))));
+        assert_eq!(open(path, true, 0).unwrap().losses(), 1);
+    }
+
+    #[test]
+    fn an_interrupted_acceptance_resumes_above_the_known_count() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        write_and_close(open(path, false, 0).unwrap());
+        corrupt(path, Vec::clear);
+        announce(path).unwrap();
+        for _ in 0..2 {
+            assert_eq!(open(path, false, 2).unwrap().losses(), 3);
+        }
+    }
 }

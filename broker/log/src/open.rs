@@ -71,6 +71,7 @@ pub(crate) struct Opened {
 pub(crate) fn open(
     path: &Path,
     options: &StoreOptions,
+    known_losses: u64,
     health: &Arc<Health>,
     set_up: impl Fn(&mut rocksdb::Options),
 ) -> Result<Opened, StoreError> {
@@ -143,19 +144,20 @@ pub(crate) fn open(
         Ok(opened) => opened,
         Err(error) => return Err(logs.explain(path, error.as_ref())),
     };
-    let syncs = accept_or_refuse(path, &db, &durable, &logs, lost)?;
     let losses = match lost {
         true => {
             routes::move_strays(&db)?;
-            let losses = loss::record(&db, path)?;
+            let losses = loss::record(&db, path, &durable, known_losses)?;
             logs.keep_for_good(losses);
             losses
         }
         false => {
+            refuse_missing_syncs(path, &db, &durable, &logs)?;
             logs.forget();
             loss::count(&db)?
         }
     };
+    let syncs = loss::syncs(&db)?;
     mark_manifest(path, &durable).map_err(failed)?;
     inherited::record(&db, &replayed);
     let kept = restored.files.clone();
@@ -233,26 +235,18 @@ fn narrow(db: &Db, options: &StoreOptions) -> Result<(), rocksdb::Error> {
     Ok(())
 }
 
-/// Compares how far the database was synced with how far it goes; how far to count on from.
-fn accept_or_refuse(
+/// Fails if the database ends before the last completed sync.
+fn refuse_missing_syncs(
     path: &Path,
     db: &Db,
     durable: &Durable,
     logs: &Logs,
-    lost: bool,
-) -> Result<u64, StoreError> {
+) -> Result<(), StoreError> {
     let (found, synced) = (loss::syncs(db)?, durable.mark().syncs);
-    if found >= synced {
-        return Ok(found);
+    match found < synced {
+        true => Err(logs.refuse(path, &loss::missing_syncs(found, synced))),
+        false => Ok(()),
     }
-    if !lost {
-        return Err(logs.refuse(path, &loss::missing_syncs(found, synced)));
-    }
-    let lower = durable.set(|mark| mark.syncs = found);
-    lower
-        .and_then(|()| durable.sync())
-        .map_err(|e| StoreError::Io(e.to_string().into()))?;
-    Ok(found)
 }
 
 /// The manifest in use: its number and length. `None` before the first.

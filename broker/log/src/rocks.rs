@@ -152,6 +152,16 @@ pub struct StoreStats {
 impl RocksStore {
     /// Opens or creates the database in `path`. The folder must be on a local file system.
     pub fn open(path: &Path, options: &StoreOptions) -> Result<RocksStore, StoreError> {
+        RocksStore::open_after_losses(path, options, 0)
+    }
+
+    /// Like [`RocksStore::open`]. If a loss is accepted, [`Store::losses`] exceeds `known_losses`, even if the stored
+    /// count is part of the loss.
+    pub fn open_after_losses(
+        path: &Path,
+        options: &StoreOptions,
+        known_losses: u64,
+    ) -> Result<RocksStore, StoreError> {
         let health = Arc::new(Health::new(path));
         let compactions = Arc::new(Compactions::default());
         let Opened {
@@ -161,7 +171,7 @@ impl RocksStore {
             durable,
             syncs,
             losses,
-        } = open::open(path, options, &health, |database| {
+        } = open::open(path, options, known_losses, &health, |database| {
             database.add_event_listener(Listener {
                 health: health.clone(),
                 compactions: compactions.clone(),

@@ -136,7 +136,8 @@ fn hold(directory: &Path) -> Result<(Identity, Held), RecoverError> {
 fn open(identity: &Identity, directory: &Path, held: Held) -> Result<RocksStore, RecoverError> {
     drop(held);
     let options = StoreOptions::new(MemoryShares::of(DOCTOR_MEMORY_BYTES));
-    let store = RocksStore::open(&Identity::database(directory), &options)?;
+    let path = Identity::database(directory);
+    let store = RocksStore::open_after_losses(&path, &options, identity.losses)?;
     if !identity.recovering {
         volume::check(identity, directory, &store)?;
     }

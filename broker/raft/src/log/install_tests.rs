@@ -474,6 +474,16 @@ async fn lost_data_is_not_mended_where_others_may_have_it() {
 }
 
 #[tokio::test]
+async fn a_replica_that_lost_its_owner_row_starts_empty() {
+    let store = Arc::new(MemoryStore::default());
+    append(&open(&store), 3, 0, 2, b'L');
+    let key = StateKey::group(Tag::Replica, GROUP);
+    store.lose(vec![Op::DeleteState { key }]);
+    assert_eq!(open_as(&store, 8).log_state(), (None, None));
+    assert!(data(&store).is_empty());
+}
+
+#[tokio::test]
 async fn a_wiped_group_leaves_nothing() {
     let (leader_store, _) = leader(10, 3);
     let store = Arc::new(MemoryStore::default());

@@ -144,8 +144,8 @@ pub(crate) fn adopt(
     let has_lost = has_lost(id, replica, store)?;
     let mut ops = match store.state(key)? {
         Some(row) if rows::decode_replica(&row)? == replica => return Ok(()),
-        Some(_) if has_lost && only_here => Vec::new(),
-        Some(_) if has_lost => {
+        _ if has_lost && only_here => Vec::new(),
+        _ if has_lost => {
             let mut ops = wipe(id, store)?;
             ops.push(mended(id, store));
             ops
@@ -181,9 +181,12 @@ pub(crate) fn has_rows(id: GroupId, store: &dyn Store) -> Result<bool, StoreErro
 
 /// Whether the rows are another replica's, and data was lost since they were known to be whole.
 pub(crate) fn has_lost(id: GroupId, replica: u64, store: &dyn Store) -> Result<bool, StoreError> {
-    let row = store.state(StateKey::group(Tag::Replica, id))?;
-    let before = row.map(|row| rows::decode_replica(&row)).transpose()?;
-    Ok(before.is_some_and(|before| before != replica) && Restored::needs_mending(id, store)?)
+    let is_foreign = match store.state(StateKey::group(Tag::Replica, id))? {
+        Some(row) => rows::decode_replica(&row)? != replica,
+        // The loss may include the owner row.
+        None => has_rows(id, store)?,
+    };
+    Ok(is_foreign && Restored::needs_mending(id, store)?)
 }
 
 /// Deletes what the group's checkpoint does not cover.

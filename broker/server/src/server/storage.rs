@@ -18,9 +18,13 @@ pub async fn open(
     memory: MemoryShares,
 ) -> Result<Arc<RocksStore>, StartError> {
     let (directory, accept_loss) = (&config.log_dir, config.storage.accept_loss);
-    if let Folder::Formed(identity) = folder {
-        volume::check_files(identity, directory, accept_loss)?;
-    }
+    let known_losses = match folder {
+        Folder::Prepared(_) => 0,
+        Folder::Formed(identity) => {
+            volume::check_files(identity, directory, accept_loss)?;
+            identity.losses
+        }
+    };
     let path = Identity::database(directory);
     let options = StoreOptions {
         disk_reserve_bytes: config.storage.disk_reserve_bytes,
@@ -29,7 +33,8 @@ pub async fn open(
         direct_write: config.storage.direct_write,
         memory,
     };
-    let opened = tokio::task::spawn_blocking(move || RocksStore::open(&path, &options)).await;
+    let open = move || RocksStore::open_after_losses(&path, &options, known_losses);
+    let opened = tokio::task::spawn_blocking(open).await;
     let opened = opened.map_err(|e| StartError::Telemetry(e.to_string()))?;
     let store = opened.map_err(|error| not_opened(directory.clone(), error))?;
     match folder {
@@ -44,7 +49,9 @@ pub async fn open(
                 identity.begin_anew(directory, store.losses())?;
                 volume::claim(identity.replica_id(), &store)?;
             }
-            checked => checked?,
+            Err(error) => return Err(error.into()),
+            // Restores a lost owner row, without which a sole voter would discard the only copy of the metadata.
+            Ok(()) => volume::claim(identity.replica_id(), &store)?,
         },
     }
     // Release 0.1.0 supports neither additional column families nor direct write, so the format marker must keep it out first.
