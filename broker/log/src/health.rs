@@ -260,7 +260,7 @@ impl Health {
         tracing::error!(
             kind,
             error = what,
-            "storage failed: writes are rejected, reads continue. Check the disk, then restart the broker"
+            "storage failed: writes are rejected. Check the disk, then restart the broker"
         );
         // Best effort on a broken disk. It need not survive a loss of power: that also drops the
         // pages that must not be trusted.

@@ -283,21 +283,29 @@ async fn run_server(config: ServerConfig, settings: &Settings) -> Result<Next, S
         start_connect(role, &server.config)
     });
     let _ = io::stdout().write_all(banner.as_bytes());
+    let stop_roles = async {
+        if let Some(connect) = connect {
+            let _ = tokio::task::spawn_blocking(|| connect.stop()).await;
+        }
+        if let Some(registry) = registry {
+            registry.stop();
+        }
+    };
     let next = tokio::select! {
-        () = stop => Next::Nothing,
+        () = stop.clone() => Next::Nothing,
+        () = server.storage_failed() => {
+            tokio::join!(server.go_offline(), stop_roles, stop);
+            tracing::info!("stopped");
+            return Ok(Next::Nothing);
+        }
         () = wait_for_joining_broker(settings, server.refused_others.clone()) => Next::StartAnew,
     };
     match next {
         Next::Nothing => tracing::info!("stopping"),
         Next::StartAnew => tracing::info!("another broker is joining; restarting in cluster mode"),
     }
-    if let Some(connect) = connect {
-        // Connectors commit to the broker, which serves until they are done.
-        let _ = tokio::task::spawn_blocking(|| connect.stop()).await;
-    }
-    if let Some(registry) = registry {
-        registry.stop();
-    }
+    // Connectors commit to the broker, which serves until they are done.
+    stop_roles.await;
     server.stop().await;
     tracing::info!("stopped; everything is on disk");
     Ok(next)

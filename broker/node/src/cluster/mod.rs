@@ -12,3 +12,4 @@ pub mod partition_migration;
 pub mod preferred_leader;
 pub mod quorum_readiness;
 pub mod reconcile;
+pub mod storage_failure;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
-use ottla_log::{IndexRow, StoreError};
+use ottla_log::{IndexRow, StoreError, Trouble};
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_proto::limits::PRODUCER_MEMORY_LIMIT;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -262,7 +262,9 @@ impl Group {
 
     pub(crate) async fn shutdown(&self) {
         self.log.close();
-        self.checkpoint().await;
+        if !matches!(self.log.store().trouble(), Some(Trouble::Failed(_))) {
+            self.checkpoint().await;
+        }
         if let Err(error) = self.raft.shutdown().await {
             tracing::error!(%error, group = %self.id, "a Raft group did not stop cleanly");
         }

@@ -76,6 +76,7 @@ const GAUGES: &[&str] = &[
 pub struct Telemetry {
     handle: PrometheusHandle,
     ready: AtomicBool,
+    offline: AtomicBool,
     /// Once there are topics.
     board: OnceLock<Board>,
 }
@@ -115,6 +116,7 @@ impl Telemetry {
         Ok(Arc::new(Telemetry {
             handle,
             ready: AtomicBool::new(false),
+            offline: AtomicBool::new(false),
             board: OnceLock::new(),
         }))
     }
@@ -126,6 +128,11 @@ impl Telemetry {
 
     pub fn set_ready(&self, ready: bool) {
         self.ready.store(ready, Ordering::Release);
+    }
+
+    /// Stops reporting partitions, consumer lag and the quorum: an offline node's view of them is outdated.
+    pub fn set_offline(&self) {
+        self.offline.store(true, Ordering::Release);
     }
 
     /// The answer of `/health/ready`.
@@ -158,7 +165,9 @@ impl Telemetry {
             metrics::gauge!("ottla_tail_cache_bytes").set(groups.tail_cache_bytes() as f64);
         }
         let mut text = self.handle.render();
-        if let Some(board) = self.board.get() {
+        if let Some(board) = self.board.get()
+            && !self.offline.load(Ordering::Acquire)
+        {
             board.write(&mut text);
         }
         text

@@ -21,6 +21,7 @@ use ottla_node::bootstrap::voters::Voters;
 use ottla_node::bootstrap::{admission, diagnosis, rejoin};
 use ottla_node::cleanup::cleaner::Cleaner;
 use ottla_node::cleanup::retention::Retention;
+use ottla_node::cluster::storage_failure;
 use ottla_node::controller_client::LateMetadata;
 use ottla_node::controller_client::rpc::{Calls, GrpcCalls};
 use ottla_node::coordinator::lag::Lags;
@@ -32,7 +33,7 @@ use ottla_proto::limits::{OPEN_FILES, SHUTDOWN_WAIT_MS};
 use ottla_proto::peer::PeerInfo;
 use ottla_raft::{Groups, Tuning};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::http::endpoint::Endpoint;
 use crate::http::metrics::Board;
@@ -51,6 +52,7 @@ pub struct Server {
     groups: Arc<Groups>,
     store: Arc<RocksStore>,
     network: Network,
+    gate: Gate,
     telemetry: Arc<Telemetry>,
     cleaner: Cleaner,
     /// Changes whenever another node would join this one, which runs alone.
@@ -65,7 +67,23 @@ struct Ports {
 impl Server {
     /// Starts a broker. Nothing is written before the configuration has been found good, the ports
     /// are held and the data folder is known to be this node's.
-    pub async fn start(mut config: ServerConfig) -> Result<Server, StartError> {
+    pub async fn start(config: ServerConfig) -> Result<Server, StartError> {
+        let (created, groups) = oneshot::channel::<Arc<Groups>>();
+        // Startup would wait for ever for metadata that it cannot store.
+        let failure = async {
+            let groups = groups.await.ok()?;
+            Some(storage_failure::wait(&groups).await)
+        };
+        tokio::select! {
+            started = Server::start_parts(config, created) => started,
+            Some(error) = failure => Err(error.into()),
+        }
+    }
+
+    async fn start_parts(
+        mut config: ServerConfig,
+        created: oneshot::Sender<Arc<Groups>>,
+    ) -> Result<Server, StartError> {
         config.set_own_host(&own_host());
         let ports = bind(&mut config).await?;
         let telemetry = Telemetry::install().map_err(StartError::Telemetry)?;
@@ -131,6 +149,7 @@ impl Server {
         });
         groups.set_producer_expiration_ms(config.transactions.producer_id_expiration_ms as i64);
         late_groups.get_or_init(|| groups.clone());
+        let _ = created.send(groups.clone());
 
         tokio::spawn(diagnosis::run(
             identity.clone(),
@@ -232,6 +251,7 @@ impl Server {
             groups,
             store,
             network,
+            gate,
             telemetry,
             cleaner,
             refused_others,
@@ -242,6 +262,28 @@ impl Server {
         &self.node.services.security.audit
     }
 
+    /// Waits until storage has failed and other nodes can take over. The caller then calls [`Server::go_offline`].
+    pub async fn storage_failed(&self) {
+        storage_failure::wait(&self.groups).await;
+        if !storage_failure::has_successor(&self.node.services.metadata) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Stops everything but the metrics listener, without a write. Peers and clients react as to a crash.
+    pub async fn go_offline(mut self) {
+        tracing::error!(
+            "going offline after a storage failure, so that other nodes take over. Only metrics and health checks \
+             are served until a restart"
+        );
+        self.telemetry.set_offline();
+        self.node.abort_tasks();
+        self.gate.close();
+        self.network.close();
+        self.groups.shutdown().await;
+        self.stop_serving().await;
+    }
+
     /// Hands over what it leads, stops accepting, answers what was asked, and leaves everything on disk.
     pub async fn stop(self) {
         self.telemetry.set_ready(false);
@@ -249,6 +291,10 @@ impl Server {
         if is_clustered(&self.config) && self.config.lifecycle.controlled_shutdown {
             self.node.leave().await;
         }
+        self.stop_serving().await;
+    }
+
+    async fn stop_serving(self) {
         self.node.stopping.send_replace(true);
         self.store.stop_waiting();
         self.node.services.transactions.shutdown().await;

@@ -114,7 +114,7 @@ pub struct Node {
     pub audit_log: Arc<AuditLog>,
     registration: Arc<Registration>,
     groups: Arc<Groups>,
-    _tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 impl Node {
@@ -330,8 +330,13 @@ impl Node {
             audit_log,
             registration,
             groups,
-            _tasks: tasks,
+            tasks,
         })
+    }
+
+    /// Ends heartbeats and all other background tasks.
+    pub fn abort_tasks(&mut self) {
+        self.tasks.abort_all();
     }
 
     /// Tells the controller that this node is about to stop, waits for others if need be, and hands over what it leads.

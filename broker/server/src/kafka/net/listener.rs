@@ -159,9 +159,14 @@ impl Network {
         self.services.send_replace(Some(services));
     }
 
+    /// Stops accepting and reading.
+    pub fn close(&self) {
+        self.stop.send_replace(true);
+    }
+
     /// Stops accepting and reading; waits until what was read is answered.
     pub async fn shutdown(mut self) {
-        self.stop.send_replace(true);
+        self.close();
         while self.accepting.join_next().await.is_some() {}
     }
 }

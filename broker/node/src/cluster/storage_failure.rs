@@ -1,0 +1,30 @@
+//! Decides when a node goes offline because its storage has failed.
+//!
+//! Such a node cannot store votes, entries or metadata. Transferring its leaderships would not be enough: it would
+//! keep serving outdated leaders and ACLs.
+
+use std::time::Duration;
+
+use ottla_log::{StoreError, Trouble};
+use ottla_proto::limits::LEADERSHIP_LOOK_MS;
+use ottla_raft::Groups;
+
+use crate::metadata::Metadata;
+
+/// Waits until the storage of a cluster member has failed. Never returns on a node that runs alone.
+pub async fn wait(groups: &Groups) -> StoreError {
+    while groups.is_clustered() {
+        if let Some(Trouble::Failed(reason)) = groups.trouble() {
+            return StoreError::Failed(reason);
+        }
+        tokio::time::sleep(Duration::from_millis(LEADERSHIP_LOOK_MS)).await;
+    }
+    std::future::pending().await
+}
+
+/// Whether another node has one of this node's roles. If not, going offline would only end its reads.
+pub fn has_successor(metadata: &Metadata) -> bool {
+    let (config, image, me) = (metadata.config(), metadata.current(), metadata.node_id());
+    (config.roles.broker && image.brokers().any(|broker| broker.id != me))
+        || (config.roles.controller && config.quorum_voters.iter().any(|voter| voter.id != me))
+}
