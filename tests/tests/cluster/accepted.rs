@@ -6,11 +6,11 @@ use std::fs;
 use std::path::Path;
 
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
-use kafka_protocol::messages::{BrokerId, CreateTopicsRequest};
+use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, ElectLeadersRequest};
 use ottla_tests::batch::read_all;
 use ottla_tests::client::{ClientError, Connection, FetchAsk, Topic, checked, text};
 use ottla_tests::cluster::{Cluster, wait_for};
-use ottla_tests::damage::{files, flip};
+use ottla_tests::damage::{cut, files, flip};
 use ottla_tests::history::{batch, name_of};
 use ottla_tests::places::{Places, settled};
 
@@ -23,6 +23,7 @@ const VALUE_BYTES: usize = 2000;
 /// The damage is in the middle of the newest log: at least what was written before it is whole.
 const LEAST_FOUND: usize = 100;
 const CREATE_TOPICS: i16 = 5;
+const ELECT_LEADERS: i16 = 2;
 const VICTIM: i32 = 3;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,7 +38,7 @@ async fn a_member_that_lost_data_comes_back_as_another_replica() {
             configs: &[],
         };
         connection.create_topic(shared).await.expect("a topic");
-        create_on(&mut connection, ONLY_HERE, VICTIM).await;
+        create_on(&mut connection, ONLY_HERE, &[VICTIM]).await;
         for number in 0..RECORDS {
             for topic in [SHARED, ONLY_HERE] {
                 send(&places, topic, number).await;
@@ -96,10 +97,70 @@ async fn a_member_that_lost_data_comes_back_as_another_replica() {
     .await;
 }
 
-async fn create_on(connection: &mut Connection, name: &str, node: i32) {
+/// The first record of a WAL names the directory's owner after the first start, and holds the loss count after a loss.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_further_loss_gives_another_replica() {
+    alone(400, "repeated losses", async |_| {
+        let mut cluster = Cluster::start(&[
+            ("ottla.storage.accept.loss", "true"),
+            ("log.retention.ms", "-1"),
+            ("broker.heartbeat.interval.ms", "500"),
+            ("broker.session.timeout.ms", "3000"),
+        ])
+        .await;
+        let (places, data) = (cluster.places(), cluster.node(VICTIM).data());
+        create_on(&mut cluster.connect(1).await, SHARED, &[VICTIM, 1, 2]).await;
+        let newest_log = || files(&data, ".log").pop().expect("a log");
+        let mut identities = BTreeSet::from([directory_id(&data)]);
+        for round in 0..3 {
+            let end = 30 * (round + 1);
+            for number in end - 30..end {
+                send(&places, SHARED, number).await;
+            }
+            cluster.node(VICTIM).kill9();
+            damage(&data);
+            flip(&newest_log(), 30, 0);
+            if round == 2 {
+                interrupt_acceptance(&mut cluster).await;
+                cut(&newest_log(), 0);
+            }
+            cluster.node(VICTIM).restart().await;
+            assert!(identities.insert(directory_id(&data)), "round {round}");
+            cluster.wait_until_whole().await;
+            let found = settled("the victim leads", async || {
+                let mut victim = cluster.connect(VICTIM).await;
+                let elect = ElectLeadersRequest::default().with_topic_partitions(None);
+                victim.call(ELECT_LEADERS, &elect).await?;
+                numbers(&mut victim, SHARED).await
+            })
+            .await;
+            assert_eq!(found, (0..end).collect(), "round {round}");
+            cluster.wait_until_whole().await;
+        }
+    })
+    .await;
+}
+
+/// Kills the victim after it has counted the loss, and before it has a new `directory.id`.
+async fn interrupt_acceptance(cluster: &mut Cluster) {
+    cluster.node(1).kill9();
+    cluster.node(2).kill9();
+    let known = cluster.log(VICTIM).len();
+    cluster.node(VICTIM).spawn();
+    wait_for("a counted loss", async || {
+        let log = cluster.log(VICTIM).split_off(known);
+        log.contains("this node lost data").then_some(()).ok_or(log)
+    })
+    .await;
+    cluster.node(VICTIM).kill9();
+    cluster.node(1).spawn();
+    cluster.node(2).spawn();
+}
+
+async fn create_on(connection: &mut Connection, name: &str, nodes: &[i32]) {
     let assignment = CreatableReplicaAssignment::default()
         .with_partition_index(0)
-        .with_broker_ids(vec![BrokerId(node)]);
+        .with_broker_ids(nodes.iter().copied().map(BrokerId).collect());
     let topic = CreatableTopic::default()
         .with_name(text(name).into())
         .with_num_partitions(-1)

@@ -6,6 +6,7 @@
 mod accepted;
 mod copies;
 mod damage;
+mod failed_disk;
 mod failover;
 mod formation;
 mod full;
