@@ -285,22 +285,24 @@ async fn an_error_during_startup_ends_the_process() {
         let (mut cluster, hosts) = start().await;
         cluster.kill9_all();
         let known = cluster.log(1).len();
+        // An empty node 2 lets node 1 get as far as its registration, but cannot vote.
+        cluster.node(2).wipe();
+        cluster.node(2).spawn();
         cluster.node(1).spawn();
         wait_for("a node that waits for the quorum", async || {
             let log = cluster.log(1).split_off(known);
-            log.contains("quorum has no leader")
-                .then_some(())
-                .ok_or(log)
+            log.contains("failed to register").then_some(()).ok_or(log)
         })
         .await;
         hosts[0].fail_syncs();
-        cluster.node(2).spawn();
         cluster.node(3).spawn();
         assert_eq!(cluster.node(1).ended().await.code(), Some(1));
         let log = cluster.log(1);
         let error = log.lines().rfind(|line| line.starts_with("ottla: "));
         assert!(error.unwrap().contains("Input/output error"), "{log}");
-        cluster.wait_for_in_sync(&[2, 3]).await;
+        hosts[0].disk.heal();
+        cluster.node(1).spawn();
+        cluster.wait_until_whole().await;
     })
     .await;
 }
