@@ -18,6 +18,7 @@ use crate::clients::client::Consumer;
 use crate::clients::kafka::{Role, client_config, client_keys};
 use crate::clients::mark::{MARK_PREFIX, Mark};
 use crate::clients::native;
+use crate::clients::storage_topics::StorageTopics;
 
 const ASK_WAIT: Duration = Duration::from_secs(10);
 
@@ -175,7 +176,11 @@ pub fn reset(worker: &Props, connector: &Props, runtime: &Handle) -> Result<(), 
     let group = group(&consumer, connector);
     let client = client(worker, connector)?;
     let mut brokers = brokers(worker, connector, runtime);
-    let marks = kept_metadata(&client, listed(&client, connector)?, brokers.as_mut().ok())?;
+    let marks = kept_metadata(
+        &client,
+        listed(&client, worker, connector)?,
+        brokers.as_mut().ok(),
+    )?;
     let marks = marks
         .into_iter()
         .filter(|(_, mark)| mark.len() > MARK_PREFIX.len());
@@ -211,14 +216,19 @@ pub fn cluster_id(worker: &Props) -> Option<String> {
     client.client().fetch_cluster_id(ASK_WAIT)
 }
 
-fn partitions(client: &Consumer, connector: &Props) -> Result<Vec<(String, i32)>, String> {
+fn partitions(
+    client: &Consumer,
+    worker: &Props,
+    connector: &Props,
+) -> Result<Vec<(String, i32)>, String> {
     let metadata = client
         .fetch_metadata(None, ASK_WAIT)
         .map_err(|e| e.to_string())?;
     let topics = connector.get("topics").map_or("", String::as_str);
     let pattern = connector.get("topics.regex").map_or("", String::as_str);
+    let storage = StorageTopics::of(worker);
     let wanted = |topic: &str| match topics.trim() {
-        "" => whole_match(pattern, topic),
+        "" => whole_match(pattern, topic) && !storage.contains(topic),
         topics => topics.split(',').any(|t| t.trim() == topic),
     };
     let mut found = Vec::new();
@@ -233,9 +243,13 @@ fn partitions(client: &Consumer, connector: &Props) -> Result<Vec<(String, i32)>
     Ok(found)
 }
 
-fn listed(client: &Consumer, connector: &Props) -> Result<TopicPartitionList, String> {
+fn listed(
+    client: &Consumer,
+    worker: &Props,
+    connector: &Props,
+) -> Result<TopicPartitionList, String> {
     let mut list = TopicPartitionList::new();
-    for (topic, partition) in partitions(client, connector)? {
+    for (topic, partition) in partitions(client, worker, connector)? {
         list.add_partition(&topic, partition);
     }
     Ok(list)
@@ -244,7 +258,7 @@ fn listed(client: &Consumer, connector: &Props) -> Result<TopicPartitionList, St
 /// The topics of a connector that there are.
 pub fn topics(worker: &Props, connector: &Props) -> Result<Vec<String>, String> {
     let client = client(worker, connector)?;
-    let mut names: Vec<_> = partitions(&client, connector)?
+    let mut names: Vec<_> = partitions(&client, worker, connector)?
         .into_iter()
         .map(|(t, _)| t)
         .collect();
@@ -256,7 +270,7 @@ pub fn topics(worker: &Props, connector: &Props) -> Result<Vec<String>, String> 
 pub fn lags(worker: &Props, connector: &Props) -> Result<Vec<Lag>, String> {
     let client = client(worker, connector)?;
     let committed = client
-        .committed_offsets(listed(&client, connector)?, ASK_WAIT)
+        .committed_offsets(listed(&client, worker, connector)?, ASK_WAIT)
         .map_err(|e| e.to_string())?;
     let mut lags = Vec::new();
     for element in committed.elements() {

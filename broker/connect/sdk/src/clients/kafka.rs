@@ -11,6 +11,7 @@ use rdkafka::ClientConfig;
 use super::certificates::Keys;
 use super::client::KafkaConfig;
 use super::login::{CIPHER_SUITES, Login};
+use super::overrides::{self, TOKEN_URL};
 
 /// Keys that go to every client as they are.
 const COMMON: &[&str] = &[
@@ -37,7 +38,6 @@ const SECURITY: &[&str] = &[
     "ssl.endpoint.identification.algorithm",
 ];
 
-const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 /// Token URLs that connectors may use. Kafka has a system property for this.
 const ALLOWED_URLS: &str = "sasl.oauthbearer.allowed.urls";
 
@@ -204,8 +204,8 @@ fn check_token_url(worker: &Props, url: &str) -> Result<(), ConnectError> {
     }
 }
 
-/// The keys of a client: the worker's, then those under the role's prefix, then the connector's.
-pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Props, ConnectError> {
+/// The worker's keys without a prefix that every client inherits.
+fn shared_keys(worker: &Props) -> Props {
     let mut keys = Props::new();
     let everybody = [
         "bootstrap.servers",
@@ -218,13 +218,33 @@ pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Prop
             keys.insert(key.clone(), value.clone());
         }
     }
+    keys
+}
+
+/// The keys of a client for the worker's own topics. They are merged key by key, so that a worker with the broker's
+/// login keeps it when the role's prefix gives connectors a JAAS entry.
+pub fn worker_keys(role: Role, worker: &Props) -> Props {
+    let mut keys = shared_keys(worker);
     keys.extend(with_prefix(worker, role.prefix()));
-    for (key, value) in with_prefix(connector, role.overrides()) {
-        check_policy(worker, &key)?;
+    keys
+}
+
+/// The keys of a connector's client: the worker's, then those under the role's prefix, then the connector's.
+pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Props, ConnectError> {
+    let own = with_prefix(connector, role.overrides());
+    for (key, value) in &own {
+        check_policy(worker, key)?;
         if key == TOKEN_URL {
-            check_token_url(worker, &value)?;
+            check_token_url(worker, value)?;
         }
-        keys.insert(key, value);
+    }
+    let mut keys = shared_keys(worker);
+    overrides::apply(&mut keys, &with_prefix(worker, role.prefix()));
+    overrides::apply(&mut keys, &own);
+    overrides::check_login(role.overrides(), &own, &keys)?;
+    // With a password, what remains of an inherited OAUTHBEARER login would be refused as unsupported.
+    if keys.contains_key(TOKEN_URL) && !overrides::is_oauth(&keys) {
+        keys.retain(|key, _| own.contains_key(key) || !is_oauth_key(key));
     }
     Ok(keys)
 }
@@ -305,20 +325,23 @@ pub fn idempotent(producer: &mut KafkaConfig) {
     }
 }
 
+fn is_oauth_key(key: &str) -> bool {
+    let prefixes = ["sasl.oauthbearer.", "sasl.login.", "sasl.client.callback."];
+    prefixes.iter().any(|prefix| key.starts_with(prefix))
+}
+
 /// Whether [`Login`] reads this key.
 fn is_login_key(key: &str, is_oauth: bool) -> bool {
-    let of_oauth = ["sasl.oauthbearer.", "sasl.login.", "sasl.client.callback."];
     SECURITY.contains(&key)
         || STORE_KEYS.contains(&key)
         || key == CIPHER_SUITES
-        || is_oauth && of_oauth.iter().any(|prefix| key.starts_with(prefix))
+        || is_oauth && is_oauth_key(key)
 }
 
 /// The client library's configuration, or the key that it cannot follow.
 pub fn client_config(role: Role, keys: &Props) -> Result<KafkaConfig, ConnectError> {
-    let mechanism = keys.get("sasl.mechanism").map_or("", |name| name.trim());
     let uses_sasl = !is_left_over("sasl.", keys);
-    let is_oauth = uses_sasl && mechanism.eq_ignore_ascii_case("OAUTHBEARER");
+    let is_oauth = uses_sasl && overrides::is_oauth(keys);
     let (mut config, mut login_keys) = (ClientConfig::new(), Keys::new());
     for (key, value) in keys.iter().filter(|(key, _)| !is_left_over(key, keys)) {
         if is_login_key(key, is_oauth) {

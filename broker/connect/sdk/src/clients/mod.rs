@@ -15,6 +15,8 @@ pub mod kafka;
 pub mod login;
 pub mod mark;
 pub mod native;
+mod overrides;
 pub mod schemas;
 pub mod start;
+pub mod storage_topics;
 mod tokens;

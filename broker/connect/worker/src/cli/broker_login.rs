@@ -55,7 +55,10 @@ pub fn inherit_login(
     }
     if protocol.uses_sasl() {
         let mechanism = lookup("sasl.mechanism.inter.broker.protocol").unwrap_or_default();
-        if !has(props, "sasl.jaas.config") && !has(props, "sasl.username") {
+        let own_mechanism = props.get("sasl.mechanism").unwrap_or(&mechanism);
+        let has_token = own_mechanism.trim().eq_ignore_ascii_case("OAUTHBEARER")
+            && has(props, "sasl.oauthbearer.token.endpoint.url");
+        if !has(props, "sasl.jaas.config") && !has(props, "sasl.username") && !has_token {
             let login = Client::for_peers(&lookup, name, &mechanism)?;
             let password = login.password().ok_or_else(|| {
                 SettingsError(format!(

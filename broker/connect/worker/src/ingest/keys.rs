@@ -93,9 +93,7 @@ impl Config {
             )));
         }
         let topic = own.required_text(TOPIC);
-        let of_worker = ["config", "offset", "status"].map(|kind| format!("{kind}.storage.topic"));
-        let mut of_worker = of_worker.iter().filter_map(|key| worker.get(key));
-        if topic.starts_with("__") || of_worker.any(|internal| internal.trim() == topic) {
+        if topic.starts_with("__") {
             let message = format!("{TOPIC}: {topic} is an internal topic");
             return Err(ConnectError::config(message));
         }

@@ -4,11 +4,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use ottla_client::Backoff;
-use ottla_connect::config::Props;
 use ottla_connect::config::tables::rest::AUDIT_TOPIC;
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::clients::client::{KafkaConfig, Producer};
-use ottla_connect_sdk::clients::kafka::{Role, client_config, client_keys};
+use ottla_connect_sdk::clients::kafka::{Role, client_config, worker_keys};
 use ottla_proto::limits::{AUDIT_FLUSH_WAIT_MS, AUDIT_WINDOW_MS};
 use ottla_security::http::AuditQueues;
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
@@ -48,7 +47,7 @@ impl AuditTopic {
             return Err(WorkerError::Other(message));
         }
         let config = |role: Role| -> Result<KafkaConfig, WorkerError> {
-            let keys = client_keys(role, worker.props(), &Props::new())?;
+            let keys = worker_keys(role, worker.props());
             Ok(client_config(role, &keys)?)
         };
         let mut producer_config = config(Role::Producer)?;

@@ -61,7 +61,8 @@ fn lags(herder: &dyn Herder, name: &str) -> Result<Vec<Lag>, RestError> {
     if kind(&info.config) == PluginKind::Source {
         return Ok(Vec::new());
     }
-    group_offsets::lags(herder.worker().props(), &info.config).map_err(client)
+    let worker = herder.worker();
+    group_offsets::lags(worker.props(), &worker.with_login(&info.config)?).map_err(client)
 }
 
 pub async fn read(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
@@ -94,7 +95,7 @@ fn stopped(
     if info.state != "STOPPED" {
         return Err(WorkerError::NotStopped(name.to_owned()).into());
     }
-    Ok(info.config)
+    Ok(herder.worker().with_login(&info.config)?)
 }
 
 pub async fn alter(Held(api): Held<Api>, Path(name): Path<String>, body: Bytes) -> Answer {

@@ -32,10 +32,11 @@ pub async fn read(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
     tracked(&api)?;
     blocking(move || {
         let info = api.herder.info(&name)?;
+        let worker = api.herder.worker();
         let topics = match any_class(&info.config) {
             Ok(Class::HttpSource) => ingest::topics(&info.config),
             Ok(Class::Sql) => sql::topics(&info.config),
-            _ => group_offsets::topics(api.herder.worker().props(), &info.config)
+            _ => group_offsets::topics(worker.props(), &worker.with_login(&info.config)?)
                 .map_err(|e| RestError::from(WorkerError::Client(e)))?,
         };
         Ok(Json(json!({ name: {"topics": topics} })).into_response())

@@ -4,10 +4,11 @@ use ottla_connect::config::classes;
 use ottla_connect::config::providers::Resolved;
 use ottla_connect::config::tables::CONNECTOR;
 use ottla_connect::config::validate::{self, Validation};
-use ottla_connect::config::{self, Definition, Kind, Props};
+use ottla_connect::config::{self, Definition, Kind, Problem, Props};
 use ottla_connect_rules::sql;
 use ottla_connect_sdk::clients::converters::{self, Context};
 use ottla_connect_sdk::clients::kafka::{self, Role};
+use ottla_connect_sdk::clients::storage_topics::StorageTopics;
 use ottla_connect_sdk::sinks::context::{NULL, key};
 
 use crate::ingest;
@@ -23,6 +24,36 @@ const LICENSE_TOPIC: &str = "confluent.topic.";
 const WORKERS_CONVERTER: &str =
     "the connector sets no converter class, so the worker's converter and its keys apply";
 const PLAIN_JSON: &str = "the connector sets no converter class, so it reads plain JSON";
+
+/// The keys of any class that name Kafka topics. A SQL statement names more.
+const TOPIC_KEYS: [&str; 5] = [
+    "topics",
+    "errors.deadletterqueue.topic.name",
+    "kafka.topic",
+    "ottla.audit.checkpoint.topic",
+    "sql.late.topic",
+];
+
+/// Refuses a connector whose resolved keys name a storage topic.
+pub fn check_topics(props: &Props, worker: &Props) -> Result<(), Problem> {
+    let storage = StorageTopics::of(worker);
+    let check = |key: &str, topic: &str| {
+        storage.check(topic).map_err(|why| Problem {
+            key: key.to_owned(),
+            message: format!("{key}: {why}"),
+        })
+    };
+    for key in TOPIC_KEYS {
+        let mut topics = props.get(key).into_iter().flat_map(|list| list.split(','));
+        topics.try_for_each(|topic| check(key, topic))?;
+    }
+    match any_class(props) {
+        Ok(Class::Sql) => sql::topics(props)
+            .iter()
+            .try_for_each(|topic| check("sql", topic)),
+        _ => Ok(()),
+    }
+}
 
 /// The tables of a class's own keys.
 fn tables(class: Class) -> Vec<&'static [Definition]> {
@@ -123,6 +154,9 @@ pub fn validate<'a>(
     // What only several keys together get wrong, unless one of them has an error of its own.
     if v.errors("").count() > common_errors {
         return v;
+    }
+    if let Err(problem) = check_topics(props, worker) {
+        v.error(&problem.key, problem.message);
     }
     let checked = match class {
         Class::Sink(sink) => {

@@ -27,6 +27,7 @@ use ottla_connect_sdk::clients::credentials::Credentials;
 use ottla_connect_sdk::clients::dead_letters::DeadLetters;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::kafka::{self, Role, client_config, client_keys};
+use ottla_connect_sdk::clients::storage_topics::StorageTopics;
 use ottla_connect_sdk::sinks::context::{JobContext, KafkaClients, Surroundings};
 use tokio::runtime::Handle;
 
@@ -247,12 +248,25 @@ impl Worker {
     pub(crate) fn clients(&self, shown: &Props) -> Result<(Props, KafkaClients), WorkerError> {
         let props = self.resolve(shown)?.reveal().clone();
         secrets::remember_parts(masking::literals(shown).into_iter());
+        // A stored configuration is not validated again, and its references may have changed.
+        classes::check_topics(&props, &self.props).map_err(|p| WorkerError::Config(vec![p]))?;
         let clients = KafkaClients {
             consumer: self.client(Role::Consumer, &props)?,
             producer: self.client(Role::Producer, &props)?,
             admin: self.client(Role::Admin, &props)?,
         };
         Ok((props, clients))
+    }
+
+    /// Resolves only the client overrides, for requests about a connector's offsets and topics.
+    pub(crate) fn with_login(&self, shown: &Props) -> Result<Props, WorkerError> {
+        let mut config = shown.clone();
+        for (key, value) in &mut config {
+            if key.contains(".override.") && value.contains("${") {
+                value.clone_from(&self.resolve(shown)?.reveal()[key]);
+            }
+        }
+        Ok(config)
     }
 
     /// Resolves only a rule's statement: other references may be secrets, and callers see the result.
@@ -477,6 +491,7 @@ impl Worker {
                 .map(|ms| Duration::from_millis(ms as u64)),
             paused,
             last_subscription: LastSubscription::default(),
+            storage_topics: StorageTopics::of(&self.props),
             retries: around.retries.clone(),
             replayed: None,
             pipeline: Box::new(move || pipeline(&with_converters, &context)),

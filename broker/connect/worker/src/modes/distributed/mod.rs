@@ -36,7 +36,7 @@ use ottla_connect::config::{Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::clients::client::KafkaConfig;
-use ottla_connect_sdk::clients::kafka::{Role, client_config, client_keys};
+use ottla_connect_sdk::clients::kafka::{Role, client_config, worker_keys};
 use ottla_connect_sdk::clients::login;
 use rdkafka::error::KafkaError;
 use tokio::runtime::Handle;
@@ -115,11 +115,11 @@ impl Distributed {
         let own_keys = own_keys
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
-        let own_keys = client_keys(Role::Admin, &own_keys, &Props::new())?;
+        let own_keys = worker_keys(Role::Admin, &own_keys);
         let own_config = client_config(Role::Admin, &own_keys)?;
         let security = own_config.security().map_err(ConnectError::config)?;
         let config = |role: Role| -> Result<KafkaConfig, WorkerError> {
-            let keys = client_keys(role, worker.props(), &Props::new())?;
+            let keys = worker_keys(role, worker.props());
             Ok(client_config(role, &keys)?)
         };
         let client = |e: KafkaError| WorkerError::Client(e.to_string());

@@ -13,6 +13,7 @@ use ottla_connect_sdk::clients::brokers::{BrokerError, Brokers};
 use ottla_connect_sdk::clients::client::Client;
 use ottla_connect_sdk::clients::native;
 use ottla_connect_sdk::clients::start::{Reset, StartError, StartPolicy, list_offsets};
+use ottla_connect_sdk::clients::storage_topics::StorageTopics;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
@@ -69,6 +70,7 @@ pub struct TaskConsumer {
     topic: Arc<str>,
     wanted: Subscription,
     last_subscription: LastSubscription,
+    storage_topics: StorageTopics,
     subscribed: Vec<String>,
     next_look: Option<Instant>,
     /// Since when requests have failed, and when the next one may be sent.
@@ -156,6 +158,7 @@ impl TaskConsumer {
             topic: "".into(),
             wanted: Subscription::of(&spec.props)?,
             last_subscription: spec.last_subscription.clone(),
+            storage_topics: spec.storage_topics.clone(),
             subscribed: Vec::new(),
             next_look: None,
             blocked: None,
@@ -217,7 +220,15 @@ impl TaskConsumer {
                 Ok(metadata) => {
                     let names = metadata.topics().iter().map(|t| t.name());
                     let names = names.filter(|n| pattern.is_match(n));
-                    let mut names: Vec<_> = names.map(str::to_owned).collect();
+                    let (skipped, mut names): (Vec<_>, Vec<_>) = names
+                        .map(str::to_owned)
+                        .partition(|name| self.storage_topics.contains(name));
+                    if first && !skipped.is_empty() {
+                        let (group, skipped) = (&self.group, skipped.join(", "));
+                        tracing::info!(
+                            "{group}: topics.regex skips the workers' internal topics {skipped}"
+                        );
+                    }
                     names.sort();
                     names
                 }
@@ -299,6 +310,10 @@ impl TaskConsumer {
             Some(Err(error)) => return self.fatal(&error).map_or(Ok(None), Err),
         };
         if *self.topic != *message.topic() {
+            // The group's leader decides the assignment, and it may be any client.
+            self.storage_topics
+                .check(message.topic())
+                .map_err(failure)?;
             self.topic = message.topic().into();
         }
         let epoch = native::leader_epoch(&message);

@@ -36,6 +36,7 @@ use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::credentials::Credentials;
 use ottla_connect_sdk::clients::dead_letters::DeadLetters;
+use ottla_connect_sdk::clients::storage_topics::StorageTopics;
 use ottla_connect_sdk::sinks::in_flight::panic_error;
 use tokio::runtime::Handle;
 
@@ -97,6 +98,7 @@ pub struct Spec {
     pub restart: Option<Duration>,
     pub paused: bool,
     pub last_subscription: LastSubscription,
+    pub storage_topics: StorageTopics,
     /// Counts what is tried again.
     pub retries: Arc<AtomicU64>,
     /// What was in the topic, if it is one of letters that are replayed.
@@ -294,6 +296,7 @@ mod tests {
             restart: None,
             paused: false,
             last_subscription: LastSubscription::default(),
+            storage_topics: StorageTopics::default(),
             retries: Arc::default(),
             replayed: None,
             pipeline: Box::new(pipeline),
