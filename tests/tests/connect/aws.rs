@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ottla_tests::broker::{Broker, free_address};
+use ottla_tests::broker::{Broker, binary, free_address};
 use ottla_tests::{installed, source_path, within};
 use serde_json::Value;
 
@@ -146,8 +146,6 @@ async fn objects_are_encrypted_by_kms_and_credentials_are_asked_for() {
         // The role's own credentials, which come with a token of the session.
         let put = moto.headers("PUT", "/identity/events/").await;
         assert!(value(&put, "x-amz-security-token").is_some(), "{put:?}");
-        moto.headers("POST", "WebIdentityToken=a-web-identity-token")
-            .await;
         assert_eq!(worker.stop(), 0, "{}", worker.log());
 
         // Those of the machine.
@@ -166,4 +164,43 @@ async fn objects_are_encrypted_by_kms_and_credentials_are_asked_for() {
         assert_eq!(worker.stop(), 0, "{}", worker.log());
     })
     .await;
+}
+
+/// Runs a script that uses boto3, and returns its output.
+fn with_boto3(script: &str, arguments: &[&str]) -> String {
+    let mut command = Command::new(installed("moto").join("bin/python"));
+    let output = command
+        .arg(source_path(script))
+        .args(arguments)
+        .output()
+        .expect("Python runs");
+    let [printed, errors] =
+        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{printed}{errors}");
+    printed.into_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_and_endpoints_resolve_as_in_boto3() {
+    let broker = Broker::start().await;
+    topic(broker.address, "events", &[(None, Some("{}"), NOON_MS)]).await;
+    topic(
+        broker.address,
+        "glue",
+        &[(None, Some("\x03\0a 16-byte schema{}"), NOON_MS)],
+    )
+    .await;
+    with_boto3(
+        "aws/credentials.py",
+        &[&binary().display().to_string(), &broker.address.to_string()],
+    );
+}
+
+/// A unit test compares the worker's endpoints with this table.
+#[test]
+fn the_table_of_regional_endpoints_comes_from_boto3() {
+    assert_eq!(
+        with_boto3("aws/endpoints.py", &[]),
+        include_str!("../../aws/endpoints.txt")
+    );
 }

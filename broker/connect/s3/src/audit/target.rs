@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use ottla_connect::audit::{MAX_MANIFEST_BYTES, StoredObject, hex};
-use ottla_connect_sdk::clients::aws::chain;
+use ottla_connect_sdk::clients::aws::{chain, default_region};
 use ottla_connect_sdk::clients::egress_policy::{Guard, trace};
 use sha2::{Digest, Sha256};
 
@@ -54,10 +54,10 @@ impl Target {
         };
         let (bucket, folder) = rest.split_once('/').unwrap_or((rest, ""));
         let folder = Path::parse(folder.trim_end_matches('/'));
-        let region = options.region.clone().or_else(|| {
-            let variables = ["AWS_REGION", "AWS_DEFAULT_REGION"];
-            variables.iter().find_map(|name| std::env::var(name).ok())
-        });
+        let region = match &options.region {
+            None => default_region().map_err(|e| e.to_string())?,
+            given => given.clone(),
+        };
         let address = Address {
             bucket,
             region: region.as_deref().unwrap_or("us-east-1"),

@@ -11,6 +11,7 @@ use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::clients::aws::{self, AwsConnector, Role, Service};
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::Retries;
+use reqwest::Url;
 use reqwest::header::{HeaderMap, HeaderValue};
 
 use super::digest;
@@ -45,7 +46,7 @@ pub fn builder(address: &Address<'_>, guard: &Guard) -> Result<AmazonS3Builder, 
             return Err(ConnectError::config(message));
         }
     }
-    let mut builder = AmazonS3Builder::from_env()
+    let builder = AmazonS3Builder::from_env()
         .with_bucket_name(address.bucket)
         .with_region(address.region)
         .with_virtual_hosted_style_request(!address.path_style)
@@ -57,21 +58,35 @@ pub fn builder(address: &Address<'_>, guard: &Guard) -> Result<AmazonS3Builder, 
             max_retries: address.retries,
             retry_timeout: REQUEST_WAIT,
         });
-    if let Some(endpoint) = address.endpoint {
-        let url = guard
+    let mut url = match address.endpoint {
+        Some(endpoint) => guard
             .check(endpoint)
-            .map_err(|e| ConnectError::config(e.to_string()))?;
-        let mut endpoint = endpoint.trim_end_matches('/').to_owned();
-        if !address.path_style {
-            let host = url.host_str().unwrap_or_default();
-            endpoint = endpoint.replacen(host, &format!("{}.{host}", address.bucket), 1);
+            .map_err(|e| ConnectError::config(e.to_string()))?,
+        // The library derives a directory bucket's host from its name.
+        None if address.bucket.ends_with("--x-s3") => return Ok(builder),
+        None => Url::parse(&aws::endpoint("s3", address.region)?)
+            .map_err(|e| wrong(format!("the worker's endpoint is not a URL: {e}")))?,
+    };
+    // An IP address cannot have the bucket as a prefix.
+    let domain = url
+        .domain()
+        .filter(|_| !address.path_style)
+        .map(str::to_owned);
+    if let Some(domain) = &domain {
+        let prefix = format!("{}.", address.bucket);
+        // The worker's endpoint may include the bucket already.
+        if address.endpoint.is_some() || !domain.starts_with(&prefix) {
+            url.set_host(Some(&(prefix + domain))).map_err(wrong)?;
         }
-        builder = builder
-            // Unlike with_endpoint, this key also overrides AWS_ENDPOINT_URL_S3.
-            .with_config(AmazonS3ConfigKey::S3Endpoint, endpoint)
-            .with_allow_http(url.scheme() == "http");
     }
-    Ok(builder)
+    Ok(builder
+        .with_virtual_hosted_style_request(domain.is_some())
+        // Unlike with_endpoint, this key also overrides AWS_ENDPOINT_URL_S3.
+        .with_config(
+            AmazonS3ConfigKey::S3Endpoint,
+            url.as_str().trim_end_matches('/'),
+        )
+        .with_allow_http(url.scheme() == "http"))
 }
 
 /// The configured address of an S3-compatible store.
@@ -221,4 +236,32 @@ fn credentials(
 
 fn wrong(error: impl std::fmt::Display) -> ConnectError {
     ConnectError::config(format!("S3: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bucket_is_part_of_a_virtual_host() {
+        let url = |endpoint, path_style| {
+            let address = Address {
+                bucket: "logs",
+                region: "cn-north-1",
+                endpoint,
+                path_style,
+                retries: 0,
+            };
+            let builder = builder(&address, &Guard::default()).unwrap();
+            builder
+                .get_config_value(&AmazonS3ConfigKey::S3Endpoint)
+                .unwrap()
+        };
+        assert_eq!(url(None, true), aws::endpoint("s3", "cn-north-1").unwrap());
+        assert_eq!(
+            url(Some("http://localhost:1/"), false),
+            "http://logs.localhost:1"
+        );
+        assert_eq!(url(Some("http://127.0.0.1:1"), false), "http://127.0.0.1:1");
+    }
 }

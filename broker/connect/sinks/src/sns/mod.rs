@@ -76,7 +76,7 @@ fn publisher(props: &Props, settings: &Settings, guard: &Guard) -> Result<Publis
     let topic = Topic::parse(settings.required_text("sns.topic.arn"));
     let topic = topic.map_err(|e| ConnectError::config(format!("sns.topic.arn: {e}")))?;
     let address = match settings.text("sns.endpoint") {
-        None | Some("") => aws::endpoint("sns", &topic.region),
+        None | Some("") => aws::endpoint("sns", &topic.region)?,
         Some(given) => given.to_owned(),
     };
     let url = guard.check(&address);

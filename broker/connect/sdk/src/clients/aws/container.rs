@@ -70,6 +70,6 @@ impl Issuer for Container {
         }
         let body = send(&self.client, request).await?;
         let json: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
-        Session::read("Token", |name| json.get(name)?.as_str())
+        Session::read(|name| json.get(name)?.as_str())
     }
 }

@@ -18,7 +18,7 @@ use crate::clients::egress_policy::{Guard, GuardedClient, is_refused, trace};
 
 /// More of an error or of a credentials response is not read.
 const BODY_BYTES_MAX: usize = 64 << 10;
-const MESSAGE_CHARS_MAX: usize = 500;
+pub const MESSAGE_CHARS_MAX: usize = 500;
 /// Error codes of 4xx responses that a retry may fix.
 const TRANSIENT_CODES: &[&str] = &[
     "BadDigest",

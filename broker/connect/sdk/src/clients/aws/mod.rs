@@ -2,15 +2,19 @@
 //!
 //! | file | contents |
 //! | --- | --- |
+//! | `environment.rs` | the worker's variables and profiles; endpoints |
 //! | `source.rs` | which source of the default chain the worker's environment selects |
-//! | `profile.rs` | the shared credentials file |
+//! | `profile.rs` | the shared config and credentials files |
+//! | `process.rs` | `credential_process` |
 //! | `container.rs` | ECS task roles and EKS Pod Identity |
-//! | `sts.rs` | AssumeRole |
+//! | `sts.rs` | AssumeRole and web identity |
 //! | `session.rs` | caching and refreshing temporary credentials |
 //! | `errors.rs` | permanent and transient errors |
 
 mod container;
+mod environment;
 mod errors;
+mod process;
 mod profile;
 mod session;
 mod source;
@@ -24,12 +28,16 @@ use async_trait::async_trait;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
 use object_store::{CredentialProvider, RetryConfig, StaticCredentialProvider};
 use ottla_connect::error::ConnectError;
+use tracing::Dispatch;
+use tracing::instrument::WithSubscriber;
 
 use super::egress_policy::Guard;
+use environment::Environment;
 use errors::AwsError;
 pub use errors::{AwsConnector, Service, element, had_no_effect, is_permanent, is_transient};
 use session::Refreshing;
 use source::Source;
+use sts::Caller;
 pub use sts::{Role, assume_role};
 
 /// A connector's own access key and secret key, or else the default chain. Own keys take nothing from the environment.
@@ -44,7 +52,8 @@ pub fn credentials(
         return Ok(Arc::new(StaticCredentialProvider::new(credential)));
     }
     // A configuration may be validated on a machine without credentials, so the error waits for the first request.
-    let found = source::select(&variable, guard).and_then(|source| provider(source, region, guard));
+    let found = Environment::read()
+        .and_then(|env| provider(source::select(&env, guard)?, &env, region, guard));
     Ok(found.unwrap_or_else(|why| Arc::new(Unavailable(why))))
 }
 
@@ -62,25 +71,19 @@ pub fn chain(builder: AmazonS3Builder) -> AmazonS3Builder {
 }
 
 /// The address of a service in a region, unless the environment overrides it as it does for the AWS SDKs.
-pub fn endpoint(service: &str, region: &str) -> String {
-    variable(&format!("AWS_ENDPOINT_URL_{}", service.to_uppercase()))
-        .or_else(|| variable("AWS_ENDPOINT_URL"))
-        .unwrap_or_else(|| regional_endpoint(service, region))
+pub fn endpoint(service: &str, region: &str) -> Result<String, ConnectError> {
+    Environment::read()
+        .and_then(|env| env.endpoint(service, region))
+        .map_err(ConnectError::config)
 }
 
-pub fn default_region() -> Option<String> {
-    variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"))
+pub fn default_region() -> Result<Option<String>, ConnectError> {
+    Ok(Environment::read().map_err(ConnectError::config)?.region())
 }
 
-fn regional_endpoint(service: &str, region: &str) -> String {
-    let china = if region.starts_with("cn-") { ".cn" } else { "" };
-    format!("https://{service}.{region}.amazonaws.com{china}")
-}
-
-/// An environment variable that is set and not blank.
-fn variable(name: &str) -> Option<String> {
-    let value = std::env::var(name).ok()?;
-    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+/// The SDK logs tokens and command lines at its lower levels, and the REST API can change log levels.
+fn without_logs<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    future.with_subscriber(Dispatch::none())
 }
 
 /// For addresses from the worker's environment, which no connector can influence.
@@ -91,21 +94,12 @@ fn unrestricted() -> Guard {
     }
 }
 
-fn provider(source: Source, region: &str, guard: &Guard) -> Result<AwsCredentialProvider, String> {
-    let from_library = |builder: AmazonS3Builder, guard: Guard| {
-        let store = builder
-            .with_bucket_name("none")
-            .with_region(region)
-            .with_http_connector(AwsConnector(guard, Service::Credentials))
-            .with_retry(RetryConfig {
-                max_retries: 0,
-                ..RetryConfig::default()
-            })
-            .build();
-        store
-            .map(|store| store.credentials().clone())
-            .map_err(|e| e.to_string())
-    };
+fn provider(
+    source: Source,
+    env: &Environment,
+    region: &str,
+    guard: &Guard,
+) -> Result<AwsCredentialProvider, String> {
     Ok(match source {
         Source::Keys(credential) => Arc::new(StaticCredentialProvider::new(credential)),
         Source::Profile(profile) => Arc::new(profile),
@@ -113,33 +107,51 @@ fn provider(source: Source, region: &str, guard: &Guard) -> Result<AwsCredential
             let client = AwsConnector(unrestricted(), Service::Credentials).client();
             Arc::new(Refreshing::new(container::Container { endpoint, client }))
         }
-        Source::WebIdentity {
-            token_file,
-            role_arn,
+        Source::Process(process) => Arc::new(Refreshing::new(process)),
+        Source::Role {
+            arn,
+            session_name,
+            external_id,
+            duration_seconds,
+            caller,
         } => {
-            let session_name = variable("AWS_ROLE_SESSION_NAME");
-            let endpoint = variable("AWS_ENDPOINT_URL_STS")
-                .unwrap_or_else(|| regional_endpoint("sts", region));
-            let builder = AmazonS3Builder::new()
-                .with_config(AmazonS3ConfigKey::WebIdentityTokenFile, token_file)
-                .with_config(AmazonS3ConfigKey::RoleArn, role_arn)
-                .with_config(
-                    AmazonS3ConfigKey::RoleSessionName,
-                    session_name.as_deref().unwrap_or("WebIdentitySession"),
-                )
-                .with_config(AmazonS3ConfigKey::StsEndpoint, endpoint);
-            // The connector's region is part of this address.
-            from_library(builder, guard.clone())?
+            let caller = match caller {
+                Caller::Credentials(source) => {
+                    Caller::Credentials(provider(*source, env, region, guard)?)
+                }
+                Caller::WebIdentity(file) => Caller::WebIdentity(file),
+            };
+            let role = Role {
+                arn: &arn,
+                session_name: &session_name,
+                external_id: &external_id,
+                duration_seconds,
+                region,
+                endpoint: &env.endpoint("sts", region)?,
+            };
+            // The connector's region is part of this address, so the egress policy applies.
+            sts::provider(&role, caller, guard).map_err(|e| e.message)?
         }
         Source::Instance { endpoint } => {
-            let mut builder = AmazonS3Builder::new();
+            let mut builder = AmazonS3Builder::new()
+                .with_bucket_name("none")
+                .with_region(region)
+                .with_http_connector(AwsConnector(unrestricted(), Service::Credentials))
+                .with_retry(RetryConfig {
+                    max_retries: 0,
+                    ..RetryConfig::default()
+                });
             if let Some(endpoint) = endpoint {
                 builder = builder.with_metadata_endpoint(endpoint.trim_end_matches('/'));
             }
-            if let Some(fallback) = variable("AWS_IMDSV1_FALLBACK") {
+            if let Some(fallback) = env.variable("AWS_IMDSV1_FALLBACK") {
                 builder = builder.with_config(AmazonS3ConfigKey::ImdsV1Fallback, fallback);
             }
-            from_library(builder, unrestricted())?
+            builder
+                .build()
+                .map_err(|e| e.to_string())?
+                .credentials()
+                .clone()
         }
     })
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use object_store::CredentialProvider;
@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use super::checked;
 use super::errors::AwsError;
-use crate::base::system::now_ms;
 
 /// Credentials are refreshed this long before they expire, or halfway through a shorter life.
 const REFRESH_MARGIN: Duration = Duration::from_secs(300);
@@ -30,27 +29,36 @@ pub struct Session {
 }
 
 impl Session {
-    /// From the fields of an issuer's response. Issuers differ in their name for the session token.
-    pub fn read<'a>(
-        token: &str,
-        field: impl Fn(&str) -> Option<&'a str>,
+    pub fn new(
+        id: &str,
+        secret: &str,
+        token: Option<&str>,
+        expires: Option<SystemTime>,
     ) -> Result<Session, AwsError> {
+        let (id, secret) = (id.trim(), secret.trim());
+        if id.is_empty() || secret.is_empty() {
+            return Err(AwsError::permanent(
+                "the response has no AccessKeyId or no SecretAccessKey",
+            ));
+        }
+        let left = expires.map(|at| at.duration_since(SystemTime::now()).unwrap_or_default());
+        Ok(Session {
+            credential: checked(id, secret, token.map(str::trim)).map_err(AwsError::permanent)?,
+            lifetime: left.unwrap_or(LIFETIME_MAX).min(LIFETIME_MAX),
+        })
+    }
+
+    /// From the fields of a container agent's response.
+    pub fn read<'a>(field: impl Fn(&str) -> Option<&'a str>) -> Result<Session, AwsError> {
         let required = |name| {
             field(name).ok_or_else(|| AwsError::permanent(format!("the response has no {name}")))
         };
-        let credential = checked(
-            required("AccessKeyId")?,
-            required("SecretAccessKey")?,
-            field(token),
-        );
+        let (id, secret) = (required("AccessKeyId")?, required("SecretAccessKey")?);
         let expires_ms = parse_iso(required("Expiration")?, Zone::UTC).ok_or_else(|| {
             AwsError::permanent("the response's Expiration is not an ISO 8601 time")
         })?;
-        let left_ms = u64::try_from(expires_ms.saturating_sub(now_ms())).unwrap_or(0);
-        Ok(Session {
-            credential: credential.map_err(AwsError::permanent)?,
-            lifetime: Duration::from_millis(left_ms).min(LIFETIME_MAX),
-        })
+        let expires = UNIX_EPOCH + Duration::from_millis(expires_ms.try_into().unwrap_or(0));
+        Session::new(id, secret, field("Token"), Some(expires))
     }
 }
 

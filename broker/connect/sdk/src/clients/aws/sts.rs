@@ -1,17 +1,30 @@
-//! Temporary credentials from STS's AssumeRole.
+//! Temporary credentials from STS, through the AWS SDK's client and our HTTP client.
 
+use std::error::Error;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
-use object_store::client::{HttpClient, HttpRequest};
+use aws_sdk_sts::config::http::{HttpRequest, HttpResponse};
+use aws_sdk_sts::config::retry::RetryConfig;
+use aws_sdk_sts::config::{
+    BehaviorVersion, Builder, Credentials, IdentityCache, Region, StalledStreamProtectionConfig,
+};
+use aws_sdk_sts::error::{ConnectorError, SdkError};
+use aws_sdk_sts::{Client, types};
+use aws_smithy_runtime_api::client::http::{
+    HttpConnector, HttpConnectorFuture, SharedHttpConnector, http_client_fn,
+};
+use object_store::aws::AwsCredentialProvider;
+use object_store::client::HttpClient;
 use ottla_connect::error::ConnectError;
-use reqwest::header::{CONTENT_TYPE, HeaderValue};
-use reqwest::{Method, Url};
+use reqwest::StatusCode;
 
-use super::errors::{AwsConnector, AwsError, Service, element, send};
+use super::errors::{AwsConnector, AwsError, Service, send};
 use super::session::{Issuer, Refreshing, Session};
-use crate::clients::egress_policy::{Guard, path_part};
+use super::without_logs;
+use crate::base::system::read_text;
+use crate::clients::egress_policy::{Guard, trace};
 
 /// Requests to this host are signed for us-east-1.
 const GLOBAL_HOST: &str = "sts.amazonaws.com";
@@ -26,10 +39,26 @@ pub struct Role<'a> {
     pub endpoint: &'a str,
 }
 
+/// Who assumes a role.
+#[derive(Debug)]
+pub enum Caller<C = AwsCredentialProvider> {
+    Credentials(C),
+    /// The token file. It is read for each request, because Kubernetes rotates it.
+    WebIdentity(PathBuf),
+}
+
 /// The role's credentials, obtained with `caller`'s and refreshed before they expire.
 pub fn assume_role(
     role: &Role<'_>,
     caller: AwsCredentialProvider,
+    guard: &Guard,
+) -> Result<AwsCredentialProvider, ConnectError> {
+    provider(role, Caller::Credentials(caller), guard)
+}
+
+pub fn provider(
+    role: &Role<'_>,
+    caller: Caller,
     guard: &Guard,
 ) -> Result<AwsCredentialProvider, ConnectError> {
     if !role
@@ -43,7 +72,7 @@ pub fn assume_role(
         )));
     }
     let endpoint = match role.endpoint {
-        "" => super::endpoint("sts", role.region),
+        "" => super::endpoint("sts", role.region)?,
         given if given.contains("://") => given.to_owned(),
         host => format!("https://{host}"),
     };
@@ -54,37 +83,84 @@ pub fn assume_role(
         Some(GLOBAL_HOST) => "us-east-1",
         _ => role.region,
     };
-    let session_name = match role.session_name {
-        "" => "ottla-connect",
-        name => name,
+    let session_name = match (role.session_name, &caller) {
+        ("", Caller::Credentials(_)) => "ottla-connect",
+        ("", Caller::WebIdentity(_)) => "WebIdentitySession",
+        (name, _) => name,
     };
-    let mut form = format!(
-        "Action=AssumeRole&Version=2011-06-15&RoleArn={}&RoleSessionName={}&DurationSeconds={}",
-        path_part(role.arn),
-        path_part(session_name),
-        role.duration_seconds
-    );
-    if !role.external_id.is_empty() {
-        form += &format!("&ExternalId={}", path_part(role.external_id));
-    }
+    let client = AwsConnector(guard.clone(), Service::Credentials).client();
+    let transport = SharedHttpConnector::new(Transport(client));
+    // `Refreshing` caches and backs off, and the HTTP client has the timeouts.
+    let config = Builder::new()
+        .behavior_version(BehaviorVersion::latest())
+        .region(Region::new(region.to_owned()))
+        .endpoint_url(url)
+        .http_client(http_client_fn(move |_, _| transport.clone()))
+        .identity_cache(IdentityCache::no_cache())
+        .retry_config(RetryConfig::disabled())
+        .stalled_stream_protection(StalledStreamProtectionConfig::disabled());
     Ok(Arc::new(Refreshing::new(AssumeRole {
         arn: role.arn.to_owned(),
-        region: region.to_owned(),
-        url,
-        form,
+        session_name: session_name.to_owned(),
+        external_id: Some(role.external_id.to_owned()).filter(|id| !id.is_empty()),
+        duration_seconds: role.duration_seconds.try_into().unwrap_or(i32::MAX),
         caller,
-        client: AwsConnector(guard.clone(), Service::Credentials).client(),
+        config,
     })))
 }
 
 #[derive(Debug)]
 struct AssumeRole {
     arn: String,
-    region: String,
-    url: Url,
-    form: String,
-    caller: AwsCredentialProvider,
-    client: HttpClient,
+    session_name: String,
+    external_id: Option<String>,
+    duration_seconds: i32,
+    caller: Caller,
+    config: Builder,
+}
+
+impl AssumeRole {
+    async fn request(&self) -> Result<Option<types::Credentials>, AwsError> {
+        let config = self.config.clone();
+        match &self.caller {
+            Caller::Credentials(provider) => {
+                let keys = provider
+                    .get_credential()
+                    .await
+                    .map_err(|e| AwsError::from_cause(&e))?;
+                let keys = Credentials::new(
+                    &keys.key_id,
+                    &keys.secret_key,
+                    keys.token.clone(),
+                    None,
+                    "ottla",
+                );
+                let request = Client::from_conf(config.credentials_provider(keys).build())
+                    .assume_role()
+                    .role_arn(&self.arn)
+                    .role_session_name(&self.session_name)
+                    .duration_seconds(self.duration_seconds)
+                    .set_external_id(self.external_id.clone());
+                Ok(without_logs(request.send())
+                    .await
+                    .map_err(classify)?
+                    .credentials)
+            }
+            Caller::WebIdentity(file) => {
+                let token = read_text(file)
+                    .map_err(|e| AwsError::permanent(format!("{}: {e}", file.display())))?;
+                let request = Client::from_conf(config.build())
+                    .assume_role_with_web_identity()
+                    .role_arn(&self.arn)
+                    .role_session_name(&self.session_name)
+                    .web_identity_token(token.trim());
+                Ok(without_logs(request.send())
+                    .await
+                    .map_err(classify)?
+                    .credentials)
+            }
+        }
+    }
 }
 
 #[async_trait]
@@ -94,19 +170,43 @@ impl Issuer for AssumeRole {
     }
 
     async fn issue(&self) -> Result<Session, AwsError> {
-        let caller = self.caller.get_credential().await;
-        let caller = caller.map_err(|e| AwsError::from_cause(&e))?;
-        let mut request = HttpRequest::new(self.form.clone().into());
-        *request.method_mut() = Method::POST;
-        let uri = self.url.as_str().parse();
-        *request.uri_mut() =
-            uri.map_err(|_| AwsError::permanent("the STS endpoint is not a valid URI"))?;
-        let form_type = HeaderValue::from_static("application/x-www-form-urlencoded");
-        request.headers_mut().insert(CONTENT_TYPE, form_type);
-        AwsAuthorizer::new(&caller, "sts", &self.region)
-            .try_authorize(&mut request, None)
-            .map_err(|e| AwsError::permanent(e.to_string()))?;
-        let body = send(&self.client, request).await?;
-        Session::read("SessionToken", |name| element(&body, name))
+        let issued = self.request().await?;
+        let issued =
+            issued.ok_or_else(|| AwsError::permanent("the response has no Credentials"))?;
+        let expires = issued.expiration.try_into().ok();
+        Session::new(
+            issued.access_key_id(),
+            issued.secret_access_key(),
+            Some(issued.session_token()),
+            expires,
+        )
+    }
+}
+
+/// [`Transport`] has classified its own errors. Any other is a request that cannot be built, or a malformed response.
+fn classify<E: Error + 'static>(error: SdkError<E>) -> AwsError {
+    match &error {
+        SdkError::DispatchFailure(failure) if failure.is_io() => AwsError::from_cause(&error),
+        _ => AwsError::permanent(trace(&error)),
+    }
+}
+
+/// Sends the SDK's requests under the egress policy. A rejected request becomes an [`AwsError`].
+#[derive(Debug)]
+struct Transport(HttpClient);
+
+impl HttpConnector for Transport {
+    fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
+        let client = self.0.clone();
+        HttpConnectorFuture::new(async move {
+            let request = request
+                .try_into_http1x()
+                .map_err(|e| ConnectorError::user(e.into()))?;
+            let request = request.map(|body| body.bytes().unwrap_or_default().to_vec().into());
+            let body = send(&client, request)
+                .await
+                .map_err(|e| ConnectorError::io(e.into()))?;
+            Ok(HttpResponse::new(StatusCode::OK.into(), body.into()))
+        })
     }
 }

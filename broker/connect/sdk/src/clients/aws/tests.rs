@@ -13,12 +13,61 @@ use super::session::{Issuer, Session};
 use super::*;
 use crate::clients::egress_policy::Refused;
 
+fn environment(variables: &[(&str, &str)]) -> Environment {
+    Environment::of(
+        variables
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.to_string())),
+    )
+    .unwrap()
+}
+
 fn select(variables: &[(&str, &str)], guard: &Guard) -> Result<Source, String> {
-    let variable = |name: &str| {
-        let found = variables.iter().find(|(key, _)| *key == name);
-        found.map(|(_, value)| value.to_string())
+    source::select(&environment(variables), guard)
+}
+
+/// `tests/aws/endpoints.py` prints the table from boto3's rules.
+#[test]
+fn regional_endpoints_are_those_of_boto3() {
+    for line in include_str!("../../../../../../tests/aws/endpoints.txt")
+        .lines()
+        .skip(1)
+    {
+        let row: Vec<_> = line.split(' ').collect();
+        let env = environment(&[
+            ("AWS_USE_FIPS_ENDPOINT", row[1]),
+            ("AWS_USE_DUALSTACK_ENDPOINT", row[2]),
+        ]);
+        for (service, host) in ["s3", "sns", "glue", "sts"].into_iter().zip(&row[3..]) {
+            let expected = (*host != "-").then(|| format!("https://{host}"));
+            assert_eq!(env.endpoint(service, row[0]).ok(), expected, "{line}");
+        }
+    }
+    assert!(environment(&[]).endpoint("sts", "example.test/").is_err());
+}
+
+#[test]
+fn a_profile_selects_fips_and_can_ignore_configured_endpoints() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &file,
+        "[default]\nuse_fips_endpoint=True\nignore_configured_endpoint_urls=true\n",
+    )
+    .unwrap();
+    let config = ("AWS_CONFIG_FILE", file.path().to_str().unwrap());
+    let sns = |variable| {
+        environment(&[config, variable])
+            .endpoint("sns", "us-east-2")
+            .unwrap()
     };
-    source::select(&variable, guard)
+    assert_eq!(
+        sns(("AWS_ENDPOINT_URL", "http://127.0.0.1:1")),
+        "https://sns-fips.us-east-2.amazonaws.com"
+    );
+    assert_eq!(
+        sns(("AWS_USE_FIPS_ENDPOINT", "false")),
+        "https://sns.us-east-2.amazonaws.com"
+    );
 }
 
 #[test]
@@ -60,11 +109,14 @@ fn credential_agents_are_reachable_but_not_by_a_connectors_url() {
 #[test]
 fn the_instance_role_is_used_only_if_the_worker_enables_it() {
     const DISABLED: &str = "AWS_EC2_METADATA_DISABLED";
-    let instance = Ok(Source::Instance { endpoint: None });
+    let is_instance = |found| matches!(found, Ok(Source::Instance { endpoint: None }));
     let error = select(&[], &Guard::default()).unwrap_err();
     assert!(error.contains("AWS_EC2_METADATA_DISABLED=false"), "{error}");
-    assert_eq!(select(&[(DISABLED, "false")], &Guard::default()), instance);
-    assert_eq!(select(&[], &unrestricted()), instance);
+    assert!(is_instance(select(
+        &[(DISABLED, "false")],
+        &Guard::default()
+    )));
+    assert!(is_instance(select(&[], &unrestricted())));
     assert!(select(&[(DISABLED, "true")], &unrestricted()).is_err());
 }
 
@@ -163,8 +215,8 @@ async fn sessions_are_refreshed_early_and_failed_refreshes_back_off() {
 #[test]
 fn mutated_responses_give_usable_credentials_or_an_error() {
     let response = "<Credentials><AccessKeyId>id</AccessKeyId><SecretAccessKey>s/+=</SecretAccessKey>\
-                    <SessionToken>\n token\n</SessionToken><Expiration>9999-01-01T00:00:00.5Z</Expiration></Credentials>";
-    let read = |xml: &str| Session::read("SessionToken", |name| element(xml, name));
+                    <Token>\n token\n</Token><Expiration>9999-01-01T00:00:00.5Z</Expiration></Credentials>";
+    let read = |xml: &str| Session::read(|name| element(xml, name));
     let session = read(response).unwrap();
     assert_eq!(Ok(session.credential), checked("id", "s/+=", Some("token")));
     let mut random = SmallRng::seed_from_u64(1);

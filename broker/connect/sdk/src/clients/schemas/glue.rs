@@ -28,9 +28,10 @@ struct SchemaVersion {
 impl Glue {
     pub fn new(http: &Http) -> Result<Glue, ConnectError> {
         let given = |key| http.settings.text(key).filter(|text| !text.is_empty());
-        let region = given("region")
-            .map(str::to_owned)
-            .or_else(aws::default_region);
+        let region = match given("region") {
+            Some(region) => Some(region.to_owned()),
+            None => aws::default_region()?,
+        };
         let region = region.ok_or_else(|| {
             ConnectError::config("region is not set, and the worker has no AWS_REGION")
         })?;
@@ -55,8 +56,10 @@ impl Glue {
             };
             credentials = aws::assume_role(&role, credentials, &http.guard)?;
         }
-        let endpoint =
-            given("endpoint").map_or_else(|| aws::endpoint("glue", &region), str::to_owned);
+        let endpoint = match given("endpoint") {
+            Some(endpoint) => endpoint.to_owned(),
+            None => aws::endpoint("glue", &region)?,
+        };
         let signer = Signer {
             credentials,
             service: "glue".into(),
