@@ -212,7 +212,7 @@ impl Descriptor for ConfluentHttpConnector {
     }
 }
 
-pub(crate) fn tables() -> Vec<&'static [Definition]> {
+fn tables() -> Vec<&'static [Definition]> {
     vec![OWN, TLS]
 }
 
@@ -224,7 +224,7 @@ fn no_placeholder(value: &str) -> Result<(), String> {
 }
 
 /// The connector's configuration with the webhook sink's keys set.
-pub(crate) fn translate(props: &Props) -> Result<Props, ConnectError> {
+fn translate(props: &Props) -> Result<Props, ConnectError> {
     let settings = context::settings(&tables(), props)?;
     let mut out = props.clone();
     let mut set = |key: &str, value: &str| out.insert(key.to_owned(), value.to_owned());

@@ -5,4 +5,4 @@ pub mod counters;
 pub mod identity;
 pub mod memory_limit;
 pub mod memory_quota;
-pub mod quantiles;
+pub(crate) mod quantiles;

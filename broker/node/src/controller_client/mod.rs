@@ -1,7 +1,7 @@
 //! The way to the active controller, wherever it runs: in this process, or over the network. And from it to
 //! the leaders that it asks to hand over.
 
-pub mod clock_skew;
+pub(crate) mod clock_skew;
 mod failure_backoff;
 pub mod producer_ids;
 pub mod registration;

@@ -12,7 +12,7 @@
 
 mod catalog;
 mod group_shard;
-pub mod internal_topic;
+pub(crate) mod internal_topic;
 pub mod lag;
 mod markers;
 pub mod runtime;

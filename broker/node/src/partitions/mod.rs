@@ -1,7 +1,7 @@
 //! Topics and partitions that this broker serves.
 
 pub mod append;
-pub mod inspection;
+pub(crate) mod inspection;
 pub mod max_timestamp_cache;
 pub mod topics;
 pub mod transactions;

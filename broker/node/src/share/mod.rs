@@ -12,7 +12,7 @@ mod meters;
 pub mod partition;
 pub mod sessions;
 mod shard;
-pub mod store;
+pub(crate) mod store;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};

@@ -1,5 +1,5 @@
 //! The HTTP endpoint for metrics and health checks.
 
-pub mod endpoint;
-pub mod metrics;
+pub(crate) mod endpoint;
+pub(crate) mod metrics;
 pub mod telemetry;

@@ -2,5 +2,5 @@
 
 pub mod api;
 mod log_limit;
-pub mod net;
-pub mod services;
+pub(crate) mod net;
+pub(crate) mod services;

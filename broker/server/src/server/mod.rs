@@ -1,6 +1,6 @@
 //! The broker process: everything started in order, and stopped in the opposite one.
 
-pub mod error;
+pub(crate) mod error;
 mod format;
 pub mod node;
 mod peering;

@@ -166,14 +166,14 @@ impl Descriptor for S3Connector {
 }
 
 /// What only several keys together get wrong.
-pub(crate) fn check(vendor: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+fn check(vendor: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
     let settings = settings(vendor, props)?;
     config(vendor, &settings, 60_000)?;
     Bucket::of(vendor, &settings, guard).map(|_| ())
 }
 
 /// A key that is ignored, and what to do about it.
-pub(crate) fn overridden(vendor: Vendor, props: &Props) -> Option<(&'static str, String)> {
+fn overridden(vendor: Vendor, props: &Props) -> Option<(&'static str, String)> {
     ignored_key(vendor, &settings(vendor, props).ok()?)
 }
 
@@ -208,7 +208,7 @@ fn unused_template(settings: &Settings) -> Option<(&'static str, String)> {
     Some((KEY, warning))
 }
 
-pub(crate) fn build(
+fn build(
     vendor: Vendor,
     props: &Props,
     around: Surroundings,

@@ -2,7 +2,7 @@
 
 pub mod aws;
 pub mod brokers;
-pub mod certificates;
+pub(crate) mod certificates;
 pub mod client;
 pub mod command_line;
 pub mod converters;

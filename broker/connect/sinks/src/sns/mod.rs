@@ -133,15 +133,12 @@ impl Descriptor for SnsConnector {
 }
 
 /// Checks the keys in combination.
-pub(crate) fn check(props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+fn check(props: &Props, guard: &Guard) -> Result<(), ConnectError> {
     let settings = context::settings(&tables(), props)?;
     publisher(props, &settings, guard).map(|_| ())
 }
 
-pub(crate) fn build(
-    props: &Props,
-    around: Surroundings,
-) -> Result<Box<dyn SinkTask>, ConnectError> {
+fn build(props: &Props, around: Surroundings) -> Result<Box<dyn SinkTask>, ConnectError> {
     let settings = context::settings(&tables(), props)?;
     let mut publisher = publisher(props, &settings, &around.guard)?;
     publisher.retries.count = around.retries.clone();

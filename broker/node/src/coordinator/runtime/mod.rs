@@ -10,13 +10,13 @@
 //! - `load.rs`: rebuilds a shard from its partition's log.
 
 mod batches;
-pub mod bounds;
+pub(crate) mod bounds;
 mod cached;
-pub mod clocks;
+pub(crate) mod clocks;
 mod load;
 mod replies;
-pub mod rows;
-pub mod shards;
+pub(crate) mod rows;
+pub(crate) mod shards;
 pub mod task;
 
 use std::fmt::Display;
