@@ -7,9 +7,11 @@ import threading
 
 import pytest
 
-from harness import chart
+from harness import chart, machine
 from harness.pod import isolated, node
 from harness.ports import wait_for
+
+needs_root = pytest.mark.skipif(not isolated(), reason="a container of its own needs root")
 
 
 @pytest.fixture
@@ -34,18 +36,18 @@ def advertised(pod):
     return [broker["name"] for broker in metadata["brokers"]]
 
 
+@needs_root
 def test_the_default_starts_serves_and_stops(start):
     pod = start()
     pod.wait("startupProbe")
     pod.wait("readinessProbe")
     assert pod.probe("livenessProbe")
-    if isolated():
-        assert advertised(pod) == ["ottla-0.ottla-headless.events.svc.cluster.local:9092"]
-        status = pathlib.Path(f"/proc/{pod.process.pid}/status").read_text()
-        fields = dict(line.split(":\t", 1) for line in status.splitlines() if ":\t" in line)
-        assert fields["Uid"].split() == ["10001"] * 4
-        assert int(fields["CapEff"], 16) == int(fields["CapBnd"], 16) == 0
-        assert fields["NoNewPrivs"] == "1"
+    assert advertised(pod) == ["ottla-0.ottla-headless.events.svc.cluster.local:9092"]
+    status = pathlib.Path(f"/proc/{pod.process.pid}/status").read_text()
+    fields = dict(line.split(":\t", 1) for line in status.splitlines() if ":\t" in line)
+    assert fields["Uid"].split() == ["10001"] * 4
+    assert int(fields["CapEff"], 16) == int(fields["CapBnd"], 16) == 0
+    assert fields["NoNewPrivs"] == "1"
     assert "ottla_memory_budget_bytes 1610612736" in pod.get("/metrics")[1]
     assert pod.terminate() == 0
     assert "stopped; everything is on disk" in pod.tail()
@@ -114,6 +116,7 @@ def test_restarts_under_load_show_no_error_and_lose_nothing(start):
     assert found == ["the first", *(f"payment {i}" for i in range(producer.sent))]
 
 
+@needs_root
 def test_everything_at_once_starts(start):
     values = {
         "externalAccess": {"enabled": True, "host": "kafka-{index}.example.com", "sourceRanges": ["0.0.0.0/0"]},
@@ -126,10 +129,9 @@ def test_everything_at_once_starts(start):
     pod = start(values, zone="eu-north-1a")
     pod.wait()
     assert pod.probe("livenessProbe")
-    if isolated():
-        listener = pod.within("kcat", "-b", "127.0.0.1:19094", "-L", "-J")
-        told = json.loads(subprocess.run(listener, check=True, capture_output=True).stdout)
-        assert [broker["name"] for broker in told["brokers"]] == ["kafka-0.example.com:31090"]
+    listener = pod.within("kcat", "-b", "127.0.0.1:19094", "-L", "-J")
+    told = json.loads(subprocess.run(listener, check=True, capture_output=True).stdout)
+    assert [broker["name"] for broker in told["brokers"]] == ["kafka-0.example.com:31090"]
     assert pod.terminate() == 0
 
 
@@ -143,13 +145,14 @@ def test_a_key_from_a_secret(start):
     assert topics["payments"] == 5
 
 
+@needs_root
+@pytest.mark.skipif(not machine.or_fail(pathlib.Path("/proc/net/if_inet6").exists(), "IPv6"), reason="needs IPv6")
 def test_addresses_of_both_kinds(start):
-    """On "[::]" IPv4 is answered, too; without namespaces the address is replaced and nothing is shown."""
+    """On "[::]" IPv4 is answered, too."""
     pod = start({"listenAddress": "[::]", "shutdown": {"sleepSeconds": 0}})
     pod.wait()
-    if isolated():
-        for host in ("[::1]", "127.0.0.1"):
-            assert pod.get("/health/live", host=host)[0] == 200
-            command = pod.within("kcat", "-b", f"{host}:9092", "-L")
-            subprocess.run(command, check=True, capture_output=True, timeout=60)
+    for host in ("[::1]", "127.0.0.1"):
+        assert pod.get("/health/live", host=host)[0] == 200
+        command = pod.within("kcat", "-b", f"{host}:9092", "-L")
+        subprocess.run(command, check=True, capture_output=True, timeout=60)
     assert pod.terminate() == 0

@@ -233,10 +233,10 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `None`, with a line that says so, where this is not root and may not mount.
+    /// Prints the reason and returns `None` if this process cannot mount one.
     pub fn mount(bytes: u64) -> Option<SmallDisk> {
         if !is_root() {
-            println!("not tried: file systems are mounted by root");
+            println!("cannot mount a file system: not root");
             return None;
         }
         let folder = tempfile::Builder::new()
@@ -250,8 +250,10 @@ impl SmallDisk {
         fs::create_dir(disk.path()).expect("a mount point");
         let image = image.display().to_string();
         let mount = disk.path().display().to_string();
-        run("mkfs.ext4", &["-q", "-F", "-m", "0", &image]).expect("a file system");
-        run("mount", &["-o", "loop", &image, &mount]).expect("root may mount");
+        run("mkfs.ext4", &["-q", "-F", "-m", "0", &image])
+            .and_then(|()| run("mount", &["-o", "loop", &image, &mount]))
+            .inspect_err(|error| println!("cannot mount a file system: {error}"))
+            .ok()?;
         Some(disk)
     }
 

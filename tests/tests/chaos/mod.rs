@@ -4,7 +4,7 @@
 //!
 //! `OTTLA_CHAOS_ROUNDS` rounds (default 4), each with a new cluster and a seed of its own: `OTTLA_CHAOS_SEED` and
 //! the numbers that follow it. Timing is not repeated: a failure may need several runs. Needs root, for the
-//! hosts; elsewhere the tests say so and do nothing, but where `CI` is set they fail.
+//! hosts; without it tests/skips excludes these tests, and they fail if they are run.
 
 mod broken;
 mod faults;
@@ -20,7 +20,6 @@ mod volumes;
 use std::time::Instant;
 
 use ottla_tests::load::Shape;
-use ottla_tests::network::is_root;
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
@@ -65,14 +64,8 @@ async fn with_hosts<T: Future<Output = ()>>(
     let _turn = TURN.lock().await;
     println!("--- {what}, {layout:?}: OTTLA_CHAOS_SEED={seed}");
     let _said_again = OnFailure(seed);
-    let hosts = match Hosts::make(layout, seed) {
-        Ok(hosts) => hosts,
-        // What nobody tries must not look as if it held.
-        Err(why) if !is_root() && std::env::var_os("CI").is_none() => {
-            return println!("{what}: not tried: hosts need root: {why}");
-        }
-        Err(why) => panic!("no hosts: {why}"),
-    };
+    let hosts = Hosts::make(layout, seed)
+.unwrap_or_else(|why| panic!("cannot create network namespaces, which need root: {why}"));
     let began = Instant::now();
     // Pinned here so that a timeout drops the brokers during the panic, which keeps their logs.
     let test = std::pin::pin!(test(hosts, Random::new(seed)));
@@ -97,9 +90,7 @@ impl Drop for OnFailure {
 async fn rounds() {
     let rounds = number("OTTLA_CHAOS_ROUNDS").unwrap_or(4);
     let first = number("OTTLA_CHAOS_SEED").unwrap_or_else(Random::seed);
-    if is_root() {
-        java::install().await;
-    }
+    java::install().await;
     for step in 0..rounds {
         let seed = first.wrapping_add(step);
         let layout = match seed % 4 {

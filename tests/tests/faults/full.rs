@@ -120,10 +120,7 @@ async fn recovers(broker: &mut Broker, mut acknowledged: Vec<u64>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_disk_fills_up_and_has_space_again() {
-    let Some(small) = SmallDisk::mount(DISK_BYTES) else {
-        // The same with a quota runs below.
-        return;
-    };
+    let small = SmallDisk::mount(DISK_BYTES).expect("this test needs root and a loop device");
     within(240, "full disk", async {
         let filler = small.path().join("filler");
         let mut file = File::create(&filler).expect("a filler");
