@@ -22,6 +22,8 @@ def test_a_missing_prerequisite_skips_tests_or_fails_ci(probe_status, ci, expect
     unshare.write_text(f"#!/bin/sh\necho the cause >&2\nexit {probe_status}\n")
     unshare.chmod(0o755)
     environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "CI": ci}
-    done = subprocess.run([tools.ROOT / "tests" / "skips"], env=environment, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [tools.ROOT / "tests" / "skips"], env=environment, capture_output=True, text=True, check=False
+    )
     assert (done.returncode, done.stdout) == expected
     assert ("the cause" in done.stderr) == bool(probe_status)

@@ -1,0 +1,1 @@
+"""Finds the commands, keys, routes, metrics, chart values and make targets that a build has."""
