@@ -91,6 +91,7 @@ test: build verify unit clients test-cluster test-console deploy ## every kind o
 test-full: ## every scenario except those of test-deploy, with full counts, and a short run of the fuzzer
 	$(MAKE) build
 	tests/fixtures/build-release ca1dd58
+	tests/fixtures/build-release 6d19166e
 	$(MAKE) OTTLA_TEST_FULL=1 test test-api fuzz-short
 
 unit: setup-tests build ## the Rust tests; some of them: make unit TESTS=protocol::fetch

@@ -65,7 +65,7 @@ async fn with_hosts<T: Future<Output = ()>>(
     println!("--- {what}, {layout:?}: OTTLA_CHAOS_SEED={seed}");
     let _said_again = OnFailure(seed);
     let hosts = Hosts::make(layout, seed)
-.unwrap_or_else(|why| panic!("cannot create network namespaces, which need root: {why}"));
+        .unwrap_or_else(|why| panic!("cannot create network namespaces, which need root: {why}"));
     let began = Instant::now();
     // Pinned here so that a timeout drops the brokers during the panic, which keeps their logs.
     let test = std::pin::pin!(test(hosts, Random::new(seed)));

@@ -7,7 +7,7 @@ mod delivery;
 mod durability;
 mod groups;
 mod histories;
-mod member;
+pub mod member;
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -28,7 +28,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.num.partitions", "3"),
     ("offsets.topic.num.partitions", "3"),
 ];
-const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
+pub const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
 
 const NON_EMPTY_GROUP: i16 = 68;
 const INVALID_RECORD_STATE: i16 = 121;
@@ -44,10 +44,10 @@ async fn broker() -> Broker {
 
 /// A new topic with one partition, and a new group with the same name.
 #[derive(Clone)]
-struct Queue {
-    places: Places,
-    name: String,
-    topic_id: Uuid,
+pub struct Queue {
+    pub places: Places,
+    pub name: String,
+    pub topic_id: Uuid,
 }
 
 impl Queue {
@@ -77,7 +77,7 @@ impl Queue {
         queue
     }
 
-    async fn configure(&self, configs: &[(&str, &str)]) -> i16 {
+    pub async fn configure(&self, configs: &[(&str, &str)]) -> i16 {
         const GROUP_RESOURCE: i8 = 32;
         let config = |(key, value): &(&str, &str)| {
             AlterableConfig::default()
@@ -137,7 +137,7 @@ impl Queue {
     }
 
     /// Appends one batch for each number of records.
-    async fn fill(&self, batches: &[usize]) {
+    pub async fn fill(&self, batches: &[usize]) {
         for records in batches {
             self.append(&Batch::filled(*records, 10)).await;
         }

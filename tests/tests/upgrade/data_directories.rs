@@ -30,21 +30,21 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// One broker or three.
-enum Nodes {
+pub enum Nodes {
     One(Broker),
     Three(Cluster),
 }
 
 impl Nodes {
-    fn one() -> Nodes {
+    pub fn one() -> Nodes {
         Nodes::One(Broker::prepare(SETTINGS))
     }
 
-    fn three() -> Nodes {
+    pub fn three() -> Nodes {
         Nodes::Three(Cluster::prepare(SETTINGS))
     }
 
-    fn each(&mut self, mut action: impl FnMut(i32, &mut Broker)) {
+    pub fn each(&mut self, mut action: impl FnMut(i32, &mut Broker)) {
         match self {
             Nodes::One(broker) => action(1, broker),
             Nodes::Three(cluster) => NODES
@@ -53,7 +53,7 @@ impl Nodes {
         }
     }
 
-    async fn start(&mut self) -> Places {
+    pub async fn start(&mut self) -> Places {
         self.each(|_, broker| broker.spawn());
         match self {
             Nodes::One(broker) => {
@@ -80,7 +80,7 @@ fn event_batch(producer_id: i64, number: i32) -> Batch {
 }
 
 /// The error code and base offset, once the partition has a leader.
-async fn produce(places: &Places, topic: &str, partition: i32, batch: Batch) -> (i16, i64) {
+pub async fn produce(places: &Places, topic: &str, partition: i32, batch: Batch) -> (i16, i64) {
     settled("produce", async || {
         let mut leader = places.leader(topic, partition).await?;
         let response = leader.produce(topic, partition, batch.encode()).await?;
@@ -94,7 +94,7 @@ async fn produce(places: &Places, topic: &str, partition: i32, batch: Batch) -> 
 }
 
 /// Every record of a partition, by offset.
-async fn read(places: &Places, topic: &str, partition: i32) -> BTreeMap<i64, Record> {
+pub async fn read(places: &Places, topic: &str, partition: i32) -> BTreeMap<i64, Record> {
     settled("read", async || {
         let mut leader = places.leader(topic, partition).await?;
         let start = leader.list_offset(topic, partition, -2).await?;
@@ -227,18 +227,22 @@ async fn write_fixture(name: &str, mut nodes: Nodes) {
     fixture::save(name, &directories, expected);
 }
 
+pub fn assert_doctor_passes(broker: &Broker, release: &str) {
+    let doctor = Command::new(binary())
+        .arg("doctor")
+        .arg(broker.data())
+        .output();
+    let doctor = doctor.expect("ottla runs");
+    assert!(doctor.status.success(), "{release}: {doctor:?}");
+}
+
 async fn open_fixture(fixture: Fixture, mut nodes: Nodes) {
     let release = &fixture.release;
     let mut stored_format = 0;
     nodes.each(|id, broker| {
         fixture.restore(id, broker);
         stored_format = directory_format(broker);
-        let doctor = Command::new(binary())
-            .arg("doctor")
-            .arg(broker.data())
-            .output();
-        let doctor = doctor.expect("ottla runs");
-        assert!(doctor.status.success(), "{release}: {doctor:?}");
+        assert_doctor_passes(broker, release);
     });
     let places = nodes.start().await;
     assert_eq!(

@@ -31,7 +31,7 @@ pub async fn finalized(connection: &mut Connection, feature: &str) -> i16 {
     found.map_or(0, |f| f.max_version_level)
 }
 
-async fn newest(connection: &mut Connection, feature: &str) -> i16 {
+pub async fn newest(connection: &mut Connection, feature: &str) -> i16 {
     let features = describe(connection).await.supported_features;
     let found = features.iter().find(|f| &*f.name == feature);
     found.expect("it is supported").max_version

@@ -12,6 +12,8 @@ use ottla_tests::damage::copy;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+/// Oldest first.
+const RELEASES: [&str; 2] = ["ca1dd58", "6d19166e"];
 const DESCRIPTION: &str = "fixture.json";
 
 pub fn root() -> PathBuf {
@@ -36,12 +38,16 @@ pub struct Fixture {
 impl Fixture {
     /// The archive with this name of every release.
     pub fn all(name: &str) -> Vec<Fixture> {
-        let entries = fs::read_dir(root()).expect("tests/fixtures exists");
-        let paths = entries.map(|entry| entry.expect("an entry").path());
-        let releases = paths.filter(|path| path.is_dir());
-        let fixtures: Vec<_> = releases.map(|path| Fixture::open(&path, name)).collect();
-        assert!(!fixtures.is_empty(), "no release has fixtures");
-        fixtures
+        Fixture::since(RELEASES[0], name)
+    }
+
+    /// The archive with this name of the release `first` and of every later one.
+    pub fn since(first: &str, name: &str) -> Vec<Fixture> {
+        let first = RELEASES.iter().position(|release| *release == first);
+        let releases = RELEASES.into_iter().skip(first.expect("a release"));
+        releases
+            .map(|release| Fixture::open(&root().join(release), name))
+            .collect()
     }
 
     fn open(release: &Path, name: &str) -> Fixture {
@@ -69,12 +75,15 @@ impl Fixture {
         for (key, value) in self.clock.environment() {
             broker.set_environment(key, &value);
         }
+        // Clients and workers use the real time, which is in the broker's future.
+        broker.set("log.message.timestamp.after.max.ms", &i64::MAX.to_string());
     }
 }
 
 /// Archives the data directories of nodes 1, 2 and so on, for the release that `OTTLA_FIXTURE_RELEASE` names.
 pub fn save(name: &str, data_directories: &[PathBuf], expected: Value) {
     let release = std::env::var("OTTLA_FIXTURE_RELEASE").expect("OTTLA_FIXTURE_RELEASE is set");
+    assert!(RELEASES.contains(&&*release), "add {release} to RELEASES");
     let archive = root().join(release).join(format!("{name}.tar.gz"));
     assert!(!archive.exists(), "a release's fixtures are written once");
     fs::create_dir_all(archive.parent().expect("a parent")).expect("a directory");

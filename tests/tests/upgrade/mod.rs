@@ -4,4 +4,5 @@
 mod data_directories;
 pub mod features;
 pub mod fixture;
+mod level_one;
 mod rolling;

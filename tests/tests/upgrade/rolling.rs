@@ -1,29 +1,28 @@
-//! Three brokers of the first release are upgraded one at a time under load, and one is rolled back on the way.
+//! Three brokers of a release are upgraded one at a time under load, and one is rolled back on the way.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use ottla_tests::broker::binary;
+use ottla_tests::broker::{Broker, binary};
 use ottla_tests::cluster::{Cluster, NODES, wait_for};
 use ottla_tests::load::Load;
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
 use super::features::{
-    INVALID_UPDATE_VERSION, OTTLA_VERSION, UPGRADE, directory_format, finalized, raise_to_newest,
-    update,
+    INVALID_UPDATE_VERSION, OTTLA_VERSION, UPGRADE, directory_format, finalized, newest,
+    raise_to_newest, update,
 };
 use super::fixture;
 use crate::cluster::SHAPE;
 
-const RELEASE: &str = "ca1dd58";
 const BATCHES_PER_SECOND: usize = 100;
 
-fn released_binary() -> PathBuf {
+fn released_binary(release: &str) -> PathBuf {
     let mut build = Command::new(fixture::root().join("build-release"));
-    let output = build.arg(RELEASE).stderr(Stdio::inherit()).output();
+    let output = build.arg(release).stderr(Stdio::inherit()).output();
     let output = output.expect("build-release runs");
-    assert!(output.status.success(), "{RELEASE} was not built");
+    assert!(output.status.success(), "{release} was not built");
     String::from_utf8_lossy(&output.stdout).trim().into()
 }
 
@@ -42,19 +41,48 @@ async fn replace(cluster: &mut Cluster, load: &mut Load, id: i32, binary: PathBu
     make_progress(load).await;
 }
 
-/// Asks `asked` to raise the level, which `obstacle` must prevent.
-async fn assert_upgrade_refused(cluster: &Cluster, asked: i32, obstacle: &str) {
+/// Asks `asked` to raise the level from `old` to `new`, which `obstacle` must prevent.
+async fn assert_upgrade_refused(
+    cluster: &Cluster,
+    asked: i32,
+    (old, new): (i16, i16),
+    obstacle: &str,
+) {
     let mut connection = cluster.connect(asked).await;
-    let response = update(&mut connection, 2, (OTTLA_VERSION, 1), UPGRADE).await;
+    let response = update(&mut connection, 2, (OTTLA_VERSION, new), UPGRADE).await;
     assert_eq!(response.error_code, INVALID_UPDATE_VERSION, "{response:?}");
     let message = response.error_message.expect("a message");
     assert!(message.contains(obstacle), "{message:?}");
-    assert_eq!(finalized(&mut connection, OTTLA_VERSION).await, 0);
+    assert_eq!(finalized(&mut connection, OTTLA_VERSION).await, old);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_lost() {
-    let released = released_binary();
+async fn nothing_is_lost_from_ca1dd58() {
+    upgrade_from("ca1dd58").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_lost_from_6d19166e() {
+    upgrade_from("6d19166e").await;
+}
+
+/// Once the level is raised, the release refuses the node's data directory.
+async fn assert_rollback_refused(node: &mut Broker, released: PathBuf, old_format: u32) {
+    let format = wait_for("the new format", async || match directory_format(node) {
+        format if format == old_format => Err(format!("it is {format}")),
+        format => Ok(format),
+    })
+    .await;
+    node.terminate().await;
+    node.set_binary(released);
+    let log = node.refusal().await;
+    assert!(log.contains(&format!("has format {format}")), "{log}");
+    node.set_binary(binary());
+    node.spawn();
+}
+
+async fn upgrade_from(release: &str) {
+    let released = released_binary(release);
     let seed = Random::seed();
     println!("OTTLA_SEED={seed}");
     within(600, "a rolling upgrade", async {
@@ -68,42 +96,42 @@ async fn nothing_is_lost() {
         let pace = load.pace(BATCHES_PER_SECOND);
         make_progress(&mut load).await;
 
+        let old_format = directory_format(cluster.node(2));
         replace(&mut cluster, &mut load, 1, binary()).await;
-        assert_upgrade_refused(&cluster, 1, "older release").await;
+        let mut upgraded = cluster.connect(1).await;
+        let old = finalized(&mut upgraded, OTTLA_VERSION).await;
+        let new = newest(&mut upgraded, OTTLA_VERSION).await;
+        if new > old {
+            // A controller at level 0 may not know the request.
+            let obstacle = if old == 0 { "older release" } else { "Node " };
+            assert_upgrade_refused(&cluster, 1, (old, new), obstacle).await;
+        }
         replace(&mut cluster, &mut load, 1, released.clone()).await;
         for id in [1, 2] {
             replace(&mut cluster, &mut load, id, binary()).await;
         }
-        assert_upgrade_refused(&cluster, 2, "Node 3").await;
+        if new > old {
+            assert_upgrade_refused(&cluster, 2, (old, new), "Node 3").await;
+        }
         replace(&mut cluster, &mut load, 3, binary()).await;
 
-        // A node that is down may come back with either release.
-        cluster.node(3).terminate().await;
-        assert_upgrade_refused(&cluster, 1, "Node 3").await;
-        cluster.node(3).spawn();
-        cluster.wait_until_whole().await;
+        if new > old {
+            // A node that is down may come back with either release.
+            cluster.node(3).terminate().await;
+            assert_upgrade_refused(&cluster, 1, (old, new), "Node 3").await;
+            cluster.node(3).spawn();
+            cluster.wait_until_whole().await;
 
-        raise_to_newest(&cluster.places()).await;
-        make_progress(&mut load).await;
-        let node = cluster.node(2);
-        wait_for("the new format", async || match directory_format(node) {
-            2 => Err("it is 2".to_owned()),
-            _ => Ok(()),
-        })
-        .await;
-        node.terminate().await;
-        node.set_binary(released);
-        node.spawn();
-        assert!(!node.ended().await.success());
-        assert!(
-            node.log_tail().contains("has format 3"),
-            "{}",
-            node.log_tail()
-        );
-        node.set_binary(binary());
-        node.spawn();
-        cluster.wait_until_whole().await;
-        make_progress(&mut load).await;
+            raise_to_newest(&cluster.places()).await;
+            make_progress(&mut load).await;
+            assert_rollback_refused(cluster.node(2), released, old_format).await;
+            cluster.wait_until_whole().await;
+            make_progress(&mut load).await;
+        } else {
+            // Without a new level, a node can roll back even after all have been upgraded.
+            replace(&mut cluster, &mut load, 2, released).await;
+            replace(&mut cluster, &mut load, 2, binary()).await;
+        }
 
         drop(pace);
         let stopped = load.stop().await;

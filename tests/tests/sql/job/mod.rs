@@ -6,6 +6,7 @@ mod changes;
 mod kills;
 mod modes;
 mod order;
+mod released;
 mod rules;
 mod scene;
 mod schemas;
