@@ -81,7 +81,11 @@ fn objects(seaweed: &Seaweed) -> BTreeMap<String, String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_is_completed_and_the_audit_chain_continues() {
     for fixture in Fixture::all("connect") {
-        let seaweed = Seaweed::start();
+        let mut seaweed = Seaweed::start();
+        // From 6d19166e on, a plan is valid only for its bucket. Writing the first object creates it.
+        if let Some(bucket) = fixture.expected["bucket"].as_str() {
+            seaweed.bucket = bucket.to_owned();
+        }
         within(240, "a released connector", async {
             let stored: BTreeMap<String, String> =
                 serde_json::from_value(fixture.expected["objects"].clone()).expect("objects");
@@ -175,6 +179,6 @@ async fn write_fixtures() {
     let pending = plan_other_than(&idle).await;
     worker.kill9();
     broker.kill9();
-    let expected = json!({"objects": stored, "plan": pending});
+    let expected = json!({"bucket": seaweed.bucket, "objects": stored, "plan": pending});
     fixture::save("connect", &[broker.data()], expected);
 }
