@@ -8,6 +8,9 @@ export PATH := $(HOME)/.cargo/bin:$(PATH)
 CARGO_FLAGS := --release --workspace
 # Tests have overflow checks and debug assertions. The binary that end-to-end tests start is the release build.
 TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/checked.toml
+# The simulations run several times faster with these, which repays the compile time when there are many seeds.
+SIM_FLAGS := $(foreach crate,controller coordinator log node proto raft server simulation wire,\
+	--config profile.release.package.ottla-$(crate).opt-level=1)
 OTTLA := $(CARGO_TARGET_DIR)/release/ottla
 DIST := $(CARGO_TARGET_DIR)/dist/ottla
 DIST_AARCH64 := $(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/dist/ottla
@@ -16,6 +19,7 @@ DIST_AARCH64 := $(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/dist/ottla
 # With OTTLA_TEST_FULL=1, which `make test-full` sets, all scenarios run, with the counts that the tests default to.
 ifeq ($(OTTLA_TEST_FULL),1)
 NEXTEST_PROFILE ?= full
+TEST_FLAGS += $(SIM_FLAGS)
 KILLS ?= 100
 unit test-crate: export OTTLA_CONNECT_HISTORIES ?= 3
 unit test-crate: export OTTLA_HISTORY_SEEDS ?= 1000
@@ -60,7 +64,7 @@ BENCH ?= --scenario produce --brokers 1,3 --kafka-fsync
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
 E2E := OTTLA_BIN=$(OTTLA) cargo test $(TEST_FLAGS) --test e2e -- --nocapture
-NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n 1) && \
+NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n 1) && skips=$$(tests/skips) && \
 	OTTLA_BIN=$(OTTLA) OTTLA_KILLS=$(KILLS) \
 	"$$nextest/bin/cargo-nextest" nextest run $(TEST_FLAGS) --tests --profile $(NEXTEST_PROFILE)
 # $(call measure,TARGET) runs ignored tests with full optimisation.
@@ -75,7 +79,7 @@ cluster: build-broker ## three brokers on this machine, with replication, for a 
 	@deploy/cluster $(OTTLA)
 
 build: setup ## the broker and the load harness
-	cargo build $(CARGO_FLAGS)
+	cargo build $(CARGO_FLAGS) --bins
 
 build-broker: setup
 	cargo build $(CARGO_FLAGS) --bin ottla
@@ -95,10 +99,10 @@ test-full: ## every scenario except those of test-deploy, with full counts, and 
 	$(MAKE) OTTLA_TEST_FULL=1 test test-api fuzz-short
 
 unit: setup-tests build ## the Rust tests; some of them: make unit TESTS=protocol::fetch
-	$(NEXTEST) $(TESTS)
+	$(NEXTEST) $(TESTS) -- $$skips
 
 test-crate: setup-tests ## the tests of one crate, without the release build: make test-crate CRATE=ottla-server TESTS=produce
-	$(NEXTEST) -E 'package(=$(or $(CRATE),$(error set CRATE, such as CRATE=ottla-server)))' $(TESTS)
+	$(NEXTEST) -E 'package(=$(or $(CRATE),$(error set CRATE, such as CRATE=ottla-server)))' $(TESTS) -- $$skips
 
 test-api: setup-tests ## the public Rust items of the last release still exist, with the same signatures
 	tests/api/check 6d19166e
@@ -174,7 +178,7 @@ fuzz fuzz-short: setup-tests
 
 soak: setup-tests build ## kill -9, loss of power, damage, topic life, compaction, memory, for as long as you like: SOAK_KILLS=20000 make soak
 	OTTLA_KILLS=$(SOAK_KILLS) $(E2E) kill9::
-	OTTLA_POWER_LOSSES=$(SOAK_POWER_LOSSES) OTTLA_DAMAGES=$(SOAK_DAMAGES) $(E2E) --test-threads=1 faults:: doctor::
+	OTTLA_POWER_LOSSES=$(SOAK_POWER_LOSSES) OTTLA_DAMAGES=$(SOAK_DAMAGES) $(E2E) --test-threads=1 faults:: doctor:: $$(tests/skips)
 	OTTLA_CONNECT_KILLS=$(SOAK_CONNECT_KILLS) $(E2E) connect::once:: connect::search_once:: connect::replay::every_letter
 	OTTLA_LIFE_STEPS=$(SOAK_LIFE_STEPS) $(E2E) life::
 	OTTLA_COMPACTION_KILLS=$(SOAK_COMPACTION_KILLS) $(E2E) compaction::
@@ -184,7 +188,7 @@ chaos: setup-tests build ## three brokers on hosts of their own, and faults draw
 	OTTLA_CHAOS_ROUNDS=$(ROUNDS) $(E2E) chaos::rounds
 
 sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=10000, or make sim SEED=72 for one history
-	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(TEST_FLAGS) --test cluster --lib simulation:: -- --nocapture
+	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(TEST_FLAGS) $(SIM_FLAGS) --test cluster --lib simulation:: -- --nocapture
 
 bench-connect: setup-tests build ## what a task of the S3 sink costs, how late records are, OpenSearch beside a script; see docs/performance.md
 	$(call measure,--test e2e) --skip write_fixtures connect::

@@ -1,4 +1,4 @@
-/* A clock that is wrong, for a process that is started with LD_PRELOAD (see tests/src/clock.rs).
+/* A clock that is wrong, for a process that is started with LD_PRELOAD (see tests/harness/src/clock.rs).
  *
  * The time of day is off by the number of milliseconds in the file OTTLA_CLOCK_CONTROL, which both
  * processes map. The clocks that only run forward are left alone: no administrator and no NTP moves them.

@@ -1,4 +1,4 @@
-/* A disk that fails, for a process that is started with LD_PRELOAD (see tests/src/disk.rs).
+/* A disk that fails, for a process that is started with LD_PRELOAD (see tests/harness/src/disk.rs).
  *
  * It stands between a process and the C library for files below OTTLA_DISK_ROOT and does what the
  * control file OTTLA_DISK_CONTROL says, a struct that both processes map:

@@ -65,7 +65,8 @@ const ARROWS: &[(&str, &str)] = &[
         "base proto client security node server offline connect connect-worker registry admin console",
     ),
     ("loadtest", "client security"),
-    ("tests", ""),
+    ("tests/harness", ""),
+    ("tests", "tests"),
 ];
 
 /// Packages, and prefixes of the other packages that they must not depend on, even indirectly.

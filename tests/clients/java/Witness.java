@@ -27,7 +27,7 @@ import org.apache.kafka.common.utils.Utils;
 /**
  * An idempotent producer, and a group whose members join, commit and leave, while who knows what happens to the brokers:
  * {@code Witness BROKERS TOPIC PARTITIONS GROUP MEMBERS}. Each thing done or seen is a line of words for the checker of
- * tests/src/checker (tests/tests/chaos/java.rs reads them); times are nanoseconds since 1970. Ends when its standard input does.
+ * tests/harness/src/checker (tests/tests/chaos/java.rs reads them); times are nanoseconds since 1970. Ends when its standard input does.
  */
 public final class Witness {
     private static final Duration PACE = Duration.ofMillis(15);

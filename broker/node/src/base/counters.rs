@@ -17,6 +17,12 @@ pub struct RequestCounts {
     errors: [AtomicU64; ERROR_CODES],
 }
 
+impl Default for RequestCounts {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl RequestCounts {
     pub const fn new() -> RequestCounts {
         RequestCounts {

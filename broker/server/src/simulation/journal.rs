@@ -9,7 +9,7 @@ use ottla_tests::checker;
 use ottla_tests::history::{Event, History, Nanos, TxnEvent};
 use tokio::time::Instant;
 
-/// A promise that was broken: the rule's name, as in `tests/src/checker/mod.rs` or in `mod.rs` here.
+/// A promise that was broken: the rule's name, as in `tests/harness/src/checker/mod.rs` or in `mod.rs` here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub rule: String,

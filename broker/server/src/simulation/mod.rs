@@ -7,7 +7,7 @@
 //! synced), time (tokio's, paused) and wall clocks. Not there: RocksDB, gRPC, retention and compaction, the
 //! forming of a cluster, controllers without brokers, and clocks that run at different speeds.
 //!
-//! Rules beside those of `tests/src/checker/mod.rs`:
+//! Rules beside those of `tests/harness/src/checker/mod.rs`:
 //!
 //! | rule | meaning |
 //! | --- | --- |
@@ -18,7 +18,7 @@
 //! | Unreadable | what a replica says that it has can be read from it |
 //! | IndexesDiffer | in the end, all replicas have the same last stable offset and aborted transactions |
 //! | Stopped | no Raft group stops: every fault here is one that Raft tolerates |
-//! | UnlistedError | every error code is in `tests/src/error_table.rs`; a code that resets a consumer is not |
+//! | UnlistedError | every error code is in `tests/harness/src/error_table.rs`; a code that resets a consumer is not |
 //! | Stall | soon after all is well again, producers, rack-aware consumers and group members make progress, and transactions commit |
 //! | Storm | connection attempts, failed control calls and log lines stay within the limits of `costs.rs` |
 //! | Stuck | when all is well again, everything that was asked for happens, and all nodes come to the same |

@@ -41,7 +41,11 @@ pub fn last_lines(log: &str, count: usize) -> String {
 
 /// A path relative to `tests/`. It is found at run time, because checkouts may share a target directory.
 pub fn source_path(relative: &str) -> PathBuf {
-    Path::new(&std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo")).join(relative)
+    let package = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo");
+    let tests = Path::new(&package)
+        .ancestors()
+        .find(|path| path.ends_with("tests"));
+    tests.expect("a package in tests/").join(relative)
 }
 
 /// Where something is that tests/servers.py installs once. Blocks until it is there.

@@ -192,8 +192,7 @@ impl Drop for Disk {
 /// Compiles a C source of `tests/faults/`. The result is cached beside the test binary, by the source's checksum.
 pub(crate) fn compiled(source: &str, output: &str, flags: &[&str]) -> PathBuf {
     // As cargo says when it runs the test: one target directory may serve several checkouts.
-    let package = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo");
-    let source = Path::new(&package).join("faults").join(source);
+    let source = crate::source_path("faults").join(source);
     let checksum = crc32c::crc32c(&fs::read(&source).expect("the C source"));
     let binary = std::env::current_exe().expect("a running test has a path");
     let output = binary.with_file_name(format!("faults-{checksum:08x}-{output}"));
