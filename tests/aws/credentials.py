@@ -80,6 +80,8 @@ CASES = [
         + role("b", "source_profile=c"),
         "[c]\n" + keys("FILE"),
     ),
+    Case("a directory for a file", env={"AWS_SHARED_CREDENTIALS_FILE": "{home}"}),
+    Case("continuation line", credentials="[default]\n" + keys("FILE") + "[b]\ncredential_process=/bin/cat\n  /x\n"),
     Case("its own source", role("a", "source_profile=default"), "[default]\n" + keys("FILE")),
     Case("role from a process", role("a", "source_profile=b") + "[profile b]\n" + PROCESS),
     Case("role from a web identity", role("a", "source_profile=b") + "[profile b]\n" + role("b", TOKEN)),

@@ -218,19 +218,16 @@ async fn no_connector_uses_a_storage_topic() {
         "connect-config",
         "connect-status",
         "connect-configs",
+        "ottla-connect-config",
         "${env:TEST_TOPIC}",
     ];
     for config in names.into_iter().flat_map(uses) {
         expect(worker.rest, put, &config, 400, INTERNAL).await;
     }
-    expect(
-        worker.rest,
-        put,
-        &with(&sink, "topics", "^connect.*"),
-        400,
-        "topics.regex",
-    )
-    .await;
+    let pattern = with(&sink, "topics", "_schemas, ^[a-z]");
+    create(worker.rest, "pattern", &pattern).await;
+    let topics = shows(worker.rest, "pattern/topics", "events").await;
+    assert!(!topics.contains("connect-"), "{topics}");
 
     // As a worker without these checks would have stored them.
     let stored = uses("connect-config");

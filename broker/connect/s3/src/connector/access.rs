@@ -79,6 +79,8 @@ pub fn builder(address: &Address<'_>, guard: &Guard) -> Result<AmazonS3Builder, 
             url.set_host(Some(&(prefix + domain))).map_err(wrong)?;
         }
     }
+    let forbids_http = address.endpoint.is_none()
+        && std::env::var("AWS_ALLOW_HTTP").is_ok_and(|value| value.eq_ignore_ascii_case("false"));
     Ok(builder
         .with_virtual_hosted_style_request(domain.is_some())
         // Unlike with_endpoint, this key also overrides AWS_ENDPOINT_URL_S3.
@@ -86,7 +88,7 @@ pub fn builder(address: &Address<'_>, guard: &Guard) -> Result<AmazonS3Builder, 
             AmazonS3ConfigKey::S3Endpoint,
             url.as_str().trim_end_matches('/'),
         )
-        .with_allow_http(url.scheme() == "http"))
+        .with_allow_http(url.scheme() == "http" && !forbids_http))
 }
 
 /// The configured address of an S3-compatible store.

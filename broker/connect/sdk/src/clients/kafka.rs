@@ -249,6 +249,10 @@ pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Prop
     Ok(keys)
 }
 
+pub fn has_own_login(role: Role, connector: &Props) -> bool {
+    overrides::has_login(&with_prefix(connector, role.overrides()))
+}
+
 /// Keys of a client that mean nothing here, with their prefix, and why.
 pub fn without_effect(prefix: &str, given: &Props) -> Vec<(String, &'static str)> {
     let keys = with_prefix(given, prefix);

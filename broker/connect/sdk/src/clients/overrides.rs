@@ -61,14 +61,24 @@ pub fn is_oauth(keys: &Props) -> bool {
     text(keys, "sasl.mechanism").eq_ignore_ascii_case("OAUTHBEARER")
 }
 
+pub fn has_login(keys: &Props) -> bool {
+    USER.is_in(keys) || CLIENT_ID.is_in(keys) || has_any(keys, KEY_STORES)
+}
+
+/// `sasl.username` takes precedence over every other spelling, so alone it can use the inherited password.
+fn inherits_password(keys: &Props) -> bool {
+    has_any(keys, USER.0) && !PASSWORD.is_in(keys)
+}
+
 /// Adds `specific` to `keys`. Its login, key store or trust store replaces the inherited one in every spelling.
 pub fn apply(keys: &mut Props, specific: &Props) {
     let mut replaced: Vec<&str> = Vec::new();
-    if USER.is_in(specific) {
+    let has_user = USER.is_in(specific) && !inherits_password(specific);
+    if has_user {
         replaced.push(JAAS);
     }
     // An inherited JAAS entry for OAUTHBEARER stays, for its extensions and trust store. Keys take precedence over it.
-    if USER.is_in(specific) || CLIENT_ID.is_in(specific) {
+    if has_user || CLIENT_ID.is_in(specific) {
         replaced.extend([USER.0, PASSWORD.0, CLIENT_ID.0, CLIENT_SECRET.0].concat());
     }
     if SCOPE.is_in(specific) {
@@ -121,7 +131,7 @@ pub fn check_login(prefix: &str, own: &Props, merged: &Props) -> Result<(), Conn
     let url = reqwest::Url::parse(text(merged, TOKEN_URL));
     let reads_file = url.is_ok_and(|url| url.scheme() == "file");
     match (is_oauth, reads_file) {
-        (false, _) if !(has(USER) && has(PASSWORD)) => {
+        (false, _) if !(has(USER) && has(PASSWORD) || inherits_password(own)) => {
             refuse("the client's sasl.mechanism needs a username and a password")
         }
         (true, false) if !(has(CLIENT_ID) && has(CLIENT_SECRET)) => {
@@ -216,6 +226,18 @@ mod tests {
     }
 
     #[test]
+    fn a_user_name_alone_applies_with_the_inherited_password() {
+        for inherited in &logins("worker")[..2] {
+            let worker = props("", &format!("{SASL}\n{inherited}"));
+            let own = props("consumer.override.", "sasl.username=alice");
+            let keys = client_keys(Role::Consumer, &worker, &own).unwrap();
+            let config = client_config(Role::Consumer, &keys).unwrap();
+            assert_eq!(config.get("sasl.username"), Some("alice"));
+            assert_eq!(config.get("sasl.password"), Some("worker-secret"));
+        }
+    }
+
+    #[test]
     fn options_alone_keep_the_inherited_login() {
         let worker = props("", &format!("{SASL}\n{}", logins("worker")[6]));
         let options = props(
@@ -233,7 +255,6 @@ mod tests {
         let password = "sasl.username=alice\nsasl.password=s";
         let client = "sasl.oauthbearer.client.id=alice\nsasl.oauthbearer.client.secret=s";
         for (inherited, own, cause) in [
-            (plain, "sasl.username=alice", "a username and a password"),
             (plain, "sasl.jaas.config=", "a username and a password"),
             (
                 plain,

@@ -7,8 +7,8 @@ const KEYS: [&str; 3] = [
     "offset.storage.topic",
     "status.storage.topic",
 ];
-/// The `connect` role's topics, which may be in the same cluster as another worker's.
-const DEFAULT_NAMES: [&str; 3] = ["connect-configs", "connect-offsets", "connect-status"];
+/// The configuration topics of the `connect` role and of the Helm chart, which may share a cluster with this worker.
+const DEFAULT_NAMES: [&str; 2] = ["connect-configs", "ottla-connect-config"];
 
 #[derive(Clone, Debug, Default)]
 pub struct StorageTopics(Vec<String>);

@@ -43,9 +43,14 @@ pub fn check_topics(props: &Props, worker: &Props) -> Result<(), Problem> {
             message: format!("{key}: {why}"),
         })
     };
+    let is_sink = matches!(any_class(props), Ok(Class::Sink(_)));
     for key in TOPIC_KEYS {
-        let mut topics = props.get(key).into_iter().flat_map(|list| list.split(','));
-        topics.try_for_each(|topic| check(key, topic))?;
+        // A sink matches these patterns itself, and skips the storage topics.
+        let is_pattern = |topic: &str| is_sink && key == "topics" && topic.trim().starts_with('^');
+        let topics = props.get(key).into_iter().flat_map(|list| list.split(','));
+        topics
+            .filter(|topic| !is_pattern(topic))
+            .try_for_each(|topic| check(key, topic))?;
     }
     match any_class(props) {
         Ok(Class::Sql) => sql::topics(props)
@@ -53,6 +58,20 @@ pub fn check_topics(props: &Props, worker: &Props) -> Result<(), Problem> {
             .try_for_each(|topic| check("sql", topic)),
         _ => Ok(()),
     }
+}
+
+/// A warning for a connector that reads with its own login but writes with the worker's.
+pub fn mixed_logins(props: &Props) -> Option<Problem> {
+    let has_login = |role: Role| kafka::has_own_login(role, props);
+    let value = |key: &str| props.get(key).map_or("", |value| value.trim());
+    let writes = !matches!(any_class(props), Ok(Class::Sink(_)))
+        || !value("errors.deadletterqueue.topic.name").is_empty()
+        || value("ottla.audit.enable").eq_ignore_ascii_case("true");
+    (writes && has_login(Role::Consumer) && !has_login(Role::Producer)).then(|| Problem {
+        key: "producer.override.sasl.jaas.config".to_owned(),
+        message: "the connector's login applies only to its consumer, so it writes to Kafka as the worker. \
+                  Set the login under producer.override. and admin.override. too".to_owned(),
+    })
 }
 
 /// The tables of a class's own keys.
@@ -177,4 +196,23 @@ pub fn validate<'a>(
         v.error("connector.class", error.to_string());
     }
     v
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writing_as_the_worker_beside_an_own_login_is_reported() {
+        let mut props = Props::new();
+        for (key, value, warns) in [
+            ("connector.class", "WebhookSink", false),
+            ("consumer.override.sasl.username", "alice", false),
+            ("errors.deadletterqueue.topic.name", "bad", true),
+            ("producer.override.sasl.username", "alice", false),
+        ] {
+            props.insert(key.into(), value.into());
+            assert_eq!(mixed_logins(&props).is_some(), warns, "{key}");
+        }
+    }
 }

@@ -331,6 +331,9 @@ impl Worker {
         for error in infos.configs.iter_mut().flat_map(|c| &mut c.value.errors) {
             *error = masking::scrub(shown, &secrets::hide(error));
         }
+        findings
+            .warnings
+            .extend(classes::mixed_logins(resolved.reveal()));
         Ok((infos, findings.warnings))
     }
 

@@ -18,11 +18,13 @@ pub struct Environment {
     pub credentials_file: File,
     /// Of both files.
     pub profiles: ProfileSet,
+    /// Why `profiles` is empty, if a file is malformed. Keys in a connector or in variables do not need the files.
+    pub malformed: Option<String>,
     pub profile_name: String,
 }
 
 impl Environment {
-    pub fn read() -> Result<Environment, String> {
+    pub fn read() -> Environment {
         let home = std::env::home_dir().map(|home| ("HOME".into(), home.into()));
         let variables = std::env::vars_os().chain(home);
         Environment::of(
@@ -32,7 +34,7 @@ impl Environment {
     }
 
     /// Blank variables count as unset.
-    pub fn of(variables: impl Iterator<Item = (String, String)>) -> Result<Environment, String> {
+    pub fn of(variables: impl Iterator<Item = (String, String)>) -> Environment {
         let variables = variables.map(|(name, value)| (name, value.trim().to_owned()));
         let variables: HashMap<_, _> = variables.filter(|(_, value)| !value.is_empty()).collect();
         let get = |name: &str| variables.get(name).map(String::as_str);
@@ -53,13 +55,16 @@ impl Environment {
         );
         let profile_name = get("AWS_PROFILE").or(get("AWS_DEFAULT_PROFILE"));
         let profile_name = profile_name.unwrap_or("default").to_owned();
-        Ok(Environment {
-            profiles: profile::load(&[&config_file, &credentials_file], &profile_name)?,
+        let profiles = profile::load(&[&config_file, &credentials_file], &profile_name)
+            .inspect_err(|problem| profile::warn_once(problem.clone()));
+        Environment {
+            malformed: profiles.as_ref().err().cloned(),
+            profiles: profiles.unwrap_or_default(),
             variables: variables.into(),
             config_file,
             credentials_file,
             profile_name,
-        })
+        }
     }
 
     pub fn variable(&self, name: &str) -> Option<String> {

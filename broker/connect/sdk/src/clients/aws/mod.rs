@@ -52,8 +52,9 @@ pub fn credentials(
         return Ok(Arc::new(StaticCredentialProvider::new(credential)));
     }
     // A configuration may be validated on a machine without credentials, so the error waits for the first request.
-    let found = Environment::read()
-        .and_then(|env| provider(source::select(&env, guard)?, &env, region, guard));
+    let env = Environment::read();
+    let found =
+        source::select(&env, guard).and_then(|source| provider(source, &env, region, guard));
     Ok(found.unwrap_or_else(|why| Arc::new(Unavailable(why))))
 }
 
@@ -73,12 +74,16 @@ pub fn chain(builder: AmazonS3Builder) -> AmazonS3Builder {
 /// The address of a service in a region, unless the environment overrides it as it does for the AWS SDKs.
 pub fn endpoint(service: &str, region: &str) -> Result<String, ConnectError> {
     Environment::read()
-        .and_then(|env| env.endpoint(service, region))
+        .endpoint(service, region)
         .map_err(ConnectError::config)
 }
 
 pub fn default_region() -> Result<Option<String>, ConnectError> {
-    Ok(Environment::read().map_err(ConnectError::config)?.region())
+    let env = Environment::read();
+    match (env.region(), env.malformed) {
+        (None, Some(problem)) => Err(ConnectError::config(problem)),
+        (region, _) => Ok(region),
+    }
 }
 
 /// The SDK logs tokens and command lines at its lower levels, and the REST API can change log levels.

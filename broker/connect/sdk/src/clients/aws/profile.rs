@@ -1,7 +1,9 @@
 //! The shared config and credentials files.
 
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use aws_config::profile::{Profile, ProfileSet};
@@ -25,12 +27,12 @@ pub struct File {
     pub kind: Kind,
 }
 
-/// The profiles of these files. A later file overrides an earlier one, and a missing file is empty.
+/// The profiles of these files. A later file overrides an earlier one, and, as in boto3, one that cannot be opened is empty.
 pub fn load(files: &[&File], selected: &str) -> Result<ProfileSet, String> {
     let mut contents = EnvConfigFiles::builder().with_contents(Kind::Config, "");
     let mut profiles = ProfileSet::default();
     // Each file is added in turn, so that an error names the right one.
-    for file in files.iter().filter(|file| file.path.exists()) {
+    for file in files.iter().filter(|file| can_open(&file.path)) {
         let in_file = |why| format!("{}: {why}", file.path.display());
         let text = read_text(&file.path).map_err(in_file)?;
         contents = contents.with_contents(file.kind, normalize(&text, file.kind));
@@ -48,6 +50,30 @@ pub fn load(files: &[&File], selected: &str) -> Result<ProfileSet, String> {
     Ok(profiles)
 }
 
+fn can_open(path: &Path) -> bool {
+    let error = match std::fs::File::open(path) {
+        Ok(_) if path.is_dir() => ErrorKind::IsADirectory.into(),
+        Ok(_) => return true,
+        Err(error) => error,
+    };
+    if error.kind() != ErrorKind::NotFound {
+        warn_once(format!("{}: {error}", path.display()));
+    }
+    false
+}
+
+/// The files are read for every task and every validation.
+pub fn warn_once(problem: String) {
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if LOGGED
+        .lock()
+        .expect("never poisoned")
+        .insert(problem.clone())
+    {
+        tracing::warn!("cannot use the AWS profiles in {problem}");
+    }
+}
+
 pub fn find<'a>(profiles: &'a ProfileSet, name: &str) -> Option<&'a Profile> {
     profiles.get_profile(&path_part(name))
 }
@@ -61,7 +87,9 @@ fn normalize(text: &str, kind: Kind) -> String {
         if line.is_empty() || line.starts_with(['#', ';']) {
             return String::new();
         }
-        if is_config && indent > key_indent {
+        // In the credentials file, an indented key or section is a stray space and not a continuation line.
+        let is_entry = line.starts_with('[') || line.to_ascii_lowercase().starts_with("aws_");
+        if indent > key_indent && (is_config || !is_entry) {
             return format!(" {line}");
         }
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {

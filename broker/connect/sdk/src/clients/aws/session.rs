@@ -54,12 +54,15 @@ impl Session {
             field(name).ok_or_else(|| AwsError::permanent(format!("the response has no {name}")))
         };
         let (id, secret) = (required("AccessKeyId")?, required("SecretAccessKey")?);
-        let expires_ms = parse_iso(required("Expiration")?, Zone::UTC).ok_or_else(|| {
-            AwsError::permanent("the response's Expiration is not an ISO 8601 time")
-        })?;
-        let expires = UNIX_EPOCH + Duration::from_millis(expires_ms.try_into().unwrap_or(0));
+        let expires = expiration(required("Expiration")?)?;
         Session::new(id, secret, field("Token"), Some(expires))
     }
+}
+
+pub fn expiration(text: &str) -> Result<SystemTime, AwsError> {
+    let ms = parse_iso(text, Zone::UTC)
+        .ok_or_else(|| AwsError::permanent("the response's Expiration is not an ISO 8601 time"))?;
+    Ok(UNIX_EPOCH + Duration::from_millis(ms.try_into().unwrap_or(0)))
 }
 
 #[async_trait]

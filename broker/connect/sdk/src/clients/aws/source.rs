@@ -45,8 +45,9 @@ type Found = Result<Option<Source>, String>;
 /// The first source that the environment configures, or why there is none.
 pub fn select(env: &Environment, guard: &Guard) -> Result<Source, String> {
     let name = env.profile_name.as_str();
-    let sources: [&dyn Fn() -> Found; 6] = [
+    let sources: [&dyn Fn() -> Found; 7] = [
         &|| keys(env),
+        &|| env.malformed.clone().map_or(Ok(None), Err),
         &|| role(env, name, &[], guard),
         &|| web_identity(|key| env.setting(key)),
         &|| profile_credentials(env, name),

@@ -19,7 +19,6 @@ fn environment(variables: &[(&str, &str)]) -> Environment {
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string())),
     )
-    .unwrap()
 }
 
 fn select(variables: &[(&str, &str)], guard: &Guard) -> Result<Source, String> {
@@ -118,6 +117,22 @@ fn the_instance_role_is_used_only_if_the_worker_enables_it() {
     )));
     assert!(is_instance(select(&[], &unrestricted())));
     assert!(select(&[(DISABLED, "true")], &unrestricted()).is_err());
+}
+
+#[test]
+fn a_malformed_file_fails_only_the_sources_that_a_profile_could_replace() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "region=outside-a-section").unwrap();
+    let path = file.path().to_str().unwrap();
+    let variables = [
+        ("AWS_CONFIG_FILE", path),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:1"),
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+    ];
+    let guard = Guard::default();
+    assert!(matches!(select(&variables, &guard), Ok(Source::Keys(_))));
+    assert!(select(&variables[..2], &guard).unwrap_err().contains(path));
 }
 
 #[test]

@@ -21,6 +21,17 @@ impl Subscription {
         let topics = props.get("topics").map_or("", String::as_str);
         let topics = topics.split(',').map(str::trim).filter(|t| !t.is_empty());
         let topics: Vec<_> = topics.map(str::to_owned).collect();
+        // As in librdkafka, a name that starts with ^ is a pattern.
+        if topics.iter().any(|topic| topic.starts_with('^')) {
+            let patterns = topics.iter().map(|topic| match topic.starts_with('^') {
+                true => format!("(?:{topic})"),
+                false => format!("^{}$", regex::escape(topic)),
+            });
+            let pattern = regex::Regex::new(&Vec::from_iter(patterns).join("|"));
+            return pattern
+                .map(Subscription::Pattern)
+                .map_err(|e| ConnectError::config(format!("topics: {e}")));
+        }
         if !topics.is_empty() {
             return Ok(Subscription::Topics(topics));
         }
