@@ -1,7 +1,7 @@
 //! Compiles RocksDB once per version, compiler and flags, into a cache outside Cargo's target directory.
 //!
 //! rust-librocksdb-sys compiles 348 files one by one, and again whenever Cargo's fingerprint of it changes.
-//! This script compiles the same sources as a few large translation units, which parses each header far less
+//! This script compiles those that Ottla needs as a few large translation units, which parses each header far less
 //! often. `.cargo/config.toml` enables it. Where that file is not read (`cargo install --git`), or with
 //! `ROCKSDB_COMPILE=1`, rust-librocksdb-sys compiles RocksDB itself.
 
@@ -16,6 +16,61 @@ use sha2::{Digest, Sha256};
 const CACHED: &str = "ottla-cached";
 /// Source files per translation unit. The compiler needs about 2 GB for each unit.
 const UNIT_FILES: usize = 44;
+/// Prefixes of the sources that Ottla does not use. The linker discards the C API's wrappers for them. Calling one of
+/// those wrappers fails the link with an undefined symbol.
+const UNUSED: &[&str] = &[
+    "db/db_impl/db_impl_follower",
+    "db/repair",
+    "env/fs_on_demand",
+    "table/sst_file_dumper",
+    "test_util/transaction_test_util",
+    "tools/",
+    "utilities/agg_merge/",
+    "utilities/backup/",
+    "utilities/blob_db/",
+    "utilities/cache_dump",
+    "utilities/cassandra/",
+    "utilities/checkpoint/",
+    "utilities/copy_engine/",
+    "utilities/env_mirror",
+    "utilities/fault_injection",
+    "utilities/option_change_migration/",
+    "utilities/persistent_cache/",
+    "utilities/secondary_index/",
+    "utilities/simulator_cache/",
+    "utilities/sorted_run_builder/",
+    "utilities/transactions/lock/",
+    "utilities/transactions/optimistic",
+    "utilities/transactions/pessimistic",
+    "utilities/transactions/transaction",
+    "utilities/transactions/write_",
+];
+/// Prefixes of the sources that must be linked but are on no path of a read, write, flush or compaction.
+const COLD: &[&str] = &[
+    "db/compaction/compaction_service_job",
+    "db/db_impl/compacted",
+    "db/db_impl/db_impl_secondary",
+    "db/db_info_dumper",
+    "db/experimental",
+    "db/external_sst",
+    "db/forward_iterator",
+    "db/import_",
+    "env/env_chroot",
+    "env/env_encryption",
+    "env/file_system_tracer",
+    "env/fs_remap",
+    "env/mock_env",
+    "memtable/hash_",
+    "memtable/vectorrep",
+    "memtable/wbwi",
+    "options/",
+    "table/adaptive/",
+    "table/cuckoo/",
+    "table/external_table",
+    "table/plain/",
+    "trace_replay/",
+    "utilities/",
+];
 /// What rust-librocksdb-sys defines for 64-bit Linux with glibc.
 const DEFINES: &[&str] = &[
     "NDEBUG",
@@ -105,7 +160,8 @@ fn compile_file_system() -> Result<(), Box<dyn Error>> {
 /// The compiler and its flags. They do not depend on Cargo's profile, so all profiles share one library.
 fn configure() -> Result<cc::Build, env::VarError> {
     let mut build = cc::Build::new();
-    build.cpp(true).std("c++20").opt_level(3).debug(false);
+    // -O2, as in RocksDB's own release build.
+    build.cpp(true).std("c++20").opt_level(2).debug(false);
     build
         .warnings(false)
         .cargo_warnings(false)
@@ -145,12 +201,13 @@ fn cache() -> Result<PathBuf, env::VarError> {
     }
 }
 
-/// The crate's name and version, then a digest of the compiler's version and flags.
+/// The crate's name and version, then a digest of the compiler's version, its flags and the choice of sources.
 fn cache_key(sources: &Path, build: &cc::Build) -> Result<String, Box<dyn Error>> {
     let compiler = build.try_get_compiler()?;
     let mut digest = Sha256::new();
     digest.update(compiler.to_command().arg("--version").output()?.stdout);
     digest.update(env::var("TARGET")?);
+    digest.update(format!("{UNUSED:?}{COLD:?}"));
     for flag in compiler.args() {
         digest.update(flag.as_encoded_bytes());
         digest.update([0]);
@@ -162,21 +219,12 @@ fn cache_key(sources: &Path, build: &cc::Build) -> Result<String, Box<dyn Error>
 fn compile(mut build: cc::Build, sources: &Path, work: &Path) -> Result<(), Box<dyn Error>> {
     fs::create_dir_all(work)?;
     let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
+    let is_in = |prefixes: &[&str], file: &str| prefixes.iter().any(|p| file.starts_with(p));
     // The listed build_version.cc is a template; the crate ships a filled-in copy.
-    let files: Vec<&str> = list
+    let (cold, hot): (Vec<&str>, Vec<&str>) = list
         .split_whitespace()
-        .filter(|file| *file != "util/build_version.cc")
-        .collect();
-    for (number, files) in files.chunks(UNIT_FILES).enumerate() {
-        let mut unit = String::new();
-        for file in files {
-            writeln!(unit, "#include \"{file}\"")?;
-        }
-        let path = work.join(format!("unit{number}.cc"));
-        fs::write(&path, unit)?;
-        build.file(path);
-    }
-    build.file(sources.join("build_version.cc"));
+        .filter(|file| *file != "util/build_version.cc" && !is_in(UNUSED, file))
+        .partition(|file| is_in(COLD, file));
     for directory in [
         "rocksdb/include",
         "rocksdb",
@@ -185,8 +233,29 @@ fn compile(mut build: cc::Build, sources: &Path, work: &Path) -> Result<(), Box<
         build.include(sources.join(directory));
     }
     // Compiler errors reach the user as Cargo's warnings.
-    Ok(build
-        .cargo_warnings(true)
-        .out_dir(work)
-        .try_compile("rocksdb")?)
+    build.cargo_warnings(true).out_dir(work);
+    // Not -O0: the linker may give hot code the cold units' copy of an inline function.
+    let cold = build
+        .clone()
+        .opt_level(1)
+        .files(write_units(work, "cold", &cold)?)
+        .try_compile_intermediates()?;
+    build.files(write_units(work, "hot", &hot)?).objects(cold);
+    build.file(sources.join("build_version.cc"));
+    Ok(build.try_compile("rocksdb")?)
+}
+
+/// Writes translation units that include these files, and returns their paths.
+fn write_units(work: &Path, name: &str, files: &[&str]) -> Result<Vec<PathBuf>, Box<dyn Error>> {
+    let mut paths = Vec::new();
+    for (number, files) in files.chunks(UNIT_FILES).enumerate() {
+        let mut unit = String::new();
+        for file in files {
+            writeln!(unit, "#include \"{file}\"")?;
+        }
+        let path = work.join(format!("{name}{number}.cc"));
+        fs::write(&path, unit)?;
+        paths.push(path);
+    }
+    Ok(paths)
 }
