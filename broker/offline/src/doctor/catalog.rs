@@ -82,10 +82,12 @@ impl Catalog {
                 None => Standing::Unclear,
             },
             None if !self.is_complete => Standing::Unclear,
-            // It is copied there from another group.
-            None if let Some(to) = self.image.copy(id) => Standing::Placed(to.group),
-            None if self.image.is_removed_partition(id) => Standing::Removed,
-            None => Standing::Unknown,
+            None => match self.image.copy(id) {
+                // It is copied there from another group.
+                Some(to) => Standing::Placed(to.group),
+                None if self.image.is_removed_partition(id) => Standing::Removed,
+                None => Standing::Unknown,
+            },
         }
     }
 
