@@ -99,12 +99,13 @@ async fn a_task_runs_although_a_broker_that_it_does_not_use_refuses_it() {
         endpoint.accept().map_err(|_| worker.log())
     })
     .await;
-    let log = worker.log();
-    assert_eq!(
-        log.matches(&format!("broker {refusing} refuses a login"))
-            .count(),
-        1,
-        "{log}"
-    );
+    // The worker tries the other brokers in the background, so the delivery may come first.
+    let refusal = format!("broker {refusing} refuses a login");
+    let log = wait_for("the warning", async || match worker.log() {
+        log if log.contains(&refusal) => Ok(log),
+        log => Err(log),
+    })
+    .await;
+    assert_eq!(log.matches(&refusal).count(), 1, "{log}");
     assert!(!log.contains("hook-0 failed"), "{log}");
 }
