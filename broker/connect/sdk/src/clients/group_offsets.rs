@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-use ottla_connect::config::{Props, whole_match};
+use ottla_connect::config::Props;
 use ottla_connect::sink::TopicPartition;
 use rdkafka::admin::AdminOptions;
 use rdkafka::consumer::{CommitMode, Consumer as _};
@@ -12,6 +12,7 @@ use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{Offset, TopicPartitionList};
 use tokio::runtime::Handle;
 
+use super::subscription::Subscription;
 use crate::base::error::WorkerError;
 use crate::clients::brokers::{Brokers, Described};
 use crate::clients::client::Consumer;
@@ -224,13 +225,9 @@ fn partitions(
     let metadata = client
         .fetch_metadata(None, ASK_WAIT)
         .map_err(|e| e.to_string())?;
-    let topics = connector.get("topics").map_or("", String::as_str);
-    let pattern = connector.get("topics.regex").map_or("", String::as_str);
+    let subscription = Subscription::of(connector).map_err(|e| e.to_string())?;
     let storage = StorageTopics::of(worker);
-    let wanted = |topic: &str| match topics.trim() {
-        "" => whole_match(pattern, topic) && !storage.contains(topic),
-        topics => topics.split(',').any(|t| t.trim() == topic),
-    };
+    let wanted = |topic: &str| subscription.includes(topic) && !storage.contains(topic);
     let mut found = Vec::new();
     for topic in metadata.topics().iter().filter(|t| wanted(t.name())) {
         found.extend(

@@ -19,4 +19,5 @@ mod overrides;
 pub mod schemas;
 pub mod start;
 pub mod storage_topics;
+pub mod subscription;
 mod tokens;

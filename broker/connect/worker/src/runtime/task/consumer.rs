@@ -14,6 +14,7 @@ use ottla_connect_sdk::clients::client::Client;
 use ottla_connect_sdk::clients::native;
 use ottla_connect_sdk::clients::start::{Reset, StartError, StartPolicy, list_offsets};
 use ottla_connect_sdk::clients::storage_topics::StorageTopics;
+use ottla_connect_sdk::clients::subscription::{LastSubscription, Subscription};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
@@ -22,7 +23,6 @@ use rdkafka::{Offset, TopicPartitionList};
 use super::Spec;
 use super::rebalance::{Context, Event, History, Progress, commit_list, lock};
 use super::sources::Sources;
-use super::subscription::{LastSubscription, Subscription};
 
 /// Longest wait for an answer of the brokers.
 const ASK_WAIT: Duration = Duration::from_secs(30);

@@ -12,12 +12,11 @@ mod records;
 mod restarts;
 mod run;
 mod sources;
-mod subscription;
 mod supervisor;
 mod waiting;
 
 pub use ottla_connect_sdk::base::job::Counts;
-pub use subscription::LastSubscription;
+pub use ottla_connect_sdk::clients::subscription::LastSubscription;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicU64;
