@@ -152,7 +152,7 @@ public final class Calls {
             case "DescribeQuorum" -> admin.describeMetadataQuorum().quorumInfo();
             case "UnregisterBroker" -> admin.unregisterBroker(99).all();
             case "UpdateFeatures" -> admin.updateFeatures(
-                    Map.of("ottla.version", new FeatureUpdate((short) 1, FeatureUpdate.UpgradeType.UPGRADE)),
+                    Map.of("ottla.version", new FeatureUpdate((short) 2, FeatureUpdate.UpgradeType.UPGRADE)),
                     new UpdateFeaturesOptions().validateOnly(true)).all();
             default -> throw new IllegalArgumentException(api);
         };

@@ -24,7 +24,7 @@ const FILE: &str = "meta.properties";
 const DRAFT: &str = "meta.properties.tmp";
 /// The data directory formats that this release reads. A new directory has the oldest; [`format_at`] says when it
 /// changes.
-pub const FORMATS: RangeInclusive<u32> = 2..=3;
+pub const FORMATS: RangeInclusive<u32> = 2..=4;
 /// RocksDB's folder within the data folder.
 const DATABASE: &str = "db";
 
@@ -175,7 +175,8 @@ fn write(
 pub fn format_at(level: i16) -> u32 {
     match level {
         0 => 2,
-        _ => 3,
+        1 => 3,
+        _ => 4,
     }
 }
 
@@ -463,7 +464,7 @@ mod tests {
             .join("c".into(), vec![], &[], false, String::new())
             .unwrap();
         assert_eq!(Identity::read(path).unwrap().format, format_at(0));
-        for level in [1, 0] {
+        for level in [2, 1, 0] {
             identity.raise_format(path, format_at(level)).unwrap();
             identity.go_on_after(path, 1).unwrap();
             assert_eq!(Identity::read(path).unwrap().format, *FORMATS.end());
@@ -471,7 +472,7 @@ mod tests {
         identity.raise_format(path, FORMATS.end() + 1).unwrap();
         let error = Identity::read(path).unwrap_err().to_string();
         assert!(
-            error.contains("format 4") && error.contains("2 to 3"),
+            error.contains("format 5") && error.contains("2 to 4"),
             "{error}"
         );
     }
