@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | `build`, `typing` | constructors and their type rules |
 //! | `eval`, `arithmetic`, `like` | evaluation |
+//! | `conditions` | the comparisons in a condition |
 //! | `display` | text for messages and for the identity of state |
 //! | `functions` | scalar functions |
 //! | [`aggregate`] | aggregate functions and their accumulators |
@@ -13,6 +14,7 @@
 pub mod aggregate;
 mod arithmetic;
 mod build;
+pub(crate) mod conditions;
 mod display;
 mod eval;
 mod functions;

@@ -2,6 +2,7 @@
 
 mod errors;
 mod identity;
+mod joins;
 mod robustness;
 mod statements;
 

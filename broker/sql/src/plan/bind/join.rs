@@ -2,14 +2,14 @@
 
 use sqlparser::ast::{self, BinaryOperator};
 
-use super::calls::is_proctime;
 use super::scalar::{combine, operands};
 use super::scope::Scope;
+use super::timed::interval_join;
 use super::{Binder, DraftStep, Env, JoinedTable, Origin, Slot, start};
 use crate::expr::{BinaryOp, Expr};
 use crate::plan::error::{Result, SqlError};
 use crate::plan::syntax::Join;
-use crate::value::{Column, Type};
+use crate::value::Column;
 
 /// An equality between a column of the joined table and a value of the stream.
 struct Equality {
@@ -37,13 +37,14 @@ impl Binder<'_> {
             .hint("give one of them an alias"));
         }
         if let Some(as_of) = as_of {
-            self.processing_time(as_of, scope)?;
+            self.refuse_versioned(as_of, scope)?;
         }
         let index = self.joins.len();
         let origin = Origin::Join(index);
         self.joins.push(JoinedTable {
             name: table.value.clone(),
             key: None,
+            has_as_of: as_of.is_some(),
         });
         scope.tables.push((
             Some(name.value.clone()),
@@ -84,10 +85,9 @@ impl Binder<'_> {
                 && self.reads(&condition, origin)
                 && self.uses(&condition, |slot| self.is_time(slot))
             {
-                return Err(SqlError::unsupported(start(source), "an interval join of two streams").hint(
-                    "run it on Flink; if the table is a compacted topic, add FOR SYSTEM_TIME AS OF PROCTIME()",
-                ));
+                return Err(interval_join(start(source)));
             }
+            self.refuse_interval(&condition, start(source))?;
             conditions.push(self.per_event(condition, start(source))?);
         }
         let step = DraftStep::Lookup {
@@ -146,20 +146,5 @@ impl Binder<'_> {
             }
         }
         Ok(None)
-    }
-
-    /// Accepts `PROCTIME()` and any name that is not a column with data.
-    fn processing_time(&mut self, source: &ast::Expr, scope: &Scope) -> Result<()> {
-        let is_data = match source {
-            ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => self
-                .expr(source, Env::scalar(scope, "FOR SYSTEM_TIME AS OF"))
-                .is_ok_and(|expr| expr.ty() != Type::Any),
-            other => !is_proctime(other),
-        };
-        if is_data {
-            return Err(SqlError::unsupported(start(source), "a join with a table's version at the event's time")
-                .hint("a lookup reads the current value: write FOR SYSTEM_TIME AS OF PROCTIME(), or run this statement on Flink"));
-        }
-        Ok(())
     }
 }

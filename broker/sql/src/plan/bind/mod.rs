@@ -12,6 +12,7 @@ mod position;
 mod scalar;
 mod scope;
 mod select;
+mod timed;
 mod window;
 
 use indexmap::IndexMap;
@@ -123,6 +124,8 @@ struct JoinedTable {
     name: String,
     /// The path of the key column and the type of the value that it is compared with.
     key: Option<(Vec<String>, Type)>,
+    /// FOR SYSTEM_TIME AS OF says that the join is a lookup.
+    has_as_of: bool,
 }
 
 /// What an expression can use.
@@ -158,6 +161,7 @@ struct Binder<'a> {
     /// Each slot with the type that it is decoded as.
     slots: IndexMap<Slot, Type>,
     joins: Vec<JoinedTable>,
+    bounds: timed::Bounds,
     before: Vec<DraftStep>,
     stage: Option<DraftStage>,
     after: Vec<DraftStep>,
@@ -181,6 +185,7 @@ impl<'a> Binder<'a> {
             inferred_time: None,
             slots: IndexMap::new(),
             joins: Vec::new(),
+            bounds: timed::Bounds::default(),
             before: Vec::new(),
             stage: None,
             after: Vec::new(),

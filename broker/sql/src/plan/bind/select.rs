@@ -72,6 +72,7 @@ impl Binder<'_> {
         self.assumed.clear();
         if let Some(filter) = filter {
             let condition = self.condition(filter, Env::scalar(&scope, "WHERE"))?;
+            self.refuse_interval(&condition, start(filter))?;
             self.push(DraftStep::Filter(self.per_event(condition, start(filter))?));
         }
         let key = group_by
@@ -118,6 +119,7 @@ impl Binder<'_> {
                     place,
                 },
             )?;
+            self.refuse_interval(&condition, start(qualify))?;
             self.push(DraftStep::Filter(
                 self.per_event(condition, start(qualify))?,
             ));
