@@ -19,6 +19,11 @@ pub trait Job {
         None
     }
 
+    /// Sentences for the task's status, the most important first. Called about once a second.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Finishes the work in progress.
     fn stop(&mut self, counts: &mut Counts) -> Result<(), ConnectError>;
 }
@@ -89,4 +94,8 @@ pub struct SqlCounts {
     pub watermark_seconds: u64,
     /// Columns that the statement uses and no record has had.
     pub missing_columns: u64,
+    /// Records of the lookup topics that the task has not read yet.
+    pub lookup_lag: u64,
+    /// Rows that wait for the watermark or for another partition's backlog.
+    pub waiting_rows: u64,
 }

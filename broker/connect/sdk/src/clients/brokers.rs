@@ -14,8 +14,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
-    BrokerId, DescribeGroupsRequest, GroupId, InitProducerIdRequest, OffsetCommitRequest,
-    OffsetForLeaderEpochRequest, TopicName, TransactionalId,
+    ApiVersionsRequest, BrokerId, DescribeGroupsRequest, GroupId, InitProducerIdRequest,
+    OffsetCommitRequest, OffsetForLeaderEpochRequest, TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 pub use ottla_client::RouteError as BrokerError;
@@ -99,6 +99,22 @@ impl Brokers {
             code if code == ResponseError::ConcurrentTransactions.code() => Ok(()),
             code => BrokerError::check("InitProducerId", code),
         }
+    }
+
+    /// The finalized level of a feature: 0 if it has none yet, and `None` if the broker does not know the feature.
+    pub fn feature_level(&mut self, name: &str) -> Result<Option<i16>, BrokerError> {
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(text("ottla"))
+            .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
+        let call = self.router.call_any(3..=3, &request);
+        let response = self.runtime.block_on(call)?;
+        BrokerError::check("ApiVersions", response.error_code)?;
+        let mut finalized = response.finalized_features.iter();
+        if let Some(feature) = finalized.find(|f| f.name.as_str() == name) {
+            return Ok(Some(feature.max_version_level));
+        }
+        let mut supported = response.supported_features.iter();
+        Ok(supported.any(|f| f.name.as_str() == name).then_some(0))
     }
 
     pub fn describe<'a>(

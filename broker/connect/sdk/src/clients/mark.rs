@@ -9,6 +9,9 @@ use std::ops::Range;
 /// The prefix alone marks an offset that no task has committed.
 pub const MARK_PREFIX: &str = "source1:";
 
+/// Replaces the metadata of a SQL rule whose alert ids lack the topic id, when its offset is altered or reset.
+pub const UNSCOPED_IDS: &str = "sql-unscoped-ids";
+
 /// Whether the destination holds records of another log under this partition's offsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reuse {
