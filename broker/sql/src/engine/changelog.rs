@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use super::header::RecordKey;
+use super::header::{RecordKey, Series};
 use super::packed::allocation;
 
 /// The largest value of a changelog record. A longer segment has several records.
@@ -67,6 +67,7 @@ struct Segment {
 /// An entry's location is an index in `segments`, [`PENDING`] or [`SEPARATE`].
 #[derive(Debug, Default)]
 pub(super) struct Changelog {
+    series: Series,
     segments: Vec<Segment>,
     vacant: Vec<u32>,
     next_id: u64,
@@ -87,12 +88,16 @@ pub(super) struct Changelog {
 }
 
 impl Changelog {
-    /// A changelog that continues a restored one.
-    pub fn resumed() -> Changelog {
+    pub fn new(series: Series) -> Changelog {
         Changelog {
-            pending: Some(Vec::new()),
+            series,
             ..Changelog::default()
         }
+    }
+
+    /// Continues a restored changelog.
+    pub fn resume(&mut self) {
+        self.pending = Some(Vec::new());
     }
 
     /// Notes an entry whose location has become [`PENDING`].
@@ -178,7 +183,7 @@ impl Changelog {
         for chunk in bytes.chunks(MAX_CHANGE_BYTES) {
             let (id, part) = (segment.id, segment.parts);
             self.changes.push(Change {
-                key: RecordKey::Segment { id, part }.encode(),
+                key: RecordKey::Segment(self.series, id, part).encode(),
                 value: Some(chunk.to_vec()),
             });
             segment.parts += 1;
@@ -190,7 +195,7 @@ impl Changelog {
     pub fn delete_record(&mut self, id: u64, part: u32) {
         self.next_id = self.next_id.max(id + 1);
         self.changes.push(Change {
-            key: RecordKey::Segment { id, part }.encode(),
+            key: RecordKey::Segment(self.series, id, part).encode(),
             value: None,
         });
     }
@@ -223,6 +228,7 @@ impl Changelog {
             self.delete(location as u32);
         }
         *self = Changelog {
+            series: self.series,
             next_id: self.next_id,
             changes: mem::take(&mut self.changes),
             ..Changelog::default()

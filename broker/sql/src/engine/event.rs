@@ -8,6 +8,8 @@ use crate::value::binary::{put_bytes, put_signed, take_bytes, take_signed};
 use crate::value::{Datum, Row};
 
 const VERSION: u8 = 1;
+/// Most rows have no more values, including the results of OVER.
+const USUAL_VALUES: usize = 12;
 
 /// The position of an input record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,6 +21,11 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Orders events that have the same time.
+    pub(super) fn order(self) -> (i64, i32, i64) {
+        (self.timestamp, self.partition, self.offset)
+    }
+
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         put_signed(out, self.partition.into());
         put_signed(out, self.offset);
@@ -34,7 +41,7 @@ impl Origin {
     }
 }
 
-/// A record that passed the steps before the stage and is not late.
+/// A record that passed the steps before the stage.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
     pub(super) layout: [u8; 8],
@@ -72,29 +79,46 @@ impl Event {
     }
 
     pub fn decode(rule: &Rule, bytes: &[u8]) -> Result<Event, StateError> {
+        let event = Event::decode_any(bytes)?;
+        if event.layout != rule.layout() {
+            return Err(StateError::OtherRule);
+        }
+        rule.check_width(&event)?;
+        Ok(event)
+    }
+
+    /// Reads an event that may have been written for another statement.
+    pub fn decode_any(mut bytes: &[u8]) -> Result<Event, StateError> {
+        let mut event = Event::decode_head(&mut bytes)?;
+        event.values.reserve(bytes.len().min(USUAL_VALUES));
+        while !bytes.is_empty() {
+            event.values.push(Datum::decode(&mut bytes)?);
+        }
+        Ok(event)
+    }
+
+    /// The part of a valid encoded event that precedes its values.
+    pub(super) fn without_values(bytes: &[u8]) -> &[u8] {
+        let mut values = bytes;
+        Event::decode_head(&mut values).expect("the event is valid");
+        &bytes[..bytes.len() - values.len()]
+    }
+
+    fn decode_head(input: &mut &[u8]) -> Result<Event, StateError> {
         let truncated = || StateError::damaged("an event is truncated");
-        let (&version, rest) = bytes.split_first().ok_or_else(truncated)?;
+        let (&version, rest) = input.split_first().ok_or_else(truncated)?;
         if version != VERSION {
             return Err(StateError::Version(version));
         }
-        let (&layout, mut rest) = rest.split_first_chunk::<8>().ok_or_else(truncated)?;
-        if layout != rule.layout() {
-            return Err(StateError::OtherRule);
-        }
-        let input = &mut rest;
-        let event = Event {
+        let (&layout, rest) = rest.split_first_chunk::<8>().ok_or_else(truncated)?;
+        *input = rest;
+        Ok(Event {
             layout,
             key: Packed::new(take_bytes(input)?),
             time: take_time(input)?,
             origin: Origin::decode(input)?,
-            values: (0..rule.event_width())
-                .map(|_| Datum::decode(input))
-                .collect::<Result<_, _>>()?,
-        };
-        if !input.is_empty() {
-            return Err(StateError::damaged("an event has too many values"));
-        }
-        Ok(event)
+            values: Row::new(),
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use super::changelog::{Changelog, PENDING, Place};
 use super::keys::make_room;
 use super::packed::{Packed, allocation};
 use crate::expr::aggregate::{Accumulator, Aggregate, Kind};
@@ -16,12 +17,31 @@ const SCAN: usize = 16;
 #[derive(Debug)]
 pub(super) struct Entry {
     pub time: i64,
-    /// The order of arrival among the key's events with this time.
+    /// Its order among the key's events with this time.
     pub rank: u32,
     /// Its location in the changelog.
     pub location: u32,
     /// The stage's stored values.
     pub values: Packed,
+    /// The id of its row, which is valid while its time is not before the horizon.
+    pub row: u32,
+}
+
+impl Entry {
+    pub fn place(&self, slot: u32) -> Place {
+        Place {
+            slot,
+            time: self.time,
+            rank: self.rank,
+        }
+    }
+
+    /// In the changelog, the entry replaces the one that had this rank.
+    pub fn set_rank(&mut self, rank: u32, slot: u32, log: &mut Changelog) {
+        self.rank = rank;
+        log.release(std::mem::replace(&mut self.location, PENDING));
+        log.changed(self.place(slot));
+    }
 }
 
 /// The aggregates that share a frame. `COUNT(*)` is not among them: it is the frame's length.
@@ -74,17 +94,14 @@ impl Group {
     /// Whether the entry gives an undeclared MIN or MAX a value such as "n/a", which could be the
     /// result for a whole frame. The other aggregates convert their values before the stage.
     pub fn is_spoiled_by(&self, entry: &Entry) -> bool {
-        self.members.iter().any(|member| {
-            let value = entry
-                .values
-                .values()
-                .nth(member.argument)
-                .unwrap_or_default();
+        let mut extremes = self.members.iter().filter(|member| {
             matches!(member.aggregate.kind(), Kind::Min | Kind::Max)
                 && member.aggregate.ty() == Type::Any
-                && !value.is_null()
-                && value.number().is_none()
-                && value.to_timestamp().is_err()
+        });
+        extremes.any(|member| {
+            let value = entry.values.values().nth(member.argument);
+            let value = value.unwrap_or_default();
+            !value.is_null() && value.number().is_none() && value.to_timestamp().is_err()
         })
     }
 
@@ -159,7 +176,7 @@ impl Running {
     }
 }
 
-/// A key's events, ordered by time and then by arrival.
+/// A key's events, ordered by time and then by rank.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// Change it through `insert` and `remove` once frames have been computed.
@@ -168,18 +185,35 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Inserts an event after those with the same time, and returns its position.
-    pub fn insert(&mut self, mut entry: Entry, groups: &[Group], work: &mut Work) -> usize {
-        let entries = &mut self.entries;
-        let position = match entries.back() {
-            Some(last) if last.time > entry.time => {
-                entries.partition_point(|other| other.time <= entry.time)
-            }
-            _ => entries.len(),
-        };
-        if position > 0 && entries[position - 1].time == entry.time {
-            entry.rank = entries[position - 1].rank.saturating_add(1);
+    /// The rank of an entry with this time at this position.
+    pub fn rank_at(&self, position: usize, time: i64) -> u32 {
+        let previous = position.checked_sub(1).map(|at| &self.entries[at]);
+        let tie = previous.filter(|previous| previous.time == time);
+        match (tie, self.entries.get(position)) {
+            (Some(tie), _) => tie.rank.saturating_add(1),
+            (None, Some(next)) if next.time == time => next.rank,
+            (None, _) => 0,
         }
+    }
+
+    /// Raises the ranks of the entries from `from` on that have the time of the new entry before them.
+    pub fn renumber(&mut self, from: usize, slot: u32, log: &mut Changelog) {
+        let time = self.entries[from - 1].time;
+        let ties = self.entries.range_mut(from..);
+        let mut ties = ties.take_while(|entry| entry.time == time).peekable();
+        while let Some(entry) = ties.next() {
+            let rank = entry.rank.saturating_add(1);
+            // The place of a pending entry is already listed.
+            let is_listed = |next: &&mut Entry| next.location == PENDING && next.rank == rank;
+            match entry.location == PENDING && ties.peek().is_some_and(is_listed) {
+                true => entry.rank = rank,
+                false => entry.set_rank(rank, slot, log),
+            }
+        }
+    }
+
+    pub fn insert(&mut self, position: usize, entry: Entry, groups: &[Group], work: &mut Work) {
+        let entries = &mut self.entries;
         for running in &mut self.running {
             let range = &mut running.range;
             if position <= range.start {
@@ -193,7 +227,6 @@ impl History {
         work.operations += 1 + position.min(entries.len() - position) as u64;
         make_room(entries);
         entries.insert(position, entry);
-        position
     }
 
     pub fn remove(&mut self, position: usize, groups: &[Group], work: &mut Work) -> Entry {
@@ -215,12 +248,12 @@ impl History {
         entry
     }
 
-    /// The entries in a frame of the entry at `position`, which is the last one with its time.
-    pub fn frame(&self, position: usize, frame: Frame, ttl: i64) -> Range<usize> {
+    /// The entries in a frame of the entry at `position`. With `peers`, RANGE has the later entries with its time.
+    pub fn frame(&self, position: usize, frame: Frame, ttl: i64, peers: bool) -> Range<usize> {
         let time = self.entries[position].time;
         let back = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX);
         let (start, end) = match frame {
-            Frame::Range { start, end: 0 } => {
+            Frame::Range { start, end: 0 } if !peers => {
                 (self.first_at(time.saturating_sub(start)), position + 1)
             }
             Frame::Range { start, end } => (
@@ -247,7 +280,7 @@ impl History {
     }
 
     /// The position of the first entry at or after a time.
-    fn first_at(&self, time: i64) -> usize {
+    pub fn first_at(&self, time: i64) -> usize {
         self.entries.partition_point(|entry| entry.time < time)
     }
 

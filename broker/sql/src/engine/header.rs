@@ -11,19 +11,33 @@ use crate::value::binary::{
 /// The first byte of every key. It covers the values too.
 const VERSION: u8 = 1;
 
+/// What a segment holds. It is the second byte of the key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Series {
+    /// History entries or panes.
+    #[default]
+    Entries = 1,
+    /// Since format 2.
+    Rows = 2,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) enum RecordKey {
     Header,
-    Segment { id: u64, part: u32 },
+    /// With the segment's id and the number of the part.
+    Segment(Series, u64, u32),
 }
 
 impl RecordKey {
     pub fn encode(self) -> Vec<u8> {
         match self {
             RecordKey::Header => vec![VERSION, 0],
-            RecordKey::Segment { id, part } => {
-                [&[VERSION, 1][..], &id.to_be_bytes(), &part.to_be_bytes()].concat()
-            }
+            RecordKey::Segment(series, id, part) => [
+                &[VERSION, series as u8][..],
+                &id.to_be_bytes(),
+                &part.to_be_bytes(),
+            ]
+            .concat(),
         }
     }
 
@@ -31,11 +45,18 @@ impl RecordKey {
         match *key {
             [VERSION, 0] => Ok(RecordKey::Header),
             // An id is below 2^63, so the next one cannot overflow.
-            [VERSION, 1, ref id @ .., a, b, c, d] if id.len() == 8 && id[0] < 0x80 => {
-                Ok(RecordKey::Segment {
-                    id: u64::from_be_bytes(std::array::from_fn(|index| id[index])),
-                    part: u32::from_be_bytes([a, b, c, d]),
-                })
+            [VERSION, series @ (1 | 2), ref id @ .., a, b, c, d]
+                if id.len() == 8 && id[0] < 0x80 =>
+            {
+                Ok(RecordKey::Segment(
+                    if series == 1 {
+                        Series::Entries
+                    } else {
+                        Series::Rows
+                    },
+                    u64::from_be_bytes(std::array::from_fn(|index| id[index])),
+                    u32::from_be_bytes([a, b, c, d]),
+                ))
             }
             [VERSION, ..] | [] => Err(StateError::damaged("a changelog record has an unknown key")),
             [version, ..] => Err(StateError::Version(version)),
@@ -67,7 +88,9 @@ impl Retention {
     }
 
     pub fn covers(self, needed: Retention) -> bool {
-        let rows = needed.rows <= self.rows && needed.ttl <= self.ttl;
+        // Without a time to live, a rule continues with the events that it still has.
+        let ttl = needed.ttl <= self.ttl || needed.ttl == i64::MAX;
+        let rows = needed.rows <= self.rows && ttl;
         needed.range <= self.range && (rows || needed.ttl <= self.range)
     }
 }
@@ -80,6 +103,8 @@ pub(super) struct Header {
     pub records: u64,
     /// The watermark of each upstream partition.
     pub upstreams: BTreeMap<i32, i64>,
+    /// Since format 2: the horizon of the rows, and the latest time of an expired entry.
+    pub expiry: Option<(i64, i64)>,
 }
 
 impl Header {
@@ -96,6 +121,10 @@ impl Header {
             put_signed(out, partition.into());
             put_signed(out, watermark);
         }
+        if let Some((horizon, expired)) = self.expiry {
+            put_signed(out, horizon);
+            put_signed(out, expired);
+        }
         bytes
     }
 
@@ -110,10 +139,14 @@ impl Header {
             },
             records: take_unsigned(input)?,
             upstreams: BTreeMap::new(),
+            expiry: None,
         };
         for _ in 0..take_unsigned(input)? {
             let partition = narrow(take_signed(input)?)?;
             header.upstreams.insert(partition, take_signed(input)?);
+        }
+        if !input.is_empty() {
+            header.expiry = Some((take_signed(input)?, take_signed(input)?));
         }
         if !input.is_empty() {
             return Err(StateError::damaged("the changelog's header is too long"));

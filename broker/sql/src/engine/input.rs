@@ -18,7 +18,10 @@ pub enum Accepted {
     Event(Event),
 }
 
-/// Reads one input partition. Lateness is decided here only, so it does not depend on other partitions.
+/// Reads one input partition.
+///
+/// The connector and the backtest use [`Input::read`], and let [`super::State::offer`] decide what is late. The other
+/// methods keep a simple watermark, the greatest time minus the lateness, for [`super::State::process`].
 #[derive(Debug)]
 pub struct Input {
     rule: Rule,
@@ -43,20 +46,32 @@ impl Input {
         }
     }
 
-    /// Takes a row that was decoded with the plan's input columns. `now` is the clock. Filtered
-    /// records move the watermark too; bad records do not.
-    pub fn accept(
+    /// Takes a row that was decoded with the plan's input columns. `now` is the clock. Returns the
+    /// record's time, and its event unless a filter or an inner join drops it.
+    pub fn read(
         &mut self,
         mut row: Row,
         origin: Origin,
         now: i64,
         lookups: &Lookups,
-    ) -> Result<Accepted, DataError> {
+    ) -> Result<(i64, Option<Event>), DataError> {
+        let (time, passes) = self.filter(&mut row, origin, now, lookups)?;
+        let event = passes.then(|| self.event(row, time, origin));
+        Ok((time, event.transpose()?))
+    }
+
+    fn filter(
+        &self,
+        row: &mut Row,
+        origin: Origin,
+        now: i64,
+        lookups: &Lookups,
+    ) -> Result<(i64, bool), DataError> {
         let plan = self.rule.plan();
         if row.len() != plan.input.width() {
             return Err(DataError::new("the row was decoded for another statement"));
         }
-        let time = self.event_time(&row, origin, now)?;
+        let time = self.event_time(row, origin, now)?;
         if let Some(index) = plan.time {
             row[index] = Datum::Timestamp(time);
         }
@@ -65,7 +80,20 @@ impl Input {
             ..0 => Datum::Null,
             timestamp => Datum::Timestamp(timestamp),
         });
-        let accepted = if !lookups.apply(&plan.before, &mut row)? {
+        Ok((time, lookups.apply(&plan.before, row)?))
+    }
+
+    /// Like `read`, but a record behind the watermark is late. Filtered records move the watermark
+    /// too; bad records do not.
+    pub fn accept(
+        &mut self,
+        mut row: Row,
+        origin: Origin,
+        now: i64,
+        lookups: &Lookups,
+    ) -> Result<Accepted, DataError> {
+        let (time, passes) = self.filter(&mut row, origin, now, lookups)?;
+        let accepted = if !passes {
             Accepted::Filtered
         } else if self.rule.is_stateful() && time < self.watermark {
             Accepted::Late

@@ -49,10 +49,14 @@ pub(super) struct Keys<V> {
 }
 
 impl<V: Default> Keys<V> {
+    pub fn find(&self, key: &[u8]) -> Option<u32> {
+        Some(self.slots.get_index_of(&Probe(key))? as u32)
+    }
+
     /// The slot of a key. A new key gets the default value.
     pub fn slot(&mut self, key: &[u8]) -> u32 {
-        if let Some(index) = self.slots.get_index_of(&Probe(key)) {
-            return index as u32;
+        if let Some(slot) = self.find(key) {
+            return slot;
         }
         let key = Packed::new(key);
         self.heap += key.heap_size();

@@ -1,7 +1,7 @@
 //! Runs a plan over records. `docs/decisions/0038-stream-sql.md` has the semantics and the stored formats.
 //!
 //! A [`Rule`] is shared by its parts. An [`Input`] turns the rows of one input partition into
-//! [`Event`]s and keeps that partition's watermark. A [`State`] processes the events of its keys,
+//! [`Event`]s. A [`State`] processes the events of its keys,
 //! which reach it directly or through a repartition topic, and produces [`Output`] rows. Its
 //! [`Change`]s go to a compacted topic, from which [`Restore`] builds it again.
 //!
@@ -20,6 +20,7 @@ mod over;
 mod packed;
 mod pane;
 mod restore;
+mod rows;
 mod rule;
 mod state;
 mod windows;
@@ -31,5 +32,5 @@ pub use input::{Accepted, Input};
 pub use lookups::Lookups;
 pub use output::{Failure, Output};
 pub use restore::{Restore, Restored};
-pub use rule::{Rule, Settings};
-pub use state::State;
+pub use rule::{Emit, Format, Rule, Settings};
+pub use state::{State, Timing};

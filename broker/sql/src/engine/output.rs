@@ -28,10 +28,10 @@ pub struct Output {
     pub id: String,
 }
 
-/// The row of a closed window cannot be computed.
+/// A row that is computed after its record was read has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The record of the window's latest event.
+    /// The row's record, or that of the window's latest event.
     pub origin: Origin,
     pub error: DataError,
 }
@@ -48,14 +48,17 @@ pub(super) struct Subject<'a> {
 pub(super) struct Emitter<'a> {
     pub rule: &'a Rule,
     pub lookups: &'a Lookups,
+    /// See [`super::State::set_id_scope`].
+    pub id_scope: &'a str,
     /// `None` in a silent replay, which still evaluates rows so that the same records are bad.
     pub output: Option<&'a mut Vec<Output>>,
 }
 
 impl Emitter<'_> {
-    pub fn emit(&mut self, mut row: Row, subject: Subject) -> Result<(), DataError> {
+    /// Returns whether the row has passed the steps after the stage.
+    pub fn emit(&mut self, mut row: Row, subject: Subject) -> Result<bool, DataError> {
         if !self.lookups.apply(&self.rule.plan().after, &mut row)? {
-            return Ok(());
+            return Ok(false);
         }
         let id = self.id(&subject);
         let finished = Output {
@@ -70,7 +73,7 @@ impl Emitter<'_> {
         if let Some(output) = &mut self.output {
             output.push(finished);
         }
-        Ok(())
+        Ok(true)
     }
 
     fn json(&self, row: &Row, id: &str, origin: Origin) -> Result<Vec<u8>, DataError> {
@@ -137,6 +140,7 @@ impl Emitter<'_> {
         let digest = Sha256::new()
             .chain_update(&self.rule.plan().version)
             .chain_update(&self.rule.settings().topic)
+            .chain_update(self.id_scope)
             .chain_update([0])
             .chain_update(numbers[0].to_be_bytes())
             .chain_update(numbers[1].to_be_bytes())

@@ -123,7 +123,7 @@ impl Pane {
         }
     }
 
-    /// Joins the next session to this pending one.
+    /// Joins an adjacent session or an overlapping pane to this pending one.
     pub fn absorb(&mut self, mut next: Pane, log: &mut Changelog) {
         next.release(log);
         self.release(log);
@@ -131,7 +131,10 @@ impl Pane {
             std::mem::swap(&mut self.accumulators, &mut next.accumulators);
         }
         merge(&mut self.accumulators, &next.accumulators);
-        (self.last, self.key) = (next.last, next.key);
+        self.first = self.first.min(next.first);
+        if next.last >= self.last {
+            (self.last, self.key) = (next.last, next.key);
+        }
     }
 
     /// Ends the life of everything that was written for this pane.
@@ -199,7 +202,7 @@ impl Pane {
         Ok(())
     }
 
-    fn encode(&self, form: Form, key: &[u8], accumulators: &[Accumulator], out: &mut Vec<u8>) {
+    pub fn encode(&self, form: Form, key: &[u8], accumulators: &[Accumulator], out: &mut Vec<u8>) {
         put_unsigned(out, form as u64);
         put_bytes(out, key);
         put_signed(out, self.first);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::changelog::StoredSegment;
-use super::header::{Header, RecordKey, Retention};
+use super::header::{Header, RecordKey, Retention, Series};
 use super::packed::allocation;
 use super::{Rule, State, StateError};
 
@@ -23,13 +23,17 @@ pub enum Restored {
     ShortHistory,
 }
 
+/// By segment and part.
+type Records = BTreeMap<(u64, u32), Vec<u8>>;
+
 /// Collects the records of a changelog. They are decoded at the end, when the deleted ones are known.
 #[derive(Debug)]
 pub struct Restore {
     rule: Rule,
     upstreams: Vec<i32>,
     header: Option<Vec<u8>>,
-    records: BTreeMap<(u64, u32), Vec<u8>>,
+    entries: Records,
+    rows: Records,
     heap: usize,
 }
 
@@ -40,23 +44,28 @@ impl Restore {
             rule: rule.clone(),
             upstreams: upstreams.to_vec(),
             header: None,
-            records: BTreeMap::new(),
+            entries: Records::new(),
+            rows: Records::new(),
             heap: 0,
         }
     }
 
     /// Takes the next committed record.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
-        let RecordKey::Segment { id, part } = RecordKey::decode(key)? else {
+        let RecordKey::Segment(series, id, part) = RecordKey::decode(key)? else {
             self.header = value.map(<[u8]>::to_vec);
             return Ok(());
+        };
+        let records = match series {
+            Series::Entries => &mut self.entries,
+            Series::Rows => &mut self.rows,
         };
         let replaced = match value {
             Some(value) => {
                 self.heap += allocation::<u8>(value.len());
-                self.records.insert((id, part), value.to_vec())
+                records.insert((id, part), value.to_vec())
             }
-            None => self.records.remove(&(id, part)),
+            None => records.remove(&(id, part)),
         };
         self.heap -= allocation::<u8>(replaced.map_or(0, |value| value.len()));
         Ok(())
@@ -64,30 +73,44 @@ impl Restore {
 
     /// The memory that the records take so far.
     pub fn bytes(&self) -> usize {
-        self.heap + self.records.len() * 2 * size_of::<((u64, u32), Vec<u8>)>()
+        self.heap + self.count() * 2 * size_of::<((u64, u32), Vec<u8>)>()
+    }
+
+    fn count(&self) -> usize {
+        self.entries.len() + self.rows.len()
+    }
+
+    /// Like `finish`, but a stored state keeps its own upstream partitions.
+    pub fn finish_with_stored_upstreams(mut self) -> Result<(State, Restored), StateError> {
+        if let Some(header) = &self.header {
+            self.upstreams = Header::decode(header)?.upstreams.into_keys().collect();
+        }
+        self.finish()
     }
 
     pub fn finish(mut self) -> Result<(State, Restored), StateError> {
         let mut state = State::new(&self.rule, &self.upstreams);
         let header = match &self.header {
             Some(header) => Header::decode(header)?,
-            None if self.records.is_empty() => return Ok((state, Restored::Empty)),
+            None if self.count() == 0 => return Ok((state, Restored::Empty)),
             None => return Err(StateError::damaged("the changelog has no header")),
         };
         let upstreams = BTreeSet::from_iter(&self.upstreams);
         if header.state_id != self.rule.plan().state_id.as_bytes()
             || !header.upstreams.keys().eq(upstreams)
         {
-            for (id, part) in self.records.into_keys() {
-                state.delete_record(id, part);
+            for (series, records) in [(Series::Entries, self.entries), (Series::Rows, self.rows)] {
+                for (id, part) in records.into_keys() {
+                    state.delete_record(series, id, part);
+                }
             }
             return Ok((state, Restored::OtherRule));
         }
-        if header.records != self.records.len() as u64 {
+        if header.records != self.count() as u64 {
             return Err(StateError::Damaged(format!(
                 "the changelog has {} segment records instead of {}; its topic must have \
                  cleanup.policy=compact and no other writer",
-                self.records.len(),
+                self.count(),
                 header.records
             )));
         }
@@ -96,21 +119,23 @@ impl Restore {
         } else {
             Restored::ShortHistory
         };
-        state.load(header, std::iter::from_fn(|| self.next_segment()))?;
+        let rows = std::iter::from_fn(|| next_segment(&mut self.rows)).collect::<Result<_, _>>()?;
+        let entries = std::iter::from_fn(|| next_segment(&mut self.entries));
+        state.load(header, entries, rows)?;
         Ok((state, restored))
     }
+}
 
-    /// Removes the oldest segment's records, and joins them.
-    fn next_segment(&mut self) -> Option<Result<StoredSegment, StateError>> {
-        let ((id, part), mut bytes) = self.records.pop_first()?;
-        if part != 0 {
-            return Some(Err(StateError::damaged("a segment lacks a record")));
-        }
-        let mut parts = 1;
-        while let Some(next) = self.records.remove(&(id, parts)) {
-            bytes.extend_from_slice(&next);
-            parts += 1;
-        }
-        Some(Ok(StoredSegment { id, parts, bytes }))
+/// Removes the oldest segment's records, and joins them.
+fn next_segment(records: &mut Records) -> Option<Result<StoredSegment, StateError>> {
+    let ((id, part), mut bytes) = records.pop_first()?;
+    if part != 0 {
+        return Some(Err(StateError::damaged("a segment lacks a record")));
     }
+    let mut parts = 1;
+    while let Some(next) = records.remove(&(id, parts)) {
+        bytes.extend_from_slice(&next);
+        parts += 1;
+    }
+    Some(Ok(StoredSegment { id, parts, bytes }))
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-use super::Origin;
+use super::windows::Shape;
+use super::{Event, Origin, StateError};
 use crate::plan::{Plan, Stage, Step};
 use crate::value::{DataError, Datum, Row, Type};
 
@@ -18,6 +19,7 @@ pub struct Settings {
     /// How far a partition's watermark stays behind its greatest event time.
     pub lateness_ms: i64,
     /// ROWS frames and LAG ignore events that are more than this older than the current one.
+    /// `i64::MAX` is no limit.
     pub ttl_ms: i64,
     /// A record whose time is more than this ahead of the clock is a bad record.
     pub max_future_ms: i64,
@@ -44,14 +46,40 @@ impl Default for Settings {
     }
 }
 
+/// When OVER writes a row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Emit {
+    /// At once. A row without output is evaluated again when an earlier event of its key arrives.
+    #[default]
+    OnArrival,
+    /// When the watermark has passed it.
+    InOrder,
+}
+
+/// The format of the changelog that a state writes. It reads all of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Format {
+    /// It has no rows, so none may be queued at a commit, and a restored state cannot evaluate them again.
+    V1,
+    V2,
+}
+
+/// The grace of a rule, unless its frames are shorter or very long.
+const GRACE_MS: i64 = 300_000;
+
 /// A statement that is ready to run. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Rule(Arc<Shared>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Shared {
     plan: Plan,
     settings: Settings,
+    emit: Emit,
+    format: Format,
+    grace_ms: i64,
     layout: [u8; 8],
     event_width: usize,
     added_values: usize,
@@ -61,6 +89,7 @@ struct Shared {
 pub(super) const TIMES: std::ops::Range<i64> = -62_167_219_200_000..253_402_300_800_000;
 
 impl Rule {
+    /// A rule that emits on arrival, has no grace and writes [`Format::V1`].
     pub fn new(plan: Plan, settings: Settings) -> Rule {
         let joined = plan.before.iter().map(|step| match step {
             Step::Filter(_) => 0,
@@ -83,11 +112,60 @@ impl Rule {
             .finalize();
         Rule(Arc::new(Shared {
             layout: std::array::from_fn(|index| digest[index]),
+            emit: Emit::OnArrival,
+            format: Format::V1,
+            grace_ms: 0,
             event_width,
             added_values: row - plan.input.width() + staged,
             plan,
             settings,
         }))
+    }
+
+    pub fn with_emit(mut self, emit: Emit) -> Rule {
+        Arc::make_mut(&mut self.0).emit = emit;
+        self
+    }
+
+    pub fn with_format(mut self, format: Format) -> Rule {
+        Arc::make_mut(&mut self.0).format = format;
+        self
+    }
+
+    /// Makes OVER keep the state for events that are up to [`Rule::grace_ms`] behind the watermark.
+    pub fn with_grace(mut self) -> Rule {
+        let history = self.plan().history;
+        let grace_ms = match history.rows {
+            _ if self.has_windows() => return self,
+            0 => GRACE_MS.min(history.millis),
+            _ => GRACE_MS,
+        };
+        Arc::make_mut(&mut self.0).grace_ms = grace_ms.max(history.millis / 16);
+        self
+    }
+
+    pub fn format(&self) -> Format {
+        self.0.format
+    }
+
+    pub fn grace_ms(&self) -> i64 {
+        self.0.grace_ms
+    }
+
+    /// Whether the rule has windows, or OVER calls that it emits in order.
+    pub fn waits_for_watermark(&self) -> bool {
+        self.has_windows() || (self.is_stateful() && self.0.emit == Emit::InOrder)
+    }
+
+    /// The watermarks that complete the first and the last result with an event at this time.
+    pub fn completion(&self, time: i64) -> (i64, i64) {
+        match &self.plan().stage {
+            Some(Stage::Window(window)) => {
+                let shape = Shape::of(window.kind);
+                (shape.closes(time), shape.expires(time))
+            }
+            _ => (time.saturating_add(1), time.saturating_add(1)),
+        }
     }
 
     pub fn plan(&self) -> &Plan {
@@ -103,7 +181,6 @@ impl Rule {
         self.plan().stage.is_some()
     }
 
-    /// Whether output waits for the watermark.
     pub fn has_windows(&self) -> bool {
         matches!(self.plan().stage, Some(Stage::Window(_)))
     }
@@ -165,8 +242,27 @@ impl Rule {
         self.0.layout
     }
 
-    pub(super) fn event_width(&self) -> usize {
-        self.0.event_width
+    /// The number of values that OVER stores. They are the last ones of an event.
+    pub(super) fn stored_width(&self) -> Option<usize> {
+        match &self.plan().stage {
+            Some(Stage::Over(over)) => Some(over.stored.len()),
+            _ => None,
+        }
+    }
+
+    /// An OVER event can have the row of a statement that differs only in its other columns.
+    pub(super) fn check_width(&self, event: &Event) -> Result<(), StateError> {
+        let fits = match self.stored_width() {
+            _ if event.layout == self.layout() => event.values.len() == self.0.event_width,
+            Some(stored) => event.values.len() >= stored,
+            None => return Err(StateError::OtherRule),
+        };
+        match fits {
+            true => Ok(()),
+            false => Err(StateError::damaged(
+                "an event has the wrong number of values",
+            )),
+        }
     }
 
     /// By how many values a decoded row grows up to the end of the stage.

@@ -1,13 +1,14 @@
 //! The state of one partition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use super::changelog::{Changelog, StoredSegment};
-use super::header::{Header, RecordKey, Retention};
+use super::header::{Header, RecordKey, Retention, Series};
 use super::output::{Emitter, Subject};
-use super::over::Histories;
+use super::over::{Histories, Stores};
+use super::rows::{Rows, Status};
 use super::windows::Windows;
-use super::{Change, Event, Failure, Lookups, Output, Rule, StateError};
+use super::{Change, Event, Failure, Format, Lookups, Origin, Output, Rule, StateError};
 use crate::plan::Stage;
 use crate::value::{DataError, Datum};
 
@@ -28,19 +29,40 @@ impl Content {
     }
 }
 
+/// When OVER evaluates an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Timing {
+    /// As soon as the rule allows. On a busy key with disorder, that is the next [`State::settle`].
+    Now,
+    /// In time order with the other queued events, when [`State::set_frontier`] allows it.
+    Queued,
+    /// Without output, before all others. See [`State::set_replaying`].
+    Replayed,
+}
+
 /// Runs a rule's stage, and the steps after it, for the keys of one partition.
 ///
-/// The rows do not depend on how often `advance` and `take_changes` are called, nor on restores.
+/// `offer` takes events and `observe` watermarks. `settle` does the work that they have made due, and
+/// must precede `take_changes`.
 #[derive(Debug)]
 pub struct State {
     rule: Rule,
     content: Content,
     log: Changelog,
+    rows: Rows,
     upstreams: BTreeMap<i32, i64>,
     watermark: i64,
     /// The header that is in the changelog.
     header: Vec<u8>,
     silent: bool,
+    frontier: i64,
+    is_replaying: bool,
+    /// The grace towards which the next `settle` moves.
+    short_grace_ms: Option<i64>,
+    id_scope: String,
+    /// For the next `settle` to return.
+    failures: Vec<Failure>,
 }
 
 impl State {
@@ -54,10 +76,16 @@ impl State {
             watermark: i64::MIN,
             header: Vec::new(),
             silent: false,
+            rows: Rows::new(rule),
+            frontier: i64::MAX,
+            is_replaying: false,
+            short_grace_ms: None,
+            id_scope: String::new(),
+            failures: Vec::new(),
         }
     }
 
-    /// Processes an event. After an error the state is as it was before, unless the rule skips bad
+    /// Processes an event that is not behind the watermark. After an error the state is as it was before, unless the rule skips bad
     /// records: OVER then keeps an event if only its row has failed.
     pub fn process(
         &mut self,
@@ -74,12 +102,52 @@ impl State {
                 Datum::Timestamp(event.time)
             )));
         }
+        self.add(event, Timing::Now, false, lookups, output)
+            .map(drop)
+    }
+
+    /// Takes an event of any time. Returns `false` if it is late: one of its windows has closed, or OVER
+    /// no longer has the state that it needs. Errors are as for `process`.
+    pub fn offer(
+        &mut self,
+        event: Event,
+        timing: Timing,
+        lookups: &Lookups,
+        output: &mut Vec<Output>,
+    ) -> Result<bool, DataError> {
+        (self.rule.check_width(&event)).map_err(|error| DataError::new(error.to_string()))?;
+        if event.time < self.watermark {
+            // The verdict must not depend on when `settle` was last called.
+            if self.rule.waits_for_watermark() || event.time < self.due_horizon() {
+                self.failures = self.settle(lookups, output);
+            }
+            if let Content::Over(over) = &mut self.content
+                && timing != Timing::Replayed
+                && over.lacks_state_for(&event, &self.rows)
+            {
+                return Ok(false);
+            }
+        }
+        self.add(event, timing, true, lookups, output)
+    }
+
+    fn add(
+        &mut self,
+        event: Event,
+        timing: Timing,
+        may_defer: bool,
+        lookups: &Lookups,
+        output: &mut Vec<Output>,
+    ) -> Result<bool, DataError> {
+        let is_replayed = timing == Timing::Replayed;
         let emitter = &mut Emitter {
             rule: &self.rule,
             lookups,
-            output: (!self.silent).then_some(output),
+            id_scope: &self.id_scope,
+            output: (!self.silent && !is_replayed).then_some(output),
         };
-        match &mut self.content {
+        let (log, rows) = (&mut self.log, &mut self.rows);
+        let over = match &mut self.content {
             Content::Stateless => {
                 let subject = Subject {
                     group: &[],
@@ -87,19 +155,44 @@ impl State {
                     time: event.time,
                     origin: event.origin,
                 };
-                emitter.emit(event.values, subject)
+                return emitter.emit(event.values, subject).map(|_| true);
             }
-            Content::Over(over) => over.process(event, self.watermark, &mut self.log, emitter),
-            Content::Windows(windows) => {
-                windows.process(&event, &mut self.log);
-                Ok(())
+            Content::Windows(windows) => return Ok(windows.process(&event, self.watermark, log)),
+            Content::Over(over) => over,
+        };
+        let must_wait = event.layout != self.rule.layout() || (self.is_replaying && !is_replayed);
+        if event.time < rows.horizon() {
+            // Such a row cannot be stored.
+            if must_wait {
+                return Ok(false);
             }
+        } else if must_wait || timing != Timing::Now || self.rule.waits_for_watermark() {
+            rows.add(
+                &event,
+                if is_replayed {
+                    Status::Replayed
+                } else {
+                    Status::Waiting
+                },
+            );
+            return Ok(true);
         }
+        let id = rows.add(&event, Status::Open);
+        over.process(event, id, may_defer, &mut Stores { log, rows }, emitter)?;
+        Ok(true)
     }
 
-    /// Takes the watermark of an upstream partition, after the events that preceded it. The state's
-    /// watermark is the least of them; it closes windows and expires events. A watermark that goes
-    /// back, or that is of another partition, is ignored.
+    /// Takes watermarks of upstream partitions, after the events that preceded them. The state's watermark
+    /// is the least of all. None goes back, and a new partition starts at the state's watermark.
+    pub fn observe(&mut self, watermarks: impl IntoIterator<Item = (i32, i64)>) {
+        for (upstream, watermark) in watermarks {
+            let known = self.upstreams.entry(upstream).or_insert(self.watermark);
+            *known = watermark.max(*known);
+        }
+        self.watermark = self.least_watermark();
+    }
+
+    /// `observe` and `settle`. The watermark of an unknown partition is ignored.
     pub fn advance(
         &mut self,
         upstream: i32,
@@ -107,43 +200,176 @@ impl State {
         lookups: &Lookups,
         output: &mut Vec<Output>,
     ) -> Vec<Failure> {
-        let Some(known) = self.upstreams.get_mut(&upstream) else {
-            return Vec::new();
-        };
-        let previous = std::mem::replace(known, watermark.max(*known));
-        if previous > self.watermark || watermark <= previous {
-            return Vec::new();
+        if let Some(known) = self.upstreams.get_mut(&upstream) {
+            let previous = std::mem::replace(known, watermark.max(*known));
+            if previous == self.watermark && watermark > previous {
+                self.watermark = self.least_watermark();
+            }
         }
-        self.update(lookups, output)
+        self.settle(lookups, output)
     }
 
-    /// Closes every window, at the end of a finite input.
+    /// Completes every window and row, at the end of a finite input.
     pub fn finish(&mut self, lookups: &Lookups, output: &mut Vec<Output>) -> Vec<Failure> {
         self.upstreams
             .values_mut()
             .for_each(|known| *known = i64::MAX);
-        self.update(lookups, output)
+        self.watermark = i64::MAX;
+        self.settle(lookups, output)
     }
 
     fn least_watermark(&self) -> i64 {
         self.upstreams.values().copied().min().unwrap_or(i64::MAX)
     }
 
-    fn update(&mut self, lookups: &Lookups, output: &mut Vec<Output>) -> Vec<Failure> {
-        self.watermark = self.least_watermark();
-        match &mut self.content {
-            Content::Stateless => {}
-            Content::Over(over) => over.expire(self.watermark, &mut self.log),
-            Content::Windows(windows) => {
-                let emitter = &mut Emitter {
-                    rule: &self.rule,
-                    lookups,
-                    output: (!self.silent).then_some(output),
-                };
-                return windows.close(self.watermark, &mut self.log, emitter);
-            }
+    fn due_horizon(&self) -> i64 {
+        match self.watermark {
+            i64::MAX => i64::MAX,
+            watermark => watermark.saturating_sub(self.rule.grace_ms()),
         }
-        Vec::new()
+    }
+
+    /// Closes windows, evaluates the rows that are due or have changed, and expires events. OVER does
+    /// nothing while it has [`State::stale`] rows.
+    pub fn settle(&mut self, lookups: &Lookups, output: &mut Vec<Output>) -> Vec<Failure> {
+        let mut failures = std::mem::take(&mut self.failures);
+        let mut horizon = self.due_horizon().max(self.rows.horizon());
+        if let Some(grace) = self.short_grace_ms.take() {
+            horizon += self
+                .watermark
+                .saturating_sub(grace)
+                .saturating_sub(horizon)
+                .max(0)
+                / 4;
+        }
+        let output = (!self.silent).then_some(output);
+        let emitter = &mut Emitter {
+            rule: &self.rule,
+            lookups,
+            id_scope: &self.id_scope,
+            output: None,
+        };
+        let (log, rows) = (&mut self.log, &mut self.rows);
+        match &mut self.content {
+            Content::Windows(windows) => {
+                emitter.output = output;
+                failures.extend(windows.close(self.watermark, log, emitter));
+            }
+            Content::Over(over) if rows.stale.is_empty() => {
+                let stores = &mut Stores { log, rows };
+                let due = match self.rule.waits_for_watermark() {
+                    true => self.watermark,
+                    false => self.watermark.max(self.frontier),
+                };
+                if self.is_replaying || stores.rows.next_time(Status::Replayed).is_some() {
+                    let due = if self.is_replaying { due } else { i64::MAX };
+                    // These failures were reported when the records were first read.
+                    let repeated = &mut Vec::new();
+                    over.release(Status::Replayed, due, stores, emitter, repeated);
+                    over.reevaluate(stores.rows, emitter, repeated);
+                }
+                if !self.is_replaying {
+                    emitter.output = output;
+                    over.release(Status::Waiting, due, stores, emitter, &mut failures);
+                    over.reevaluate(stores.rows, emitter, &mut failures);
+                }
+                stores.rows.expire(horizon);
+                over.expire(stores);
+            }
+            Content::Over(_) | Content::Stateless => {}
+        }
+        failures
+    }
+
+    /// On arrival, queued rows from this time on wait, because a backlog may hold earlier events.
+    pub fn set_frontier(&mut self, frontier: i64) {
+        self.frontier = frontier;
+    }
+
+    /// While this is set, more replayed events are to come, and OVER evaluates no others.
+    pub fn set_replaying(&mut self, is_replaying: bool) {
+        self.is_replaying = is_replaying;
+    }
+
+    /// Tells OVER that it lacks the events before this time.
+    pub fn set_history_start(&mut self, time: i64) {
+        if let Content::Over(over) = &mut self.content {
+            over.expired = time.saturating_sub(1);
+        }
+    }
+
+    /// Makes the ids of rows depend on this text, such as the id of the input topic.
+    pub fn set_id_scope(&mut self, scope: &str) {
+        scope.clone_into(&mut self.id_scope);
+    }
+
+    /// Makes the next `settle` free a part of the state that only events beyond this grace need.
+    pub fn shed(&mut self, grace_ms: i64) {
+        self.short_grace_ms = Some(grace_ms.max(0));
+    }
+
+    /// The number of rows that wait for their first evaluation.
+    pub fn waiting(&self) -> usize {
+        self.rows.queued(Status::Waiting).len()
+    }
+
+    /// The time of the first of them, or `i64::MAX`.
+    pub fn first_waiting(&self) -> i64 {
+        self.rows.next_time(Status::Waiting).unwrap_or(i64::MAX)
+    }
+
+    /// The partitions and offsets, in order, of the rows that were read for a statement with other columns.
+    pub fn stale(&self) -> impl Iterator<Item = (i32, i64)> {
+        self.rows.stale.keys().copied()
+    }
+
+    /// Replaces a stale row with its record as the current statement reads it. Without that, the event
+    /// only counts for other rows. Returns the origin if a row is thereby never evaluated.
+    pub fn refresh(&mut self, record: (i32, i64), event: Option<Event>) -> Option<Origin> {
+        let (id, stored) = (self.rows.stale.remove(&record)?, self.rule.stored_width()?);
+        let (mut old, status) = (self.rows.get(id).event(), self.rows.get(id).status);
+        let Some(mut new) = event.filter(|event| event.layout == self.rule.layout()) else {
+            if status.is_open() {
+                self.rows.set_status(id, Status::Lost);
+            }
+            return (status == Status::Waiting).then_some(old.origin);
+        };
+        // A lookup table may have changed since, so the key and the stored values stay as they were.
+        new.values.truncate(new.values.len() - stored);
+        new.values
+            .extend(old.values.drain(old.values.len() - stored..));
+        (old.layout, old.values) = (new.layout, new.values);
+        self.rows.set_event(id, &old);
+        None
+    }
+
+    /// Calls `send` with a key and an item for everything that a settled state holds.
+    pub fn export<E>(&mut self, send: impl FnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
+        match &mut self.content {
+            Content::Stateless => Ok(()),
+            Content::Over(over) => over.export(&self.rows, send),
+            Content::Windows(windows) => windows.export(send),
+        }
+    }
+
+    /// Adds an item that another state has exported. This state's watermark must not be ahead of that one's.
+    pub fn import(&mut self, item: &[u8]) -> Result<(), StateError> {
+        let (log, rows) = (&mut self.log, &mut self.rows);
+        match &mut self.content {
+            Content::Stateless => Err(StateError::OtherRule),
+            Content::Over(over) => over.import(item, &mut Stores { log, rows }),
+            Content::Windows(windows) => windows.import(item, self.watermark, log),
+        }
+    }
+
+    pub fn upstreams(&self) -> impl ExactSizeIterator<Item = i32> {
+        self.upstreams.keys().copied()
+    }
+
+    /// Like `discard`, with other upstream partitions.
+    pub fn reset(&mut self, upstreams: &[i32]) {
+        self.upstreams = upstreams.iter().map(|&id| (id, i64::MIN)).collect();
+        self.discard();
     }
 
     /// While this is set, the state changes as usual and emits nothing.
@@ -158,10 +384,19 @@ impl State {
             Content::Over(over) => self.log.take(over),
             Content::Windows(windows) => self.log.take(windows),
         };
+        let stores_rows = self.rule.format() >= Format::V2;
+        if stores_rows {
+            changes.extend(self.rows.take_changes());
+        }
+        let expiry = match &self.content {
+            Content::Over(over) if stores_rows => Some((self.rows.horizon(), over.expired)),
+            _ => None,
+        };
         let header = Header {
+            expiry,
             state_id: self.rule.plan().state_id.clone().into_bytes(),
             retention: Retention::of(&self.rule),
-            records: self.log.records(),
+            records: self.log.records() + self.rows.log.records(),
             upstreams: self.upstreams.clone(),
         };
         let header = header.encode();
@@ -179,6 +414,7 @@ impl State {
     pub fn discard(&mut self) {
         self.content = Content::new(&self.rule);
         self.log.clear();
+        self.rows.clear();
         self.upstreams
             .values_mut()
             .for_each(|known| *known = i64::MIN);
@@ -193,7 +429,7 @@ impl State {
     pub fn bytes(&self) -> usize {
         match &self.content {
             Content::Stateless => 0,
-            Content::Over(over) => over.bytes() + self.log.bytes(),
+            Content::Over(over) => over.bytes() + self.rows.bytes() + self.log.bytes(),
             Content::Windows(windows) => windows.bytes() + self.log.bytes(),
         }
     }
@@ -225,8 +461,11 @@ impl State {
     }
 
     /// Schedules the deletion of a record that is of no use to this rule.
-    pub(super) fn delete_record(&mut self, id: u64, part: u32) {
-        self.log.delete_record(id, part);
+    pub(super) fn delete_record(&mut self, series: Series, id: u64, part: u32) {
+        match series {
+            Series::Entries => self.log.delete_record(id, part),
+            Series::Rows => self.rows.log.delete_record(id, part),
+        }
     }
 
     /// Fills an empty state from segments, oldest first.
@@ -234,12 +473,28 @@ impl State {
         &mut self,
         header: Header,
         segments: impl Iterator<Item = Result<StoredSegment, StateError>>,
+        row_segments: Vec<StoredSegment>,
     ) -> Result<(), StateError> {
         self.header = header.encode();
         self.upstreams = header.upstreams;
         self.watermark = self.least_watermark();
-        self.log = Changelog::resumed();
-        let log = &mut self.log;
+        let (log, rows) = (&mut self.log, &mut self.rows);
+        log.resume();
+        if header.expiry.is_some() {
+            // Format 1 would not record what becomes of the rows.
+            self.rule = self.rule.clone().with_format(Format::V2);
+            self.content = Content::new(&self.rule);
+            rows.log.resume();
+        }
+        let oldest = self.watermark.saturating_sub(header.retention.range);
+        let (horizon, expired) =
+            (header.expiry).unwrap_or((self.watermark, oldest.saturating_sub(1)));
+        rows.expire(horizon);
+        let mut seen = HashSet::new();
+        for StoredSegment { id, parts, bytes } in row_segments.into_iter().rev() {
+            let location = rows.log.adopt(id, parts);
+            rows.load(&bytes, location, &mut seen)?;
+        }
         for segment in segments {
             let StoredSegment { id, parts, bytes } = segment?;
             let location = log.adopt(id, parts);
@@ -258,7 +513,10 @@ impl State {
         }
         match &mut self.content {
             Content::Stateless => {}
-            Content::Over(over) => over.loaded(self.watermark, log)?,
+            Content::Over(over) => {
+                over.expired = expired;
+                over.loaded(&mut Stores { log, rows })?;
+            }
             Content::Windows(windows) => windows.loaded(self.watermark, log),
         }
         Ok(())

@@ -17,15 +17,35 @@ type Panes = VecDeque<Pane>;
 
 /// TUMBLE is a HOP whose slide is its size.
 #[derive(Clone, Copy, Debug)]
-enum Shape {
+pub(super) enum Shape {
     Hop { slide: i64, size: i64, offset: i64 },
     Session { gap: i64 },
 }
 
 impl Shape {
+    pub fn of(kind: WindowKind) -> Shape {
+        match kind {
+            WindowKind::Tumble { size, offset } => Shape::Hop {
+                slide: size,
+                size,
+                offset,
+            },
+            WindowKind::Hop {
+                slide,
+                size,
+                offset,
+            } => Shape::Hop {
+                slide,
+                size,
+                offset,
+            },
+            WindowKind::Session { gap } => Shape::Session { gap },
+        }
+    }
+
     /// The watermark that closes the first window with an event at this time. A session stays open
     /// at its end, because an event at exactly that time extends it.
-    fn closes(self, time: i64) -> i64 {
+    pub fn closes(self, time: i64) -> i64 {
         match self {
             Shape::Hop { slide, offset, .. } => {
                 let passed = time.saturating_sub(offset).rem_euclid(slide);
@@ -35,11 +55,19 @@ impl Shape {
         }
     }
 
-    /// The watermark that closes the last window with this pane.
-    fn expires(self, pane: &Pane) -> i64 {
+    /// The watermark that closes the last window with an event at this time.
+    pub fn expires(self, time: i64) -> i64 {
         match self {
-            Shape::Hop { slide, size, .. } => self.closes(pane.last.0).saturating_add(size - slide),
-            Shape::Session { .. } => self.closes(pane.last.0),
+            Shape::Hop { slide, size, .. } => self.closes(time).saturating_add(size - slide),
+            Shape::Session { .. } => self.closes(time),
+        }
+    }
+
+    /// The watermark that closes the first open window with an event at this time.
+    fn closes_next(self, time: i64, watermark: i64) -> i64 {
+        match self.closes(time) {
+            first if first > watermark => first,
+            _ => self.closes(watermark),
         }
     }
 
@@ -73,23 +101,7 @@ impl Windows {
     pub fn new(window: &Window) -> Windows {
         Windows {
             window: window.clone(),
-            shape: match window.kind {
-                WindowKind::Tumble { size, offset } => Shape::Hop {
-                    slide: size,
-                    size,
-                    offset,
-                },
-                WindowKind::Hop {
-                    slide,
-                    size,
-                    offset,
-                } => Shape::Hop {
-                    slide,
-                    size,
-                    offset,
-                },
-                WindowKind::Session { gap } => Shape::Session { gap },
-            },
+            shape: Shape::of(window.kind),
             keys: Keys::default(),
             scratch: Vec::new(),
             operations: 0,
@@ -98,8 +110,18 @@ impl Windows {
         }
     }
 
-    pub fn process(&mut self, event: &Event, log: &mut Changelog) {
+    /// Adds an event to its open windows, and returns whether all of them are open. If the event is
+    /// behind the watermark, `close` must have been called with it.
+    pub fn process(&mut self, event: &Event, watermark: i64, log: &mut Changelog) -> bool {
         self.operations += 1;
+        let (shape, time) = (self.shape, event.time);
+        if time < watermark && shape.expires(time) <= watermark {
+            // It can still extend an open session.
+            let slot = self.keys.find(&event.key);
+            if slot.is_none_or(|slot| shape.touched(self.keys.get(slot).1, time, time).is_empty()) {
+                return false;
+            }
+        }
         let slot = self.keys.slot(&event.key);
         let range = (self.shape).touched(self.keys.get(slot).1, event.time, event.time);
         if range.is_empty() {
@@ -118,8 +140,53 @@ impl Windows {
         let at = (event.time, event.origin);
         pane.add(&self.window, at, &event.values, &mut self.scratch);
         self.heap += pane.heap_size();
-        let deadline = self.shape.closes(pane.last.0);
-        self.keys.schedule(slot, deadline);
+        let last = pane.last.0;
+        self.keys.schedule(slot, shape.closes_next(last, watermark));
+        time >= watermark || shape.closes(last) > watermark
+    }
+
+    /// See [`super::State::export`].
+    pub fn export<E>(
+        &mut self,
+        mut send: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for slot in self.keys.slots() {
+            let (key, panes) = self.keys.get(slot);
+            for pane in panes {
+                self.scratch.clear();
+                pane.encode(Form::Small, key, &pane.accumulators, &mut self.scratch);
+                send(key, &self.scratch)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn import(
+        &mut self,
+        mut item: &[u8],
+        watermark: i64,
+        log: &mut Changelog,
+    ) -> Result<(), StateError> {
+        let (_, slot, range, mut pane) = self.decode(&mut item)?;
+        for _ in range.clone() {
+            pane.absorb(self.remove(slot, range.start), log);
+        }
+        log.changed(pane.place(slot));
+        self.insert(slot, range.start, pane);
+        self.trim(slot, watermark, log);
+        Ok(())
+    }
+
+    /// Reads a pane, and finds its key's slot and the panes that it overlaps.
+    fn decode(&mut self, input: &mut &[u8]) -> Result<(Form, u32, Range<usize>, Pane), StateError> {
+        let (form, key, pane) = Pane::decode(&self.window, input)?;
+        let (shape, first, last) = (self.shape, pane.first, pane.last.0);
+        if first > last || matches!(shape, Shape::Hop { .. } if last >= shape.closes(first)) {
+            return Err(StateError::damaged("a window has invalid bounds"));
+        }
+        let slot = self.keys.slot(key);
+        let range = shape.touched(self.keys.get(slot).1, first, last);
+        Ok((form, slot, range, pane))
     }
 
     fn insert(&mut self, slot: u32, position: usize, pane: Pane) {
@@ -196,7 +263,7 @@ impl Windows {
             merged.as_ref().unwrap_or(&latest.accumulators),
             &mut row,
         )
-        .and_then(|()| emitter.emit(row, subject))
+        .and_then(|()| emitter.emit(row, subject).map(drop))
         .map_err(|error| Failure {
             origin,
             error: error.within(format_args!(
@@ -210,13 +277,8 @@ impl Windows {
     fn trim(&mut self, slot: u32, watermark: i64, log: &mut Changelog) {
         let shape = self.shape;
         while let Some(pane) = self.keys.get(slot).1.front() {
-            if shape.expires(pane) > watermark {
-                let first = shape.closes(pane.last.0);
-                let next = if first > watermark {
-                    first
-                } else {
-                    shape.closes(watermark)
-                };
+            if shape.expires(pane.last.0) > watermark {
+                let next = shape.closes_next(pane.last.0, watermark);
                 return self.keys.schedule(slot, next);
             }
             self.remove(slot, 0).release(log);
@@ -233,19 +295,17 @@ impl Windows {
     ) -> Result<(), StateError> {
         self.operations += 1;
         let before = input.len();
-        let (form, key, mut pane) = Pane::decode(&self.window, input)?;
-        let (shape, first, last) = (self.shape, pane.first, pane.last.0);
-        if first > last || matches!(shape, Shape::Hop { .. } if last >= shape.closes(first)) {
-            return Err(StateError::damaged("a window has invalid bounds"));
-        }
-        let slot = self.keys.slot(key);
-        let range = shape.touched(self.keys.get(slot).1, first, last);
+        let (form, slot, range, mut pane) = self.decode(input)?;
         log.hold(location, pane.place(slot));
         if form != Form::Delta {
             for _ in range.clone() {
                 self.remove(slot, range.start).release(log);
             }
-        } else if range.len() == 1 {
+        } else if !range.is_empty() {
+            // An event behind the watermark can have extended the session to one that had closed.
+            for _ in 1..range.len() {
+                self.remove(slot, range.start).release(log);
+            }
             let delta = std::mem::replace(&mut pane, self.remove(slot, range.start));
             pane.apply(delta)?;
         } else {

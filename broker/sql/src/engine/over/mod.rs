@@ -1,0 +1,239 @@
+//! The state of OVER calls: one history for each key, shared by all frames.
+
+mod evaluate;
+mod stored;
+
+use std::collections::BTreeMap;
+
+use self::evaluate::Changed;
+use super::changelog::{Changelog, PENDING};
+use super::frames::{Entry, Group, History, Work};
+use super::header::Retention;
+use super::keys::{Keys, release_room};
+use super::packed::Packed;
+use super::rows::Rows;
+use super::{Event, Format, Rule};
+use crate::plan::{Frame, Over, OverCall};
+use crate::value::{DataError, Datum, Row};
+
+/// Expiry is rounded up to this fraction of the retention, so that many keys share a timer.
+const TIMERS_PER_RETENTION: i64 = 256;
+
+/// The parts of a state that change together with its histories.
+pub(super) struct Stores<'a> {
+    pub log: &'a mut Changelog,
+    pub rows: &'a mut Rows,
+}
+
+#[derive(Debug)]
+pub(super) struct Histories {
+    over: Over,
+    groups: Vec<Group>,
+    retention: Retention,
+    in_order: bool,
+    /// Whether events with one time are ordered by their records instead of by arrival.
+    orders_ties: bool,
+    /// The latest time of an event that may be missing.
+    pub expired: i64,
+    keys: Keys<History>,
+    /// By slot.
+    changed: BTreeMap<u32, Changed>,
+    work: Work,
+    scratch: Vec<u8>,
+    results: Row,
+    entries: usize,
+    heap: usize,
+}
+
+impl Histories {
+    pub fn new(rule: &Rule, over: &Over) -> Histories {
+        Histories {
+            over: over.clone(),
+            groups: Group::all(over),
+            retention: Retention::of(rule),
+            in_order: rule.waits_for_watermark(),
+            orders_ties: rule.format() >= Format::V2,
+            expired: i64::MIN,
+            keys: Keys::default(),
+            changed: BTreeMap::new(),
+            work: Work::default(),
+            scratch: Vec::new(),
+            results: vec![Datum::Null; over.calls.len()],
+            entries: 0,
+            heap: 0,
+        }
+    }
+
+    fn insert_event(&mut self, event: &Event, row: u32, stores: &mut Stores) -> (u32, usize) {
+        let stored = &event.values[event.values.len() - self.over.stored.len()..];
+        let entry = Entry {
+            time: event.time,
+            rank: 0,
+            location: PENDING,
+            row,
+            values: Packed::from_values(stored, &mut self.scratch),
+        };
+        self.insert(&event.key, entry, stores)
+    }
+
+    /// Returns the key's slot and the entry's position. `trim` must follow.
+    fn insert(&mut self, key: &[u8], mut entry: Entry, stores: &mut Stores) -> (u32, usize) {
+        let slot = self.keys.slot(key);
+        let history = self.keys.get(slot).1;
+        let tie = |entry: &Entry| Some(stores.rows.of(entry.time, entry.row)?.origin.order());
+        let precedes = |other: &Entry| {
+            other.time < entry.time
+                || (other.time == entry.time && (!self.orders_ties || tie(other) <= tie(&entry)))
+        };
+        let position = match history.entries.back().is_none_or(precedes) {
+            true => history.entries.len(),
+            false => history.entries.partition_point(precedes),
+        };
+        entry.rank = history.rank_at(position, entry.time);
+        stores.log.changed(entry.place(slot));
+        self.heap += entry.values.heap_size();
+        self.heap -= history.heap_size();
+        self.entries += 1;
+        history.insert(position, entry, &self.groups, &mut self.work);
+        history.renumber(position + 1, slot, stores.log);
+        self.heap += history.heap_size();
+        (slot, position)
+    }
+
+    /// Removes an entry that is not in the changelog yet. `trim` must follow.
+    fn remove_new(&mut self, slot: u32, position: usize, log: &mut Changelog) {
+        let history = self.keys.get(slot).1;
+        self.heap -= history.heap_size();
+        let entry = history.remove(position, &self.groups, &mut self.work);
+        self.heap += history.heap_size();
+        self.heap -= entry.values.heap_size();
+        self.entries -= 1;
+        // The entries after it take back their ranks.
+        let ties = history.entries.range_mut(position..);
+        for tie in ties.take_while(|other| other.time == entry.time) {
+            tie.set_rank(tie.rank.saturating_sub(1), slot, log);
+        }
+    }
+
+    /// Appends the results of the calls to the row of the entry at `position`.
+    fn answer(&mut self, slot: u32, position: usize, row: &mut Row) -> Result<(), DataError> {
+        let history = self.keys.get(slot).1;
+        let (ttl, peers) = (self.retention.ttl, self.in_order);
+        for (index, group) in self.groups.iter().enumerate() {
+            let range = history.frame(position, group.frame, ttl, peers);
+            history.aggregate(
+                &self.groups,
+                index,
+                range,
+                &mut self.results,
+                &mut self.work,
+            )?;
+        }
+        row.reserve(self.results.len());
+        for (call, result) in self.over.calls.iter().zip(&mut self.results) {
+            let value = match call {
+                OverCall::Aggregate { call, frame } => match call.argument {
+                    Some(_) => std::mem::take(result),
+                    None => {
+                        Datum::Integer(history.frame(position, *frame, ttl, peers).len() as i64)
+                    }
+                },
+                OverCall::Lag {
+                    value,
+                    offset,
+                    default,
+                } => {
+                    let frame = Frame::Rows {
+                        start: *offset,
+                        end: *offset,
+                    };
+                    match (history.frame(position, frame, ttl, peers).next(), default) {
+                        (Some(earlier), _) => {
+                            let mut values = history.entries[earlier].values.values();
+                            values.nth(*value).unwrap_or_default()
+                        }
+                        (None, Some(default)) => default.eval(row)?,
+                        (None, None) => Datum::Null,
+                    }
+                }
+            };
+            row.push(value);
+        }
+        Ok(())
+    }
+
+    /// Entries expire up to this time. An event at the horizon can be placed before others with its time.
+    fn expiry_time(&self, rows: &Rows) -> i64 {
+        match rows.horizon() {
+            i64::MAX => i64::MAX,
+            horizon => horizon.saturating_sub(self.orders_ties.into()),
+        }
+    }
+
+    /// Removes the entries that no event at or after the horizon can read.
+    pub fn expire(&mut self, stores: &mut Stores) {
+        while let Some((_, slots)) = self.keys.take_due(self.expiry_time(stores.rows)) {
+            for slot in slots {
+                self.work.operations += 1;
+                self.trim(slot, stores);
+            }
+        }
+    }
+
+    /// Removes a key's expired entries and sets its timer.
+    fn trim(&mut self, slot: u32, stores: &mut Stores) {
+        let now = self.expiry_time(stores.rows);
+        let history = self.keys.get(slot).1;
+        let mut due = expiry(history, self.retention);
+        while due.is_some_and(|(time, _)| time <= now) {
+            self.heap -= history.heap_size();
+            let entry = history.remove(0, &self.groups, &mut self.work);
+            release_room(&mut history.entries);
+            self.heap += history.heap_size();
+            stores.log.release(entry.location);
+            self.heap -= entry.values.heap_size();
+            self.entries -= 1;
+            self.expired = self.expired.max(entry.time);
+            due = expiry(history, self.retention);
+        }
+        let Some((time, retention)) = due else {
+            self.heap -= history.heap_size();
+            return self.keys.remove(slot);
+        };
+        let step = (retention / TIMERS_PER_RETENTION).max(1).ilog2();
+        self.keys.schedule(slot, time | ((1 << step) - 1));
+    }
+
+    pub fn keys(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub fn entries(&self) -> usize {
+        self.entries
+    }
+
+    pub fn operations(&self) -> u64 {
+        self.work.operations
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.heap + self.keys.bytes() + self.scratch.capacity()
+    }
+}
+
+/// The watermark at which a key's oldest entry expires, and the retention that decides it.
+fn expiry(history: &History, retention: Retention) -> Option<(i64, i64)> {
+    let oldest = history.entries.front()?.time;
+    let after = |millis: i64| (oldest.saturating_add(millis).saturating_add(1), millis);
+    let by_range = after(retention.range);
+    if retention.rows == 0 {
+        return Some(by_range);
+    }
+    // An event at or after the watermark is placed after every entry up to the watermark.
+    let index = usize::try_from(retention.rows).unwrap_or(usize::MAX);
+    let by_rows = match history.entries.get(index) {
+        Some(successor) => after(retention.ttl).min((successor.time, retention.range)),
+        None => after(retention.ttl),
+    };
+    Some(by_range.max(by_rows))
+}
