@@ -13,11 +13,6 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::fault::{Fault, is_lasting};
 
-/// The longest wait for an answer that the task cannot do without.
-pub const ASK_WAIT: Duration = Duration::from_secs(10);
-/// The longest wait for the end offsets of the input, which a task asks for repeatedly.
-pub const END_WAIT: Duration = Duration::from_secs(1);
-
 /// Defaults that `consumer.override.*` can change.
 const DEFAULTS: &[(&str, &str)] = &[
     ("check.crcs", "true"),

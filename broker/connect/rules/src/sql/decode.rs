@@ -7,11 +7,8 @@ use ottla_connect::config::classes::simple_name;
 use ottla_connect::data::{RawRecord, Value};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::errors::{Failure, Pipeline, Stage};
-use ottla_connect_sdk::clients::native;
 use ottla_sql::plan::Plan;
 use ottla_sql::value::{DataError, Datum, Decoder, MissingColumn, Row};
-use rdkafka::Message;
-use rdkafka::message::BorrowedMessage;
 
 use super::converted::bare_key;
 
@@ -52,6 +49,13 @@ pub struct Rejection {
     pub error: ConnectError,
 }
 
+impl Rejection {
+    /// Whether the record must be decoded again later, because its schema is not available.
+    pub fn is_transient(&self) -> bool {
+        self.error.kind == ErrorKind::Retriable
+    }
+}
+
 impl From<DataError> for Rejection {
     fn from(error: DataError) -> Rejection {
         Rejection {
@@ -69,12 +73,6 @@ pub type Decoding = Result<Option<Row>, Rejection>;
 pub struct Held {
     pub record: RawRecord,
     pub cause: ConnectError,
-}
-
-/// Why the record must be decoded again later, if it must.
-pub fn awaited(decoding: &Decoding) -> Option<&ConnectError> {
-    let error = &decoding.as_ref().err()?.error;
-    (error.kind == ErrorKind::Retriable).then_some(error)
 }
 
 pub struct RecordDecoder {
@@ -97,33 +95,29 @@ impl RecordDecoder {
         }
     }
 
-    pub fn decode(&mut self, message: &BorrowedMessage<'_>) -> Decoding {
-        self.decode_with(message.payload(), || {
-            native::record(message, message.topic().into())
-        })
-    }
-
-    pub fn decode_held(&mut self, record: &RawRecord) -> Decoding {
-        self.decode_with(record.value.as_deref(), || record.clone())
-    }
-
-    fn decode_with(&mut self, value: Option<&[u8]>, raw: impl FnOnce() -> RawRecord) -> Decoding {
+    pub fn decode(&mut self, record: &RawRecord) -> Decoding {
         let Some(pipeline) = &mut self.pipeline else {
-            return Ok(value.map(|json| self.decoder.json(json)).transpose()?);
+            return Ok(record
+                .value
+                .as_deref()
+                .map(|json| self.decoder.json(json))
+                .transpose()?);
         };
-        let record = pipeline.process(Arc::new(raw())).map_err(|failure| {
-            let Failure {
-                stage,
-                class,
-                error,
-                ..
-            } = *failure;
-            Rejection {
-                stage,
-                class,
-                error,
-            }
-        })?;
+        let record = pipeline
+            .process(Arc::new(record.clone()))
+            .map_err(|failure| {
+                let Failure {
+                    stage,
+                    class,
+                    error,
+                    ..
+                } = *failure;
+                Rejection {
+                    stage,
+                    class,
+                    error,
+                }
+            })?;
         let Some(record) = record else {
             return Ok(None);
         };

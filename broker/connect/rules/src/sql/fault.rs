@@ -11,6 +11,8 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 pub enum Fault {
     /// The task opens a new session after a backoff.
     Retry(String),
+    /// The task opens a new session that repartitions despite `sql.key.field`, for this reason.
+    Repartition(String),
     /// The task fails.
     Fail(ConnectError),
 }

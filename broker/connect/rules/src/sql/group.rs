@@ -3,19 +3,17 @@
 //! The member fetches nothing. It rejoins the group only when it is polled, and the task polls it only between
 //! transactions, so a rebalance never aborts a transaction of a healthy task.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use ottla_connect_sdk::clients::client::{Client, KafkaConfig, Reporter};
+use rdkafka::TopicPartitionList;
 use rdkafka::client::ClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext, ConsumerGroupMetadata};
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaRespErr;
-use rdkafka::{Offset, TopicPartitionList};
 
-use super::checkpoint::Mark;
-use super::consumers::{ASK_WAIT, ends_consumer};
+use super::consumers::ends_consumer;
 use super::fault::Fault;
 
 pub struct Assignment {
@@ -86,8 +84,9 @@ pub struct Member {
 impl Member {
     pub fn new(base: &KafkaConfig) -> Result<Member, Fault> {
         let mut config = base.clone();
-        // An eager assignor keeps the generation constant for as long as an assignment lasts.
-        config.set("partition.assignment.strategy", "range");
+        // An eager assignor keeps the generation constant for as long as an assignment lasts. Round robin spreads the
+        // first partitions, which keep all the state when the input grows. Release 0.2.0 offers only `range`.
+        config.set("partition.assignment.strategy", "roundrobin,range");
         let consumer = config.create(Context {
             reporter: config.reporter(),
             change: Mutex::default(),
@@ -109,38 +108,4 @@ impl Member {
         }
         Ok(self.consumer.context().change().take())
     }
-}
-
-/// A committed input offset.
-#[derive(Clone, Copy, Debug)]
-pub struct Committed {
-    pub offset: i64,
-    /// `None` if an operator has set the offset.
-    pub mark: Option<Mark>,
-}
-
-/// The offsets of those partitions that have one. A `read_committed` consumer waits for pending transactions.
-pub fn committed<C: ConsumerContext>(
-    consumer: &BaseConsumer<C>,
-    topic: &str,
-    partitions: impl Iterator<Item = i32>,
-) -> Result<BTreeMap<i32, Committed>, Fault> {
-    let failed = |error: KafkaError| Fault::kafka("fetch the committed offsets", &error);
-    let mut list = TopicPartitionList::new();
-    for partition in partitions {
-        list.add_partition(topic, partition);
-    }
-    let mut all = BTreeMap::new();
-    for element in consumer
-        .committed_offsets(list, ASK_WAIT)
-        .map_err(failed)?
-        .elements()
-    {
-        element.error().map_err(failed)?;
-        if let Offset::Offset(offset) = element.offset() {
-            let mark = Mark::decode(element.metadata());
-            all.insert(element.partition(), Committed { offset, mark });
-        }
-    }
-    Ok(all)
 }

@@ -9,7 +9,7 @@ use ottla_connect::config::{self, Check, Definition, Kind, Problem, Props};
 use ottla_connect::converter::check_class;
 use ottla_connect_sdk::clients::converters::{self, Context};
 use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
-use ottla_sql::engine::{Rule, Settings};
+use ottla_sql::engine::{Emit, Format, Rule, Settings};
 use ottla_sql::plan::{self, Catalog, Plan, Table};
 
 /// Ten years. Sums of such durations and times cannot overflow.
@@ -23,12 +23,15 @@ pub const KEYS: &[Definition] = &[
     key("sql.columns", Kind::String, NULL, "The input's columns, such as: card STRING, amount DECIMAL(12, 2). If not set, values are converted where they are used."),
     key("sql.time.field", Kind::String, NULL, "The field that holds the event time. If not set, the column that the statement orders or windows by, or else the Kafka timestamp."),
     key("sql.time.unit", Kind::String, text("milliseconds"), "The unit of an event time that is a number.").one_of(&["milliseconds", "seconds"]),
-    key("sql.lateness.ms", Kind::Long, text("5000"), "How far a record may be behind the latest event time of its partition before it is late.").check(DURATION),
+    key("sql.emit", Kind::String, text("on-arrival"), "When OVER writes a row: on-arrival, or in-order when the watermark has passed it.").one_of(&["on-arrival", "in-order"]),
+    key("sql.lateness.ms", Kind::Long, text("5000"), "How far the watermark stays behind the event time of a partition. A record that is not behind the watermark is never late.").check(DURATION),
     key("sql.future.max.ms", Kind::Long, text("3600000"), "A record whose event time is further ahead of the worker's clock is a bad record.").check(DURATION),
     key("sql.idle.timeout.ms", Kind::Long, text("10000"), "After this time without records, a partition's watermark advances with the clock. 0 disables that.").check(DURATION),
     key("sql.late.topic", Kind::String, NULL, "The topic for late records. If not set, they are only counted."),
-    key("sql.key.field", Kind::String, NULL, "Declares that the record key equals this column, which the statement partitions or groups by. The input is then not repartitioned."),
-    key("sql.state.ttl.ms", Kind::Long, text("86400000"), "How long events are kept for LAG and for ROWS frames.").check(DURATION),
+    key("sql.key.field", Kind::String, NULL, "Declares that the record key equals this column, which the statement partitions or groups by. The input is not repartitioned while that holds."),
+    key("sql.state.ttl.ms", Kind::Long, NULL, "How long events are kept for LAG and for ROWS frames. If not set, there is no limit.").check(DURATION),
+    key("sql.state.format", Kind::String, NULL, "Set it to 1 while workers of release 0.2.0 share the connector on Apache Kafka. If not set, the newest format that the brokers' ottla.version allows.").one_of(&["1"]),
+    key("sql.history.load", Kind::Boolean, text("true"), "Whether a new rule that starts at the latest offsets or at a time first loads the earlier events that it reads, without output."),
     key("sql.state.max.bytes", Kind::Long, text("536870912"), "The memory that one task may use for state and lookup tables. The task fails above it.").check(Check::AtLeast(1)),
     key("sql.commit.interval.ms", Kind::Long, text("100"), "The time between commits. Output is visible after its commit.").check(Check::Between(1, 10_000)),
     key("sql.replication.factor", Kind::Short, text("-1"), "The replication factor of the topics that the connector creates; -1 is the brokers' default.").check(Check::By(replication_factor)),
@@ -144,13 +147,49 @@ pub fn settings(props: &Props) -> Result<Settings, Problem> {
         name: trimmed(props, "name").unwrap_or_default(),
         topic: trimmed(props, "topics").unwrap_or_default(),
         lateness_ms: values.long("sql.lateness.ms"),
-        ttl_ms: values.long("sql.state.ttl.ms"),
+        ttl_ms: given(props, "sql.state.ttl.ms")
+            .map_or(i64::MAX, |_| values.long("sql.state.ttl.ms")),
         max_future_ms: values.long("sql.future.max.ms"),
         idle_timeout_ms: Some(values.long("sql.idle.timeout.ms")).filter(|ms| *ms > 0),
         epoch_seconds: values.required_text("sql.time.unit") == "seconds",
         skips_bad_records: trimmed(props, "errors.tolerance")
             .is_some_and(|value| value.eq_ignore_ascii_case("all")),
     })
+}
+
+/// The rule as the connector and the backtest run it.
+pub(crate) fn rule(plan: Plan, settings: Settings, props: &Props) -> Rule {
+    let is =
+        |key, value| trimmed(props, key).is_some_and(|given| given.eq_ignore_ascii_case(value));
+    let emit = if is("sql.emit", "in-order") {
+        Emit::InOrder
+    } else {
+        Emit::OnArrival
+    };
+    let format = if is("sql.state.format", "1") {
+        Format::V1
+    } else {
+        Format::V2
+    };
+    Rule::new(plan, settings)
+        .with_emit(emit)
+        .with_format(format)
+        .with_grace()
+}
+
+/// Refuses a rule whose rows would wait in a format that cannot store them.
+pub(super) fn check_format(rule: &Rule) -> Result<(), Problem> {
+    match rule.format() == Format::V1 && rule.waits_for_watermark() && !rule.has_windows() {
+        true => Err(problem(
+            "sql.emit",
+            "in-order needs state format 2. Raise ottla.version to 2, and remove sql.state.format if it is set",
+        )),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn loads_history(props: &Props) -> bool {
+    trimmed(props, "sql.history.load").is_none_or(|value| value.eq_ignore_ascii_case("true"))
 }
 
 /// A lookup table and its topic.
@@ -232,8 +271,9 @@ impl Config {
             commit_interval: Duration::from_millis(values.long("sql.commit.interval.ms") as u64),
             replication_factor: values.long("sql.replication.factor") as i32,
             tables: statement.tables,
-            rule: Rule::new(statement.plan, statement.settings),
+            rule: rule(statement.plan, statement.settings, props),
         };
+        check_format(&config.rule)?;
         config.check_topics(props)?;
         Ok(config)
     }
@@ -277,7 +317,7 @@ pub(super) fn is_topic_character(character: char) -> bool {
     character.is_ascii_alphanumeric() || "._-".contains(character)
 }
 
-fn is_topic_name(name: &str) -> bool {
+pub(super) fn is_topic_name(name: &str) -> bool {
     (1..=249).contains(&name.len()) && name.chars().all(is_topic_character)
 }
 

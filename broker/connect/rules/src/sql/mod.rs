@@ -7,31 +7,22 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`keys`] | the configuration |
-//! | `fault`, `topics`, `consumers`, `group`, `writer` | errors and Kafka clients |
-//! | `checkpoint`, `repartition` | stored formats |
-//! | `decode`, `converted`, `partitioners`, `tables` | records to rows, the check of `sql.key.field`, lookup tables |
-//! | `partition`, `process` | the state of one index, and what a record does to it |
-//! | `restore`, `reconcile` | reading the changelog; deciding to keep, rebuild or clear the state |
-//! | `active`, `session` | the loop |
+//! | `fault`, `topics`, `consumers`, `group`, `kafka`, `writer` | errors and Kafka clients |
+//! | `decode`, `converted`, `tables` | records to rows, and lookup tables |
+//! | `restore`, `session` | reading the changelog; the loop |
+//! | [`task`] | what happens to the partitions of an assignment |
 
-mod active;
-mod checkpoint;
 mod consumers;
 mod converted;
 mod decode;
 mod fault;
 mod group;
+mod kafka;
 pub mod keys;
-mod merge;
-mod ordered;
-mod partition;
-mod partitioners;
-mod process;
-mod reconcile;
-mod repartition;
 mod restore;
 mod session;
 mod tables;
+pub mod task;
 mod topics;
 mod writer;
 
@@ -85,6 +76,7 @@ pub fn start(
         config,
         session: None,
         input_id: None,
+        must_repartition: false,
         backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(2)),
         retry_at: Instant::now(),
         blocked: None,
@@ -99,6 +91,8 @@ struct SqlJob {
     session: Option<Session>,
     /// The id of the input topic in the first session.
     input_id: Option<String>,
+    /// Whether a session has found that `sql.key.field` does not hold.
+    must_repartition: bool,
     backoff: Backoff,
     retry_at: Instant,
     /// Since when sessions have failed, and the last cause that was logged.
@@ -116,6 +110,7 @@ impl SqlJob {
                         &self.converters,
                         &self.config,
                         &mut self.input_id,
+                        self.must_repartition,
                     );
                     self.session = Some(session?);
                 }
@@ -158,6 +153,13 @@ impl Job for SqlJob {
         match self.work(paused, counts) {
             Ok(()) => Ok(()),
             Err(Fault::Retry(cause)) => self.retry_later(cause, counts),
+            Err(Fault::Repartition(cause)) => {
+                self.must_repartition = true;
+                self.retry_later(
+                    format!("{cause}, so the input is repartitioned from now on"),
+                    counts,
+                )
+            }
             Err(Fault::Fail(error)) => Err(error),
         }
     }
@@ -170,14 +172,26 @@ impl Job for SqlJob {
             .filter(|waiting| waiting.cause.is_some())
     }
 
+    fn warnings(&self) -> Vec<String> {
+        let blocked = self
+            .blocked
+            .iter()
+            .map(|(_, cause)| format!("{cause}; retrying from the last commit"));
+        let session = self
+            .session
+            .iter()
+            .flat_map(|session| session.warnings(&self.decoder));
+        blocked.chain(session).collect()
+    }
+
     fn stop(&mut self, counts: &mut Counts) -> Result<(), ConnectError> {
         match self
             .session
             .take()
-            .map(|mut session| session.commit(counts))
+            .map(|mut session| session.commit(&mut self.decoder, counts))
         {
             Some(Err(Fault::Fail(error))) => Err(error),
-            Some(Err(Fault::Retry(cause))) => {
+            Some(Err(Fault::Retry(cause) | Fault::Repartition(cause))) => {
                 let (name, index) = (&self.context.connector, self.context.index);
                 tracing::warn!("task {name}-{index} stops without its last commit: {cause}");
                 Ok(())

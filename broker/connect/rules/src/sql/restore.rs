@@ -5,42 +5,21 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use ottla_connect_sdk::base::job::ROUND;
+use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::native;
-use ottla_sql::engine::{Restore, Restored, State};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::{Message, Offset};
 
-use super::checkpoint::{CHECKPOINT_KEY, Checkpoint, STATE_PREFIX};
-use super::consumers::{ASK_WAIT, Polled, Reader};
-use super::fault::Fault;
-use super::session::Setup;
+use super::consumers::{Polled, Reader};
+use super::task::{ASK_WAIT, Fault, Loader, Setup, Stored};
 
 /// One round reads about this much.
 const ROUND_BYTES: usize = 4 << 20;
 /// What a record counts as, in addition to its value.
 const RECORD_OVERHEAD: usize = 256;
 
-/// A partition's committed state.
-pub struct Stored {
-    pub state: State,
-    /// Whether the state has everything that the statement reads.
-    pub is_complete: bool,
-    pub checkpoint: Option<Checkpoint>,
-}
-
-impl Stored {
-    pub fn empty(setup: &Setup, index: i32) -> Stored {
-        Stored {
-            state: State::new(&setup.config.rule, &setup.upstreams(index)),
-            is_complete: true,
-            checkpoint: None,
-        }
-    }
-}
-
 struct Reading {
-    restore: Restore,
-    checkpoint: Option<Checkpoint>,
+    loader: Loader,
     /// The high watermark when the partition was assigned. All committed state is below it.
     end: i64,
 }
@@ -54,21 +33,19 @@ pub struct Restorer {
 
 impl Restorer {
     /// `ends` has the high watermark of each partition to read.
-    pub fn new(setup: &Setup, topic: &str, ends: HashMap<i32, i64>) -> Result<Restorer, Fault> {
+    pub fn new(
+        setup: &Setup,
+        consumer: &KafkaConfig,
+        topic: &str,
+        ends: HashMap<i32, i64>,
+    ) -> Result<Restorer, Fault> {
         let reading = ends.into_iter().map(|(index, end)| {
-            let restore = Restore::new(&setup.config.rule, &setup.upstreams(index));
-            (
-                index,
-                Reading {
-                    restore,
-                    checkpoint: None,
-                    end,
-                },
-            )
+            let loader = Loader::new(setup, index);
+            (index, Reading { loader, end })
         });
         Ok(Restorer {
             topic: topic.to_owned(),
-            reader: Reader::of_table(&setup.consumer, topic)?,
+            reader: Reader::of_table(consumer, topic)?,
             is_assigned: false,
             reading: reading.collect(),
         })
@@ -81,7 +58,7 @@ impl Restorer {
     pub fn bytes(&self) -> usize {
         self.reading
             .values()
-            .map(|reading| reading.restore.bytes())
+            .map(|reading| reading.loader.bytes())
             .sum()
     }
 
@@ -115,8 +92,9 @@ impl Restorer {
                     let index = message.partition();
                     bytes += message.payload_len() + RECORD_OVERHEAD;
                     if let Some(reading) = self.reading.get_mut(&index) {
-                        let applied =
-                            reading.apply(message.key().unwrap_or_default(), message.payload());
+                        let applied = reading
+                            .loader
+                            .apply(message.key().unwrap_or_default(), message.payload());
                         applied.map_err(|cause| damaged(topic, index, cause))?;
                     }
                 }
@@ -131,41 +109,13 @@ impl Restorer {
                         .is_some_and(|reading| high >= reading.end)
                         && let Some(reading) = self.reading.remove(&index)
                     {
-                        let finished = reading.restore.finish();
-                        let (state, restored) =
-                            finished.map_err(|cause| damaged(topic, index, cause))?;
-                        let is_complete = matches!(restored, Restored::Complete | Restored::Empty);
-                        let checkpoint = reading.checkpoint;
-                        done.insert(
-                            index,
-                            Stored {
-                                state,
-                                is_complete,
-                                checkpoint,
-                            },
-                        );
+                        let stored = reading.loader.finish();
+                        done.insert(index, stored.map_err(|cause| damaged(topic, index, cause))?);
                     }
                 }
             }
         }
         Ok(())
-    }
-}
-
-impl Reading {
-    fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
-        match key {
-            CHECKPOINT_KEY => {
-                let checkpoint = value.map(serde_json::from_slice).transpose();
-                self.checkpoint = checkpoint.map_err(|error| error.to_string())?;
-                Ok(())
-            }
-            [STATE_PREFIX, key @ ..] => self
-                .restore
-                .apply(key, value)
-                .map_err(|error| error.to_string()),
-            _ => Err("a record has an unknown key".to_owned()),
-        }
     }
 }
 

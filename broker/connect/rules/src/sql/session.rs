@@ -1,8 +1,12 @@
 //! One membership of the group, from joining to the first error.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use ottla_client::Backoff;
+use ottla_connect::config::Start;
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::base::job::{Counts, ROUND};
 use ottla_connect_sdk::clients::brokers::Brokers;
@@ -10,64 +14,32 @@ use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::converters;
 use ottla_connect_sdk::clients::start::{Reset, StartError, StartPolicy};
 use ottla_connect_sdk::sinks::context::JobContext;
-use rdkafka::Offset;
+use ottla_sql::engine::Format;
 
-use super::active::Active;
-use super::consumers::{self, ASK_WAIT, Reader};
-use super::decode::RecordDecoder;
-use super::fault::Fault;
-use super::group::{self, Assignment, Change, Committed, Member};
-use super::keys::Config;
-use super::process::Halt;
-use super::reconcile::{reconcile, recreated};
-use super::restore::{Restorer, Stored};
+use super::consumers;
+use super::group::{Assignment, Change, Member};
+use super::kafka::Kafka;
+use super::keys::{Config, check_format, loads_history};
+use super::restore::Restorer;
 use super::tables::Tables;
+use super::task::{
+    self, ASK_WAIT, At, Cluster, Fault, Marks, RecordDecoder, Setup, Stored, Task, Work, recreated,
+};
 use super::topics::{Purger, Topic, Topics};
 use super::writer::{Writer, transactional_id};
 
-/// The time between checks of the topics and their end offsets.
+/// The time between checks of the topics.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-
-/// What does not change during a session.
-pub struct Setup {
-    pub context: JobContext,
-    pub config: Config,
-    pub group: String,
-    pub topics: Topics,
-    pub consumer: KafkaConfig,
-    /// A `read_uncommitted` consumer that reads no records. It sees high watermarks, and waits for no transaction.
-    pub probe: Reader,
-    pub purger: Purger,
-    /// Whether a partition without a committed offset is an error.
-    pub requires_offset: bool,
-}
-
-impl Setup {
-    /// The input partitions that feed this state partition.
-    pub fn upstreams(&self, index: i32) -> Vec<i32> {
-        match self.topics.repartition {
-            Some(_) => (0..self.topics.input.partitions).collect(),
-            None => vec![index],
-        }
-    }
-
-    fn check_limit(&self, bytes: usize, counts: &mut Counts) -> Result<(), Fault> {
-        counts.sql.get_or_insert_default().state_bytes = bytes as u64;
-        let limit = self.config.state_max_bytes;
-        if bytes <= limit {
-            return Ok(());
-        }
-        Err(Fault::permanent(format!(
-            "the state and lookup tables need {bytes} bytes, which exceeds sql.state.max.bytes ({limit}). Nothing is \
-             lost. Raise the limit or tasks.max, and the connector continues from its last commit"
-        )))
-    }
-}
+/// The time between deletions of processed repartition records.
+const PURGE_EVERY: Duration = Duration::from_secs(5);
+/// The status shows an assignment that has been loading for this long.
+const SLOW_LOAD: Duration = Duration::from_secs(15);
 
 /// An assignment whose state is not ready.
 struct Loading {
     writer: Writer,
-    committed: BTreeMap<i32, Committed>,
+    /// For the wait until another task has started.
+    backoff: Backoff,
     restorer: Option<Restorer>,
     began: Instant,
 }
@@ -75,7 +47,7 @@ struct Loading {
 enum Phase {
     Unassigned,
     Loading(Box<Loading>),
-    Active(Box<Active>),
+    Active(Box<Task>),
 }
 
 pub struct Session {
@@ -83,8 +55,17 @@ pub struct Session {
     phase: Phase,
     member: Member,
     setup: Setup,
-    brokers: Brokers,
+    context: JobContext,
+    consumer: KafkaConfig,
+    brokers: Rc<RefCell<Brokers>>,
+    /// The format of the state once the feature level allows it.
+    wanted_format: Format,
+    purger: Purger,
+    /// When repartition records were last deleted, and below which offsets.
+    purged: (Instant, Vec<(i32, i64)>),
     tables: Tables,
+    /// Whether polled records wait for the lookup tables to catch up.
+    awaits_tables: bool,
     /// The state of partitions that are not being processed: restored, or kept during a rebalance.
     stored: BTreeMap<i32, Stored>,
     /// Since when the task has been active, or has had no partitions.
@@ -115,20 +96,12 @@ fn start_policy(context: &JobContext) -> Result<StartPolicy, Fault> {
     })
 }
 
-/// Refuses to continue with state that was built for another partition count.
-fn check_partition_count(probe: &Reader, input: &Topic) -> Result<(), Fault> {
-    let committed = group::committed(probe.consumer(), &input.name, 0..input.partitions)?;
-    let mut counts = committed
-        .values()
-        .filter_map(|c| c.mark)
-        .map(|mark| mark.partitions);
-    match counts.find(|count| ![0, input.partitions].contains(count)) {
-        None => Ok(()),
-        Some(before) => Err(Fault::permanent(format!(
-            "topic {} has {} partitions, but the state was built for {before}. Stop the connector, remove sql.key.field \
-             if it is set, set its offsets to their current values, and resume it to rebuild the state",
-            input.name, input.partitions
-        ))),
+/// The newest format that the cluster's feature level allows. Apache Kafka has no such feature.
+fn allowed_format(brokers: &mut Brokers) -> Result<Format, Fault> {
+    match brokers.feature_level("ottla.version") {
+        Ok(Some(..2)) => Ok(Format::V1),
+        Ok(_) => Ok(Format::V2),
+        Err(error) => Err(Fault::broker("read the feature levels", &error)),
     }
 }
 
@@ -139,6 +112,7 @@ impl Session {
         converters: &converters::Context,
         config: &Config,
         input_id: &mut Option<String>,
+        must_repartition: bool,
     ) -> Result<Session, Fault> {
         let given = &context.kafka.consumer;
         let default_group = || format!("connect-{}", context.connector);
@@ -148,19 +122,33 @@ impl Session {
         let consumer = consumers::config(given, &group);
         let mut brokers = Brokers::new(&consumer, context.runtime.clone()).map_err(Fault::fail)?;
         let input = Topic::describe(&mut brokers, &config.input)?;
-        let probe = Reader::new(
-            &consumer,
-            &input.name,
-            &[("isolation.level", "read_uncommitted")],
-        )?;
+        let (mut config, wanted_format) = (config.clone(), config.rule.format());
         if config.rule.is_stateful() {
-            check_partition_count(&probe, &input)?;
+            config.rule = config
+                .rule
+                .with_format(wanted_format.min(allowed_format(&mut brokers)?));
+            check_format(&config.rule).map_err(|problem| Fault::fail(problem.message))?;
         } else if *input_id.get_or_insert_with(|| input.id.clone()) != input.id {
             return Err(recreated(&input.name, None));
         }
+        let brokers = Rc::new(RefCell::new(brokers));
+        let cluster = Kafka::new(&consumer, brokers.clone())?;
+        // If the offsets cannot be read yet, the assignment finds out.
+        let is_keyed = config.key_field.is_some()
+            && !must_repartition
+            && !Marks::fetch(&cluster, &group, &input.name, input.partitions, false)
+                .is_ok_and(|marks| marks.need_repartitioning());
         let admin = context.kafka.admin.admin();
         let admin = admin.map_err(|error| Fault::kafka("create an admin client", &error))?;
-        let topics = Topics::prepare(context, config, &group, input, &mut brokers, &admin)?;
+        let topics = Topics::prepare(
+            context,
+            &config,
+            &group,
+            input,
+            is_keyed,
+            &mut brokers.borrow_mut(),
+            &admin,
+        )?;
 
         let member = Member::new(&consumer)?;
         let policy = start_policy(context)?;
@@ -172,6 +160,12 @@ impl Session {
             }
             Err(error) => return Err(Fault::permanent(error.to_string())),
         }
+        let starts_at = match policy.start {
+            Some(Start::TimeMs(time)) => Some(time.min(cluster.now())),
+            Some(Start::Latest) => Some(cluster.now()),
+            None if policy.reset == Reset::Latest => Some(cluster.now()),
+            _ => None,
+        };
         Ok(Session {
             phase: Phase::Unassigned,
             member,
@@ -184,15 +178,20 @@ impl Session {
                 converters,
             )?,
             setup: Setup {
-                context: context.clone(),
-                config: config.clone(),
+                config,
                 group,
                 topics,
-                consumer,
-                probe,
-                purger: Purger::new(admin),
+                handler: context.handler.clone(),
+                cluster: Box::new(cluster),
                 requires_offset: policy.requires_offset(),
+                starts_at: starts_at.filter(|_| loads_history(&context.props)),
             },
+            context: context.clone(),
+            consumer,
+            wanted_format,
+            purger: Purger::new(admin),
+            purged: (Instant::now(), Vec::new()),
+            awaits_tables: false,
             stored: BTreeMap::new(),
             working_since: None,
             next_check: Instant::now(),
@@ -212,9 +211,41 @@ impl Session {
             .is_some_and(|since| since.elapsed() >= time)
     }
 
-    pub fn commit(&mut self, counts: &mut Counts) -> Result<(), Fault> {
+    pub fn warnings(&self, decoder: &RecordDecoder) -> Vec<String> {
+        let mut all = match &self.phase {
+            Phase::Active(task) => task.warnings(&self.setup),
+            Phase::Loading(loading) if loading.began.elapsed() > SLOW_LOAD => {
+                let what = match loading.restorer {
+                    Some(_) => "its state is restored",
+                    None if self.tables.are_loaded() => "the task with partition 0 has started",
+                    None => "the lookup tables are loaded",
+                };
+                vec![format!("the task waits until {what}")]
+            }
+            _ => Vec::new(),
+        };
+        all.extend(self.tables.warnings());
+        let missing = decoder
+            .missing_columns()
+            .into_iter()
+            .chain(self.tables.missing_columns());
+        all.extend(missing.map(|column| column.to_string()));
+        all
+    }
+
+    pub fn commit(
+        &mut self,
+        decoder: &mut RecordDecoder,
+        counts: &mut Counts,
+    ) -> Result<(), Fault> {
+        let (setup, lookups) = (&self.setup, &self.tables.lookups);
         match &mut self.phase {
-            Phase::Active(active) => active.commit(&self.setup, counts),
+            Phase::Active(task) => task.commit(&mut Work {
+                setup,
+                decoder,
+                lookups,
+                counts,
+            }),
             _ => Ok(()),
         }
     }
@@ -231,23 +262,29 @@ impl Session {
                 self.tables.poll(Duration::ZERO, counts)?;
                 wait = ROUND;
             }
-            Phase::Loading(_) => self.load(counts)?,
-            Phase::Active(active) => {
-                let processed =
-                    active.process(&self.setup, &mut self.tables, decoder, paused, counts);
-                if let Err(Halt::Now(fault)) = processed {
-                    return Err(fault);
+            Phase::Loading(_) => self.load(decoder, counts)?,
+            Phase::Active(task) => {
+                if paused {
+                    std::thread::sleep(ROUND);
+                } else if !self.awaits_tables {
+                    self.awaits_tables = task.poll(&self.setup, counts)?;
                 }
-                self.setup
-                    .check_limit(active.state_bytes() + self.tables.lookups.bytes(), counts)?;
-                if processed.is_err() || active.is_commit_due() {
-                    active.commit(&self.setup, counts)?;
+                // The polled records must see every update that was acknowledged before them.
+                match self.awaits_tables {
+                    true => self.awaits_tables = !self.tables.catch_up(counts)?,
+                    false => self.tables.poll(Duration::ZERO, counts)?,
                 }
-                if let Err(Halt::AfterCommit(fault)) = processed {
-                    return Err(fault);
-                }
-                counts.sql.get_or_insert_default().restoring = active.is_replaying().into();
-                if active.needs_commit() {
+                let (setup, lookups) = (&self.setup, &self.tables.lookups);
+                task.process(
+                    &mut Work {
+                        setup,
+                        decoder,
+                        lookups,
+                        counts,
+                    },
+                    paused || self.awaits_tables,
+                )?;
+                if task.needs_commit(setup) {
                     return Ok(());
                 }
             }
@@ -256,36 +293,46 @@ impl Session {
             self.rebalance(change, counts)?;
         }
         if Instant::now() >= self.next_check {
-            self.check(decoder, paused, counts)?;
+            self.check(decoder, counts)?;
         }
         Ok(())
     }
 
-    fn check(
-        &mut self,
-        decoder: &RecordDecoder,
-        paused: bool,
-        counts: &mut Counts,
-    ) -> Result<(), Fault> {
-        self.setup.topics.confirm(&mut self.brokers)?;
-        // Serves the probe's error events.
-        while self.setup.probe.consumer().poll(Duration::ZERO).is_some() {}
-        let paused = paused || self.waiting().is_some();
-        if let Phase::Active(active) = &mut self.phase {
-            active.check_ends(&self.setup, paused, counts);
+    /// Nothing may be uncommitted.
+    fn check(&mut self, decoder: &RecordDecoder, counts: &mut Counts) -> Result<(), Fault> {
+        let (brokers, format) = (
+            &mut self.brokers.borrow_mut(),
+            self.setup.config.rule.format(),
+        );
+        self.setup.topics.confirm(brokers)?;
+        if format < self.wanted_format
+            && allowed_format(brokers).is_ok_and(|allowed| allowed > format)
+        {
+            return Err(Fault::Retry(
+                "ottla.version now allows a newer state format".to_owned(),
+            ));
         }
-        let idle_ms = self.setup.config.rule.settings().idle_timeout_ms;
-        let idle = idle_ms.map_or(CHECK_EVERY, |ms| Duration::from_millis(ms as u64 / 2));
-        self.next_check = Instant::now() + idle.clamp(ROUND, CHECK_EVERY);
+        if let (Phase::Active(task), Some(topic)) = (&self.phase, &self.setup.topics.repartition)
+            && self.purged.0.elapsed() >= PURGE_EVERY
+        {
+            let received = Vec::from_iter(task.received());
+            if received != self.purged.1 && !received.is_empty() {
+                self.purger
+                    .delete(&self.context.runtime, &topic.name, &received);
+            }
+            self.purged = (Instant::now(), received);
+        }
+        self.next_check = Instant::now() + CHECK_EVERY;
 
         let mut missing = decoder.missing_columns();
         missing.extend(self.tables.missing_columns());
         let sql = counts.sql.get_or_insert_default();
         if sql.missing_columns == 0 {
             for column in &missing {
-                tracing::warn!("{}: {column}", self.setup.context.connector);
+                tracing::warn!("{}: {column}", self.context.connector);
             }
         }
+        sql.lookup_lag = self.tables.lag();
         sql.missing_columns = missing.len() as u64;
         Ok(())
     }
@@ -316,13 +363,17 @@ impl Session {
             generation,
         } = assignment;
         let id = transactional_id(&setup.group, partitions[0]);
-        let writer = Writer::start(&setup.context.kafka.producer, &id, generation)?;
+        let writer = Writer::start(&self.context.kafka.producer, &id, generation)?;
         // This only saves time: a transaction that stays open is aborted by its timeout, and its generation is stale.
         for index in partitions[1..]
             .iter()
             .filter(|index| !self.stored.contains_key(index))
         {
-            if let Err(error) = self.brokers.fence(&transactional_id(&setup.group, *index)) {
+            if let Err(error) = self
+                .brokers
+                .borrow_mut()
+                .fence(&transactional_id(&setup.group, *index))
+            {
                 tracing::debug!(
                     "{}: failed to fence partition {index}: {error}",
                     setup.group
@@ -330,16 +381,13 @@ impl Session {
                 break;
             }
         }
-        let committed = group::committed(
-            &self.member.consumer,
-            &setup.topics.input.name,
-            partitions.iter().copied(),
-        )?;
+        let marks = setup.marks(true)?;
         // The stamp differs if another task has had the partition in between.
         self.stored.retain(|index, stored| {
-            let mark = committed.get(index).and_then(|committed| committed.mark);
-            let stamps = mark.zip(stored.checkpoint.as_ref());
-            stamps.is_some_and(|(mark, checkpoint)| mark.stamp == checkpoint.stamp)
+            partitions.contains(index)
+                && marks
+                    .mark(*index)
+                    .is_some_and(|mark| Some(mark.stamp) == stored.stamp())
         });
         let missing = partitions
             .iter()
@@ -348,10 +396,9 @@ impl Session {
         let missing: Vec<_> = missing.collect();
         let (mut restorer, mut empty) = (None, missing.clone());
         if let Some(changelog) = &setup.topics.changelog {
-            let mut ends =
-                setup
-                    .probe
-                    .offsets(&changelog.name, missing.into_iter(), Offset::End, ASK_WAIT)?;
+            let mut ends = setup
+                .cluster
+                .offsets(&changelog.name, &missing, At::End, ASK_WAIT)?;
             if ends.len() < empty.len() {
                 return Err(Fault::Retry(format!(
                     "a partition of {} has no leader",
@@ -361,7 +408,7 @@ impl Session {
             ends.retain(|_, end| *end > 0);
             empty.retain(|index| !ends.contains_key(index));
             if !ends.is_empty() {
-                restorer = Some(Restorer::new(setup, &changelog.name, ends)?);
+                restorer = Some(Restorer::new(setup, &self.consumer, &changelog.name, ends)?);
             }
         }
         self.stored.extend(
@@ -371,14 +418,14 @@ impl Session {
         );
         Ok(Loading {
             writer,
-            committed,
+            backoff: Backoff::new(ROUND / 10, 5 * ROUND),
             restorer,
             began,
         })
     }
 
     /// Continues to read the state and the lookup tables, and starts processing when both are complete.
-    fn load(&mut self, counts: &mut Counts) -> Result<(), Fault> {
+    fn load(&mut self, decoder: &mut RecordDecoder, counts: &mut Counts) -> Result<(), Fault> {
         let Phase::Loading(loading) = &mut self.phase else {
             return Ok(());
         };
@@ -392,19 +439,28 @@ impl Session {
             None => self.tables.poll(ROUND, counts)?,
         }
         loading.restorer.take_if(|restorer| restorer.is_done());
-        self.setup
-            .check_limit(restoring_bytes + self.tables.lookups.bytes(), counts)?;
+        let (setup, lookups) = (&self.setup, &self.tables.lookups);
+        task::check_limit(setup, restoring_bytes + lookups.bytes(), counts)?;
         if loading.restorer.is_some() || !self.tables.are_loaded() {
             return Ok(());
         }
-        if let Phase::Loading(loading) = std::mem::replace(&mut self.phase, Phase::Unassigned) {
-            let partitions = reconcile(
-                &self.setup,
+        let marks = setup.marks(true)?;
+        if !task::is_ready(setup, &self.stored, &marks) {
+            std::thread::sleep(loading.backoff.next_delay());
+        } else if let Phase::Loading(loading) =
+            std::mem::replace(&mut self.phase, Phase::Unassigned)
+        {
+            let (work, stored) = (
+                &mut Work {
+                    setup,
+                    decoder,
+                    lookups,
+                    counts,
+                },
                 std::mem::take(&mut self.stored),
-                &loading.committed,
-            )?;
-            let indexes = Vec::from_iter(partitions.keys().copied());
-            let active = Active::start(&self.setup, loading.writer, partitions)?;
+            );
+            let active = Task::start(work, Box::new(loading.writer), stored, &marks)?;
+            let indexes = active.indexes();
             tracing::info!(
                 "{}: processing partitions {indexes:?}; loading {} bytes of state took {:.1?}",
                 self.setup.group,

@@ -9,14 +9,14 @@ use ottla_connect::audit::hex;
 use ottla_connect_sdk::clients::brokers::{Brokers, Described};
 use ottla_connect_sdk::clients::client::Admin;
 use ottla_connect_sdk::sinks::context::JobContext;
-use rdkafka::TopicPartitionList;
 use rdkafka::admin::{AdminOptions, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::{Offset, TopicPartitionList};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 
 use super::fault::Fault;
-use super::keys::{Config, is_topic_character};
+use super::keys::{Config, is_topic_character, is_topic_name};
 
 /// A record that the job writes can be larger than the record that it read.
 pub const RECORD_BYTES_MAX: &str = "67108864";
@@ -35,7 +35,7 @@ const REPARTITION: &[(&str, &str)] = &[
     SEGMENT_BYTES,
 ];
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topic {
     pub name: String,
     /// Empty if the brokers have no topic ids.
@@ -60,8 +60,20 @@ impl Topic {
         })
     }
 
+    /// 0 if the topic does not exist.
+    pub(super) fn partitions(brokers: &mut Brokers, name: &str) -> Result<i32, Fault> {
+        if !is_topic_name(name) {
+            return Ok(0);
+        }
+        let described = describe(brokers, [name].into_iter())?;
+        match described.unknown.contains(name) {
+            true => Ok(0),
+            false => Ok(Topic::find(&described, name)?.partitions),
+        }
+    }
+
     /// The topic as the brokers describe it now.
-    pub fn describe(brokers: &mut Brokers, name: &str) -> Result<Topic, Fault> {
+    pub(super) fn describe(brokers: &mut Brokers, name: &str) -> Result<Topic, Fault> {
         Topic::find(&describe(brokers, [name].into_iter())?, name)
     }
 }
@@ -83,6 +95,13 @@ struct Wanted<'a> {
     configs: &'a [(&'a str, &'a str)],
 }
 
+impl Wanted<'_> {
+    /// Each input partition has a checkpoint. More repartition partitions would move the keys.
+    fn must_grow(&self, topic: &Topic) -> bool {
+        self.configs == CHANGELOG && topic.partitions < self.partitions
+    }
+}
+
 fn describe<'a>(
     brokers: &mut Brokers,
     names: impl Iterator<Item = &'a str>,
@@ -102,18 +121,19 @@ pub fn internal_name(group: &str, suffix: &str) -> String {
 }
 
 impl Topics {
-    /// Creates the missing topics that the job writes.
-    pub fn prepare(
+    /// Creates the missing topics that the job writes. `is_keyed` says that `sql.key.field` holds.
+    pub(super) fn prepare(
         context: &JobContext,
         config: &Config,
         group: &str,
         input: Topic,
+        is_keyed: bool,
         brokers: &mut Brokers,
         admin: &Admin,
     ) -> Result<Topics, Fault> {
         let is_stateful = config.rule.is_stateful();
         let changelog = is_stateful.then(|| internal_name(group, "changelog"));
-        let is_repartitioned = is_stateful && input.partitions > 1 && config.key_field.is_none();
+        let is_repartitioned = is_stateful && input.partitions > 1 && !is_keyed;
         let repartition = is_repartitioned.then(|| internal_name(group, "repartition"));
 
         let wanted = |partitions, configs| Wanted {
@@ -162,7 +182,7 @@ impl Topics {
         }
         for (name, wanted) in &written {
             let topic = Topic::find(&described, name)?;
-            if !wanted.configs.is_empty() && topic.partitions < wanted.partitions {
+            if wanted.must_grow(&topic) {
                 return Err(Fault::Retry(format!(
                     "topic {name} lacks its new partitions"
                 )));
@@ -179,7 +199,7 @@ impl Topics {
     }
 
     /// Ends the session if a topic was re-created or has more partitions. The next session decides what that means.
-    pub fn confirm(&self, brokers: &mut Brokers) -> Result<(), Fault> {
+    pub(super) fn confirm(&self, brokers: &mut Brokers) -> Result<(), Fault> {
         let internal = self.changelog.iter().chain(&self.repartition);
         let all = self.lookups.iter().chain(internal).chain([&self.input]);
         // Unavailable brokers fail the next commit, if they stay so.
@@ -253,9 +273,15 @@ fn adopt(
             }
         }
     }
-    if topic.partitions >= wanted.partitions {
+    if !wanted.must_grow(topic) {
         return Ok(false);
     }
+    let failed = |error| {
+        Fault::kafka(
+            format_args!("add partitions to topic {name}, which needs the Alter permission"),
+            &error,
+        )
+    };
     let more = NewPartitions::new(name, wanted.partitions as usize);
     let results = runtime.block_on(admin.create_partitions([&more], &admin_options()));
     match results.map_err(failed)?.pop() {
@@ -282,8 +308,12 @@ impl Purger {
         }
     }
 
-    pub fn delete(&self, runtime: &Handle, topic: &str, below: &TopicPartitionList) {
-        let request = self.admin.delete_records(below, &admin_options());
+    pub fn delete(&self, runtime: &Handle, topic: &str, below: &[(i32, i64)]) {
+        let mut list = TopicPartitionList::new();
+        for (partition, offset) in below {
+            let _ = list.add_partition_offset(topic, *partition, Offset::Offset(*offset));
+        }
+        let request = self.admin.delete_records(&list, &admin_options());
         let (topic, is_failing) = (topic.to_owned(), self.is_failing.clone());
         runtime.spawn(async move {
             let outcome = request.await;

@@ -6,15 +6,15 @@ use std::time::Duration;
 use ottla_connect::data::RawHeader;
 use ottla_connect_sdk::clients::client::{Client, KafkaConfig, Reporter};
 use ottla_connect_sdk::clients::native;
-use rdkafka::TopicPartitionList;
 use rdkafka::client::ClientContext;
 use rdkafka::consumer::ConsumerGroupMetadata;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, Message, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
+use rdkafka::{Offset, TopicPartitionList};
 
-use super::consumers::ASK_WAIT;
 use super::fault::{Fault, is_lasting};
+use super::task::{ASK_WAIT, GroupOffset, Outgoing, Sink};
 use super::topics::RECORD_BYTES_MAX;
 
 /// How long the transaction of a dead task can block readers if no other task takes over.
@@ -46,9 +46,7 @@ const REMOVED: &[&str] = &[
     "socket.timeout.ms",
 ];
 
-pub type Record<'a> = BaseRecord<'a, [u8], [u8]>;
-
-pub fn headers(all: &[RawHeader]) -> OwnedHeaders {
+fn headers(all: &[RawHeader]) -> OwnedHeaders {
     all.iter().fold(OwnedHeaders::new(), |headers, header| {
         headers.insert(Header {
             key: &header.key,
@@ -160,8 +158,14 @@ impl Writer {
         let timeout = KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut);
         Err(self.failed("write records", &timeout))
     }
+}
 
-    pub fn send(&mut self, record: Record<'_>) -> Result<(), Fault> {
+impl Sink for Writer {
+    fn send(&mut self, outgoing: Outgoing<'_>) -> Result<(), Fault> {
+        let mut record = BaseRecord::<[u8], [u8]>::to(outgoing.topic);
+        (record.partition, record.key, record.payload) =
+            (outgoing.partition, outgoing.key, outgoing.value);
+        record.headers = (!outgoing.headers.is_empty()).then(|| headers(outgoing.headers));
         self.begin()?;
         let sent = match self.producer.send(record) {
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), record)) => {
@@ -173,14 +177,18 @@ impl Writer {
         sent.map_err(|(error, record)| self.failed(&format!("write to {}", record.topic), &error))
     }
 
-    /// After an error the outcome is unknown until the next producer with this id has started.
-    pub fn commit(&mut self, offsets: &TopicPartitionList) -> Result<(), Fault> {
+    fn commit(&mut self, offsets: &[GroupOffset<'_>]) -> Result<(), Fault> {
+        let mut list = TopicPartitionList::new();
+        for offset in offsets {
+            let mut element = list.add_partition(offset.topic, offset.partition);
+            element.set_metadata(&offset.metadata);
+            let set = element.set_offset(Offset::Offset(offset.offset));
+            set.map_err(|error| Fault::kafka("commit offsets", &error))?;
+        }
         self.begin()?;
-        let sent = self.producer.send_offsets_to_transaction(
-            offsets,
-            &self.generation,
-            TRANSACTION_TIMEOUT,
-        );
+        let sent =
+            self.producer
+                .send_offsets_to_transaction(&list, &self.generation, TRANSACTION_TIMEOUT);
         sent.map_err(|error| self.failed("commit offsets", &error))?;
         self.flush()?;
         let committed = self.producer.commit_transaction(TRANSACTION_TIMEOUT);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,16 +10,18 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
     ApiVersionsRequest, BrokerId, DescribeGroupsRequest, GroupId, InitProducerIdRequest,
-    OffsetCommitRequest, OffsetForLeaderEpochRequest, TopicName, TransactionalId,
+    OffsetCommitRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, TopicName,
+    TransactionalId,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 pub use ottla_client::RouteError as BrokerError;
-use ottla_client::{Config, Connection, Failover, Router, metadata_request};
+use ottla_client::{Backoff, Config, Connection, Failover, Router, metadata_request};
 use ottla_connect::sink::TopicPartition;
 use tokio::runtime::Handle;
 
@@ -216,6 +218,63 @@ impl Brokers {
             joined |= !found.protocol_type.is_empty();
         }
         Ok(joined)
+    }
+
+    /// Any group's offset, or -1, and metadata for the first `partitions` partitions. With `stable_wait`, it waits for
+    /// the coordinator and for pending transactions, one partition at a time, so that busy members cannot starve it.
+    pub fn committed(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partitions: i32,
+        stable_wait: Option<Duration>,
+    ) -> Result<Vec<(i64, String)>, BrokerError> {
+        let deadline = Instant::now() + stable_wait.unwrap_or_default();
+        let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
+        let mut found = BTreeMap::new();
+        loop {
+            let missing =
+                Vec::from_iter((0..partitions).filter(|index| !found.contains_key(index)));
+            if missing.is_empty() {
+                return Ok(found.into_values().collect());
+            }
+            let topic = OffsetFetchRequestTopic::default()
+                .with_name(TopicName(text(topic)))
+                .with_partition_indexes(missing);
+            let request = OffsetFetchRequest::default()
+                .with_group_id(GroupId(text(group)))
+                .with_topics(Some(vec![topic]))
+                .with_require_stable(stable_wait.is_some());
+            let outcome = self.coordinator(group).and_then(|address| {
+                let response =
+                    self.runtime
+                        .block_on(self.router.call(&address, 7..=7, &request))?;
+                BrokerError::check("OffsetFetch", response.error_code)?;
+                let mut code = ResponseError::UnknownTopicOrPartition.code();
+                for partition in response
+                    .topics
+                    .into_iter()
+                    .flat_map(|topic| topic.partitions)
+                {
+                    if partition.error_code != 0 {
+                        code = partition.error_code;
+                        continue;
+                    }
+                    let metadata = partition.metadata.unwrap_or_default().to_string();
+                    found.insert(
+                        partition.partition_index,
+                        (partition.committed_offset, metadata),
+                    );
+                }
+                let is_complete = found.keys().copied().eq(0..partitions);
+                BrokerError::check("OffsetFetch", if is_complete { 0 } else { code })
+            });
+            match outcome {
+                Err(error) if error.is_denied() || Instant::now() >= deadline => return Err(error),
+                Err(_) => std::thread::sleep(backoff.next_delay()),
+                Ok(()) => {}
+            }
+        }
     }
 
     /// Commits metadata with offset -1, which consumers read as no offset. The group must have no members.

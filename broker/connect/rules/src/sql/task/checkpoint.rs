@@ -1,45 +1,21 @@
 //! What a task stores about a partition, besides the engine's state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_connect::data::RawRecord;
 use serde::{Deserialize, Serialize};
 
+use super::Topic;
+use super::clock::Clock;
 use super::partitioners::Partitioners;
-use super::topics::Topic;
 
 /// The changelog key of the [`Checkpoint`].
 pub const CHECKPOINT_KEY: &[u8] = b"checkpoint1";
 /// The changelog keys of the engine's records start with this byte.
 pub const STATE_PREFIX: u8 = b's';
 
-/// The metadata of a committed offset: `sql1:PARTITIONS:STAMP:FLOOR:REPARTITIONS`. Tools that set offsets drop it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark {
-    /// The input's partition count, or 0 if the statement has no state.
-    pub partitions: i32,
-    pub stamp: u64,
-    pub floor: i64,
-    pub repartitions: bool,
-}
-
-impl Mark {
-    pub fn encode(&self) -> String {
-        format!(
-            "sql1:{}:{}:{}:{}",
-            self.partitions, self.stamp, self.floor, self.repartitions
-        )
-    }
-
-    pub fn decode(metadata: &str) -> Option<Mark> {
-        let mut fields = metadata.strip_prefix("sql1:")?.split(':');
-        Some(Mark {
-            partitions: fields.next()?.parse().ok()?,
-            stamp: fields.next()?.parse().ok()?,
-            floor: fields.next()?.parse().ok()?,
-            repartitions: fields.next()?.parse().ok()?,
-        })
-    }
-}
+/// The numbers of the epochs in which a job begins to repartition are multiples of this.
+const MOVE_EPOCHS: u64 = 1 << 32;
 
 /// Identifies one build of a job's state. Clearing or rebuilding the state starts a new epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,13 +27,41 @@ pub struct Epoch {
     pub layout: u64,
 }
 
+impl Epoch {
+    /// The number with which all partitions begin to repartition, however often each has rebuilt its own state.
+    pub fn next_move(number: u64) -> u64 {
+        (number + 1).next_multiple_of(MOVE_EPOCHS)
+    }
+
+    /// Whether the epoch begins with the state of the previous one, instead of a replay.
+    pub fn moves_state(self) -> bool {
+        self.number.is_multiple_of(MOVE_EPOCHS)
+    }
+}
+
+/// Counts the records that a rule could not use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tally {
+    pub count: u64,
+    /// When the last one was found, and its partition and offset.
+    pub last: (i64, i32, i64),
+}
+
+impl Tally {
+    pub fn add(&mut self, record: &RawRecord, now: i64) {
+        self.count += 1;
+        self.last = (now, record.partition, record.offset);
+    }
+}
+
 /// A partition's progress. It is written as JSON to the changelog in every transaction that concerns the partition.
-/// Times are in milliseconds, and `i64::MIN` means none.
+/// Times are in milliseconds, and `i64::MIN` means none. Release 0.2.0 has the fields before `content`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Checkpoint {
     pub topic: String,
     pub topic_id: String,
-    /// Random for each commit, and repeated in the [`Mark`]. It proves that this state belongs to that offset.
+    /// Random for each commit, and repeated in the offset's mark. It proves that this state belongs to that offset.
     pub stamp: u64,
     pub epoch: Epoch,
     /// Another task has started this later epoch, so the state must be rebuilt.
@@ -68,10 +72,10 @@ pub struct Checkpoint {
     /// The next input offset to read.
     pub next: i64,
     pub watermark: i64,
-    /// The engine's distance between Kafka timestamps and event times.
+    /// The distance between Kafka timestamps and event times.
     pub lag: i64,
     pub partitioners: Partitioners,
-    /// The watermark at which every known window is closed. An idle partition advances no further.
+    /// The watermark at which every known window and row is complete. The wall clock moves it no further.
     pub horizon: i64,
 
     /// The highest Kafka timestamp that was read.
@@ -95,6 +99,42 @@ pub struct Checkpoint {
     /// For each input partition, the first offset that an earlier epoch sent here and never processed. Replayed
     /// events from that offset on do produce output.
     pub unprocessed: BTreeMap<i32, i64>,
+
+    /// A hash of what the state holds, wherever it is.
+    pub content: Option<u64>,
+    /// A hash of the statement's key.
+    pub key: u64,
+    /// The number of partitions that have state.
+    pub shards: i32,
+    /// Whether anything is stored in format 2.
+    pub is_format_2: bool,
+    /// Whether alert ids depend on the topic id.
+    pub scoped: bool,
+    pub clock: Clock,
+    /// When the partition was added to a job that repartitions.
+    pub added_at: i64,
+    /// The time before which the state has written its rows.
+    pub completed: i64,
+    /// The state's watermark when the job began to repartition.
+    pub closed: i64,
+    /// The input partitions that have more history or state to send in this epoch.
+    pub loading: BTreeSet<i32>,
+    /// Replayed events from this time on do produce output. `i64::MAX` means none.
+    pub answer_from: i64,
+    /// The `answer_from` of the next epoch: the time of the first row that has not been evaluated.
+    pub unanswered: i64,
+    /// Windows that this watermark closes hold only the history of a new rule.
+    pub history_end: i64,
+    /// When the state was built from less history than the statement reads.
+    pub incomplete_at: i64,
+    pub late: Tally,
+    pub skipped: Tally,
+}
+
+impl Default for Checkpoint {
+    fn default() -> Checkpoint {
+        Checkpoint::new(&Topic::default(), 0)
+    }
 }
 
 impl Checkpoint {
@@ -122,6 +162,22 @@ impl Checkpoint {
             repartition_epoch: 0,
             repartition_next: None,
             unprocessed: BTreeMap::new(),
+            content: None,
+            key: 0,
+            shards: 0,
+            is_format_2: false,
+            scoped: false,
+            clock: Clock::default(),
+            added_at: i64::MIN,
+            completed: i64::MIN,
+            closed: i64::MIN,
+            loading: BTreeSet::new(),
+            answer_from: i64::MAX,
+            unanswered: i64::MAX,
+            history_end: i64::MIN,
+            incomplete_at: i64::MIN,
+            late: Tally::default(),
+            skipped: Tally::default(),
         }
     }
 

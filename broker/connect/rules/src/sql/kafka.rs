@@ -1,0 +1,140 @@
+//! A task's [`Cluster`] and [`Source`] on real brokers.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_connect::data::RawRecord;
+use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::brokers::Brokers;
+use ottla_connect_sdk::clients::client::KafkaConfig;
+use ottla_connect_sdk::clients::native;
+use rdkafka::consumer::Consumer as _;
+use rdkafka::{Message, Offset};
+
+use super::consumers::{Polled, Reader};
+use super::task::{ASK_WAIT, At, Cluster, Fault, Source, Topic};
+
+/// One fetch of each partition is about this much in total, so that all of them advance together.
+const FETCH_ROUND_BYTES: usize = 16 << 20;
+
+pub struct Kafka {
+    consumer: KafkaConfig,
+    brokers: Rc<RefCell<Brokers>>,
+    /// A `read_uncommitted` consumer that reads no records. It sees high watermarks, and waits for no transaction.
+    probe: Reader,
+}
+
+impl Kafka {
+    pub fn new(consumer: &KafkaConfig, brokers: Rc<RefCell<Brokers>>) -> Result<Kafka, Fault> {
+        Ok(Kafka {
+            probe: Reader::new(
+                consumer,
+                "offsets",
+                &[("isolation.level", "read_uncommitted")],
+            )?,
+            consumer: consumer.clone(),
+            brokers,
+        })
+    }
+}
+
+impl Cluster for Kafka {
+    fn now(&self) -> i64 {
+        now_ms()
+    }
+
+    fn partitions(&self, topic: &str) -> Result<i32, Fault> {
+        Topic::partitions(&mut self.brokers.borrow_mut(), topic)
+    }
+
+    fn offsets(
+        &self,
+        topic: &str,
+        partitions: &[i32],
+        at: At,
+        wait: Duration,
+    ) -> Result<HashMap<i32, i64>, Fault> {
+        // Serves the probe's error events.
+        while self.probe.consumer().poll(Duration::ZERO).is_some() {}
+        let at = match at {
+            At::Start => Offset::Beginning,
+            At::End => Offset::End,
+            At::Time(time) => Offset::Offset(time),
+        };
+        self.probe
+            .offsets(topic, partitions.iter().copied(), at, wait)
+    }
+
+    fn committed(
+        &self,
+        group: &str,
+        topic: &str,
+        partitions: i32,
+        stable: bool,
+    ) -> Result<Vec<(i64, String)>, Fault> {
+        let committed = self.brokers.borrow_mut().committed(
+            group,
+            topic,
+            partitions,
+            stable.then_some(ASK_WAIT),
+        );
+        committed.map_err(|error| {
+            Fault::broker(format_args!("fetch the offsets of group {group}"), &error)
+        })
+    }
+
+    fn read(&self, starts: &[(&str, i32, i64)]) -> Result<Box<dyn Source>, Fault> {
+        let mut topics = Vec::from_iter(starts.iter().map(|start| start.0));
+        topics.sort_unstable();
+        topics.dedup();
+        let bytes = (FETCH_ROUND_BYTES * topics.len() / starts.len().max(1))
+            .clamp(16 << 10, 1 << 20)
+            .to_string();
+        let limit = Some(("max.partition.fetch.bytes", bytes.as_str()))
+            .filter(|(key, _)| self.consumer.get(key).is_none());
+        let reader = Reader::new(&self.consumer, &topics.join(" or "), limit.as_slice())?;
+        reader.assign(
+            starts
+                .iter()
+                .map(|&(topic, index, offset)| (topic, index, Offset::Offset(offset))),
+        )?;
+        Ok(Box::new(Records {
+            reader,
+            topics: topics.into_iter().map(Arc::from).collect(),
+        }))
+    }
+}
+
+struct Records {
+    reader: Reader,
+    topics: Vec<Arc<str>>,
+}
+
+impl Source for Records {
+    fn poll(&mut self, wait: Duration) -> Result<Option<RawRecord>, Fault> {
+        let Polled::Record(message) = self.reader.poll(wait)? else {
+            return Ok(None);
+        };
+        let topic = self
+            .topics
+            .iter()
+            .find(|topic| self.topics.len() == 1 || ***topic == *message.topic());
+        Ok(topic.map(|topic| native::record(&message, topic.clone())))
+    }
+
+    fn positions(&self, topic: &str) -> Vec<(i32, i64)> {
+        self.reader.positions(topic)
+    }
+
+    fn fetched_end(&self, topic: &str, partition: i32) -> i64 {
+        native::fetched_bounds(self.reader.consumer().client(), topic, partition)
+            .map_or(-1, |(_, high)| high)
+    }
+
+    fn set_paused(&mut self, topic: &str, partition: i32, paused: bool) -> Result<(), Fault> {
+        self.reader.set_paused(topic, partition, paused)
+    }
+}

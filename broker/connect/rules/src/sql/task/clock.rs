@@ -1,0 +1,220 @@
+//! How far the event time of one input partition has come. Its watermark is that time minus the lateness.
+//!
+//! No single record decides it, because its timestamp may be wrong. The time of a record is trusted when most recent
+//! records are at least as new, or at the end of the partition as far as the previous record and the wall clock agree.
+
+use std::collections::VecDeque;
+
+use ottla_sql::engine::Rule;
+use serde::{Deserialize, Serialize};
+
+use super::chain::Senders;
+
+/// The median of this many records tolerates three wrong times among them.
+const RECENT: usize = 7;
+/// An earlier Kafka timestamp, before September 2001, is absent or in the wrong unit.
+const PLAUSIBLE_TIMESTAMP: i64 = 1_000_000_000_000;
+/// An event time is known to be wrong if it is further ahead of the record's writing.
+const SKEW_MS: i64 = 5_000;
+/// If no record has had a plausible time for this long, the time of writing is used instead.
+const ALL_AHEAD_MS: i64 = 60_000;
+/// The most trusted times that wait for an upstream rule.
+const WITHHELD: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "[i64; 4]", into = "[i64; 4]")]
+struct Sample {
+    time: i64,
+    /// The Kafka timestamp, but no later than `read`.
+    written: i64,
+    read: i64,
+    /// The row's time in the rule that wrote it, or else `time`.
+    upstream: i64,
+}
+
+impl From<[i64; 4]> for Sample {
+    fn from([time, written, read, upstream]: [i64; 4]) -> Sample {
+        Sample {
+            time,
+            written,
+            read,
+            upstream,
+        }
+    }
+}
+
+impl From<Sample> for [i64; 4] {
+    fn from(sample: Sample) -> [i64; 4] {
+        [sample.time, sample.written, sample.read, sample.upstream]
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Clock {
+    time: i64,
+    /// The latest trusted event time. An idle partition's `time` is ahead of it.
+    trusted: i64,
+    /// How old that event was when it was written.
+    lag: i64,
+    recent: VecDeque<Sample>,
+    /// The number of records in a row whose time is known to be wrong.
+    ahead: usize,
+    /// When the last other record was written.
+    plausible_at: i64,
+    /// Times that count once the upstream rules have completed the rows before them.
+    withheld: VecDeque<Sample>,
+    pub senders: Senders,
+}
+
+impl Default for Clock {
+    fn default() -> Clock {
+        Clock::at(i64::MIN, 0)
+    }
+}
+
+impl Clock {
+    pub fn at(time: i64, lag: i64) -> Clock {
+        Clock {
+            time,
+            trusted: time,
+            lag,
+            recent: VecDeque::new(),
+            ahead: 0,
+            plausible_at: i64::MIN,
+            withheld: VecDeque::new(),
+            senders: Senders::default(),
+        }
+    }
+
+    /// It starts at `i64::MIN` and never goes back.
+    pub fn time(&self) -> i64 {
+        self.time
+    }
+
+    /// Whether any record has had a usable time.
+    pub fn has_records(&self) -> bool {
+        self.trusted != i64::MIN || !self.recent.is_empty()
+    }
+
+    pub fn lag(&self) -> i64 {
+        self.lag
+    }
+
+    /// Takes a record's event time and Kafka timestamp, and its time in an upstream rule.
+    pub fn observe(&mut self, time: i64, timestamp: i64, upstream: Option<i64>, now: i64) {
+        let written = if timestamp < PLAUSIBLE_TIMESTAMP {
+            now
+        } else {
+            timestamp.min(now)
+        };
+        let mut usable = time.min(written);
+        if time <= written.saturating_add(SKEW_MS) {
+            (self.ahead, self.plausible_at) = (0, written);
+        } else {
+            self.ahead = self.ahead.saturating_add(1);
+            if self.ahead < RECENT || written.saturating_sub(self.plausible_at) < ALL_AHEAD_MS {
+                return;
+            }
+            usable = written.saturating_sub(self.lag);
+        }
+        if self.recent.len() >= RECENT {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(Sample {
+            time: usable,
+            written,
+            read: now,
+            upstream: upstream.map_or(usable, |upstream| upstream.min(written)),
+        });
+        let mut times = [i64::MIN; RECENT];
+        for (time, sample) in times.iter_mut().zip(&self.recent) {
+            *time = sample.time;
+        }
+        times.sort_unstable();
+        if let Some(&median) = self
+            .recent
+            .iter()
+            .find(|sample| sample.time == times[RECENT / 2])
+        {
+            self.trust(median);
+        }
+    }
+
+    fn trust(&mut self, sample: Sample) {
+        if sample.time > self.withheld.back().map_or(self.trusted, |last| last.time) {
+            self.withheld.push_back(sample);
+        }
+        self.release();
+        if self.withheld.len() > WITHHELD {
+            let gap = |at: &usize| {
+                self.withheld[at + 1]
+                    .time
+                    .saturating_sub(self.withheld[at - 1].time)
+            };
+            self.withheld
+                .remove((1..WITHHELD).min_by_key(gap).unwrap_or(1));
+        }
+    }
+
+    /// Call this after a change of `senders`.
+    pub fn release(&mut self) {
+        let completed = self.senders.completed();
+        while let Some(&first) = self
+            .withheld
+            .front()
+            .filter(|first| first.upstream <= completed)
+        {
+            self.withheld.pop_front();
+            self.trusted = first.time;
+            self.lag = first.written.saturating_sub(first.time);
+            self.time = self.time.max(first.time);
+        }
+    }
+
+    /// Call this when the partition has no unread records.
+    pub fn caught_up(&mut self) {
+        let mut latest = self.recent.iter().rev();
+        if let (Some(&last), Some(&previous)) = (latest.next(), latest.next()) {
+            let passed = (last.written.saturating_sub(previous.written))
+                .min(last.read.saturating_sub(previous.read));
+            let is_on_time = last.time <= previous.time.saturating_add(passed.max(0));
+            self.trust(if is_on_time { last } else { previous });
+        }
+    }
+
+    /// Trusts the last record, because none has followed that contradicts it.
+    pub fn confirm(&mut self) {
+        if let Some(&last) = self.recent.back() {
+            self.trust(last);
+        }
+    }
+
+    /// Moves an idle partition to a time, as far as the upstream rules have come.
+    pub fn follow(&mut self, time: i64) {
+        let shift = self
+            .recent
+            .back()
+            .map_or(0, |last| last.upstream.saturating_sub(last.time));
+        self.time = self
+            .time
+            .max(time.min(self.senders.completed().saturating_sub(shift)));
+    }
+
+    /// Moves an idle partition with the wall clock, until its watermark is at the horizon.
+    pub fn idle(&mut self, rule: &Rule, horizon: i64, quiet_ms: i64, now: i64) {
+        let lateness = rule.settings().lateness_ms;
+        let goal = horizon.saturating_add(lateness);
+        if horizon == i64::MIN || self.trusted == i64::MIN {
+            return;
+        }
+        // Old Kafka timestamps show that the time has already passed, but only for the results of trusted events.
+        let times = self.recent.iter().map(|sample| sample.time);
+        let near = times.filter(|time| *time <= self.trusted.saturating_add(lateness));
+        let known = rule
+            .completion(near.fold(self.trusted, i64::max))
+            .1
+            .saturating_add(lateness);
+        let paced = self.trusted.saturating_add(quiet_ms);
+        self.follow(known.max(paced).min(now.saturating_sub(self.lag)).min(goal));
+    }
+}

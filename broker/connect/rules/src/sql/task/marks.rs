@@ -1,0 +1,138 @@
+//! The metadata of committed offsets, through which a rule's tasks and the next rule see each partition's progress.
+
+use ottla_connect_sdk::clients::mark::UNSCOPED_IDS;
+use serde::{Deserialize, Serialize};
+
+use super::Fault;
+use super::checkpoint::{Epoch, Tally};
+use super::cluster::Cluster;
+
+/// `sql1:PARTITIONS:STAMP:FLOOR:REPARTITIONS:REPORT`. Tools that set offsets drop it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    /// The number of partitions that have state.
+    pub partitions: i32,
+    pub stamp: u64,
+    pub floor: i64,
+    pub repartitions: bool,
+    /// Release 0.2.0 writes none, and ignores it.
+    pub report: Option<Report>,
+}
+
+/// The fields without a comment repeat those of the checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub scoped: bool,
+    pub epoch: Epoch,
+    pub content: Option<u64>,
+    pub time: i64,
+    pub horizon: i64,
+    pub completed: i64,
+    pub closed: i64,
+    pub unanswered: i64,
+    pub skipped: Tally,
+    /// A record has shown that `sql.key.field` does not hold.
+    pub is_spread: bool,
+    pub is_behind: bool,
+    /// Whether partitions that are far ahead wait for it.
+    pub is_awaited: bool,
+    /// Whether it writes nothing until more input arrives.
+    pub is_drained: bool,
+}
+
+impl Mark {
+    pub fn encode(&self) -> String {
+        let report = serde_json::to_string(&self.report).expect("a report is valid JSON");
+        format!(
+            "sql1:{}:{}:{}:{}:{report}",
+            self.partitions, self.stamp, self.floor, self.repartitions
+        )
+    }
+
+    fn decode(metadata: &str) -> Option<Mark> {
+        let mut fields = metadata.strip_prefix("sql1:")?.splitn(5, ':');
+        Some(Mark {
+            partitions: fields.next()?.parse().ok()?,
+            stamp: fields.next()?.parse().ok()?,
+            floor: fields.next()?.parse().ok()?,
+            repartitions: fields.next()?.parse().ok()?,
+            report: fields
+                .next()
+                .and_then(|json| serde_json::from_str(json).ok()),
+        })
+    }
+
+    /// Whether the partition keeps the state of its own records.
+    pub fn is_direct(&self) -> bool {
+        self.partitions > 0 && !self.repartitions
+    }
+}
+
+/// A group's offsets for all partitions of a topic.
+pub struct Marks {
+    all: Vec<(i64, Option<Mark>)>,
+    /// Whether the rule began before alert ids included the topic id.
+    pub has_unscoped_ids: bool,
+}
+
+impl Marks {
+    pub fn fetch(
+        cluster: &dyn Cluster,
+        group: &str,
+        topic: &str,
+        partitions: i32,
+        stable: bool,
+    ) -> Result<Marks, Fault> {
+        let mut has_unscoped_ids = false;
+        let committed = cluster.committed(group, topic, partitions, stable)?;
+        let all = Vec::from_iter(committed.into_iter().map(|(offset, metadata)| {
+            let mark = Mark::decode(&metadata).filter(|_| offset >= 0);
+            has_unscoped_ids |= metadata == UNSCOPED_IDS
+                || mark.is_some_and(|mark| mark.report.is_none_or(|report| !report.scoped));
+            (offset, mark)
+        }));
+        Ok(Marks {
+            all,
+            has_unscoped_ids,
+        })
+    }
+
+    pub fn offset(&self, index: i32) -> Option<i64> {
+        Some(self.all.get(index as usize)?.0).filter(|offset| *offset >= 0)
+    }
+
+    /// `None` if an operator has set the offset.
+    pub fn mark(&self, index: i32) -> Option<&Mark> {
+        self.all.get(index as usize)?.1.as_ref()
+    }
+
+    pub fn report(&self, index: i32) -> Option<&Report> {
+        self.mark(index)?.report.as_ref()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (i32, &Mark)> {
+        (0..)
+            .zip(&self.all)
+            .filter_map(|(index, (_, mark))| Some((index, mark.as_ref()?)))
+    }
+
+    /// Whether a key's state may not be in the partition that has its new records.
+    pub fn need_repartitioning(&self) -> bool {
+        self.iter().any(|(_, mark)| {
+            mark.repartitions
+                || ![0, self.all.len() as i32].contains(&mark.partitions)
+                || mark.report.is_some_and(|report| report.is_spread)
+        })
+    }
+
+    /// For each partition, the watermark that its state had when the job began to repartition.
+    pub fn closed(&self) -> Vec<i64> {
+        let closed = self.all.iter().map(|(_, mark)| match mark {
+            Some(mark) if mark.is_direct() => mark.floor,
+            mark => mark
+                .and_then(|mark| mark.report)
+                .map_or(i64::MIN, |report| report.closed),
+        });
+        closed.collect()
+    }
+}

@@ -1,0 +1,324 @@
+//! What one input record does to a partition, and the rows that a state produces.
+
+use ottla_connect::data::RawRecord;
+use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::base::job::Counts;
+use ottla_sql::engine::{Event, Format, Lookups, Origin, Output, Timing};
+use ottla_sql::plan::{Plan, Stage, WindowKind};
+use ottla_sql::value::DataError;
+
+use super::cluster::{Outgoing, Sink};
+use super::outbox::Outbox;
+use super::partition::Partition;
+use super::{Fault, Setup, chain};
+use crate::sql::decode::{RecordDecoder, Rejection};
+
+/// How far a producer's clock may be ahead of the worker's.
+const MAX_SKEW_MS: i64 = 5000;
+/// Event times that would be in this century if they were seconds.
+const LIKE_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
+
+/// Why processing stops.
+pub enum Halt {
+    /// The partition is consistent, so the work before this record is committed first.
+    AfterCommit(Fault),
+    Now(Fault),
+}
+
+impl From<Fault> for Halt {
+    fn from(fault: Fault) -> Halt {
+        Halt::Now(fault)
+    }
+}
+
+/// How far the watermark must be beyond the time of a window's row to close it.
+fn closing_delay(plan: &Plan) -> i64 {
+    match &plan.stage {
+        // An event exactly at a session's end still extends it.
+        Some(Stage::Window(window)) if matches!(window.kind, WindowKind::Session { .. }) => 2,
+        _ => 1,
+    }
+}
+
+/// Processes the records of one round.
+pub struct Processor<'a> {
+    pub setup: &'a Setup,
+    pub decoder: &'a mut RecordDecoder,
+    pub lookups: &'a Lookups,
+    pub counts: &'a mut Counts,
+    pub sink: &'a mut dyn Sink,
+    pub outbox: &'a mut Option<Outbox>,
+    /// See [`super::marks::Marks::closed`].
+    pub closed: &'a [i64],
+    /// The time before which all partitions of the job have written their rows.
+    pub completed: i64,
+    /// Set while a record waits for its schema.
+    pub waiting: &'a mut Option<ConnectError>,
+    /// The number of events since the states were last settled.
+    pub unsettled: &'a mut usize,
+    /// Empty between calls.
+    pub outputs: Vec<Output>,
+    pub now: i64,
+}
+
+/// A record's time and event. A tombstone has neither.
+pub type Reading = Result<(Option<i64>, Option<Event>), Rejection>;
+
+impl Processor<'_> {
+    fn origin(&self, record: &RawRecord) -> Origin {
+        Origin {
+            partition: record.partition,
+            offset: record.offset,
+            timestamp: record.timestamp.unwrap_or(self.now),
+        }
+    }
+
+    /// The Kafka timestamp, which gives a backlog the order that it had live, and then the event time.
+    pub fn order_of(&mut self, record: &RawRecord) -> (i64, i64) {
+        let row = self.decoder.decode(record).ok().flatten();
+        let time = row.and_then(|row| {
+            self.setup
+                .config
+                .rule
+                .time_of(&row, self.origin(record))
+                .ok()
+        });
+        // A record without a usable timestamp directly follows the one before it.
+        let timestamp = record.timestamp.filter(|ms| *ms <= self.now + MAX_SKEW_MS);
+        (timestamp.unwrap_or(i64::MIN), time.unwrap_or(i64::MIN))
+    }
+
+    /// `None` if the record waits for its schema.
+    pub fn read(&mut self, partition: &mut Partition, record: &RawRecord) -> Option<Reading> {
+        *self.waiting = None;
+        Some(match self.decoder.decode(record) {
+            Ok(Some(row)) => {
+                let read = partition
+                    .input
+                    .read(row, self.origin(record), self.now, self.lookups);
+                read.map(|(time, event)| (Some(time), event))
+                    .map_err(Rejection::from)
+            }
+            Ok(None) => Ok((None, None)),
+            Err(rejection) if rejection.is_transient() => {
+                *self.waiting = Some(rejection.error);
+                return None;
+            }
+            Err(rejection) => Err(rejection),
+        })
+    }
+
+    /// Returns `false` if the record waits for its schema.
+    pub fn input(&mut self, partition: &mut Partition, record: &RawRecord) -> Result<bool, Halt> {
+        let Some(reading) = self.read(partition, record) else {
+            return Ok(false);
+        };
+        partition.move_to(record.offset);
+        partition.activity.wake();
+        let is_new = !partition.progress.is_replaying();
+        let (time, outcome) = match reading {
+            Ok((time, Some(event))) => {
+                self.check_key(partition, record, &event)?;
+                (
+                    time,
+                    self.route(partition, record, event)?
+                        .map_err(Rejection::from),
+                )
+            }
+            Ok((time, None)) => {
+                self.counts.filtered += u64::from(is_new);
+                (time, Ok(true))
+            }
+            Err(rejection) => (None, Err(rejection)),
+        };
+        self.emit(partition)?;
+        let progress = &mut partition.progress;
+        if is_new {
+            let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len) as u64;
+            self.counts.records += 1;
+            self.counts.bytes += length(record.key.as_deref()) + length(record.value.as_deref());
+            match outcome {
+                Ok(true) => {}
+                Ok(false) => self.late(&mut progress.late, record)?,
+                Err(rejection) => self.reject(&mut progress.skipped, rejection, record.clone())?,
+            }
+        }
+        let timestamp = self.origin(record).timestamp;
+        let upstream = progress.clock.senders.observe(record, self.now);
+        if let Some(time) = time {
+            progress.clock.observe(time, timestamp, upstream, self.now);
+        }
+        progress.newest = progress.newest.max(timestamp);
+        partition.move_to(record.offset + 1);
+        Ok(true)
+    }
+
+    /// Stops before the first record that shows that a key's records can be in several partitions.
+    fn check_key(
+        &mut self,
+        partition: &mut Partition,
+        record: &RawRecord,
+        event: &Event,
+    ) -> Result<(), Halt> {
+        let input = &self.setup.topics.input;
+        let is_checked = self.outbox.is_none() && input.partitions > 1;
+        let Some(field) = self.setup.config.key_field.as_ref().filter(|_| is_checked) else {
+            return Ok(());
+        };
+        let known = partition.progress.partitioners;
+        let key = record
+            .key
+            .as_deref()
+            .filter(|key| self.decoder.key_equals(key, event.key()));
+        let cause = match key.map(|key| known.explaining(key, partition.index, input.partitions)) {
+            Some(Some(partitioners)) => {
+                partition.progress.partitioners = partitioners;
+                return Ok(());
+            }
+            Some(None) => format!("was not partitioned by {}", known.names()),
+            None => format!("does not have the value of {field} as its key"),
+        };
+        (partition.is_spread, partition.is_dirty) = (true, true);
+        Err(Halt::AfterCommit(Fault::Repartition(format!(
+            "the record at offset {} of {}-{} {cause}",
+            record.offset, input.name, partition.index
+        ))))
+    }
+
+    /// The inner result is that of [`Processor::apply`].
+    fn route(
+        &mut self,
+        partition: &mut Partition,
+        record: &RawRecord,
+        event: Event,
+    ) -> Result<Result<bool, DataError>, Fault> {
+        let (config, time, watermark) = (&self.setup.config, event.time(), partition.watermark());
+        let (rule, progress) = (&config.rule, &mut partition.progress);
+        if progress.lead == i64::MIN && rule.is_stateful() && LIKE_SECONDS.contains(&time) {
+            tracing::warn!(
+                "{}: event times are in early 1970. If they are seconds, set sql.time.unit=seconds",
+                self.setup.handler.connector
+            );
+        }
+        if rule.waits_for_watermark() {
+            progress.horizon = progress.horizon.max(rule.completion(time).1);
+        }
+        progress.lead = progress
+            .lead
+            .max(time.saturating_sub(event.origin().timestamp));
+        let is_replayed = progress.is_replaying();
+        let Some(outbox) = self.outbox else {
+            if time < watermark {
+                partition.state.observe([(partition.index, watermark)]);
+            }
+            return Ok(self.apply(partition, event, is_replayed));
+        };
+        // Readers of format 1 fail on such an event.
+        if time < watermark && rule.format() == Format::V1 {
+            return Ok(Ok(false));
+        }
+        // No state is ahead of this partition, except when the partition was added.
+        let may_be_late = time < watermark.max(progress.added_at) && config.late_topic.is_some();
+        outbox.push(self.sink, partition, &event, may_be_late.then_some(record))?;
+        Ok(Ok(true))
+    }
+
+    fn closed(&self, origin: Origin) -> i64 {
+        self.closed
+            .get(origin.partition as usize)
+            .copied()
+            .unwrap_or(i64::MIN)
+    }
+
+    /// Gives an event to the state. Returns `false` if it is late.
+    pub fn apply(
+        &mut self,
+        partition: &mut Partition,
+        event: Event,
+        is_replayed: bool,
+    ) -> Result<bool, DataError> {
+        *self.unsettled += 1;
+        let (rule, progress) = (&self.setup.config.rule, &mut partition.progress);
+        let (time, closed) = (event.time(), self.closed(event.origin()));
+        if rule.has_windows() && !is_replayed {
+            // A delayed feed continues windows that the wall clock has passed.
+            progress.history_end = progress.history_end.min(time);
+            // A state that was rebuilt or moved does not know yet that these windows are written.
+            let written = progress.emitted.max(closed);
+            if partition.state.watermark() < written && rule.completion(time).0 <= written {
+                return Ok(false);
+            }
+        }
+        let timing = match self.outbox {
+            _ if is_replayed && time < progress.answer_from.max(closed) => Timing::Replayed,
+            Some(_) => Timing::Queued,
+            None => Timing::Now,
+        };
+        partition
+            .state
+            .offer(event, timing, self.lookups, &mut self.outputs)
+    }
+
+    /// Writes the rows and windows that are due. It must precede a commit.
+    pub fn settle(&mut self, partition: &mut Partition) -> Result<(), Fault> {
+        if self.outbox.is_none() {
+            partition
+                .state
+                .observe([(partition.index, partition.watermark())]);
+        }
+        let (state, progress) = (&mut partition.state, &mut partition.progress);
+        let is_loading = match self.outbox {
+            Some(_) => !progress.loading.is_empty(),
+            None => progress.is_replaying(),
+        };
+        let is_moving = self.outbox.is_some() && progress.epoch.moves_state();
+        state.set_replaying(is_loading && !is_moving);
+        if !is_loading {
+            progress.answer_from = i64::MAX;
+        }
+        let waiting = state.waiting();
+        let failures = state.settle(self.lookups, &mut self.outputs);
+        partition.is_dirty |= state.waiting() != waiting || !failures.is_empty();
+        if !self.setup.config.rule.has_windows()
+            || state.watermark() > progress.emitted.max(progress.history_end)
+        {
+            for failure in failures {
+                self.reject_derived(&mut progress.skipped, failure.origin, failure.error)?;
+            }
+        }
+        progress.completed = progress
+            .completed
+            .max(state.watermark().min(state.first_waiting()));
+        self.emit(partition)
+    }
+
+    #[inline]
+    pub fn emit(&mut self, partition: &mut Partition) -> Result<(), Fault> {
+        if self.outputs.is_empty() {
+            return Ok(());
+        }
+        let config = &self.setup.config;
+        let delay = closing_delay(config.rule.plan());
+        let written = partition
+            .progress
+            .emitted
+            .max(partition.progress.history_end);
+        for output in std::mem::take(&mut self.outputs) {
+            if output.window.is_some()
+                && output.time.saturating_add(delay) <= written.max(self.closed(output.origin))
+            {
+                continue;
+            }
+            self.sink.send(Outgoing {
+                topic: &config.output,
+                partition: None,
+                key: output.key.as_deref().map(str::as_bytes),
+                value: Some(&output.json),
+                headers: &[chain::header(self.setup, output.time, self.completed)],
+            })?;
+            self.counts.sent += 1;
+            partition.is_dirty = true;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,133 @@
+//! Finds the input that a task must read again.
+
+use std::collections::BTreeMap;
+
+use ottla_connect::time::iso_timestamp;
+
+use super::checkpoint::Checkpoint;
+use super::clock::Clock;
+use super::cluster::{ASK_WAIT, At, Scan};
+use super::partitioners::Partitioners;
+use super::{Fault, Marks, Setup, receive};
+use crate::sql::topics::internal_name;
+
+/// ROWS and LAG can read events of any age. A rebuild needs no operator if the input covers this much.
+const ROWS_REQUIRED_MS: i64 = 86_400_000;
+
+/// An input partition and its offset range.
+#[derive(Clone, Copy)]
+pub struct Log<'a> {
+    pub setup: &'a Setup,
+    pub index: i32,
+    pub low: i64,
+    pub high: i64,
+}
+
+impl Log<'_> {
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.setup.topics.input.name, self.index)
+    }
+
+    pub fn check_range(&self, offset: i64) -> Result<(), Fault> {
+        let cause = match offset {
+            _ if offset < self.low => "records were deleted before the connector read them",
+            _ if offset > self.high => "the topic was truncated or re-created",
+            _ => return Ok(()),
+        };
+        Err(Fault::permanent(format!(
+            "the connector needs offset {offset} of {}, which has offsets {} to {}: {cause}. Stop the connector, then \
+             set its offsets to continue, or reset them to start again",
+            self.name(),
+            self.low,
+            self.high
+        )))
+    }
+
+    /// The first handled offset with a Kafka timestamp from `since` on, and whether earlier such records are deleted.
+    fn find(&self, progress: &Checkpoint, since: i64) -> Result<(i64, bool), Fault> {
+        let found = (self.setup.cluster).offsets(
+            &self.setup.config.input,
+            &[self.index],
+            At::Time(since),
+            ASK_WAIT,
+        )?;
+        let start = found.into_values().fold(progress.committed(), i64::min);
+        let start = start.max(progress.first).max(self.low);
+        let is_all_older = progress.newest != i64::MIN && progress.newest < since;
+        Ok((
+            start,
+            start == self.low && self.low > progress.first && !is_all_older,
+        ))
+    }
+
+    /// Moves the position back to where the history begins that the statement reads at the watermark `floor`.
+    pub fn rewind(
+        &self,
+        progress: &mut Checkpoint,
+        floor: i64,
+        accept_gap: bool,
+    ) -> Result<(), Fault> {
+        let (setup, rule, until) = (self.setup, &self.setup.config.rule, progress.committed());
+        // The lead was measured on the events of the old statement.
+        let is_measured = progress.lead != i64::MIN && progress.content == Some(setup.content());
+        let lead = if is_measured {
+            progress.lead
+        } else {
+            progress.lead.max(0)
+        };
+        let since = |millis: i64| floor.saturating_sub(millis).saturating_sub(lead).max(0);
+        let (start, has_gap) = self.find(
+            progress,
+            since(rule.history_ms().saturating_add(rule.grace_ms())),
+        )?;
+        let (group, name) = (&setup.group, self.name());
+        if has_gap && self.find(progress, since(rule.history_ms()))?.1 {
+            let required = since(match rule.history_ms() {
+                i64::MAX => rule.plan().history.millis.max(ROWS_REQUIRED_MS),
+                millis => millis,
+            });
+            if !accept_gap && self.find(progress, required)?.1 {
+                return Err(Fault::permanent(format!(
+                    "rebuilding the state needs the records of {name} since {}, but those before offset {} are deleted. \
+                     Restore the previous statement. Or accept an incomplete history: stop the connector, set its \
+                     offsets to their current values, and resume it",
+                    iso_timestamp(required),
+                    self.low
+                )));
+            }
+            tracing::warn!(
+                "{group}: the history is incomplete: the records of {name} before offset {} are deleted",
+                self.low
+            );
+            progress.incomplete_at = setup.cluster.now();
+        }
+        tracing::info!("{group}: rebuilding the state from offsets {start} to {until} of {name}");
+        progress.replay_watermark = progress.replay_watermark.max(progress.watermark);
+        (progress.next, progress.replay_until) = (start, until);
+        progress.watermark = progress.replay_watermark;
+        if start < until {
+            (progress.watermark, progress.clock) = (i64::MIN, Clock::default());
+        }
+        progress.partitioners = Partitioners::ALL;
+        Ok(())
+    }
+}
+
+/// For each input partition, the first offset whose event was repartitioned and never processed.
+pub fn abandoned_events(setup: &Setup) -> Result<BTreeMap<i32, i64>, Fault> {
+    let (cluster, topic) = (&*setup.cluster, internal_name(&setup.group, "repartition"));
+    let partitions = cluster
+        .partitions(&topic)?
+        .min(setup.topics.input.partitions);
+    let marks = Marks::fetch(cluster, &setup.group, &topic, partitions, true)?;
+    let ranges = (0..partitions).map(|index| (index, (marks.offset(index).unwrap_or(0), i64::MAX)));
+    let mut scan = Scan::new(cluster, &topic, &ranges.collect())?;
+    let mut firsts = BTreeMap::new();
+    while let Some(record) = scan.next(cluster)? {
+        for (upstream, offset) in receive::new_events(&receive::decode(&record)?) {
+            let first = firsts.entry(upstream).or_insert(offset);
+            *first = offset.min(*first);
+        }
+    }
+    Ok(firsts)
+}

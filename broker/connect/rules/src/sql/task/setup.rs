@@ -1,0 +1,121 @@
+//! What does not change during a session, and the hashes that tell whether stored state fits it.
+
+use ottla_connect::errors::ErrorHandler;
+use ottla_sql::engine::Format;
+use ottla_sql::plan::Step;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use super::{Cluster, Fault, Marks, Topics};
+use crate::sql::keys::Config;
+
+pub struct Setup {
+    pub config: Config,
+    pub group: String,
+    pub topics: Topics,
+    pub handler: ErrorHandler,
+    pub cluster: Box<dyn Cluster>,
+    /// Whether a partition without a committed offset is an error.
+    pub requires_offset: bool,
+    /// A new rule loads the history that it needs at this time, from before its start offsets.
+    pub starts_at: Option<i64>,
+}
+
+fn hash(description: &serde_json::Value) -> u64 {
+    let digest = Sha256::digest(description.to_string());
+    digest[..8]
+        .iter()
+        .fold(0, |hash, byte| (hash << 8) | u64::from(*byte))
+}
+
+impl Setup {
+    /// See [`Cluster::committed`] for `stable`.
+    pub fn marks(&self, stable: bool) -> Result<Marks, Fault> {
+        let input = &self.topics.input;
+        Marks::fetch(
+            &*self.cluster,
+            &self.group,
+            &input.name,
+            input.partitions,
+            stable,
+        )
+    }
+
+    pub(super) fn repartitions(&self) -> bool {
+        self.topics.repartition.is_some()
+    }
+
+    /// Whether only `sql.key.field` keeps the job from repartitioning.
+    pub(super) fn trusts_key_field(&self) -> bool {
+        self.config.rule.is_stateful() && self.topics.input.partitions > 1 && !self.repartitions()
+    }
+
+    /// The number of partitions that have state. The repartition topic does not grow with the input, so no key moves.
+    pub(super) fn shards(&self) -> i32 {
+        let topics = self.topics.repartition.iter();
+        topics
+            .map(|topic| topic.partitions)
+            .fold(self.topics.input.partitions, i32::min)
+    }
+
+    /// The input partitions that feed this state partition.
+    pub(super) fn upstreams(&self, index: i32) -> Vec<i32> {
+        match self.repartitions() && index < self.shards() {
+            true => (0..self.topics.input.partitions).collect(),
+            false => vec![index],
+        }
+    }
+
+    pub(super) fn repartition_id(&self) -> Option<&str> {
+        Some(&self.topics.repartition.as_ref()?.id)
+    }
+
+    /// A new changelog starts the numbers of epochs again.
+    pub(super) fn lineage(&self) -> u64 {
+        hash(&json!(
+            self.topics.changelog.as_ref().map(|topic| &topic.id)
+        ))
+    }
+
+    /// Identifies what the state holds.
+    pub(super) fn content(&self) -> u64 {
+        self.layout_v1(0, None)
+    }
+
+    /// For a new epoch.
+    pub(super) fn layout(&self) -> u64 {
+        match self.config.rule.format() {
+            Format::V1 => self.layout_v1(self.shards(), self.repartition_id()),
+            _ => self.content(),
+        }
+    }
+
+    /// Release 0.2.0 rebuilds the state when this changes.
+    pub(super) fn layout_v1(&self, shards: i32, repartition_id: Option<&str>) -> u64 {
+        let (rule, plan) = (&self.config.rule, self.config.rule.plan());
+        let lookups = plan.before.iter().filter_map(|step| match step {
+            Step::Lookup(lookup) => Some(self.topics.lookups[lookup.table].name.as_str()),
+            Step::Filter(_) => None,
+        });
+        hash(&json!([
+            plan.state_id,
+            rule.settings().epoch_seconds,
+            lookups.collect::<Vec<_>>(),
+            shards,
+            self.topics.changelog.as_ref().map(|topic| &topic.id),
+            repartition_id.map(|id| [id, &plan.row_id]),
+        ]))
+    }
+
+    /// Identifies the expressions that decide which state gets an event.
+    pub(super) fn key(&self) -> u64 {
+        let exprs = self
+            .config
+            .rule
+            .plan()
+            .stage
+            .iter()
+            .flat_map(|stage| stage.key());
+        hash(&exprs.map(ToString::to_string).collect())
+    }
+}

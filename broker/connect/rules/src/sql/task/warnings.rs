@@ -1,0 +1,130 @@
+//! What a task's status says about records that it could not use, and about what it waits for.
+
+use ottla_connect::time::iso_timestamp;
+use ottla_sql::engine::Format;
+
+use super::chain::MAX_SENDERS;
+use super::checkpoint::{Checkpoint, Tally};
+use super::partition::Partition;
+use super::{Setup, Task};
+
+/// A past event is shown for this long.
+const SHOWN_MS: i64 = 86_400_000;
+/// A wait is shown once it has lasted this long.
+const WAIT_MS: i64 = 15_000;
+
+impl Task {
+    pub fn warnings(&self, setup: &Setup) -> Vec<String> {
+        let (config, now) = (&setup.config, setup.cluster.now());
+        let (rule, input) = (&config.rule, &config.input);
+        let mut all = Vec::new();
+        let mut tally = |what: &str,
+                         topic: Option<&String>,
+                         advice: &str,
+                         of: fn(&Checkpoint) -> Tally| {
+            let tallies = self
+                .partitions
+                .values()
+                .map(|partition| of(&partition.progress));
+            let count: u64 = tallies.clone().map(|tally| tally.count).sum();
+            let (at, partition, offset) = tallies.map(|tally| tally.last).max().unwrap_or_default();
+            if count > 0 && now - at < SHOWN_MS {
+                let kept = topic.map_or(advice.to_owned(), |topic| {
+                    format!("They are written to topic {topic}")
+                });
+                all.push(format!("{what}: {count}. The last was offset {offset} of {input}-{partition}, at {}. {kept}", iso_timestamp(at)));
+            }
+        };
+        tally(
+            "late records",
+            config.late_topic.as_ref(),
+            "Raise sql.lateness.ms, or keep them with sql.late.topic",
+            |progress| progress.late,
+        );
+        let letters = setup.handler.policy.dead_letter_topic.as_ref();
+        tally(
+            "skipped bad records",
+            letters,
+            "Keep them with errors.deadletterqueue.topic.name",
+            |progress| progress.skipped,
+        );
+
+        let mut first = |applies: &dyn Fn(&Partition) -> bool, text: &str| {
+            let found = self
+                .partitions
+                .values()
+                .find(|partition| applies(partition));
+            all.extend(found.map(|partition| format!("{input}-{} {text}", partition.index)));
+        };
+        first(
+            &|partition| now.saturating_sub(partition.progress.incomplete_at) < SHOWN_MS,
+            "no longer had all the history that the statement reads when the state was built",
+        );
+        first(
+            &|partition| partition.queue.stalled_ms > WAIT_MS,
+            "has unread offsets but delivers no record, so its watermark waits. Look for an open transaction or an \
+             unavailable broker",
+        );
+        first(
+            &|partition| now - partition.activity.listed_at > WAIT_MS + self.commit_ms,
+            "or another partition of this task is unavailable: their end offsets cannot be listed",
+        );
+        first(
+            &|partition| partition.progress.clock.senders.names().len() >= MAX_SENDERS,
+            &format!(
+                "is written by {MAX_SENDERS} or more rules. Its watermark waits for no further ones"
+            ),
+        );
+        if rule.settings().idle_timeout_ms.is_none() && setup.repartitions() {
+            let newest = self
+                .partitions
+                .values()
+                .map(Partition::time)
+                .fold(self.peers.newest, i64::max);
+            first(
+                &|partition| {
+                    partition.activity.is_quiet && newest.saturating_sub(partition.time()) > WAIT_MS
+                },
+                "gets no records and holds back the watermark, because sql.idle.timeout.ms is 0",
+            );
+        }
+        if let Some((since, index)) = self.held_since.zip(self.feed.held_by)
+            && now - since > WAIT_MS
+        {
+            all.push(format!(
+                "the task waits for {input}-{index}, whose event time is far behind"
+            ));
+        }
+        let loading = self.partitions.values().find_map(|partition| {
+            let own = partition.progress.is_replaying().then_some(partition.index);
+            own.or(partition.progress.loading.first().copied())
+        });
+        if let Some(index) = loading.filter(|_| now - self.started_at > WAIT_MS) {
+            all.push(format!(
+                "alerts wait until the history of {input}-{index} is loaded"
+            ));
+        }
+        all.extend(
+            self.upstream_rules
+                .warnings(now)
+                .filter(|_| rule.is_stateful()),
+        );
+        if self.is_shedding && rule.grace_ms() > 0 {
+            all.push("the state is near sql.state.max.bytes, so records beyond sql.lateness.ms become late sooner".to_owned());
+        }
+        if config.key_field.is_some() && setup.repartitions() {
+            all.push(format!(
+                "the input is repartitioned despite sql.key.field, because a key's records or state can be in several \
+                 partitions of {input}. Remove sql.key.field"
+            ));
+        }
+        if rule.format() == Format::V1 && rule.is_stateful() {
+            all.push(
+                "the rule writes state format 1, so it can miss alerts for records that arrive out of order across a \
+                 restart. Raise ottla.version to 2, and remove sql.state.format if it is set"
+                    .to_owned(),
+            );
+        }
+        all
+    }
+}

@@ -1,0 +1,269 @@
+//! The periodic check of the other tasks, the upstream rules and the ends of the input. It advances idle partitions.
+
+use std::rc::Rc;
+
+use ottla_connect_sdk::base::job::Counts;
+
+use super::chain::Reports;
+use super::cluster::{At, END_WAIT};
+use super::marks::{Marks, Report};
+use super::partition::Partition;
+use super::process::Halt;
+use super::receive::check_epoch;
+use super::{Fault, Setup, Task, seconds};
+
+const CHECK_MS: i64 = 1_000;
+/// The interval while a backlog is read, in which partitions wait for each other.
+const BACKLOG_CHECK_MS: i64 = 50;
+/// A partition has had an outage if its end offset was unknown for this much more than a commit interval.
+const OUTAGE_MS: i64 = 4_000;
+/// After how long a partition is quiet if the idle timeout is disabled.
+const QUIET_MS: i64 = 10_000;
+
+/// What the end offset of an input partition has done during this assignment.
+pub struct Activity {
+    end: i64,
+    pub listed_at: i64,
+    /// When it last grew or was unavailable. Producers still hold the records of an outage.
+    changed_at: i64,
+    has_grown: bool,
+    /// Whether it is read to its end, and that has not changed for the idle timeout.
+    pub is_quiet: bool,
+    /// Whether it is quiet, and no upstream rule or repartitioned event is outstanding.
+    pub is_drained: bool,
+    /// Reports that hold once the partition is read to this offset.
+    reports: Option<(i64, Rc<Reports>)>,
+}
+
+impl Activity {
+    pub fn new(end: i64, now: i64) -> Activity {
+        Activity {
+            end,
+            listed_at: now,
+            changed_at: now,
+            has_grown: false,
+            is_quiet: false,
+            is_drained: false,
+            reports: None,
+        }
+    }
+
+    /// Whether it is idle, or has had no new record during this assignment.
+    pub fn is_dormant(&self) -> bool {
+        self.is_quiet || !self.has_grown
+    }
+
+    pub fn wake(&mut self) {
+        (self.is_quiet, self.is_drained) = (false, false);
+    }
+}
+
+/// A summary of some partitions' reports.
+#[derive(Clone, Copy)]
+pub struct Peers {
+    /// The time and index of the slowest awaited one.
+    pub slowest: (i64, i32),
+    pub newest: i64,
+    pub horizon: i64,
+    pub completed: i64,
+    pub is_behind: bool,
+}
+
+impl Peers {
+    /// Of the partitions that other tasks have.
+    pub fn of(setup: &Setup, marks: &Marks, is_own: impl Fn(i32) -> bool) -> Peers {
+        let mut peers = Peers {
+            slowest: (i64::MAX, 0),
+            newest: i64::MIN,
+            horizon: i64::MIN,
+            completed: i64::MAX,
+            is_behind: false,
+        };
+        for index in (0..setup.topics.input.partitions).filter(|index| !is_own(*index)) {
+            match marks.report(index) {
+                Some(report) => peers.add(index, report),
+                // Its task has not started, or runs release 0.2.0.
+                None => {
+                    peers.completed = i64::MIN;
+                    if setup.repartitions() && marks.mark(index).is_none() {
+                        peers.slowest = (i64::MIN, index);
+                    }
+                }
+            }
+        }
+        peers
+    }
+
+    fn add(&mut self, index: i32, report: &Report) {
+        if report.is_awaited {
+            self.slowest = self.slowest.min((report.time, index));
+        }
+        self.newest = self.newest.max(report.time);
+        self.horizon = self.horizon.max(report.horizon);
+        self.completed = self.completed.min(report.completed);
+        self.is_behind |= report.is_behind;
+    }
+}
+
+impl Task {
+    /// Does the check if it is due.
+    pub(super) fn watch(
+        &mut self,
+        setup: &Setup,
+        paused: bool,
+        counts: &mut Counts,
+    ) -> Result<(), Halt> {
+        let (cluster, input) = (&*setup.cluster, &setup.topics.input);
+        let quiet_ms = setup
+            .config
+            .rule
+            .settings()
+            .idle_timeout_ms
+            .unwrap_or(QUIET_MS);
+        let is_shared = self.partitions.len() < input.partitions as usize;
+        let is_urgent = self.held_since.is_some()
+            || (is_shared && (self.peers.is_behind || self.has_backlog(counts)));
+        // Checks slow down while they change nothing.
+        let interval = match is_urgent && !paused {
+            true => BACKLOG_CHECK_MS.max((cluster.now() - self.progressed_at) / 4),
+            false => (quiet_ms / 2).max(100),
+        };
+        if (0..interval.min(CHECK_MS)).contains(&(cluster.now() - self.checked_at)) {
+            return Ok(());
+        }
+        // Whatever the others had reached before the ends are listed precedes any unread record.
+        if is_shared && let Ok(marks) = setup.marks(false) {
+            self.follow_tasks(setup, &marks)?;
+        }
+        let mut all = self.peers;
+        self.partitions
+            .values()
+            .for_each(|partition| all.add(partition.index, &partition.report(setup)));
+        let senders = self
+            .partitions
+            .values()
+            .flat_map(|partition| partition.progress.clock.senders.names());
+        Rc::make_mut(&mut self.upstream_rules).refresh(cluster, senders);
+        let now = cluster.now();
+        let ends = cluster.offsets(&input.name, &self.indexes(), At::End, END_WAIT);
+        self.checked_at = cluster.now();
+        let Ok(ends) = ends else { return Ok(()) };
+        let unreceived = self.unreceived(setup);
+        counts.lag = 0;
+        for partition in self.partitions.values_mut() {
+            let Some(&end) = ends.get(&partition.index) else {
+                continue;
+            };
+            let (next, activity) = (partition.progress.next, &mut partition.activity);
+            counts.lag += u64::try_from(end - next).unwrap_or(0);
+            partition.queue.end = partition.queue.end.max(end);
+            if end != activity.end || now - activity.listed_at > self.commit_ms + OUTAGE_MS {
+                activity.changed_at = now;
+            }
+            activity.has_grown |= end != activity.end;
+            (activity.end, activity.listed_at) = (end, now);
+            if paused {
+                continue;
+            }
+            let (clock, latest) = (
+                &mut partition.progress.clock,
+                (end, self.upstream_rules.clone()),
+            );
+            if next >= end {
+                activity.reports = Some(latest.clone());
+            }
+            if let Some((_, reports)) = activity.reports.take_if(|(offset, _)| next >= *offset) {
+                clock.senders.update(&reports, quiet_ms, now);
+                clock.release();
+            }
+            activity.reports.get_or_insert(latest);
+            activity.is_quiet = next >= end && now - activity.changed_at >= quiet_ms;
+            activity.is_drained = activity.is_quiet
+                && clock.senders.completed() == i64::MAX
+                && !unreceived.contains(&partition.index);
+            advance(setup, partition, all, now);
+            partition.is_dirty |= partition.reported != Some(partition.report(setup));
+        }
+        let watermarks = self.partitions.values().map(Partition::watermark);
+        counts.sql.get_or_insert_default().watermark_seconds =
+            seconds(watermarks.filter(|time| *time != i64::MIN).min());
+        Ok(())
+    }
+
+    /// The partitions that have unread records in the repartition topic.
+    fn unreceived(&self, setup: &Setup) -> Vec<i32> {
+        let Some(topic) = &setup.topics.repartition else {
+            return Vec::new();
+        };
+        let source = &self.feed.source;
+        let positions = source.positions(&topic.name).into_iter();
+        positions
+            .filter(|(index, position)| *position < source.fetched_end(&topic.name, *index))
+            .map(|(index, _)| index)
+            .collect()
+    }
+
+    fn follow_tasks(&mut self, setup: &Setup, marks: &Marks) -> Result<(), Halt> {
+        let peers = Peers::of(setup, marks, |index| self.partitions.contains_key(&index));
+        if (peers.slowest, peers.newest) != (self.peers.slowest, self.peers.newest) {
+            self.progressed_at = setup.cluster.now();
+        }
+        self.peers = peers;
+        if setup.trusts_key_field() && marks.need_repartitioning() {
+            return Err(Halt::AfterCommit(Fault::Repartition(
+                "another task repartitions".to_owned(),
+            )));
+        }
+        // A partition without state reads no records that would announce an epoch.
+        if let Some(partition) = self
+            .partitions
+            .values_mut()
+            .find(|partition| !partition.has_state)
+        {
+            let reports = marks
+                .iter()
+                .filter(|(_, mark)| mark.repartitions)
+                .filter_map(|(_, mark)| mark.report);
+            let layout = setup.layout();
+            for report in reports {
+                check_epoch(partition, report.epoch, layout)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Moves a partition that has no records to do so.
+fn advance(setup: &Setup, partition: &mut Partition, all: Peers, now: i64) {
+    let (rule, settings) = (&setup.config.rule, setup.config.rule.settings());
+    let is_unused = partition.progress.newest == i64::MIN && !partition.queue.is_behind();
+    let has_pending_output = partition.has_pending_output(setup);
+    let (activity, progress) = (&partition.activity, &mut partition.progress);
+    if !setup.repartitions() && (activity.is_quiet || is_unused) && !has_pending_output {
+        // Its own watermark stays, because a higher one would only make records late.
+        progress.completed = progress
+            .completed
+            .max(all.newest.saturating_sub(settings.lateness_ms));
+    }
+    if !activity.is_quiet {
+        return;
+    }
+    let clock = &mut progress.clock;
+    clock.confirm();
+    if settings.idle_timeout_ms.is_none() {
+        return;
+    }
+    let (newest, horizon) = match setup.repartitions() {
+        true => (all.newest, all.horizon),
+        false => (i64::MIN, progress.horizon),
+    };
+    clock.follow(newest);
+    if rule.waits_for_watermark() {
+        clock.idle(rule, horizon, now - activity.changed_at, now);
+        // All records so far were dated in the future, and that time has come.
+        let goal = horizon.saturating_add(settings.lateness_ms);
+        if !clock.has_records() && progress.horizon != i64::MIN && goal <= now {
+            clock.follow(progress.horizon.saturating_add(settings.lateness_ms));
+        }
+    }
+}
