@@ -59,6 +59,9 @@ class Pipeline(Servers):
     def url(self, name: str) -> str:
         return f"http://127.0.0.1:{self.port[name]}"
 
+    def create_topic(self, name: str, *options: str) -> None:
+        self.run("topic", "create", name, *options, "--bootstrap-server", self.bootstrap)
+
     def stop(self, process: subprocess.Popen[bytes]) -> None:
         process.terminate()
         process.wait()

@@ -15,7 +15,8 @@ FULL_PROFILE = pytest.mark.skipif(os.environ.get("OTTLA_TEST_FULL") != "1", reas
     ("audit", ["5000 documents linked to their objects", "Ed25519 signatures are valid. Every partition is complete",
                "and its evidence"]),
     pytest.param("fraud", ["came by webhook", "lead to the payment in s3://archive/payments/", "Alerts by rule",
-                           "Cards by flagged amount", "labels are generated", "All rules together: precision"], marks=FULL_PROFILE),
+                           "Cards by flagged amount", "labels are generated", "raised every one of their alerts",
+                           "All rules together: precision"], marks=FULL_PROFILE),
     pytest.param("logs", ["are in Parquet objects", "Errors per minute", "the SNS topic got 2 alerts"], marks=FULL_PROFILE),
     pytest.param("flink", ["Both raised the same"], marks=FULL_PROFILE),
 ])

@@ -12,7 +12,7 @@ CREATE TABLE payments (
   amount DECIMAL(12, 2),
   merchant STRING,
   country STRING,
-  WATERMARK FOR ts AS ts - INTERVAL '1' SECOND
+  WATERMARK FOR ts AS ts - INTERVAL '${LATENESS_SECONDS}' SECOND
 ) WITH (
   'connector' = 'kafka',
   'topic' = '${PAYMENTS_TOPIC}',

@@ -50,10 +50,10 @@ def broken_rules(payment: Record, history: list[Record]) -> Iterator[str]:
 
 
 def alerts(payments: list[Record]) -> list[tuple[str, str]]:
-    """The rule and payment of each alert."""
+    """The rule and payment of each alert, with the payments in order of time."""
     histories: dict[str, list[Record]] = collections.defaultdict(list)
     found = []
-    for payment in payments:
+    for payment in sorted(payments, key=lambda payment: payment["ts"]):
         history = histories[payment["card"]]
         found += [(rule, payment["payment"]) for rule in broken_rules(payment, history)]
         history.append(payment)

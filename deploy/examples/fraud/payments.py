@@ -3,8 +3,8 @@
 
     deploy/examples/fraud/payments.py 100000 | kcat -b 127.0.0.1:9092 -t payments -P -K "$(printf '\\t')"
 
-About one in fifty belongs to one of five invented kinds of fraud. The payments cover the last 20 hours, so a rule that
-has already seen newer ones treats them as late.
+About one in fifty belongs to one of five invented kinds of fraud. The payments arrive out of order, through three
+gateways. They cover the last 20 hours, so a rule that has already seen newer ones can treat them as late.
 """
 
 import dataclasses
@@ -26,6 +26,8 @@ PAYMENTS_PER_CARD = 20
 SECOND = 1000
 HOUR = 3600 * SECOND
 PERIOD = 20 * HOUR
+# The shortest and longest delay of each gateway. All are within the rules' sql.lateness.ms of five seconds.
+GATEWAY_DELAYS_MS = [(5, 50), (20, 400), (3000, 3800)]
 
 
 @dataclasses.dataclass
@@ -57,7 +59,9 @@ def episode(chance: random.Random, card: int, time_ms: int) -> Iterator[Payment]
 
     match chance.choice(["spree", "testing", "cloned", "large", "blocked", "errands"]):
         case "spree":
-            yield from (stolen(n * 20 * SECOND) for n in range(chance.randint(6, 12)))
+            # A script pays faster than the slowest gateway delivers.
+            gap_ms = chance.choice([20, 700, 20 * SECOND])
+            yield from (stolen(n * gap_ms) for n in range(chance.randint(6, 12)))
         case "testing":
             yield from (stolen(n * 100 * SECOND, amount=chance.uniform(0.1, 1.9)) for n in range(chance.randint(4, 6)))
         case "cloned":
@@ -72,7 +76,7 @@ def episode(chance: random.Random, card: int, time_ms: int) -> Iterator[Payment]
 
 
 def labelled(count: int, seed: int = 7) -> list[dict[str, Any]]:
-    """Payments in strictly increasing order of time, each with the label `fraud`."""
+    """Payments in order of arrival, each with the label `fraud`. No two have the same time."""
     chance = random.Random(seed)
     cards = max(1, count // PAYMENTS_PER_CARD)
     drawn: list[Payment] = []
@@ -80,10 +84,12 @@ def labelled(count: int, seed: int = 7) -> list[dict[str, Any]]:
         card, time_ms = chance.randrange(cards), chance.randrange(PERIOD - HOUR)
         drawn += episode(chance, card, time_ms) if chance.random() < 0.007 else [purchase(chance, card, time_ms)]
     start_ms, previous_ms = time.time_ns() // 1_000_000 - PERIOD, -1
-    records = []
+    records: list[dict[str, Any]] = []
+    arrivals_ms = []
     for number, payment in enumerate(sorted(drawn[:count], key=lambda payment: payment.time_ms)):
         previous_ms = max(payment.time_ms, previous_ms + 1)
         country, latitude, longitude = payment.place
+        arrivals_ms.append(previous_ms + chance.randint(*chance.choice(GATEWAY_DELAYS_MS)))
         records.append(
             {
                 "payment": f"p{number:09}",
@@ -97,7 +103,7 @@ def labelled(count: int, seed: int = 7) -> list[dict[str, Any]]:
                 "fraud": payment.fraud,
             }
         )
-    return records
+    return [records[number] for number in sorted(range(count), key=lambda number: arrivals_ms[number])]
 
 
 def timestamp(time_ms: int) -> str:

@@ -21,15 +21,18 @@ BLOCKLIST = [{"merchant": merchant, "reason": reason} for merchant, reason in pa
 
 def play(servers: Pipeline) -> None:
     labelled = payments.labelled(PAYMENTS)
-    for topic in ("payments", "blocklist", "alerts"):
+    for topic in ("payments", "alerts"):
         servers.topic(topic)
+    servers.create_topic("blocklist", "--config=cleanup.policy=compact")
     servers.produce("payments", map(payments.line, labelled))
     servers.produce("blocklist", (f"{row['merchant']}\t{json.dumps(row)}" for row in BLOCKLIST))
     print(f"\n{PAYMENTS} generated payments are in the topic, such as:\n ", payments.line(labelled[0]).split("\t")[1])
+    print(f"They came through three gateways, {overtaken(labelled)} of them after a later payment of their card.")
     posted = receive_webhooks(servers)
     for name in [*(f"rules/{rule}" for rule in RULES), *SINKS]:
         servers.connector(HERE / f"{name}.json")
 
+    # On arrival, a rule can also raise an alert that a delayed payment disproves. These payments have no such case.
     wanted = expected.alerts(labelled)
     alerts = servers.records("alerts", len(wanted))
     check_equal("alerts in the topic", [(alert["_rule"], alert["payment"]) for alert in alerts], wanted)
@@ -45,6 +48,16 @@ def play(servers: Pipeline) -> None:
     show_evidence(servers, len(alerts))
     dashboard.show(servers)
     backtest(servers, labelled, wanted)
+
+
+def overtaken(arrived: list[Record]) -> int:
+    newest: dict[str, str] = {}
+    count = 0
+    for payment in arrived:
+        card, ts = payment["card"], payment["ts"]
+        newest[card] = max(ts, newest.get(card, ""))
+        count += ts < newest[card]
+    return count
 
 
 def receive_webhooks(servers: Pipeline) -> set[str]:
@@ -116,4 +129,4 @@ def backtest(servers: Pipeline, labelled: list[Record], wanted: list[tuple[str, 
     fraud = {payment["payment"] for payment in labelled if payment["fraud"]}
     caught = len(flagged_by_any & fraud)
     print(f"\nAll rules together: precision {caught / len(flagged_by_any):.3f}, recall {caught / len(fraud):.3f}")
-    print("The backtests flagged the same payments as the connectors.")
+    print("The backtests sorted the payments by time. The live rules raised every one of their alerts, each once.")

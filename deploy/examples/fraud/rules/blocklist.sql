@@ -1,4 +1,4 @@
--- The merchant is a record key of the topic `blocklist`. In production, make that topic compacted.
+-- The merchant is a record key of the compacted topic `blocklist`.
 INSERT INTO alerts
 SELECT p.payment, p.ts, p.card, p.amount, p.merchant, p.country, b.reason
 FROM payments AS p
