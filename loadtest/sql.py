@@ -1,208 +1,57 @@
 """Measures the SQL connector with the velocity rule of deploy/examples/fraud. `make bench-sql` runs it.
 
-flink    events per CPU second and peak memory, beside Apache Flink on the same topic
-latency  from sending a payment to reading its committed alert, at 10,000 payments a second
-cards    memory and restore time with a million active cards
-keys     CPU per event with ten times the cards, and with one hot card
+flink       events per CPU second and peak memory, beside Apache Flink on the same topic
+latency     from sending a payment to reading its committed alert, at 10,000 payments a second, keyed and repartitioned
+cards       memory and restore time with a million active cards
+keys        CPU per event with ten times the cards, and with one hot card
+disorder    CPU per event if a tenth of the payments is delayed by up to the lateness, with many cards and with one
+partitions  events per second through a backlog in 200 partitions and in 3, keyed and repartitioned
 
 Every part starts its own broker, and a standalone worker with one task. The figures are the worker's or Flink's.
 """
 
 import argparse
-import dataclasses
-import functools
-import json
-import os
 import random
 import re
-import resource
 import signal
 import statistics
-import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-
-from confluent_kafka import Consumer, Producer, TopicPartition
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "deploy" / "examples"), str(ROOT / "tests")]
 
 from flink import story as flink  # noqa: E402
 from local import Failed  # noqa: E402
-from pipeline import Pipeline, Record, check_equal  # noqa: E402
+from pipeline import Pipeline, check_equal  # noqa: E402
+from sql_harness import (  # noqa: E402
+    KEYED,
+    PARTITIONS,
+    REPLAY,
+    Alerts,
+    Topic,
+    Usage,
+    now_ms,
+    run_backlog,
+    run_flink,
+    run_ottla,
+    start_worker,
+    stop_worker,
+)
 
 import servers as installs  # noqa: E402
 from ports import free_port  # noqa: E402
 
-# The broker of the examples creates topics with this many.
-PARTITIONS = 3
 RULE = flink.RULE.read_text()
+# Only the markers raise alerts. Otherwise a hot card would raise one for every payment.
+QUIET_RULE = f"{RULE.rstrip()} AND amount = 0"
+ROUTES = {"keyed": KEYED, "repartitioned": {}}
 WINDOW_MS = 300_000
 # The two input sizes. The first fills the rule's window and warms up the JVM.
 SMALL, LARGE = 500_000, 1_500_000
-# Each batch of input ends with five payments of each of these cards. Their alerts show that all partitions are read.
-MARKERS = 24
-# Payments are dated in the past, so the worker must not take them for late when it waits for more.
-REPLAY = {"sql.idle.timeout.ms": "0"}
 MIB = 1 << 20
-
-
-@dataclasses.dataclass
-class Usage:
-    cpu_s: float
-    broker_cpu_s: float
-    peak_bytes: int
-
-
-@functools.lru_cache(maxsize=1)
-def second_text(second: int) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second))
-
-
-def now_ms() -> int:
-    return time.time_ns() // 1_000_000
-
-
-class Meter:
-    """Starts a process, and measures it until it has ended."""
-
-    def __init__(self, servers: Pipeline, start: Callable[[], subprocess.Popen[bytes]]) -> None:
-        self.broker = servers.processes[0]
-        self.peak_bytes = 0
-        self.before = self.cpu_seconds()
-        self.process = start()
-
-    def cpu_seconds(self) -> tuple[float, float]:
-        """Of all child processes that have ended, and of the broker."""
-        ended = resource.getrusage(resource.RUSAGE_CHILDREN)
-        stat = Path(f"/proc/{self.broker.pid}/stat").read_text().rpartition(")")[2].split()
-        return ended.ru_utime + ended.ru_stime, (int(stat[11]) + int(stat[12])) / os.sysconf("SC_CLK_TCK")
-
-    def sample_memory(self) -> None:
-        status = Path(f"/proc/{self.process.pid}/status").read_text()
-        if peak := re.search(r"VmHWM:\s*(\d+) kB", status):
-            self.peak_bytes = int(peak[1]) * 1024
-
-    def usage(self) -> Usage:
-        process, broker = self.cpu_seconds()
-        return Usage(process - self.before[0], broker - self.before[1], self.peak_bytes)
-
-
-class Topic:
-    """A topic of payments."""
-
-    def __init__(self, servers: Pipeline, name: str) -> None:
-        servers.topic(name)
-        self.name = name
-        self.sent = 0
-        self.markers = 0
-        self.time_ms = now_ms() - 3_600_000
-        self.producer = Producer({"bootstrap.servers": servers.bootstrap, "enable.idempotence": True})
-
-    def send(self, card: str, time_ms: int) -> str:
-        """Returns the payment's id."""
-        self.sent += 1
-        self.time_ms, n = time_ms, self.sent
-        amount = "0.00" if card.startswith("marker") else f"{1 + n % 97}.{n % 89:02}"
-        value = (
-            f'{{"payment":"p{n:09}","ts":"{second_text(time_ms // 1000)}.{time_ms % 1000:03}Z","card":"{card}",'
-            f'"amount":{amount},"merchant":"shop-{n % 200}","country":"DE","lat":52.52,"lon":13.4}}'
-        )
-        while True:
-            try:
-                self.producer.produce(self.name, value, card)
-                return f"p{n:09}"
-            except BufferError:
-                self.producer.flush(0.05)
-
-    def load(self, cards: Iterable[int], per_ms: int = 1) -> None:
-        """Sends a payment for each card, `per_ms` of them in a millisecond of event time, and then the markers."""
-        start_ms = self.time_ms + 1
-        for n, card in enumerate(cards):
-            self.send(f"card-{card:09}", start_ms + n // per_ms)
-        for marker in range(self.markers, self.markers + MARKERS):
-            for _ in range(5):
-                self.send(f"marker-{marker}", self.time_ms + 1)
-        self.markers += MARKERS
-        if self.producer.flush(300):
-            raise Failed(f"the broker does not take the payments of {self.name}")
-
-
-class Alerts:
-    """Reads the committed records of a topic."""
-
-    def __init__(self, servers: Pipeline, topic: str) -> None:
-        servers.topic(topic)
-        self.servers = servers
-        self.all: list[Record] = []
-        self.markers = 0
-        client = {"bootstrap.servers": servers.bootstrap, "group.id": "unused", "enable.auto.commit": False}
-        self.consumer = Consumer(client | {"isolation.level": "read_committed"})
-        self.consumer.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
-
-    def poll(self, timeout_s: float = 0) -> list[Record]:
-        new = [json.loads(message.value()) for message in self.consumer.consume(100_000, timeout_s)]
-        self.markers += sum(alert["card"].startswith("marker") for alert in new)
-        self.all += new
-        return new
-
-    def wait_until(self, what: str, condition: Callable[[], bool]) -> None:
-        def polled() -> bool:
-            self.poll()
-            return condition()
-
-        self.servers.wait_for(what, polled)
-
-    def wait_for_end(self, topic: Topic) -> None:
-        self.wait_until(f"the alerts of {topic.name}", lambda: self.markers >= topic.markers)
-
-
-def start_worker(servers: Pipeline, name: str, topic: Topic, rule: str, keys: dict[str, str]) -> Meter:
-    """Starts the connector `name`, which writes to the topic of that name."""
-    connector = {
-        "connector.class": "io.ottla.connect.SqlConnector",
-        "topics": topic.name,
-        "sql": rule.replace("INSERT INTO alerts", f"INSERT INTO {name}"),
-        "sql.time.field": "ts",
-        "sql.key.field": "card",
-        "sql.lateness.ms": "1000",
-    }
-    (servers.folder / f"{name}.json").write_text(json.dumps(connector | keys))
-    (servers.folder / "worker.properties").write_text(
-        f"bootstrap.servers={servers.bootstrap}\nlisteners={servers.worker_url}\n"
-        "key.converter=org.apache.kafka.connect.storage.StringConverter\n"
-        "value.converter=org.apache.kafka.connect.json.JsonConverter\nvalue.converter.schemas.enable=false\n"
-    )
-    command = [servers.ottla, "connect-standalone", "worker.properties", f"{name}.json"]
-    return Meter(servers, lambda: servers.spawn("worker", *command)[0])
-
-
-def stop_worker(servers: Pipeline, meter: Meter) -> Usage:
-    meter.sample_memory()
-    servers.stop(meter.process)
-    return meter.usage()
-
-
-def run_ottla(servers: Pipeline, topic: Topic, rule: str) -> tuple[Usage, list[Record]]:
-    """Runs a new connector over the whole topic."""
-    name = f"ottla_{topic.name}_{topic.sent}"
-    alerts = Alerts(servers, name)
-    meter = start_worker(servers, name, topic, rule, REPLAY)
-    alerts.wait_for_end(topic)
-    return stop_worker(servers, meter), alerts.all
-
-
-def run_flink(servers: Pipeline, topic: Topic) -> tuple[Usage, list[Record]]:
-    """Runs a new job over the whole topic."""
-    name = f"flink_{topic.name}_{topic.sent}"
-    meter = Meter(servers, lambda: flink.start(servers, topic.name, name))
-    while meter.process.poll() is None:
-        meter.sample_memory()
-        time.sleep(0.1)
-    flink.finish(servers, meter.process)
-    return meter.usage(), servers.records(name, MARKERS)
 
 
 def sizes(options: argparse.Namespace) -> tuple[int, int]:
@@ -250,9 +99,13 @@ def beside_flink(servers: Pipeline, options: argparse.Namespace) -> None:
 
 
 def latency(servers: Pipeline, options: argparse.Namespace) -> None:
-    rate, seconds = max(200, round(10_000 * options.scale)), 20
-    topic, alerts = Topic(servers, "payments"), Alerts(servers, "alerts")
-    start_worker(servers, "alerts", topic, RULE, {"sql.lateness.ms": "60000"} | REPLAY)
+    for route in ROUTES:
+        route_latency(servers, route, rate=max(200, round(10_000 * options.scale)), seconds=20)
+
+
+def route_latency(servers: Pipeline, route: str, rate: int, seconds: int) -> None:
+    topic, alerts = Topic(servers, f"payments_{route}"), Alerts(servers, route)
+    meter = start_worker(servers, route, topic, RULE, {"sql.lateness.ms": "60000"} | REPLAY | ROUTES[route])
     topic.load([])
     alerts.wait_for_end(topic)
     # Every twentieth payment belongs to a card that has just made four others, and so raises an alert.
@@ -271,8 +124,9 @@ def latency(servers: Pipeline, options: argparse.Namespace) -> None:
             n += 1
         topic.producer.poll(0)
         delays_ms += [1000 * (time.monotonic() - due_at.pop(alert["payment"])) for alert in alerts.poll(0.001)]
+    servers.stop(meter.process)
     percentiles = statistics.quantiles(delays_ms, n=100)
-    print(f"  {rate:,} payments a second for {seconds} s, {len(delays_ms):,} alerts:", end=" ")
+    print(f"  {route}, {rate:,} payments a second for {seconds} s, {len(delays_ms):,} alerts:", end=" ")
     print(f"p50 {percentiles[49]:.0f} ms, p99 {percentiles[98]:.0f} ms, maximum {max(delays_ms):.0f} ms")
 
 
@@ -281,14 +135,14 @@ def active_cards(servers: Pipeline, options: argparse.Namespace) -> None:
     topic, alerts = Topic(servers, "payments"), Alerts(servers, "alerts")
     # All payments fit into one window.
     topic.load(range(cards), per_ms=1 + cards // (WINDOW_MS - 60_000))
-    meter = start_worker(servers, "alerts", topic, RULE, REPLAY)
+    meter = start_worker(servers, "alerts", topic, RULE, REPLAY | KEYED)
     alerts.wait_for_end(topic)
     running = stop_worker(servers, meter)
     # Four more payments raise an alert only if the card's first one has been restored.
     sample = range(0, cards, max(1, cards // 1000))
     topic.load(card for card in sample for _ in range(4))
     began = time.monotonic()
-    meter = start_worker(servers, "alerts", topic, RULE, REPLAY)
+    meter = start_worker(servers, "alerts", topic, RULE, REPLAY | KEYED)
     alerts.wait_for_end(topic)
     restore_s = time.monotonic() - began
     restored = stop_worker(servers, meter)
@@ -300,19 +154,49 @@ def active_cards(servers: Pipeline, options: argparse.Namespace) -> None:
 
 
 def keys(servers: Pipeline, options: argparse.Namespace) -> None:
-    # Only the markers raise alerts. Otherwise the hot card would raise one for every payment.
-    rule = f"{RULE.rstrip()} AND amount = 0"
     base, costs_us = round(30_000 * options.scale), []
     for cards in (base, 10 * base, 1):
         topic, chance, cpu_s = Topic(servers, f"cards_{cards}"), random.Random(1), []
         for count in sizes(options):
             topic.load(random_cards(chance, cards, count))
-            cpu_s.append(run_ottla(servers, topic, rule)[0].cpu_s)
+            cpu_s.append(run_ottla(servers, topic, QUIET_RULE)[0].cpu_s)
         costs_us.append(1e6 * (cpu_s[1] - cpu_s[0]) / sizes(options)[1])
         print(f"  {cards:>7,} cards: {costs_us[-1]:.2f} µs of CPU per event, {costs_us[-1] / costs_us[0]:.2f}x")
 
 
-PARTS = {"flink": beside_flink, "latency": latency, "cards": active_cards, "keys": keys}
+def disorder(servers: Pipeline, options: argparse.Namespace) -> None:
+    warm_up = sizes(options)[0]
+    for cards in (round(30_000 * options.scale), 1):
+        costs_us = []
+        for percent in (0, 10):
+            topic = Topic(servers, f"cards_{cards}_delayed_{percent}")
+            topic.load(random_cards(random.Random(1), cards, 2 * warm_up), delayed=percent / 100)
+            costs_us.append(run_backlog(servers, topic, QUIET_RULE, KEYED, warm_up).cpu_us_per_event)
+        ordered, delayed = costs_us
+        print(f"  {cards:>6,} cards: {ordered:.2f} µs of CPU per event if sorted,", end=" ")
+        print(f"{delayed:.2f} µs with 10% delayed, {delayed / ordered:.2f}x")
+
+
+def partitions(servers: Pipeline, options: argparse.Namespace) -> None:
+    # Without lingering, the batches of 200 partitions would have only a few records.
+    topics = [Topic(servers, f"partitions_{count}", count, linger_ms=1000) for count in (PARTITIONS, 200)]
+    for topic in topics:
+        topic.load(random_cards(random.Random(1), round(30_000 * options.scale), sizes(options)[1]))
+    for route, settings in ROUTES.items():
+        few, many = (run_backlog(servers, topic, QUIET_RULE, settings, warm_up=0).events_per_s for topic in topics)
+        print(
+            f"  {route}: {few:,.0f} events a second in {PARTITIONS} partitions, {many:,.0f} in 200, {many / few:.2f}x"
+        )
+
+
+PARTS = {
+    "flink": beside_flink,
+    "latency": latency,
+    "cards": active_cards,
+    "keys": keys,
+    "disorder": disorder,
+    "partitions": partitions,
+}
 
 
 def main() -> None:
