@@ -11,3 +11,4 @@ mod rules;
 mod scene;
 mod schemas;
 mod topics;
+mod unscoped_ids;

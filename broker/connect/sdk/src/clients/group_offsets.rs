@@ -17,7 +17,7 @@ use crate::base::error::WorkerError;
 use crate::clients::brokers::{Brokers, Described};
 use crate::clients::client::Consumer;
 use crate::clients::kafka::{Role, client_config, client_keys};
-use crate::clients::mark::{MARK_PREFIX, Mark};
+use crate::clients::mark::{MARK_PREFIX, Mark, UNSCOPED_IDS, has_unscoped_ids};
 use crate::clients::native;
 use crate::clients::storage_topics::StorageTopics;
 
@@ -78,6 +78,7 @@ fn kept_metadata(
                 }
                 None => text.to_owned(),
             },
+            (text, _) if has_unscoped_ids(text) => UNSCOPED_IDS.to_owned(),
             ("", Offset::Offset(offset)) if joined => {
                 let bounds = client.fetch_watermarks(&tp.topic, tp.partition, ASK_WAIT);
                 let end = bounds.map_err(|e| e.to_string())?.1;
@@ -184,7 +185,7 @@ pub fn reset(worker: &Props, connector: &Props, runtime: &Handle) -> Result<(), 
     )?;
     let marks = marks
         .into_iter()
-        .filter(|(_, mark)| mark.len() > MARK_PREFIX.len());
+        .filter(|(_, mark)| !mark.is_empty() && mark != MARK_PREFIX);
     let marks: Vec<_> = marks.collect();
     once_empty(|| {
         let deleted = admin.delete_groups(&[&group], &AdminOptions::new());

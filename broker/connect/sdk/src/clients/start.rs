@@ -15,7 +15,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
 use crate::clients::group_offsets::partition_of;
-use crate::clients::mark::MARK_PREFIX;
+use crate::clients::mark::{MARK_PREFIX, UNSCOPED_IDS, has_unscoped_ids};
 
 const ASK_WAIT: Duration = Duration::from_secs(10);
 
@@ -152,8 +152,11 @@ impl StartPolicy {
         for (tp, offset) in &offsets {
             let mut element = list.add_partition(&tp.topic, tp.partition);
             element.set_offset(Offset::Offset(*offset))?;
-            let mark = Some(missing[tp].as_str()).filter(|m| m.starts_with(MARK_PREFIX));
-            element.set_metadata(mark.unwrap_or(MARK_PREFIX));
+            element.set_metadata(match missing[tp].as_str() {
+                mark if mark.starts_with(MARK_PREFIX) => mark,
+                other if has_unscoped_ids(other) => UNSCOPED_IDS,
+                _ => MARK_PREFIX,
+            });
             if !first && *offset > 0 {
                 tracing::warn!(
                     "{group}: {}-{} is new to the connector and starts at offset {offset}, as ottla.start.from or \
