@@ -4,7 +4,7 @@
 //! | key | value |
 //! | --- | --- |
 //! | `status-connector-NAME` | `{"state", "trace", "worker_id", "generation", "version"}`; none: it is deleted |
-//! | `status-task-NAME-N` | the same |
+//! | `status-task-NAME-N` | the same, and `"warnings"` if there are any: an extension that other readers ignore |
 //!
 //! `status-topic-TOPIC:connector-NAME` (KIP-558) says nothing to this runtime, and stays as it is.
 
@@ -29,7 +29,7 @@ pub struct Status {
 /// What the topic says.
 #[derive(Clone, Debug, Default)]
 pub struct Statuses {
-    units: BTreeMap<Unit, Status>,
+    units: BTreeMap<Unit, (Status, Vec<String>)>,
 }
 
 impl Statuses {
@@ -57,12 +57,18 @@ impl Statuses {
                 .and_then(|g| i32::try_from(g).ok())
                 .ok_or_else(|| format!("{key}: no generation"))?,
         };
-        self.units.insert(unit, status);
+        let warnings = value["warnings"].as_array().into_iter().flatten();
+        let warnings = warnings.filter_map(Value::as_str).map(str::to_owned);
+        self.units.insert(unit, (status, warnings.collect()));
         Ok(())
     }
 
     pub fn get(&self, unit: &Unit) -> Option<&Status> {
-        self.units.get(unit)
+        self.units.get(unit).map(|(status, _)| status)
+    }
+
+    pub fn warnings(&self, unit: &Unit) -> &[String] {
+        self.units.get(unit).map_or(&[], |(_, warnings)| warnings)
     }
 
     /// All that there is of a connector.
@@ -88,13 +94,20 @@ fn key(unit: &Unit) -> String {
 }
 
 pub fn entry(unit: &Unit, status: &Status) -> Entry {
-    let value = json!({
+    entry_with_warnings(unit, status, &[])
+}
+
+pub fn entry_with_warnings(unit: &Unit, status: &Status, warnings: &[String]) -> Entry {
+    let mut value = json!({
         "state": status.state,
         "trace": status.trace,
         "worker_id": status.worker_id,
         "generation": status.generation,
         "version": env!("CARGO_PKG_VERSION"),
     });
+    if !warnings.is_empty() {
+        value["warnings"] = json!(warnings);
+    }
     Entry::set(key(unit), &value)
 }
 

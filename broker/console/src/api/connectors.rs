@@ -53,6 +53,11 @@ fn scrub_traces(config: &Props, status: &mut Value) {
     if let Some(Value::String(trace)) = status.get_mut("trace") {
         *trace = masking::scrub(config, trace);
     }
+    if let Some(Value::Array(warnings)) = status.get_mut("warnings") {
+        for warning in warnings {
+            *warning = masking::scrub(config, warning.as_str().unwrap_or_default()).into();
+        }
+    }
     match status {
         Value::Array(parts) => parts.iter_mut().for_each(|part| scrub_traces(config, part)),
         Value::Object(parts) => parts

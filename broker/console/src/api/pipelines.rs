@@ -42,6 +42,8 @@ struct Summary {
     task_states: Vec<Value>,
     /// The root cause in the first trace.
     error: Option<String>,
+    /// The distinct warnings of the tasks.
+    warnings: BTreeSet<String>,
     lag: Option<i64>,
     #[serde(flatten)]
     flow: Flow,
@@ -58,6 +60,10 @@ impl Summary {
             .into_iter()
             .chain(tasks)
             .find_map(|part| part["trace"].as_str());
+        let warnings = tasks
+            .iter()
+            .flat_map(|task| elements(&task["warnings"]))
+            .filter_map(Value::as_str);
         Summary {
             kind: match Class::named(&class) {
                 Some(Class::Sql) => "rule",
@@ -67,6 +73,7 @@ impl Summary {
             state: status["connector"]["state"].clone(),
             task_states: tasks.iter().map(|task| task["state"].clone()).collect(),
             error: trace.map(|trace| root_cause(&masking::scrub(&config, trace)).to_owned()),
+            warnings: warnings.map(|text| masking::scrub(&config, text)).collect(),
             lag: None,
             // Kafka Connect ignores `expand=flow`.
             flow: Flow::deserialize(&entry["flow"]).unwrap_or_else(|_| Flow::of(&name, &config)),

@@ -99,6 +99,26 @@ QUALIFY recent >= ${threshold}`
   await stack.connect('DELETE', '/connectors/card velocity')
 })
 
+test('a rule shows the warnings of its tasks', async ({ page, stack }) => {
+  const taps = (hour: number) => Array.from({ length: 8 }, () => `{"ts":"2026-01-01T${hour}:00:00Z"}`)
+  await fill(stack, 'taps', [...taps(10), ...taps(12)])
+  const sql = `INSERT INTO tap_counts SELECT window_start, COUNT(*) AS n
+FROM TABLE(TUMBLE(TABLE taps, DESCRIPTOR(ts), INTERVAL '1' MINUTE)) GROUP BY window_start, window_end`
+  const config = { 'connector.class': 'io.ottla.connect.SqlConnector', topics: 'taps', sql }
+  await stack.cli(['topic', 'create', 'tap_counts'])
+  await stack.connect('PUT', '/connectors/taps/config', config)
+  await expect.poll(() => stack.cli(['topic', 'consume', 'tap_counts'])).toContain('window_start')
+  await stack.cli(['topic', 'produce', 'taps'], taps(10)[0])
+  for (const section of ['pipelines', 'rules']) {
+    await page.goto(`/#/${section}/taps`)
+    await expect(page.getByRole('link', { name: section === 'rules' ? 'Manage connector' : 'Open rule' })).toBeVisible()
+    await expect(page.getByRole('status').filter({ hasText: /\blate\b/ })).toBeVisible()
+    await expect(page.getByText('Warning', { exact: true }).first()).toBeVisible()
+    await screenshot(page, `${section}-warning`)
+  }
+  await stack.connect('DELETE', '/connectors/taps')
+})
+
 test('a statement is hidden only if one of its literals has a URL with a user', async ({ request, stack }) => {
   await stack.cli(['topic', 'create', 'mails'])
   for (const [link, hidden] of Object.entries({ 'http://%': false, 'http://me:secret@a.test': true })) {

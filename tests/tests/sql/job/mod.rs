@@ -10,5 +10,6 @@ mod released;
 mod rules;
 mod scene;
 mod schemas;
+mod status;
 mod topics;
 mod unscoped_ids;

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use ottla_client::rest_client::{Credentials, Method, RestClient, RestError};
 use ottla_connect_sdk::base::terminal::confirm;
+use ottla_connect_sdk::base::terminal::note;
 use ottla_security::http::common::read_properties;
 use serde_json::{Value, json};
 
@@ -97,7 +98,7 @@ pub async fn list(worker: &RestClient, as_json: bool) -> Reply {
         print_json(&statuses.map(|(_, status)| status.clone()).collect());
         return Ok(ExitCode::SUCCESS);
     }
-    let rows = statuses.map(|(name, status)| {
+    let rows = statuses.clone().map(|(name, status)| {
         let states: Vec<_> = elements(&status["tasks"])
             .iter()
             .map(|task| text(&task["state"]))
@@ -112,6 +113,18 @@ pub async fn list(worker: &RestClient, as_json: bool) -> Reply {
         .is_terminal()
         .then_some(["NAME", "STATE", "TASKS"]);
     print_rows(header, rows);
+    // On standard error, because scripts read the table.
+    for (name, status) in statuses {
+        for task in elements(&status["tasks"]) {
+            for warning in elements(&task["warnings"]) {
+                note(&format!(
+                    "warning: {name}, task {}: {}",
+                    task["id"],
+                    text(warning)
+                ));
+            }
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -126,6 +139,9 @@ pub async fn status(worker: &RestClient, name: &str, as_json: bool) -> Reply {
             print_line(&format!("task {}\t{}", task["id"], text(&task["state"])));
             for line in task["trace"].as_str().unwrap_or_default().lines() {
                 print_line(&format!("  {line}"));
+            }
+            for warning in elements(&task["warnings"]) {
+                print_line(&format!("  warning: {}", text(warning)));
             }
         }
     }

@@ -142,6 +142,7 @@ impl Herder for Standalone {
                 id,
                 state: status.state.name().to_owned(),
                 trace: status.trace,
+                warnings: status.warnings,
                 worker_id: self.id.clone(),
                 counts: Some(status.counts),
             }

@@ -103,8 +103,10 @@ impl Api {
     fn shown(&self, name: &str) -> Result<Info, WorkerError> {
         let mut info = self.herder.info(name)?;
         if self.is_secured {
-            for trace in info.tasks.iter_mut().filter_map(|task| task.trace.as_mut()) {
-                *trace = masking::scrub(&info.config, trace);
+            for task in &mut info.tasks {
+                for text in task.trace.iter_mut().chain(&mut task.warnings) {
+                    *text = masking::scrub(&info.config, text);
+                }
             }
             info.config = masking::mask(&info.config);
         }
@@ -254,6 +256,9 @@ fn task_json(task: &TaskInfo) -> Value {
     });
     if let Some(trace) = &task.trace {
         body["trace"] = json!(trace);
+    }
+    if !task.warnings.is_empty() {
+        body["warnings"] = json!(task.warnings);
     }
     body
 }

@@ -25,6 +25,7 @@ pub struct TaskInfo {
     pub state: String,
     /// Why it failed.
     pub trace: Option<String>,
+    pub warnings: Vec<String>,
     pub worker_id: String,
     /// Of a task that runs here.
     pub counts: Option<Counts>,

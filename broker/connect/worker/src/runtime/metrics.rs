@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 pub use ottla_base::metric_text::{begin, label};
 use ottla_connect_sdk::base::job::SqlCounts;
 
-use crate::runtime::herder::Info;
+use crate::runtime::herder::{Info, TaskInfo};
 use crate::runtime::task::{Counts, State};
 
 const STATES: [State; 4] = [
@@ -88,9 +88,10 @@ const GAUGES: [(&str, Count); 4] = [
 
 type SqlCount = fn(&SqlCounts) -> u64;
 /// Only SQL tasks have these. Names that end in `_total` are counters.
-const SQL: [(&str, SqlCount); 7] = [
+const SQL: [(&str, SqlCount); 9] = [
     ("ottla_connect_sql_late_records_total", |sql| sql.late),
     ("ottla_connect_sql_recoveries_total", |sql| sql.recoveries),
+    ("ottla_connect_sql_lookup_lag_records", |sql| sql.lookup_lag),
     ("ottla_connect_sql_missing_columns", |sql| {
         sql.missing_columns
     }),
@@ -99,6 +100,7 @@ const SQL: [(&str, SqlCount); 7] = [
     ("ottla_connect_sql_state_max_bytes", |sql| {
         sql.state_max_bytes
     }),
+    ("ottla_connect_sql_waiting_rows", |sql| sql.waiting_rows),
     ("ottla_connect_sql_watermark_timestamp_seconds", |sql| {
         sql.watermark_seconds
     }),
@@ -128,10 +130,17 @@ pub(crate) fn text(connectors: &[Info]) -> String {
     let gauges = GAUGES.map(|(name, count)| (name, "gauge", count));
     for (name, kind, count) in counters.into_iter().chain(gauges) {
         begin(&mut text, name, kind);
-        text += &samples(connectors, name, |counts| Some(count(counts)));
+        text += &samples(connectors, name, |task| task.counts.as_ref().map(count));
     }
+    let name = "ottla_connect_task_warnings";
+    begin(&mut text, name, "gauge");
+    text += &samples(connectors, name, |task| {
+        task.counts.and(Some(task.warnings.len() as u64))
+    });
     for (name, count) in SQL {
-        let samples = samples(connectors, name, |counts| counts.sql.as_ref().map(count));
+        let samples = samples(connectors, name, |task| {
+            task.counts?.sql.as_ref().map(count)
+        });
         if !samples.is_empty() {
             let is_counter = name.ends_with("_total");
             begin(
@@ -145,13 +154,13 @@ pub(crate) fn text(connectors: &[Info]) -> String {
     text
 }
 
-/// One line for each task of this worker that has a value.
-fn samples(connectors: &[Info], name: &str, value: impl Fn(&Counts) -> Option<u64>) -> String {
+/// One line for each task that has a value.
+fn samples(connectors: &[Info], name: &str, value: impl Fn(&TaskInfo) -> Option<u64>) -> String {
     let mut text = String::new();
     for connector in connectors {
         let label = label(&connector.name);
         for task in &connector.tasks {
-            if let Some(value) = task.counts.as_ref().and_then(&value) {
+            if let Some(value) = value(task) {
                 let id = task.id;
                 let _ = writeln!(
                     text,
@@ -168,7 +177,6 @@ mod tests {
     use ottla_connect::config::Props;
 
     use super::*;
-    use crate::runtime::herder::TaskInfo;
 
     #[test]
     fn states_and_counts_of_each_connector() {
@@ -176,6 +184,7 @@ mod tests {
             id,
             state: state.name().into(),
             trace: None,
+            warnings: Vec::new(),
             worker_id: "w:1".into(),
             counts: records.map(|records| Counts {
                 records,

@@ -331,7 +331,6 @@ impl Herder for Distributed {
                 generation: 0,
             },
         };
-        let counts = self.shared.counts().clone();
         let tasks = (0..connector.task_count()).map(|id| {
             let unit = Unit::Task(name.to_owned(), id);
             let mut status = of(&unit);
@@ -340,12 +339,15 @@ impl Herder for Distributed {
                 status.state = State::Failed.name().into();
                 status.trace.clone_from(&refusal);
             }
+            let local = self.shared.tasks().get(&unit).cloned();
             TaskInfo {
                 id,
                 state: status.state,
                 trace: status.trace,
                 worker_id: status.worker_id,
-                counts: counts.get(&unit).copied(),
+                counts: local.as_ref().map(|task| task.counts),
+                warnings: local
+                    .map_or_else(|| statuses.warnings(&unit).to_vec(), |task| task.warnings),
             }
         });
         let own = of(&Unit::Connector(name.to_owned()));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_connect::cluster::configs::{Restart, Target};
 use ottla_connect::cluster::statuses::{self, Status};
@@ -55,6 +55,7 @@ impl Running {
             Err(why) => task::Status {
                 state: State::Failed,
                 trace: Some(why.clone()),
+                warnings: Vec::new(),
                 counts: Counts::default(),
             },
         }
@@ -248,28 +249,29 @@ impl Runner {
     /// Writes states that have changed.
     fn say(&mut self) {
         self.states.look();
-        let mut counts = BTreeMap::new();
+        let mut tasks = BTreeMap::new();
         for unit in self.mine() {
-            let (state, trace) = match &unit {
+            let (state, trace, warnings) = match &unit {
                 Unit::Connector(name) => match self.shared.configs().get(name) {
-                    Some(connector) => (connector.target.name(), None),
+                    Some(connector) => (connector.target.name(), None, Vec::new()),
                     None => continue,
                 },
                 Unit::Task(..) => {
                     let Some(status) = self.running.get(&unit).map(Running::status) else {
                         continue;
                     };
-                    counts.insert(unit.clone(), status.counts);
+                    tasks.insert(unit.clone(), status.clone());
                     if status.state == State::Unassigned {
                         continue;
                     }
-                    (status.state.name(), status.trace)
+                    (status.state.name(), status.trace, status.warnings)
                 }
             };
             let status = self.status(state, trace);
-            self.states.say(&unit, &status);
+            let is_member = self.shared.view().is_member(Instant::now());
+            self.states.say(&unit, status, warnings, is_member);
         }
-        *self.shared.counts() = counts;
+        *self.shared.tasks() = tasks;
         let gone = {
             let there = self.shared.configs().units();
             let said = self.states.said();

@@ -9,7 +9,7 @@ use ottla_connect::cluster::configs::Configs;
 use ottla_connect::cluster::statuses::Statuses;
 use tokio::sync::watch;
 
-use crate::runtime::task::Counts;
+use crate::runtime::task::Status;
 
 /// The worker's place in the group.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +28,11 @@ impl View {
     /// Whether this worker may write as the leader. A round under way leaves it the leader until it hears
     /// of another.
     pub fn leads(&self, now: Instant) -> bool {
-        self.is_leader && self.valid_until.is_some_and(|v| now < v)
+        self.is_leader && self.is_member(now)
+    }
+
+    pub fn is_member(&self, now: Instant) -> bool {
+        self.valid_until.is_some_and(|v| now < v)
     }
 }
 
@@ -38,8 +42,8 @@ pub struct Shared {
     view: Mutex<View>,
     /// What this worker is to run.
     mine: Mutex<BTreeSet<Unit>>,
-    /// What the tasks that run here have done.
-    counts: Mutex<BTreeMap<Unit, Counts>>,
+    /// The tasks that run here.
+    tasks: Mutex<BTreeMap<Unit, Status>>,
     /// Up to where the configurations have been read.
     pub read: watch::Sender<i64>,
 }
@@ -51,7 +55,7 @@ impl Shared {
             statuses: Mutex::default(),
             view: Mutex::default(),
             mine: Mutex::default(),
-            counts: Mutex::default(),
+            tasks: Mutex::default(),
             read: watch::Sender::new(0),
         }
     }
@@ -72,8 +76,8 @@ impl Shared {
         lock(&self.mine)
     }
 
-    pub fn counts(&self) -> MutexGuard<'_, BTreeMap<Unit, Counts>> {
-        lock(&self.counts)
+    pub fn tasks(&self) -> MutexGuard<'_, BTreeMap<Unit, Status>> {
+        lock(&self.tasks)
     }
 }
 

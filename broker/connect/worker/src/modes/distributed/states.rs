@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_connect::cluster::statuses::{self, Status};
 use ottla_connect::cluster::{Entry, Unit};
@@ -13,12 +13,30 @@ use super::topics::Writer;
 
 /// Longest wait for states before a unit is given away.
 const WAIT: Duration = Duration::from_secs(3);
+/// The least time between a task's status record and one that only changes its warnings.
+const WARNINGS_INTERVAL: Duration = Duration::from_secs(5);
+/// The same if only the numbers in the warnings change, which may never stop.
+const NUMBERS_INTERVAL: Duration = Duration::from_secs(60);
+
+struct Written {
+    status: Status,
+    warnings: Vec<String>,
+    at: Instant,
+}
+
+/// Whether warnings that were written `age` ago must be replaced.
+fn are_outdated(written: &[String], current: &[String], age: Duration) -> bool {
+    let words = |all: &[String]| all.concat().replace(|c: char| !c.is_alphabetic(), "");
+    written != current
+        && age >= WARNINGS_INTERVAL
+        && (age >= NUMBERS_INTERVAL || words(written) != words(current))
+}
 
 pub struct States {
     producer: Arc<Writer>,
     topic: String,
     runtime: Handle,
-    said: BTreeMap<Unit, Status>,
+    said: BTreeMap<Unit, Written>,
     /// On their way. Each says whether it is durable.
     sent: Vec<(Unit, JoinHandle<bool>)>,
 }
@@ -58,10 +76,22 @@ impl States {
     }
 
     /// Says a state unless it is what was said last.
-    pub fn say(&mut self, unit: &Unit, status: &Status) {
-        if self.said.get(unit) != Some(status) {
-            self.said.insert(unit.clone(), status.clone());
-            self.send(unit, &statuses::entry(unit, status));
+    ///
+    /// A worker whose membership has lapsed does not update warnings: it could overwrite the next owner's status.
+    pub fn say(&mut self, unit: &Unit, status: Status, warnings: Vec<String>, is_member: bool) {
+        let is_due = self.said.get(unit).is_none_or(|last| {
+            last.status != status
+                || is_member && are_outdated(&last.warnings, &warnings, last.at.elapsed())
+        });
+        if is_due {
+            let entry = statuses::entry_with_warnings(unit, &status, &warnings);
+            let written = Written {
+                status,
+                warnings,
+                at: Instant::now(),
+            };
+            self.said.insert(unit.clone(), written);
+            self.send(unit, &entry);
         }
     }
 
@@ -110,5 +140,22 @@ impl States {
                 "timed out after {WAIT:?} writing the status of revoked connectors and tasks"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changed_numbers_are_written_less_often_than_changed_warnings() {
+        let written = ["9 records were late".to_owned()];
+        let due_after = |current: &[String]| {
+            (0..1000).find(|s| are_outdated(&written, current, Duration::from_secs(*s)))
+        };
+        assert_eq!(due_after(&written), None);
+        assert_eq!(due_after(&["1,200 records were late".into()]), Some(60));
+        assert_eq!(due_after(&["waiting for partition 3".into()]), Some(5));
+        assert_eq!(due_after(&[]), Some(5));
     }
 }

@@ -70,6 +70,8 @@ pub struct Status {
     pub state: State,
     /// Why it failed or waits, laid out as Java prints it.
     pub trace: Option<String>,
+    /// Of the current run, without secrets.
+    pub warnings: Vec<String>,
     pub counts: Counts,
 }
 
@@ -133,6 +135,7 @@ impl Task {
         let status = Arc::new(Mutex::new(Status {
             state: State::Unassigned,
             trace: None,
+            warnings: Vec::new(),
             counts: Counts::default(),
         }));
         let (control, commands) = mpsc::channel();
@@ -164,6 +167,7 @@ impl Task {
             Some(trace) => Status {
                 state: State::Failed,
                 trace: Some(trace.clone()),
+                warnings: Vec::new(),
                 counts: status.counts,
             },
         }
@@ -212,6 +216,7 @@ fn run_on(
         let mut status = seen.lock().expect("no panic while it is held");
         *refusal.lock().expect("no panic while it is held") = None;
         status.counts.partitions = 0;
+        status.warnings.clear();
         let error = match ended {
             Ok(Ended::Stopped) => {
                 status.state = State::Unassigned;

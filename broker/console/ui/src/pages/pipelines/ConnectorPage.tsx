@@ -7,6 +7,7 @@ import {
   Empty,
   ErrorNotice,
   Loaded,
+  Notice,
   PageHeader,
   Section,
   Table,
@@ -40,6 +41,7 @@ function StateBadge({ parts }: { parts: Omit<Task, 'id'>[] }) {
   const { label, tone } = health(
     parts.map(({ state }) => state),
     parts.find(({ trace }) => trace)?.trace,
+    parts.flatMap(({ warnings }) => warnings ?? []),
   )
   return <Badge tone={tone}>{label}</Badge>
 }
@@ -79,6 +81,13 @@ function Tasks({ status, onRestart }: { status: Detail['status']; onRestart: (ta
   return (
     <Section title="Tasks">
       {status.connector.trace && <CodeView label="Error of the connector" value={status.connector.trace} />}
+      {status.tasks.flatMap(({ id, warnings = [] }) =>
+        warnings.map((text, index) => (
+          <Notice key={`${id} ${index}`} tone="warning">
+            Task {id}: {text}
+          </Notice>
+        )),
+      )}
       <Table
         label="Tasks"
         columns={columns}

@@ -29,7 +29,7 @@ const COLUMNS: Column<Summary>[] = [
     title: 'State',
     value: (c) => healthOf(c).label,
     render: (c) => (
-      <Badge tone={healthOf(c).tone} title={c.error ?? undefined}>
+      <Badge tone={healthOf(c).tone} title={c.error ?? c.warnings[0]}>
         {healthOf(c).label}
       </Badge>
     ),

@@ -10,6 +10,7 @@ export interface Summary {
   state: string | null
   task_states: string[]
   error: string | null
+  warnings: string[]
   lag: number | null
   group: string | null
   inputs: string[]
@@ -32,6 +33,7 @@ export interface Task {
   state: string
   worker_id: string | null
   trace?: string
+  warnings?: string[]
 }
 
 export interface Detail {
@@ -53,16 +55,18 @@ export const isEnabled = (value?: string) => value?.trim().toLowerCase() === 'tr
 export const isRule = (className = '') => /^(io\.ottla\.connect\.)?Sql(Connector)?$/.test(className.trim())
 
 /** One word for a connector and its tasks. A running task has a trace while something blocks it. */
-export function health(states: (string | null)[], trace?: string | null): Health {
+export function health(states: (string | null)[], trace: string | null | undefined, warnings: string[]): Health {
   if (states.includes('FAILED')) return { label: 'Failed', tone: 'danger' }
   if (states[0] === 'PAUSED') return { label: 'Paused', tone: 'neutral' }
   if (states[0] === 'STOPPED') return { label: 'Stopped', tone: 'neutral' }
   if (states.includes('UNASSIGNED')) return { label: 'Unassigned', tone: 'info' }
   if (states.some((state) => state !== 'RUNNING')) return { label: 'Starting', tone: 'info' }
-  return trace ? { label: 'Waiting', tone: 'warning' } : { label: 'Running', tone: 'ok' }
+  if (trace) return { label: 'Waiting', tone: 'warning' }
+  return warnings.length > 0 ? { label: 'Warning', tone: 'warning' } : { label: 'Running', tone: 'ok' }
 }
 
-export const healthOf = ({ state, task_states, error }: Summary) => health([state, ...task_states], error)
+export const healthOf = ({ state, task_states, error, warnings }: Summary) =>
+  health([state, ...task_states], error, warnings)
 
 /** "S3 sink" for io.ottla.connect.S3SinkConnector. */
 export function typeName(className = ''): string {

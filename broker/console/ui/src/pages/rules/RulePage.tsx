@@ -58,6 +58,11 @@ export function RulePage({ name, tab, query }: { name: string; tab?: string; que
         }
       />
       {rule?.error && <Notice tone={healthOf(rule).tone}>{rule.error}</Notice>}
+      {rule?.warnings.map((text, index) => (
+        <Notice key={index} tone="warning">
+          {text}
+        </Notice>
+      ))}
       <Tabs tabs={tabs} current={tab === 'edit' ? tab : 'alerts'} />
       {tab === 'edit' ? <StoredRule name={name} onSaved={rules.refresh} /> : <Loaded query={rules}>{alerts}</Loaded>}
     </>
