@@ -1,78 +1,152 @@
 //! Lookup tables, and the steps that read them.
 
-use foldhash::fast::RandomState;
-use indexmap::IndexMap;
+mod table;
 
+use self::table::{Equated, Index, Table, write_key};
 use super::Rule;
-use super::packed::{Packed, map_allocation};
-use crate::plan::{Lookup, Step};
-use crate::value::{DataError, Datum, Row, Type};
+use super::packed::Packed;
+use crate::expr::Expr;
+use crate::plan::{Lookup, LookupTable, Plan, Stage, Step};
+use crate::value::{Column, DataError, Datum, Decoder, Row, Type};
 
 /// The current rows of a rule's lookup tables. A `table` is an index in the plan's `lookups`.
 #[derive(Debug)]
 pub struct Lookups {
     rule: Rule,
-    tables: Vec<IndexMap<Packed, Packed, RandomState>>,
-    heap: usize,
+    tables: Vec<Table>,
+}
+
+/// Each join, with the width of the row that reaches it.
+fn joins(plan: &Plan) -> Vec<(&Lookup, usize)> {
+    let (mut joins, mut width) = (Vec::new(), plan.input.width() + 1);
+    for steps in [&plan.before, &plan.after] {
+        for step in steps {
+            if let Step::Lookup(lookup) = step {
+                joins.push((lookup, width));
+                width += 1 + plan.lookups[lookup.table].source.width();
+            }
+        }
+        width = match &plan.stage {
+            Some(Stage::Over(over)) => width + over.calls.len(),
+            Some(Stage::Window(window)) => 2 + window.key.len() + window.aggregates.len(),
+            None => width,
+        };
+    }
+    joins
+}
+
+/// What ON equates with the value at `position` of those that the join appends to a row of this width.
+fn equated_with(lookup: &Lookup, width: usize, position: usize) -> Option<&Expr> {
+    let equalities = lookup.condition.as_ref()?.equalities();
+    let values = equalities.filter(|(column, _)| *column == width + position);
+    values.map(|(_, value)| value).find(|value| {
+        let mut reads_table = false;
+        value.for_each_column(&mut |column| reads_table |= column >= width);
+        !reads_table
+    })
+}
+
+/// The columns that all these joins of a table equate.
+fn equated(table: &LookupTable, joins: &[&(&Lookup, usize)]) -> Vec<Equated> {
+    let first = Equated {
+        column: table.key.clone(),
+        position: 0,
+        is_constant: false,
+    };
+    let others = (1..)
+        .zip(&table.source.columns)
+        .filter_map(|(position, column)| {
+            let values = joins
+                .iter()
+                .map(|(lookup, width)| equated_with(lookup, *width, position));
+            let values = values.collect::<Option<Vec<_>>>()?;
+            let mut column = column.clone();
+            // These have several spellings, and `=` accepts them all.
+            if let (Type::Any, ty @ (Type::Timestamp | Type::Boolean)) =
+                (column.ty, values.first()?.ty())
+            {
+                column.ty = ty;
+            }
+            let is_constant = values.iter().all(|value| value.as_literal().is_some());
+            Some(Equated {
+                column,
+                position,
+                is_constant,
+            })
+        });
+    [first].into_iter().chain(others).collect()
 }
 
 impl Lookups {
     pub fn new(rule: &Rule) -> Lookups {
+        let joins = joins(rule.plan());
+        let tables = rule
+            .plan()
+            .lookups
+            .iter()
+            .enumerate()
+            .map(|(index, table)| {
+                let joins = Vec::from_iter(joins.iter().filter(|join| join.0.table == index));
+                Table::new(equated(table, &joins), table.source.width())
+            });
         Lookups {
             rule: rule.clone(),
-            tables: vec![IndexMap::default(); rule.plan().lookups.len()],
-            heap: 0,
+            tables: tables.collect(),
         }
     }
 
-    /// Sets the row of a key. The key is UTF-8 text or a JSON string, and the row was decoded with
-    /// the table's columns.
+    /// Sets the row of a key. The key is UTF-8 text, a JSON string or a JSON object, and the row was decoded with
+    /// the table's columns. Prefer [`Lookups::update`], which can read the table's `key` column from the value.
     pub fn upsert(&mut self, table: usize, record_key: &[u8], row: Row) -> Result<(), DataError> {
-        if row.len() != self.rule.plan().lookups[table].source.width() {
-            return Err(DataError::new("the row was decoded for another table"));
-        }
-        let key = self.key(table, record_key)?;
-        let row = Packed::from_values(&row, &mut Vec::new());
-        self.remove(table, &key);
-        self.heap += key.heap_size() + row.heap_size();
-        self.tables[table].insert(key, row);
-        Ok(())
+        self.tables[table].put_row(record_key, row)
     }
 
     pub fn delete(&mut self, table: usize, record_key: &[u8]) {
-        // `upsert` refuses an invalid key, so it has no row.
-        if let Ok(key) = self.key(table, record_key) {
-            self.remove(table, &key);
+        self.tables[table].delete(record_key);
+    }
+
+    /// Applies a record with a JSON value, or a tombstone. The decoder has the table's columns.
+    pub fn update(
+        &mut self,
+        table: usize,
+        record_key: &[u8],
+        value: Option<&[u8]>,
+        decoder: &Decoder,
+    ) -> Result<(), DataError> {
+        match value {
+            Some(json) => self.tables[table].put_json(record_key, json, decoder)?,
+            None => self.delete(table, record_key),
         }
+        Ok(())
+    }
+
+    /// Adds a row that has no record key, and returns whether it replaces one with the same [`Lookups::join_columns`].
+    /// `first` is its value of the table's `key` column.
+    pub fn upsert_keyless(
+        &mut self,
+        table: usize,
+        first: Datum,
+        row: Row,
+    ) -> Result<bool, DataError> {
+        self.tables[table].put_keyless(first, row)
+    }
+
+    /// The columns that ON equates with values of the stream.
+    pub fn join_columns(&self, table: usize) -> impl Iterator<Item = &Column> {
+        let table = &self.tables[table];
+        table
+            .variables()
+            .map(|column| &table.equated[column].column)
+    }
+
+    /// Why the join cannot find some of the table's records.
+    pub fn key_warning(&self, table: usize) -> Option<&str> {
+        self.tables[table].warning.as_deref()
     }
 
     /// The memory that all tables take.
     pub fn bytes(&self) -> usize {
-        let maps = self.tables.iter().map(IndexMap::capacity);
-        self.heap + maps.map(map_allocation::<Packed, Packed>).sum::<usize>()
-    }
-
-    fn remove(&mut self, table: usize, key: &Packed) {
-        if let Some(row) = self.tables[table].swap_remove(key) {
-            self.heap -= key.heap_size() + row.heap_size();
-        }
-    }
-
-    fn key(&self, table: usize, record_key: &[u8]) -> Result<Packed, DataError> {
-        let text = str::from_utf8(record_key)
-            .map_err(|_| DataError::new("the record key of a lookup table must be UTF-8 text"))?;
-        let quoted = text.starts_with('"');
-        let mut key = match quoted.then(|| serde_json::from_str::<String>(text)) {
-            Some(Ok(unquoted)) => Datum::from(unquoted),
-            _ => Datum::text(text),
-        };
-        let ty = self.rule.plan().lookups[table].key.ty;
-        if ty != Type::Any {
-            key = key.cast(ty).map_err(|error| error.within("record key"))?;
-        }
-        let mut bytes = Vec::new();
-        key.write_key(&mut bytes);
-        Ok(Packed::new(&bytes))
+        self.tables.iter().map(Table::bytes).sum()
     }
 
     /// Runs filters and joins on a row. Returns whether the row passes.
@@ -89,16 +163,51 @@ impl Lookups {
         Ok(true)
     }
 
+    fn find<'a>(
+        &self,
+        lookup: &Lookup,
+        index: &'a Index,
+        first: &Datum,
+        row: &Row,
+    ) -> Result<Option<&'a Packed>, DataError> {
+        let mut bytes = Vec::new();
+        for column in &index.columns {
+            let Equated {
+                column, position, ..
+            } = &self.tables[lookup.table].equated[*column];
+            let value = match (*position > 0).then(|| equated_with(lookup, row.len(), *position)) {
+                Some(Some(value)) => value.eval(row)?,
+                _ => first.clone(),
+            };
+            // A cast must not round the first value, which no condition checks afterwards.
+            let is_cast = *position > 0 || column.ty == Type::Timestamp;
+            let cast = is_cast.then(|| value.cast(column.ty).ok()).flatten();
+            write_key(&cast.unwrap_or(value), &mut bytes);
+        }
+        Ok(index.rows.get(bytes.as_slice()))
+    }
+
     fn join(&self, lookup: &Lookup, row: &mut Row) -> Result<bool, DataError> {
         let width = row.len();
         let key = lookup.key.eval(row)?;
-        let mut bytes = Vec::new();
-        key.write_key(&mut bytes);
-        if let Some(found) = self.tables[lookup.table].get(bytes.as_slice())
-            && !key.is_null()
+        for index in self.tables[lookup.table]
+            .indexes
+            .iter()
+            .filter(|_| !key.is_null())
         {
-            row.push(key);
-            row.extend(found.values());
+            let Some(found) = self.find(lookup, index, &key, row)? else {
+                continue;
+            };
+            let mut values = found.values();
+            let first = values.next().unwrap_or_default();
+            if index.columns[0] > 0
+                && first.key_text() != key.key_text()
+                && !first.compare(&key).is_ok_and(|order| order.is_eq())
+            {
+                continue;
+            }
+            row.push(key.clone());
+            row.extend(values);
             match &lookup.condition {
                 Some(condition) if !condition.test(row)? => row.truncate(width),
                 _ => return Ok(true),

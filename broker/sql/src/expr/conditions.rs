@@ -22,6 +22,24 @@ pub(crate) enum Comparisons {
 }
 
 impl Expr {
+    /// Each `column = value` that must hold for this condition to be true.
+    pub(crate) fn equalities(&self) -> impl Iterator<Item = (usize, &Expr)> {
+        let terms = match self.op {
+            Op::And => &self.args[..],
+            _ => std::slice::from_ref(self),
+        };
+        let equalities = terms
+            .iter()
+            .filter(|term| matches!(term.op, Op::Compare(BinaryOp::Equal)));
+        let sides = equalities.flat_map(|term| {
+            [
+                (&term.args[0], &term.args[1]),
+                (&term.args[1], &term.args[0]),
+            ]
+        });
+        sides.filter_map(|(column, value)| Some((column.as_column()?, value)))
+    }
+
     pub(crate) fn comparisons(&self, is_negated: bool) -> Comparisons {
         let parts =
             |is_negated| Vec::from_iter(self.args.iter().map(|arg| arg.comparisons(is_negated)));

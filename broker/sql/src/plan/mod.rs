@@ -102,7 +102,8 @@ impl Source {
 pub struct LookupTable {
     /// What to decode from the record value. It does not include `key`.
     pub source: Source,
-    /// The column of the ON equality, which stands for the record key.
+    /// The column of the first equality in ON. A record key stands for it, unless the record shows
+    /// that it stands for other columns that ON equates.
     pub key: Column,
 }
 

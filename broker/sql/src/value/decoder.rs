@@ -164,6 +164,13 @@ impl Decoder {
         missing
     }
 
+    /// Keeps a column out of `missing`, because it has another source than the decoded value.
+    pub(crate) fn mark_seen(&self, column: usize) {
+        if let Some(seen) = self.seen.get(column) {
+            seen.store(true, Relaxed);
+        }
+    }
+
     fn start(&self) -> Reading<'_> {
         let is_sampled = self.sampled.load(Relaxed) < SAMPLED_RECORDS;
         if is_sampled {

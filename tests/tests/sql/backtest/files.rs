@@ -268,6 +268,53 @@ sql=INSERT INTO alerts SELECT p.amount, b.reason FROM payments p JOIN blocklist 
 }
 
 #[test]
+fn a_lookup_file_is_keyed_by_all_equalities() {
+    let rule = "SELECT p.device, k.n FROM payments p LEFT JOIN known k ON p.card = k.card AND p.device = k.device";
+    let folder = Folder::with(&[
+        ("rule.sql", rule),
+        ("data", "card,device\na,phone\na,laptop\na,watch\n"),
+        (
+            "list",
+            "card,device,n\na,phone,1\na,laptop,2\nb,watch,3\na,laptop,4\n",
+        ),
+    ]);
+    let run = folder.run("rule.sql --input payments=data --input known=list");
+    run.ends(0, "rows that repeat a key (card, device): 1");
+    assert_eq!(run.rows("device n"), "phone 1; laptop 4; watch null");
+}
+
+#[test]
+fn a_connector_file_can_use_config_providers() {
+    let connector = |sql| {
+        format!(
+            "name=r\nconnector.class=SqlConnector\nsql={sql}\nconsumer.override.sasl.jaas.config=${{env:UNSET}}"
+        )
+    };
+    let folder = Folder::with(&[
+        ("rule.sql", "SELECT merchant FROM payments"),
+        ("here.properties", &connector("${directory:.:rule.sql}")),
+        ("absent.properties", &connector("${directory:.:absent.sql}")),
+        ("other.properties", &connector("${vault:rule}")),
+        (
+            "data",
+            "payment,ts,card,amount,merchant,country\n1,2026-01-01T00:00:00Z,c,5,m,DE\n",
+        ),
+        ("list", "merchant,reason\nm,fraud\n"),
+    ]);
+    let run = |rule: &str| folder.run(&format!("{rule} --input payments=data"));
+    assert_eq!(run("here.properties").rows("merchant"), "m");
+    run("absent.properties").ends(2, "sql: file ./absent.sql");
+    run("other.properties").ends(2, "only the config providers");
+    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples/fraud");
+    std::os::unix::fs::symlink(example, folder.0.path().join("fraud")).unwrap();
+    let example = run("fraud/rules/blocklist.json --input blocklist=list");
+    assert_eq!(
+        example.ends(0, "rows 1").rows("reason _rule"),
+        "fraud blocklist"
+    );
+}
+
+#[test]
 fn memory_does_not_grow_with_a_sorted_file_and_a_closed_pipe_is_no_error() {
     const RECORDS: usize = 12_000;
     let padding = "x".repeat(2000);

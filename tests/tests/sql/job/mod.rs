@@ -4,6 +4,7 @@
 
 mod changes;
 mod kills;
+mod lookups;
 mod modes;
 mod order;
 mod released;

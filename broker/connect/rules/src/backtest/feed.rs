@@ -6,7 +6,7 @@ use std::path::Path;
 
 use ottla_connect::time::iso_timestamp;
 use ottla_sql::engine::Lookups;
-use ottla_sql::value::{Datum, Decoder};
+use ottla_sql::value::{Column, Decoder};
 
 use super::console::duration;
 use super::converters::awaiting;
@@ -15,7 +15,7 @@ use super::rule::{Setup, Source};
 use super::run::{BadRecords, Records, Run, check_size};
 use super::sort::Sorter;
 use super::{Host, Phase, Place, Record, Stop};
-use crate::sql::{TableConverters, ToJson, apply_lookup, is_plain_json};
+use crate::sql::{Newest, TableConverters, ToJson, is_plain_json};
 
 /// The years 2001 to 2099 in seconds. As milliseconds, these are a few weeks of 1970.
 const LIKE_SECONDS: Range<i64> = 978_307_200..4_102_444_800;
@@ -94,38 +94,42 @@ impl Feed<'_> {
                     time: None,
                     has_time_unit: false,
                 };
+                let mut replaced = 0_u64;
                 self.open(source, path, &wanted)?.read(&mut |record| {
                     let outcome = record.json.and_then(|json| {
                         let mut row = decoder.json(json).map_err(|error| error.to_string())?;
-                        let mut key = Vec::new();
-                        match row.remove(key_index) {
-                            Datum::Null => {
-                                return Err(format!(
-                                    "the key column `{}` is empty",
-                                    table.key.name()
-                                ));
-                            }
-                            value => value.write_json(&mut key),
+                        let key = row.remove(key_index);
+                        if key.is_null() {
+                            return Err(format!("the key column `{}` is empty", table.key.name()));
                         }
-                        lookups
-                            .upsert(index, &key, row)
-                            .map_err(|error| error.to_string())
+                        let replaces = lookups.upsert_keyless(index, key, row);
+                        replaced += u64::from(replaces.map_err(|error| error.to_string())?);
+                        Ok(())
                     });
                     loaded(record.place, outcome, lookups)
                 })?;
+                if replaced > 0 {
+                    let key =
+                        Vec::from_iter(lookups.join_columns(index).map(Column::name)).join(", ");
+                    self.host.note(&format!("{source}: rows that repeat a key ({key}): {replaced}; only the last row of a key is used"));
+                }
             }
             Source::Topic(name) => {
                 // As in the connector, a later record of its key corrects a bad one.
                 let mut bad = BTreeMap::new();
                 let mut converters =
                     TableConverters::with(&table.source.name, |key| self.converter(key))?;
-                let used = (table.source.width() > 0).then_some(&decoder);
+                let mut newest = Newest::default();
                 self.host.read_table(name, &mut |record| {
                     let place = Place::of(record);
                     let (key, value) = awaiting(|| converters.convert(record))?;
                     let key = &*key;
+                    if !key.is_empty() && !newest.accepts(key, record) {
+                        return loaded(place, Ok(()), lookups);
+                    }
+                    check_size(newest.bytes(), self.setup, place)?;
                     let outcome = value
-                        .and_then(|json| apply_lookup(lookups, index, used, key, json.as_deref()));
+                        .and_then(|json| lookups.update(index, key, json.as_deref(), &decoder));
                     bad.remove(key);
                     if let Err(why) = outcome {
                         lookups.delete(index, key);
@@ -139,6 +143,9 @@ impl Feed<'_> {
                         .while_checking(source, place, why, &decoder, &mut first_bad)?;
                 }
             }
+        }
+        if let Some(warning) = lookups.key_warning(index) {
+            self.host.note(&format!("{source}: {warning}"));
         }
         self.bad.after_checking(&decoder, first_bad)?;
         let name = &table.source.name;

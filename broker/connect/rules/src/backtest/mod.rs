@@ -4,7 +4,7 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `options`, `rule` | the command line, and the statement with its inputs |
+//! | `options`, `rule`, `providers` | the command line, and the statement with its inputs |
 //! | `host`, `terminal` | what a run needs from its program, and the command's implementation |
 //! | `file`, `topic` | readers |
 //! | `feed`, `sort` | the checks before a run, and the order of records |
@@ -16,6 +16,7 @@ mod feed;
 mod file;
 mod host;
 mod options;
+mod providers;
 mod rule;
 mod run;
 mod score;

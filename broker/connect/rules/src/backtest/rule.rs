@@ -153,6 +153,7 @@ fn connector_keys(file: &str, text: &str) -> Result<Props, Stop> {
         files::parse_file(file, text).map_err(|error| Stop::Setup(error.to_string()))?;
     let mut keys = connector.config;
     reject_transforms(&keys).map_err(|stop| stop.within(file))?;
+    super::providers::resolve(&mut keys, Path::new(file)).map_err(|stop| stop.within(file))?;
     keys.insert("name".to_owned(), connector.name);
     Ok(keys)
 }

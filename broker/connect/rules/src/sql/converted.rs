@@ -8,7 +8,7 @@ use ottla_connect::converter::Converter;
 use ottla_connect::data::{RawRecord, Value};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect_sdk::clients::converters::{self, Context};
-use ottla_sql::value::{DataError, Datum};
+use ottla_sql::value::{DataError, Datum, ObjectWriter};
 
 /// A key or value that may be null, or why it is bad.
 pub type Converted<'a> = Result<Option<Cow<'a, [u8]>>, DataError>;
@@ -27,20 +27,20 @@ impl ToJson {
     }
 
     pub fn value<'a>(&mut self, record: &'a RawRecord) -> Result<Converted<'a>, ConnectError> {
-        self.convert(record, record.value.as_ref(), |value| value)
+        self.convert(record, record.value.as_ref(), json)
     }
 
     fn convert<'a>(
         &mut self,
         record: &RawRecord,
         bytes: Option<&'a Bytes>,
-        select: fn(&Value) -> &Value,
+        write: fn(&Value) -> Converted<'static>,
     ) -> Result<Converted<'a>, ConnectError> {
         let Some(converter) = &mut self.0 else {
             return Ok(Ok(bytes.map(|bytes| Cow::Borrowed(&bytes[..]))));
         };
         match converter.to_connect_in(record, bytes) {
-            Ok(data) => Ok(json(select(&data.value))),
+            Ok(data) => Ok(write(&data.value)),
             Err(error) if error.kind == ErrorKind::Retriable => Err(error),
             Err(error) => Ok(Err(DataError::new(error.to_string()))),
         }
@@ -55,6 +55,22 @@ pub fn bare_key(key: &Value) -> &Value {
         }
         key => key,
     }
+}
+
+/// The only field of a struct keeps its name, and the value of [`bare_key`]: a time in microseconds stays a number.
+fn key_json(key: &Value) -> Converted<'static> {
+    let Value::Struct(fields) = key else {
+        return json(key);
+    };
+    let mut fields = fields.iter();
+    let (Some((name, _, value)), None) = (fields.next(), fields.next()) else {
+        return json(key);
+    };
+    let (value, mut json) = (Datum::from_connect(value)?, Vec::new());
+    let mut object = ObjectWriter::new(&mut json);
+    object.field(name, &value);
+    object.finish();
+    Ok((!value.is_null()).then(|| json.into()))
 }
 
 fn json(value: &Value) -> Converted<'static> {
@@ -99,7 +115,7 @@ impl TableConverters {
         &mut self,
         record: &'a RawRecord,
     ) -> Result<(Cow<'a, [u8]>, Converted<'a>), ConnectError> {
-        let error = match self.key.convert(record, record.key.as_ref(), bare_key)? {
+        let error = match self.key.convert(record, record.key.as_ref(), key_json)? {
             Ok(Some(key)) => return Ok((key, self.value.value(record)?)),
             Ok(None) => DataError::new("the record has no key"),
             Err(error) => error,

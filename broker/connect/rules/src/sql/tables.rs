@@ -1,50 +1,66 @@
 //! Keeps the lookup tables equal to their topics. Every task reads all of them.
 
+mod ends;
+mod follower;
+mod newest;
+mod retention;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use ottla_connect::data::RawRecord;
 use ottla_connect::error::ConnectError;
-use ottla_connect_sdk::base::job::Counts;
+use ottla_connect_sdk::base::job::{Counts, ROUND};
 use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::base::system::now_ms;
 use ottla_connect_sdk::clients::client::KafkaConfig;
-use ottla_connect_sdk::clients::{converters, native};
+use ottla_connect_sdk::clients::converters;
 use ottla_connect_sdk::sinks::context::JobContext;
 use ottla_sql::engine::{Lookups, Rule};
-use ottla_sql::value::{DataError, Decoder, MissingColumn};
-use rdkafka::Offset;
+use ottla_sql::value::{Decoder, MissingColumn};
 
-use super::consumers::{Polled, Reader};
+use self::follower::{Followed, Follower};
+pub use self::newest::Newest;
+use self::retention::Retention;
 use super::converted::TableConverters;
-use super::decode::Held;
 use super::fault::Fault;
 use super::topics::Topic;
 
-/// The most records that one poll applies to a table.
-const POLL_RECORDS: usize = 10_000;
+/// A record that waits for its schema.
+struct Held {
+    record: RawRecord,
+    cause: ConnectError,
+}
 
 struct Table {
-    topic: Arc<str>,
-    reader: Reader,
+    /// In the plan's lookup tables.
+    index: usize,
+    follower: Follower,
+    retention: Retention,
+    newest: Newest,
     converters: TableConverters,
+    decoder: Decoder,
     held: Option<Held>,
-    /// `None` if the statement uses only the key, so the value can be anything.
-    decoder: Option<Decoder>,
-    /// Reads the join column from the value, to compare it with the record key in the first record.
-    key_check: Option<Decoder>,
-    /// The partitions that have not been read to their end once.
-    loading: BTreeSet<i32>,
+    /// The topic has been read to its end once.
+    is_loaded: bool,
+    /// The task waits for the end of the current pass.
+    is_awaited: bool,
+    is_input: bool,
+    /// `errors.tolerance=all`
+    tolerates: bool,
     /// The errors of the keys whose latest record is bad. A later record can still correct one.
     bad: BTreeMap<Vec<u8>, String>,
+    /// The warning about the first bad record that was tolerated.
+    skipped: Option<String>,
 }
 
 pub struct Tables {
     pub lookups: Lookups,
     tables: Vec<Table>,
-    /// `errors.tolerance=all`
-    tolerate: bool,
-    has_logged: bool,
+    is_catching_up: bool,
+    connector: String,
+    logged: BTreeSet<String>,
 }
 
 impl Tables {
@@ -56,153 +72,201 @@ impl Tables {
         converters: &converters::Context,
     ) -> Result<Tables, Fault> {
         let mut tables = Vec::new();
-        for (table, topic) in rule.plan().lookups.iter().zip(topics) {
-            let reader = Reader::of_table(base, &topic.name)?;
-            let partitions = 0..topic.partitions;
-            reader.assign(
-                partitions
-                    .clone()
-                    .map(|p| (topic.name.as_str(), p, Offset::Beginning)),
-            )?;
-            let source = &table.source;
-            tables.push(Table {
-                topic: topic.name.as_str().into(),
-                reader,
-                converters: TableConverters::new(&source.name, &context.props, converters)
-                    .map_err(Fault::Fail)?,
-                held: None,
-                decoder: (source.width() > 0)
-                    .then(|| Decoder::new(&source.columns, source.keep_all)),
-                key_check: Some(Decoder::new(std::slice::from_ref(&table.key), false)),
-                loading: partitions.collect(),
-                bad: BTreeMap::new(),
-            });
+        if !topics.is_empty() {
+            let admin = context.kafka.admin.admin();
+            let admin =
+                Arc::new(admin.map_err(|error| Fault::kafka("create an admin client", &error))?);
+            for (table, topic) in rule.plan().lookups.iter().zip(topics) {
+                let source = &table.source;
+                tables.push(Table {
+                    index: tables.len(),
+                    follower: Follower::new(base, topic, &context.runtime)?,
+                    retention: Retention::watch(
+                        admin.clone(),
+                        topic.name.clone(),
+                        &context.runtime,
+                    ),
+                    newest: Newest::default(),
+                    converters: TableConverters::new(&source.name, &context.props, converters)
+                        .map_err(Fault::Fail)?,
+                    decoder: Decoder::new(&source.columns, source.keep_all),
+                    held: None,
+                    is_loaded: false,
+                    is_awaited: true,
+                    is_input: topic.name == rule.settings().topic,
+                    tolerates: context.handler.policy.tolerate,
+                    bad: BTreeMap::new(),
+                    skipped: None,
+                });
+            }
         }
         Ok(Tables {
             lookups: Lookups::new(rule),
             tables,
-            tolerate: context.handler.policy.tolerate,
-            has_logged: false,
+            is_catching_up: false,
+            connector: context.connector.clone(),
+            logged: BTreeSet::new(),
         })
     }
 
+    /// Set while a record waits for its schema, or a topic is unavailable.
     pub fn waiting(&self) -> Option<&ConnectError> {
-        self.tables
-            .iter()
-            .find_map(|table| Some(&table.held.as_ref()?.cause))
+        self.tables.iter().find_map(|table| {
+            let held = table.held.as_ref().map(|held| &held.cause);
+            held.or(table.follower.stall.as_ref().filter(|_| table.is_awaited))
+        })
     }
 
     pub fn are_loaded(&self) -> bool {
-        self.tables.iter().all(|table| table.loading.is_empty())
+        self.tables
+            .iter()
+            .all(|table| table.is_loaded && table.retention.is_checked)
     }
 
     pub fn missing_columns(&self) -> impl Iterator<Item = MissingColumn> {
-        let decoders = self
-            .tables
-            .iter()
-            .filter_map(|table| table.decoder.as_ref());
-        decoders.flat_map(Decoder::missing)
+        self.tables.iter().flat_map(|table| table.decoder.missing())
     }
 
-    /// Applies the records that have arrived. Waits only for tables that are still loading.
+    /// How many offsets the tables are behind the ends that were last listed.
+    pub fn lag(&self) -> u64 {
+        let lag = |table: &Table| table.follower.lag() + u64::from(table.held.is_some());
+        self.tables.iter().map(lag).sum()
+    }
+
+    /// What can make lookups miss rows.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for table in &self.tables {
+            let causes = [
+                table.retention.warning.as_deref(),
+                self.lookups.key_warning(table.index),
+                table.skipped.as_deref(),
+                table.follower.is_held_back().then_some("an open transaction hides the updates that were written after it began"),
+                table.is_input.then_some(
+                    "it is also the input, so a join finds a key's latest record, which can be the event itself or a later \
+                     one. Compare with earlier events by LAG or OVER",
+                ),
+            ];
+            let topic = &table.follower.topic;
+            warnings.extend(
+                causes
+                    .iter()
+                    .flatten()
+                    .map(|cause| format!("lookup topic {topic}: {cause}")),
+            );
+        }
+        warnings
+    }
+
+    /// Applies all updates that were acknowledged before the first call. Call it until it returns true; the call after
+    /// that begins anew. Each call takes at most about a [`ROUND`].
+    pub fn catch_up(&mut self, counts: &mut Counts) -> Result<bool, Fault> {
+        if !self.is_catching_up {
+            for table in &mut self.tables {
+                table.follower.restart_pass();
+                table.is_awaited = true;
+            }
+        }
+        self.poll(ROUND, counts)?;
+        self.is_catching_up = self.tables.iter().any(|table| table.is_awaited);
+        Ok(!self.is_catching_up)
+    }
+
+    /// Applies the records that have arrived, and waits only for tables that are still loading. After it, an
+    /// unfinished `catch_up` begins anew.
     pub fn poll(&mut self, wait: Duration, counts: &mut Counts) -> Result<(), Fault> {
-        for (index, table) in self.tables.iter_mut().enumerate() {
-            let mut wait = if table.loading.is_empty() {
-                Duration::ZERO
-            } else {
-                wait
-            };
-            for _ in 0..POLL_RECORDS {
-                let record = if let Some(held) = table.held.take() {
-                    held.record
-                } else {
-                    match table.reader.poll(std::mem::take(&mut wait))? {
-                        Polled::Record(message) => native::record(&message, table.topic.clone()),
-                        Polled::End(partition) => {
-                            table.loading.remove(&partition);
-                            if table.loading.is_empty()
-                                && let Some((_, error)) = table.bad.pop_first()
-                            {
-                                return Err(Fault::Fail(ConnectError::data(error)));
-                            }
-                            continue;
-                        }
-                        Polled::Nothing => break,
-                    }
-                };
-                let (key, value) = match table.converters.convert(&record) {
-                    Ok(converted) => converted,
-                    Err(cause) => {
-                        table.held = Some(Held {
-                            record: record.clone(),
-                            cause,
-                        });
-                        break;
-                    }
-                };
-                let key = &*key;
-                table.bad.remove(key);
-                if let Ok(Some(json)) = &value
-                    && let Some(decoder) = table.key_check.take()
-                    && differs_from_key(&decoder, json, key)
-                {
-                    tracing::warn!(
-                        "the join column in a value of {} differs from its record key. Lookups match the record key only",
-                        record.topic
-                    );
-                }
-                let Err(error) = value.and_then(|json| {
-                    apply(
-                        &mut self.lookups,
-                        index,
-                        table.decoder.as_ref(),
-                        key,
-                        json.as_deref(),
-                    )
-                }) else {
-                    continue;
-                };
-                // Compaction would remove the key's earlier value too.
-                self.lookups.delete(index, key);
-                let (topic, partition, offset) = (&record.topic, record.partition, record.offset);
-                let error =
-                    format!("lookup record {topic}-{partition} at offset {offset}: {error}");
-                counts.errors += 1;
-                counts.last_error_ms = now_ms() as u64;
-                if !self.tolerate {
-                    table.bad.insert(key.to_vec(), error);
-                    continue;
-                }
-                counts.skipped += 1;
-                if !std::mem::replace(&mut self.has_logged, true) {
-                    let error = secrets::hide(&error);
-                    tracing::warn!("skipped {error}. Further bad lookup records are only counted");
-                }
+        self.is_catching_up = false;
+        let count = self.tables.len() as u32;
+        for table in &mut self.tables {
+            table.retention.poll(wait / count);
+            table.poll(wait / count, ROUND / count, &mut self.lookups, counts)?;
+        }
+        for warning in self.warnings() {
+            if !self.logged.contains(&warning) {
+                tracing::warn!("{}: {warning}", self.connector);
+                self.logged.insert(warning);
             }
         }
         Ok(())
     }
 }
 
-fn differs_from_key(decoder: &Decoder, json: &[u8], key: &[u8]) -> bool {
-    let value = decoder.json(json).ok().and_then(|mut row| row.pop());
-    value.is_some_and(|value| {
-        !value.is_null() && value.to_string() != String::from_utf8_lossy(key).trim_matches('"')
-    })
-}
+impl Table {
+    /// Works for at most `limit`, and waits for records only during the first `wait` of it.
+    fn poll(
+        &mut self,
+        wait: Duration,
+        limit: Duration,
+        lookups: &mut Lookups,
+        counts: &mut Counts,
+    ) -> Result<(), Fault> {
+        let began = Instant::now();
+        let wait = if self.is_awaited {
+            wait
+        } else {
+            Duration::ZERO
+        };
+        if let Some(held) = self.held.take() {
+            self.apply(&held.record, lookups, counts);
+        }
+        while self.held.is_none() && began.elapsed() < limit {
+            let wait = wait.saturating_sub(began.elapsed());
+            match self.follower.poll(wait)? {
+                Followed::Record(record) => self.apply(&record, lookups, counts),
+                Followed::Nothing if wait.is_zero() => break,
+                Followed::Nothing => {}
+                Followed::PassComplete => {
+                    if let Some((_, error)) = self.bad.pop_first() {
+                        return Err(Fault::Fail(ConnectError::data(error)));
+                    }
+                    self.newest.complete_pass();
+                    (self.is_loaded, self.is_awaited) = (true, false);
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
 
-/// Sets or deletes the row of a key.
-pub fn apply(
-    lookups: &mut Lookups,
-    table: usize,
-    decoder: Option<&Decoder>,
-    key: &[u8],
-    value: Option<&[u8]>,
-) -> Result<(), DataError> {
-    let Some(json) = value else {
-        lookups.delete(table, key);
-        return Ok(());
-    };
-    let row = decoder.map(|decoder| decoder.json(json)).transpose()?;
-    lookups.upsert(table, key, row.unwrap_or_default())
+    fn apply(&mut self, record: &RawRecord, lookups: &mut Lookups, counts: &mut Counts) {
+        let (key, value) = match self.converters.convert(record) {
+            Ok(converted) => converted,
+            Err(cause) => {
+                self.held = Some(Held {
+                    record: record.clone(),
+                    cause,
+                });
+                return;
+            }
+        };
+        let key = &*key;
+        // Records without a valid key do not replace each other.
+        if self.follower.partitions() > 1 && !key.is_empty() && !self.newest.accepts(key, record) {
+            return;
+        }
+        self.bad.remove(key);
+        let Err(error) =
+            value.and_then(|json| lookups.update(self.index, key, json.as_deref(), &self.decoder))
+        else {
+            return;
+        };
+        // Compaction would remove the key's earlier value too.
+        lookups.delete(self.index, key);
+        let (topic, partition, offset) = (&record.topic, record.partition, record.offset);
+        let place = format!("lookup record {topic}-{partition} at offset {offset}");
+        counts.errors += 1;
+        counts.last_error_ms = now_ms() as u64;
+        if self.tolerates {
+            counts.skipped += 1;
+            self.skipped.get_or_insert_with(|| {
+                let error = error.to_string();
+                format!(
+                    "skipped {place}: {}. Further bad lookup records are only counted",
+                    secrets::hide(&error)
+                )
+            });
+        } else {
+            self.bad.insert(key.to_vec(), format!("{place}: {error}"));
+        }
+    }
 }

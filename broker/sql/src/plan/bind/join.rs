@@ -52,7 +52,7 @@ impl Binder<'_> {
         ));
 
         let mut sources = operands(on, &BinaryOperator::And);
-        let Some(key) = self.key_equality(&sources, origin, scope)? else {
+        let Some(key) = self.key_equality(&sources, index, scope)? else {
             return Err(SqlError::new(start(on), format!("ON needs an equality with the key of `{}`", table.value))
                 .hint(format!("write ON value = {}.column, where the column stands for the record key; run other joins on Flink", name.value)));
         };
@@ -108,13 +108,19 @@ impl Binder<'_> {
         )
     }
 
-    /// The first equality with a value of the stream.
+    /// The first equality with a value of the stream, or the one with the key column of an earlier join of the table.
     fn key_equality(
         &mut self,
         sources: &[&ast::Expr],
-        origin: Origin,
+        join: usize,
         scope: &Scope,
     ) -> Result<Option<Equality>> {
+        let (origin, mut first) = (Origin::Join(join), None);
+        let mut same_table = self
+            .joins
+            .iter()
+            .filter(|other| other.name == self.joins[join].name);
+        let earlier = same_table.find_map(|other| other.key.clone());
         let env = Env::scalar(scope, "ON");
         for (index, source) in sources.iter().enumerate() {
             self.condition(source, env)?;
@@ -137,14 +143,18 @@ impl Binder<'_> {
                         path: path.clone(),
                         ty: column.ty(),
                     };
-                    return Ok(Some(Equality {
+                    let equality = Equality {
                         index,
                         column,
                         value: value.clone(),
-                    }));
+                    };
+                    if earlier.as_ref().is_none_or(|(key, _)| key == path) {
+                        return Ok(Some(equality));
+                    }
+                    first.get_or_insert(equality);
                 }
             }
         }
-        Ok(None)
+        Ok(first)
     }
 }

@@ -1,0 +1,85 @@
+//! Watches whether the brokers can delete the rows of a lookup topic.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+
+use ottla_connect_sdk::clients::client::Admin;
+use rdkafka::admin::{AdminOptions, ConfigResource, ResourceSpecifier};
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// Each refusal is an entry in the brokers' audit log.
+const REFUSED_CHECK_EVERY: Duration = Duration::from_secs(600);
+
+pub struct Retention {
+    pub warning: Option<String>,
+    /// The first check has ended, with or without an answer.
+    pub is_checked: bool,
+    checks: Receiver<Option<String>>,
+    task: JoinHandle<()>,
+}
+
+impl Retention {
+    pub fn watch(admin: Arc<Admin>, topic: String, runtime: &Handle) -> Retention {
+        let (sender, checks) = mpsc::sync_channel(1);
+        let task = runtime.spawn(async move {
+            let options = AdminOptions::new().request_timeout(Some(ANSWER_WAIT));
+            let resources = [ResourceSpecifier::Topic(&topic)];
+            let mut warning = None;
+            loop {
+                let mut pause = CHECK_EVERY;
+                match admin
+                    .describe_configs(&resources, &options)
+                    .await
+                    .as_deref()
+                {
+                    // The client reports a refused request as an empty configuration.
+                    Ok([Ok(config)]) if config.entries.is_empty() => pause = REFUSED_CHECK_EVERY,
+                    Ok([Ok(config)]) => warning = expiry(config),
+                    _ => {}
+                }
+                let _ = sender.try_send(warning.clone());
+                tokio::time::sleep(pause).await;
+            }
+        });
+        Retention {
+            warning: None,
+            is_checked: false,
+            checks,
+            task,
+        }
+    }
+
+    /// Waits only for the first check.
+    pub fn poll(&mut self, wait: Duration) {
+        let wait = if self.is_checked {
+            Duration::ZERO
+        } else {
+            wait
+        };
+        if let Ok(warning) = self.checks.recv_timeout(wait) {
+            (self.warning, self.is_checked) = (warning, true);
+        }
+    }
+}
+
+impl Drop for Retention {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn expiry(config: &ConfigResource) -> Option<String> {
+    let value = |key: &str| config.get(key)?.value.as_deref();
+    let policy = value("cleanup.policy").filter(|policy| policy.contains("delete"))?;
+    ["retention.ms", "retention.bytes"].into_iter().find_map(|key| {
+        let limit: i64 = value(key)?.parse().ok()?;
+        (0..i64::MAX).contains(&limit).then(|| format!(
+            "its rows can expire, because it has cleanup.policy={policy} and {key}={limit}. The rule loses expired rows \
+             when it restarts. Set cleanup.policy=compact"
+        ))
+    })
+}
