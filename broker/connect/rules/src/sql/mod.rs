@@ -40,7 +40,7 @@ pub use self::decode::{default_converters, is_plain_json};
 use self::fault::Fault;
 use self::keys::Config;
 use self::session::Session;
-pub use self::tables::apply as apply_lookup;
+pub use self::tables::Newest;
 use ottla_connect_sdk::base::job::{Counts, Job, ROUND};
 use ottla_connect_sdk::clients::converters;
 use ottla_connect_sdk::sinks::context::JobContext;
