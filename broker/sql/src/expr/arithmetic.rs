@@ -20,16 +20,13 @@ pub(super) enum Operator {
 pub(super) fn overflow(ty: Type) -> DataError {
     match ty {
         Type::Any => DataError::new("the result does not fit 38 digits"),
-        Type::Double => DataError::new("the result is not a finite number"),
         _ => DataError::new(format!("the result is out of the range of {ty}")),
     }
 }
 
-pub(super) fn finite(value: f64) -> Result<Datum, DataError> {
-    value
-        .is_finite()
-        .then_some(Datum::Double(value))
-        .ok_or_else(|| overflow(Type::Double))
+/// The result of a floating-point operation. The bits of a NaN depend on the processor, so all become the same one.
+pub(super) fn double(value: f64) -> Datum {
+    Datum::Double(if value.is_nan() { f64::NAN } else { value })
 }
 
 /// The scale of an undeclared quotient. It does not depend on trailing zeros of the dividend.
@@ -42,7 +39,7 @@ pub(super) fn negate(value: &Datum, ty: Type) -> Result<Datum, DataError> {
         Datum::Null => Some(Datum::Null),
         Datum::Integer(value) if ty == Type::Integer => value.checked_neg().map(Datum::Integer),
         Datum::Interval(value) => value.checked_neg().map(Datum::Interval),
-        Datum::Double(value) => Some(Datum::Double(-value)),
+        Datum::Double(value) => Some(double(-value)),
         _ => value.as_decimal().map(|value| typed(value.negate(), ty)),
     };
     negated.ok_or_else(|| overflow(ty))
@@ -142,7 +139,10 @@ impl Operator {
         if a.is_null() || b.is_null() {
             return Ok(Datum::Null);
         }
-        if matches!(self, Operator::Divide | Operator::Modulo) && b.as_f64() == Some(0.0) {
+        let is_exact = !matches!((a, b), (Datum::Double(_), _) | (_, Datum::Double(_)));
+        if (self == Operator::Modulo || (self == Operator::Divide && is_exact))
+            && b.as_f64() == Some(0.0)
+        {
             return Err(DataError::new("division by zero"));
         }
         let decimals = || a.as_decimal().zip(b.as_decimal());
@@ -159,7 +159,7 @@ impl Operator {
                 .map(Datum::Decimal),
             _ => match decimals() {
                 Some((a, b)) if ty == Type::Any => self.undeclared(a, b).map(Datum::exact),
-                _ => return finite(self.doubles(a, b).unwrap_or(f64::NAN)),
+                _ => self.doubles(a, b).map(double),
             },
         };
         result.ok_or_else(|| overflow(ty))

@@ -18,7 +18,7 @@ fn equal(a: &Datum, b: &Datum) -> Result<Option<bool>, DataError> {
     if a.is_null() || b.is_null() {
         return Ok(None);
     }
-    a.compare(b).map(|order| Some(order.is_eq()))
+    a.compare(b).map(|order| Some(order.is_eq() && !a.is_nan()))
 }
 
 /// Whether any item equals the value; `None` if that is unknown because of a NULL.
@@ -167,11 +167,17 @@ impl Expr {
 
     fn compare(&self, op: BinaryOp, a: &Datum, b: &Datum) -> Result<Option<bool>, DataError> {
         let same = || Ok::<_, DataError>(equal(a, b)?.unwrap_or(a.is_null() && b.is_null()));
+        let order = |holds: fn(Ordering) -> bool| {
+            Ok::<_, DataError>(
+                self.order(a, b)?
+                    .map(|order| holds(order) && !a.is_nan() && !b.is_nan()),
+            )
+        };
         Ok(match op {
-            BinaryOp::Less => self.order(a, b)?.map(Ordering::is_lt),
-            BinaryOp::LessOrEqual => self.order(a, b)?.map(Ordering::is_le),
-            BinaryOp::Greater => self.order(a, b)?.map(Ordering::is_gt),
-            BinaryOp::GreaterOrEqual => self.order(a, b)?.map(Ordering::is_ge),
+            BinaryOp::Less => order(Ordering::is_lt)?,
+            BinaryOp::LessOrEqual => order(Ordering::is_le)?,
+            BinaryOp::Greater => order(Ordering::is_gt)?,
+            BinaryOp::GreaterOrEqual => order(Ordering::is_ge)?,
             BinaryOp::IsDistinctFrom => Some(!same()?),
             BinaryOp::IsNotDistinctFrom => Some(same()?),
             BinaryOp::NotEqual => equal(a, b)?.map(|equal| !equal),
@@ -224,11 +230,14 @@ impl Expr {
             .iter()
             .zip([Ordering::Less, Ordering::Greater])
         {
+            let bound = bound.operand(row)?;
             match self
-                .order(&value, &*bound.operand(row)?)
+                .order(&value, &bound)
                 .map_err(|error| self.locate(error))?
             {
-                Some(order) if order == outside => return Ok(false.into()),
+                Some(order) if order == outside || value.is_nan() || bound.is_nan() => {
+                    return Ok(false.into());
+                }
                 Some(_) => {}
                 None => result = None,
             }

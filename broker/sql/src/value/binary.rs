@@ -149,9 +149,6 @@ impl Datum {
                     .ok_or_else(|| corrupt("it is truncated"))?;
                 let value = f64::from_le_bytes(*bytes);
                 *input = rest;
-                if !value.is_finite() {
-                    return Err(corrupt("a double is not finite"));
-                }
                 Datum::Double(value)
             }
             TEXT => Datum::text(take_text(input)?),

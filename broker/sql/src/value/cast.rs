@@ -39,7 +39,6 @@ impl Datum {
     /// of an undeclared column decimals.
     pub fn convert(self, ty: Type) -> Result<Datum, DataError> {
         let refused = match (&self, ty) {
-            (Datum::Double(value), _) if !value.is_finite() => true,
             (Datum::Double(value), Type::Any) => {
                 return Ok(Decimal::from_f64(*value).map_or(self, Datum::exact));
             }
@@ -83,19 +82,21 @@ impl Datum {
 
     pub(crate) fn number(&self) -> Option<Datum> {
         match self {
-            Datum::Text(text) => Datum::parse_number(text),
+            Datum::Text(text) => {
+                Datum::parse_number(text).or_else(|| infinity(text).map(Datum::Double))
+            }
             _ => self.is_number().then(|| self.clone()),
         }
     }
 
     #[cold]
-    fn not_convertible(&self, ty: Type) -> DataError {
+    pub(super) fn not_convertible(&self, ty: Type) -> DataError {
         let advice = match ty {
             Type::Timestamp => {
                 ": expected epoch milliseconds or a time such as 2026-01-31T10:00:00Z, in the years 0000 to 9999"
             }
             Type::Date => ": expected a date such as 2026-01-31",
-            Type::Decimal { .. } if self.double().is_some() => {
+            Type::Decimal { .. } if self.double().is_some_and(f64::is_finite) => {
                 ": it has too many digits before the decimal point"
             }
             _ => "",
@@ -133,6 +134,8 @@ impl Datum {
         match self {
             Datum::Integer(value) => Some(*value),
             Datum::Boolean(value) => Some((*value).into()),
+            // As in Flink, an infinity becomes the nearest integer and NaN becomes 0.
+            Datum::Double(value) if !value.is_finite() => Some(*value as i64),
             Datum::Double(value) => (-LIMIT..LIMIT).contains(value).then_some(*value as i64),
             _ => self.unrounded()?.rescale(0, Rounding::TowardZero)?.to_i64(),
         }
@@ -152,12 +155,16 @@ impl Datum {
     }
 
     fn double(&self) -> Option<f64> {
-        let value = match self {
-            Datum::Text(text) => text.trim_ascii().parse().ok(),
+        match self {
+            Datum::Text(text) => {
+                let value = text.trim_ascii().parse::<f64>().ok();
+                value
+                    .filter(|value| value.is_finite())
+                    .or_else(|| infinity(text))
+            }
             Datum::Boolean(value) => Some(u8::from(*value).into()),
             _ => self.as_f64(),
-        };
-        value.filter(|value| value.is_finite())
+        }
     }
 
     fn timestamp(&self) -> Option<i64> {
@@ -169,6 +176,15 @@ impl Datum {
             _ => epoch(),
         };
         millis.filter(|millis| time::RANGE.contains(millis))
+    }
+}
+
+/// Reads an infinity as a rule writes it. "NaN" is not read: in input it usually stands for a missing value.
+fn infinity(text: &str) -> Option<f64> {
+    match text {
+        "Infinity" => Some(f64::INFINITY),
+        "-Infinity" => Some(f64::NEG_INFINITY),
+        _ => None,
     }
 }
 

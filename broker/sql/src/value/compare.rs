@@ -35,9 +35,9 @@ impl Datum {
 
     /// As `compare`, but orders two texts as numbers or as times if both can be read so.
     pub(crate) fn compare_undeclared(&self, other: &Datum) -> Result<Ordering, DataError> {
-        if let (Datum::Text(a), Datum::Text(b)) = (self, other)
-            && let Some(a) = Datum::parse_number(a)
-            && let Some(b) = Datum::parse_number(b)
+        if let (Datum::Text(_), Datum::Text(_)) = (self, other)
+            && let Some(a) = self.number()
+            && let Some(b) = other.number()
         {
             return a.compare(&b);
         }
@@ -61,7 +61,10 @@ impl Datum {
             (Datum::Boolean(a), Datum::Boolean(b)) => a.cmp(b),
             (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
             (Datum::Double(_), _) | (_, Datum::Double(_)) => {
-                self.as_f64()?.partial_cmp(&other.as_f64()?)?
+                let (a, b) = (self.as_f64()?, other.as_f64()?);
+                // NaN is the greatest number for MIN, MAX and GREATEST. The comparison operators check for it.
+                a.partial_cmp(&b)
+                    .unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
             }
             _ => self.as_decimal()?.compare(other.as_decimal()?),
         })
@@ -110,6 +113,7 @@ impl Datum {
                 ShortText::of(format_args!("{value}"))
             }
             Datum::Decimal(value) => ShortText::of(format_args!("{}", value.normalize())),
+            Datum::Double(value) if !value.is_finite() => ShortText::of(format_args!("{self}")),
             Datum::Double(value) => match super::Decimal::from_f64(*value) {
                 Some(decimal) => ShortText::of(format_args!("{decimal}")),
                 None => ShortText::of(format_args!("{value:e}")),

@@ -132,7 +132,10 @@ fn write(value: &Value, out: &mut Vec<u8>, depth: usize) -> Result<(), DataError
         }
         Value::String(text) => write_string(out, text),
         Value::Decimal(value) => out.extend_from_slice(value.to_string().as_bytes()),
-        _ => Datum::from_connect(value)?.write_json(out),
+        _ => match Datum::from_connect(value)? {
+            Datum::Double(value) if !value.is_finite() => Datum::Null.write_json(out),
+            value => value.write_json(out),
+        },
     }
     Ok(())
 }

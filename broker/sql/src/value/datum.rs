@@ -15,7 +15,7 @@ pub enum Datum {
     Boolean(bool),
     Integer(i64),
     Decimal(Decimal),
-    /// Finite in every row that a decoder or an expression returns.
+    /// Can be infinite, and in the result of an expression also NaN.
     Double(f64),
     Text(Text),
     /// Milliseconds since 1970-01-01T00:00:00Z.

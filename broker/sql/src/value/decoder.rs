@@ -241,6 +241,7 @@ impl Reading<'_> {
     fn convert(&self, index: usize, value: Datum) -> Result<Option<Datum>, DataError> {
         let column = &self.decoder.columns[index];
         match value {
+            _ if value.is_nan() => Err(value.not_convertible(column.ty)),
             _ if column.path.len() == 1 => value.convert(column.ty).map(Some),
             Datum::Json(text) => self.descend(index, &text),
             Datum::Null => Ok(None),

@@ -167,6 +167,10 @@ impl Datum {
         }
     }
 
+    pub(crate) fn is_nan(&self) -> bool {
+        matches!(self, Datum::Double(value) if value.is_nan())
+    }
+
     pub fn is_number(&self) -> bool {
         matches!(
             self,

@@ -21,6 +21,8 @@ impl Datum {
                 serde_json::to_writer(out, value).map_err(Into::into)
             }
             Datum::Decimal(value) => write!(out, "{value}"),
+            // JSON has no such numbers. Flink writes them as text too.
+            Datum::Double(value) if !value.is_finite() => write!(out, "\"{self}\""),
             Datum::Double(value) => serde_json::to_writer(out, value).map_err(Into::into),
             Datum::Text(text) => return write_string(out, text),
             Datum::Timestamp(millis) => write!(out, "\"{}\"", time::Iso(*millis)),

@@ -139,6 +139,49 @@ fn results_follow_the_type_of_the_argument() {
 }
 
 #[test]
+fn infinities_and_nan_count_only_while_they_are_in_the_frame() {
+    let values = [
+        1.0,
+        f64::INFINITY,
+        f64::NEG_INFINITY,
+        4.0,
+        5.0,
+        f64::NAN,
+        f64::NAN,
+        8.0,
+        9.0,
+    ]
+    .map(Datum::Double);
+    for (name, expected) in [
+        ("SUM", "Infinity NaN -Infinity 9.0 NaN NaN NaN 17.0"),
+        ("AVG", "Infinity NaN -Infinity 4.5 NaN NaN NaN 8.5"),
+        ("MIN", "1.0 -Infinity -Infinity 4.0 5.0 NaN 8.0 8.0"),
+        ("MAX", "Infinity Infinity 4.0 5.0 NaN NaN NaN 9.0"),
+        ("VAR_POP", "NaN NaN NaN 0.25 NaN NaN NaN 0.25"),
+        ("DISTINCT", "2 2 2 2 2 1 2 2"),
+    ] {
+        let aggregate = aggregate(name, Type::Double);
+        let mut running = accumulate(&aggregate, &values[..1], true);
+        for (frame, expected) in values.windows(2).zip(expected.split(' ')) {
+            running.add(&frame[1]);
+            running = aggregate.decode(&mut &encode(&running)[..]).unwrap();
+            let mut merged = accumulate(&aggregate, &frame[..1], false);
+            merged.merge(&accumulate(&aggregate, &frame[1..], false));
+            for accumulator in [&running, &merged] {
+                assert_eq!(
+                    aggregate.result(accumulator).unwrap().to_string(),
+                    expected,
+                    "{name} {frame:?}"
+                );
+            }
+            running.remove(&frame[0]);
+        }
+    }
+    assert_eq!(result("SUM", Type::Any, r#"1 "Infinity""#), r#""Infinity""#);
+    assert_eq!(result("MAX", Type::Any, r#"1 "-Infinity""#), "1");
+}
+
+#[test]
 fn invalid_calls_are_refused() {
     let column = |ty| Some(Expr::column(0, "x", ty));
     let error = |kind, distinct, argument| {

@@ -56,6 +56,7 @@ fn datum() -> impl Strategy<Value = Datum> {
         } else {
             f64::MAX
         })),
+        prop::sample::select(vec![f64::INFINITY, f64::NEG_INFINITY]).prop_map(Datum::Double),
         "[-0-9.e%_ aé€\"\\\\]{0,30}".prop_map(Datum::from),
         extreme_integer().prop_map(|value| value.to_string().into()),
         extreme_integer().prop_map(Datum::Timestamp),

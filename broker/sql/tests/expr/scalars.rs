@@ -150,7 +150,6 @@ fn canonical_text_is_stable() {
 /// Whether a value can be a value of the type.
 fn conforms(value: &Datum, ty: Type) -> bool {
     match (value, ty) {
-        (Datum::Double(value), _) if !value.is_finite() => false,
         (Datum::Null, _) | (_, Type::Any) => true,
         (Datum::Decimal(value), Type::Decimal { precision, scale }) => {
             value.scale() == scale && value.fits(precision)

@@ -3,7 +3,7 @@
 use super::exact::Exact;
 use super::multiset::{Multiset, Ranked};
 use super::{Aggregate, Kind};
-use crate::expr::arithmetic::{finite, overflow, quotient_scale};
+use crate::expr::arithmetic::{double, overflow, quotient_scale};
 use crate::value::binary::{corrupt, put_unsigned, take_byte, take_unsigned};
 use crate::value::{DataError, Datum, Decimal, Type, shorten};
 
@@ -72,7 +72,8 @@ impl Sum {
         let total = &self.total;
         let result = match ty {
             _ if self.count == 0 => Some(Datum::Null),
-            Type::Double => return finite(total.to_f64() / divisor as f64),
+            _ if !total.is_finite() => Some(double(total.to_f64())),
+            Type::Double => return Ok(double(total.to_f64() / divisor as f64)),
             // As in Flink, the average of integers is truncated.
             Type::Integer => total
                 .quotient(1, 0)
@@ -331,16 +332,21 @@ impl Aggregate {
         if degrees == 0 {
             return Ok(Datum::Null);
         }
+        if !values.total.is_finite() {
+            return Ok(double(f64::NAN));
+        }
         let square_of_sum = values.total.times(&values.total);
         let numerator = squares
             .total
             .times(&values.count.into())
             .plus(&square_of_sum.negated());
         let variance = numerator.to_f64() / (values.count as f64 * degrees as f64);
-        finite(if matches!(self.kind, Kind::VarPop | Kind::VarSamp) {
-            variance
-        } else {
-            variance.sqrt()
-        })
+        Ok(double(
+            if matches!(self.kind, Kind::VarPop | Kind::VarSamp) {
+                variance
+            } else {
+                variance.sqrt()
+            },
+        ))
     }
 }

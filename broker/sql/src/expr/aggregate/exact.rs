@@ -3,7 +3,7 @@
 use num_bigint::BigInt;
 
 use crate::value::binary::{
-    corrupt, put_bytes, put_unsigned, take_byte, take_bytes, take_unsigned,
+    corrupt, put_bytes, put_signed, put_unsigned, take_byte, take_bytes, take_signed, take_unsigned,
 };
 use crate::value::{DataError, Datum, Decimal, ShortText, big_power};
 
@@ -16,7 +16,12 @@ pub(super) enum Exact {
     Small(Decimal),
     /// An unscaled value and its scale.
     Big(Box<(BigInt, u32)>),
+    /// The sum of the finite terms, and the counts of the others. The sum is finite again when those are removed.
+    NonFinite(Box<(Exact, Counts)>),
 }
+
+/// How many terms are Infinity, -Infinity and NaN.
+type Counts = [i64; 3];
 
 impl Default for Exact {
     fn default() -> Exact {
@@ -53,6 +58,10 @@ impl Exact {
         let Datum::Double(value) = value else {
             return value.as_decimal().map(Exact::Small);
         };
+        if !value.is_finite() {
+            let counts = [*value > 0.0, *value < 0.0, value.is_nan()];
+            return Some(Exact::default().with(counts.map(i64::from)));
+        }
         let text = ShortText::of(format_args!("{value:e}"));
         let (mantissa, exponent) = text.as_str().split_once('e')?;
         let mantissa = Decimal::parse(mantissa)?;
@@ -66,17 +75,39 @@ impl Exact {
         })
     }
 
+    fn with(self, counts: Counts) -> Exact {
+        match counts {
+            [0, 0, 0] => self,
+            _ => Exact::NonFinite(Box::new((self, counts))),
+        }
+    }
+
+    fn split(&self) -> (&Exact, Counts) {
+        match self {
+            Exact::NonFinite(terms) => (&terms.0, terms.1),
+            finite => (finite, [0; 3]),
+        }
+    }
+
+    pub(super) fn is_finite(&self) -> bool {
+        !matches!(self, Exact::NonFinite(_))
+    }
+
+    /// Of the finite terms.
     fn parts(&self) -> (BigInt, u32) {
         match self {
             Exact::Small(value) => (value.unscaled().into(), value.scale().into()),
             Exact::Big(parts) => (**parts).clone(),
+            Exact::NonFinite(terms) => terms.0.parts(),
         }
     }
 
+    /// What removes this value from a sum.
     pub(super) fn negated(&self) -> Exact {
         match self {
             Exact::Small(value) => Exact::Small(value.negate()),
             Exact::Big(parts) => Exact::Big(Box::new((-&parts.0, parts.1))),
+            Exact::NonFinite(terms) => terms.0.negated().with(terms.1.map(i64::saturating_neg)),
         }
     }
 
@@ -86,6 +117,12 @@ impl Exact {
         {
             return Exact::Small(sum);
         }
+        if !(self.is_finite() && other.is_finite()) {
+            let ((a, a_counts), (b, b_counts)) = (self.split(), other.split());
+            return a.plus(b).with(std::array::from_fn(|i| {
+                a_counts[i].saturating_add(b_counts[i])
+            }));
+        }
         let ((a, a_scale), (b, b_scale)) = (self.parts(), other.parts());
         let scale = a_scale.max(b_scale);
         Exact::from_big(
@@ -94,6 +131,7 @@ impl Exact {
         )
     }
 
+    /// The product of the finite terms.
     pub(super) fn times(&self, other: &Exact) -> Exact {
         if let (Exact::Small(a), Exact::Small(b)) = (self, other)
             && let Some(product) = a.unscaled().checked_mul(b.unscaled())
@@ -119,6 +157,7 @@ impl Exact {
     /// `self / count`, rounded half up. The count is not zero.
     pub(super) fn quotient(&self, count: u64, scale: u8) -> Option<Decimal> {
         match self {
+            Exact::NonFinite(_) => None,
             Exact::Small(value) if count == 1 && value.scale() == scale => Some(*value),
             Exact::Small(value) => value.divided_by(Decimal::new(count.into(), 0)?, scale),
             Exact::Big(parts) => {
@@ -131,6 +170,11 @@ impl Exact {
     pub(super) fn to_f64(&self) -> f64 {
         match self {
             Exact::Small(value) => value.to_f64(),
+            Exact::NonFinite(terms) => match terms.1 {
+                [_, 0, 0] => f64::INFINITY,
+                [0, _, 0] => f64::NEG_INFINITY,
+                _ => f64::NAN,
+            },
             Exact::Big(parts) => format!("{}e-{}", parts.0, parts.1)
                 .parse()
                 .unwrap_or(f64::NAN),
@@ -140,6 +184,7 @@ impl Exact {
     pub(super) fn heap_size(&self) -> usize {
         match self {
             Exact::Small(_) => 0,
+            Exact::NonFinite(terms) => size_of::<(Exact, Counts)>() + terms.0.heap_size(),
             Exact::Big(parts) => {
                 size_of::<(BigInt, u32)>() + parts.0.bits().div_ceil(64) as usize * 8
             }
@@ -157,11 +202,25 @@ impl Exact {
                 put_unsigned(out, parts.1.into());
                 put_bytes(out, &parts.0.to_signed_bytes_le());
             }
+            Exact::NonFinite(terms) => {
+                out.push(2);
+                for count in terms.1 {
+                    put_signed(out, count);
+                }
+                terms.0.encode(out);
+            }
         }
     }
 
     pub(super) fn decode(input: &mut &[u8]) -> Result<Exact, DataError> {
-        let value = match take_byte(input)? {
+        let (mut tag, mut counts) = (take_byte(input)?, [0; 3]);
+        if tag == 2 {
+            for count in &mut counts {
+                *count = take_signed(input)?;
+            }
+            tag = take_byte(input)?;
+        }
+        let value = match tag {
             0 => Datum::decode(input)?.as_decimal().map(Exact::Small),
             1 => {
                 let (scale, bytes) = (take_unsigned(input)?, take_bytes(input)?);
@@ -170,6 +229,8 @@ impl Exact {
             }
             _ => None,
         };
-        value.ok_or_else(|| corrupt("a sum is invalid"))
+        value
+            .map(|value| value.with(counts))
+            .ok_or_else(|| corrupt("a sum is invalid"))
     }
 }

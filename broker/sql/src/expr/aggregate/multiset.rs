@@ -20,7 +20,7 @@ pub(super) struct Ranked {
 impl Ranked {
     fn numeric_text(&self) -> Option<Datum> {
         self.is_undeclared
-            .then(|| Datum::parse_number(self.value.as_str()?))
+            .then(|| self.value.as_str().and_then(|_| self.value.number()))
             .flatten()
     }
 }

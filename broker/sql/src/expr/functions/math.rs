@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::{Call, DOUBLE, Function, INTEGER, Param, Returns, function};
 use crate::expr::Expr;
-use crate::expr::arithmetic::{finite, negate, overflow};
+use crate::expr::arithmetic::{double, negate, overflow};
 use crate::value::{DataError, Datum, Decimal, Rounding, Type};
 
 /// The mean radius of the WGS 84 ellipsoid.
@@ -15,7 +15,7 @@ const SAME_TYPE: Returns = Returns::Computed(|args| args[0].ty());
 macro_rules! real {
     ($name:literal, $method:ident) => {
         function(&[$name], &[DOUBLE], Type::Double, |c| {
-            finite(c.double(0).$method())
+            Ok(double(c.double(0).$method()))
         })
     };
 }
@@ -23,7 +23,11 @@ macro_rules! real {
 pub(super) static FUNCTIONS: &[Function] = &[
     function(&["ABS"], &[Param::Number], Type::Any, abs).returning(SAME_TYPE),
     function(&["SIGN"], &[Param::Number], Type::Integer, |c| {
-        Ok(Datum::Integer(sign(c) as i64))
+        Ok(if c.values[0].is_nan() {
+            Datum::Null
+        } else {
+            Datum::Integer(sign(c) as i64)
+        })
     }),
     function(&["FLOOR"], &[Param::Number], Type::Any, |c| {
         round(c, Rounding::Floor)
@@ -54,17 +58,28 @@ pub(super) static FUNCTIONS: &[Function] = &[
     .variadic()
     .returning(Returns::Common),
     function(&["POWER", "POW"], &[DOUBLE, DOUBLE], Type::Double, |c| {
-        finite(c.double(0).powf(c.double(1)))
+        let (base, exponent) = (c.double(0), c.double(1));
+        // Java, and so Flink, has NaN here, and C has 1.
+        let is_undefined = base.abs() == 1.0 && !exponent.is_finite();
+        Ok(double(if is_undefined {
+            f64::NAN
+        } else {
+            base.powf(exponent)
+        }))
     }),
     function(&["LOG"], &[DOUBLE, DOUBLE], Type::Double, log).optional(1),
     function(&["ATAN2"], &[DOUBLE, DOUBLE], Type::Double, |c| {
-        finite(c.double(0).atan2(c.double(1)))
+        Ok(double(c.double(0).atan2(c.double(1))))
     }),
     function(&["COT"], &[DOUBLE], Type::Double, |c| {
-        finite(c.double(0).tan().recip())
+        Ok(double(c.double(0).tan().recip()))
     }),
-    function(&["PI"], &[], Type::Double, |_| finite(std::f64::consts::PI)),
-    function(&["E"], &[], Type::Double, |_| finite(std::f64::consts::E)),
+    function(&["PI"], &[], Type::Double, |_| {
+        Ok(double(std::f64::consts::PI))
+    }),
+    function(&["E"], &[], Type::Double, |_| {
+        Ok(double(std::f64::consts::E))
+    }),
     function(&["GEO_DISTANCE"], &[DOUBLE; 4], Type::Double, geo_distance),
     real!("SQRT", sqrt),
     real!("EXP", exp),
@@ -116,16 +131,15 @@ fn abs(call: &Call<'_>) -> Result<Datum, DataError> {
 
 fn log(call: &Call<'_>) -> Result<Datum, DataError> {
     match call.values.len() {
-        1 => finite(call.double(0).ln()),
-        _ if call.double(0) == 0.0 => Err(overflow(Type::Double)),
-        _ => finite(call.double(1).ln() / call.double(0).ln()),
+        1 => Ok(double(call.double(0).ln())),
+        _ => Ok(double(call.double(1).ln() / call.double(0).ln())),
     }
 }
 
 fn round(call: &Call<'_>, rounding: Rounding) -> Result<Datum, DataError> {
     let places = call.integer(1);
     if let Datum::Double(value) = call.values[0] {
-        return finite(round_double(value, places, rounding));
+        return Ok(double(round_double(value, places, rounding)));
     }
     let rounded = call.values[0]
         .as_decimal()
@@ -179,5 +193,7 @@ fn geo_distance(call: &Call<'_>) -> Result<Datum, DataError> {
     let (lat2, lon2) = (angle(2, "latitude", 90.0)?, angle(3, "longitude", 360.0)?);
     let haversine = |angle: f64| (angle / 2.0).sin().powi(2);
     let h = haversine(lat2 - lat1) + lat1.cos() * lat2.cos() * haversine(lon2 - lon1);
-    finite(2.0 * EARTH_RADIUS_KM * h.clamp(0.0, 1.0).sqrt().asin())
+    Ok(double(
+        2.0 * EARTH_RADIUS_KM * h.clamp(0.0, 1.0).sqrt().asin(),
+    ))
 }
