@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{BrokerId, MetadataResponse, TopicName};
@@ -48,6 +50,13 @@ pub struct Partition {
     pub leader: Option<i32>,
     pub replicas: Vec<i32>,
     pub in_sync_replicas: Vec<i32>,
+}
+
+impl Topic {
+    /// The id as Kafka's tools print it.
+    pub fn id(&self) -> Option<String> {
+        Some(URL_SAFE_NO_PAD.encode(self.id?.to_be_bytes()))
+    }
 }
 
 impl Partition {

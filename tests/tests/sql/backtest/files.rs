@@ -364,3 +364,15 @@ fn a_skipped_record_does_not_make_the_rest_of_its_key_bad() {
         assert_eq!(run.ends(0, "read 4,").rows("_offset x"), rows, "{value}");
     }
 }
+
+#[test]
+fn rows_that_are_written_later_are_scored() {
+    let data = "card,amount,ts,fraud\n1,1,1000,0\n1,3,3000,1\n1,2,2000,0\n2,4,4000,1\n2,5,4000,0\n2,6,4000,0\n";
+    for (options, rows, recall) in [
+        ("--lateness 5s", "3; 6", "recall 0.500"),
+        ("--emit in-order", "3; 4; 5; 6", "recall 1.000"),
+    ] {
+        let run = folder(VELOCITY, data).run(&format!("{RUN} --label fraud {options}"));
+        assert_eq!(run.ends(0, recall).rows("amount"), rows);
+    }
+}

@@ -199,3 +199,27 @@ async fn the_state_limit_fails_the_task_and_loses_nothing() {
     kafka.pay(&[("third", &cards[0], 1)]).await;
     alerts.expect(&[("third", 3)]);
 }
+
+/// The rule starts at second 100 and has no time to live.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_rule_loads_its_history_without_alerts() {
+    let sql = "INSERT INTO alerts SELECT id, COUNT(*) OVER (PARTITION BY card ORDER BY ts ROWS 9 PRECEDING) AS n FROM payments";
+    for (loads, count) in [("true", 3), ("false", 1)] {
+        let Scene {
+            alerts, kafka, api, ..
+        } = &Scene::start(2).await;
+        kafka
+            .pay(&[("a", "c1", -30 * 86_400), ("b", "c1", 0), ("c", "c1", 100)])
+            .await;
+        api.run(
+            sql,
+            &[
+                ("ottla.start.from", "2026-01-01T00:01:40Z"),
+                ("sql.history.load", loads),
+                ("tasks.max", "2"),
+            ],
+        )
+        .await;
+        alerts.expect(&[("c", count)]);
+    }
+}

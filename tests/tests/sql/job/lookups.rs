@@ -1,6 +1,6 @@
 //! Lookup tables that change while a rule runs.
 
-use rdkafka::admin::{AdminOptions, AlterConfig, NewPartitions, ResourceSpecifier};
+use rdkafka::admin::{AdminOptions, AlterConfig, ResourceSpecifier};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 
@@ -77,9 +77,7 @@ async fn a_key_that_moves_to_a_new_partition_has_its_newest_value() {
     api.run(RULE, &keys).await;
     finds(scene, "changed", 1).await;
 
-    let (more, options) = (NewPartitions::new("cards", 2), AdminOptions::new());
-    let added = kafka.admin.create_partitions([&more], &options).await;
-    added.unwrap().remove(0).unwrap();
+    kafka.grow("cards", 2).await;
     let producer = Kafka::new(&scene.broker.address.to_string(), &[]).producer;
     set(&producer, 1, "changed", Some(2)).await;
     set(&producer, 1, "deleted", None).await;

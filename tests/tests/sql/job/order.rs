@@ -1,4 +1,4 @@
-//! OVER sees a key's events in order, even if they are in several partitions.
+//! The alerts do not depend on the order in which a key's events arrive.
 
 use std::ops::Range;
 
@@ -63,5 +63,55 @@ async fn a_backlog_without_keys_raises_every_alert() {
     scene.api.command("resume").await;
     expect_alerts(&scene, 1600..1700);
     scene.api.catch_up().await;
-    assert!(!scene.worker.log().contains("OVER can miss rows"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_payment_raises_the_missing_alert_once_after_a_restart_and_an_edit() {
+    let scene = Scene::start(2).await;
+    let Scene {
+        alerts, kafka, api, ..
+    } = &scene;
+    api.run(&velocity(60, 3), &[]).await;
+    let third = json!({"id": "c", "card": "c1", "ts": START_MS + 40_000, "shop": "s1"});
+    kafka.put(0, &third.to_string()).await;
+    kafka.pay(&[("a", "c1", 38), ("d", "c1", 41)]).await;
+    alerts.expect(&[("d", 3)]);
+    api.run(
+        &velocity(60, 3).replace("SELECT id,", "SELECT id, shop,"),
+        &[],
+    )
+    .await;
+    // This is beyond the lateness, but the state that it needs is there.
+    kafka.pay(&[("b", "c1", 10)]).await;
+    let alert = alerts.values(1).remove(0);
+    assert_eq!(
+        json!([alert["id"], alert["n"], alert["shop"]]),
+        json!(["c", 3, "s1"])
+    );
+    api.restart().await;
+    kafka.pay(&[("e", "c1", 39), ("f", "c1", 42)]).await;
+    alerts.expect(&[("e", 3), ("f", 6)]);
+    assert_eq!(scene.rebuilds(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_order_a_frame_has_all_rows_with_its_time() {
+    let Scene {
+        alerts, kafka, api, ..
+    } = &Scene::start(1).await;
+    kafka
+        .pay(&[("c", "c1", 2), ("a", "c1", 1), ("b", "c1", 1)])
+        .await;
+    api.run(
+        &velocity(60, 1),
+        &[("sql.emit", "in-order"), ("sql.idle.timeout.ms", "300")],
+    )
+    .await;
+    alerts.expect(&[("a", 2), ("b", 2)]);
+    alerts.expect(&[("c", 3)]);
+    // Only the first card has a final row that would have counted such a payment.
+    kafka.pay(&[("late", "c1", 0), ("d", "c2", 0)]).await;
+    alerts.expect(&[("d", 1)]);
+    api.warns("late records: 1. The last was offset 3 of payments-0")
+        .await;
 }

@@ -305,8 +305,6 @@ async fn repartitioned_windows_close_with_idle_upstreams_and_then_nothing_is_com
     ] {
         kafka.put(partition, &payment("", card, second)).await;
     }
-    let late = payment("late", "c1", 4);
-    kafka.put(0, &late).await;
     let keys = [
         ("sql.idle.timeout.ms", "300"),
         ("sql.lateness.ms", "0"),
@@ -316,6 +314,8 @@ async fn repartitioned_windows_close_with_idle_upstreams_and_then_nothing_is_com
     api.run(&totals(1), &keys).await;
     // An idle partition advances at the clock's pace from the newest event of any partition.
     alerts.expect(&[("c1", 2), ("c2", 1), ("c1", 1), ("c2", 1), ("c1", 1)]);
+    let late = payment("late", "c1", 4);
+    kafka.put(0, &late).await;
     kafka.put(0, &payment("", "c3", 86_409)).await;
     alerts.expect(&[("c3", 1)]);
     assert_eq!(
@@ -365,7 +365,7 @@ async fn a_backlog_is_not_idle() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_declared_key_is_checked() {
+async fn a_declared_key_that_does_not_hold_is_repartitioned() {
     let Scene {
         alerts, kafka, api, ..
     } = &Scene::start(7).await;
@@ -388,16 +388,8 @@ async fn a_declared_key_is_checked() {
             .await
             .unwrap();
     }
-    api.fails_with(&["was not partitioned by", "Remove sql.key.field"])
-        .await;
-
-    // With the remedy, a card's payments meet again.
-    api.run(&velocity(60, 3), &[]).await;
-    api.catch_up().await;
-    kafka.pay(&[("third", "c5", 2)]).await;
-    let third =
-        std::iter::repeat_with(|| alerts.values(1).remove(0)).find(|alert| alert["id"] == "third");
-    assert_eq!(third.unwrap()["n"], 3);
+    alerts.expect(&[("second", 2); 12]);
+    api.warns("repartitioned despite sql.key.field").await;
 
     kafka.create("by-java", 7, &[]).await;
     for (key, card) in cards.iter().zip(&cards).chain([(&cards[0], &cards[1])]) {
@@ -412,6 +404,6 @@ async fn a_declared_key_is_checked() {
     }
     api.run(&velocity(60, 2), &[keys[0], ("topics", "by-java")])
         .await;
-    api.fails_with(&["the record key is not the value of card"])
-        .await;
+    // The last record has the key of another card.
+    alerts.expect(&[("", 2)]);
 }

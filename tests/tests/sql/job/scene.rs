@@ -7,7 +7,7 @@ use ottla_tests::broker::Broker;
 use ottla_tests::cluster::wait_for;
 use ottla_tests::http;
 use ottla_tests::prometheus::Scrape;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::OwnedMessage;
@@ -90,6 +90,15 @@ impl Kafka {
             .iter()
             .fold(new, |new, (key, value)| new.set(key, value));
         let results = self.admin.create_topics([&new], &AdminOptions::new()).await;
+        results.unwrap().remove(0).unwrap();
+    }
+
+    pub async fn grow(&self, topic: &str, partitions: usize) {
+        let more = NewPartitions::new(topic, partitions);
+        let results = self
+            .admin
+            .create_partitions([&more], &AdminOptions::new())
+            .await;
         results.unwrap().remove(0).unwrap();
     }
 
@@ -277,6 +286,16 @@ impl Api {
     pub async fn fails_with(self, parts: &[&str]) {
         let trace = self.task_is("FAILED").await;
         assert!(parts.iter().all(|part| trace.contains(part)), "{trace}");
+    }
+
+    pub async fn warns(self, text: &str) {
+        wait_for(text, async || {
+            let status = self.call("GET", "status", Value::Null).await;
+            let mut tasks = status["tasks"].as_array().unwrap().iter();
+            let is_shown = tasks.any(|task| task["warnings"].to_string().contains(text));
+            is_shown.then_some(()).ok_or(status.to_string())
+        })
+        .await;
     }
 
     /// Waits until all input is committed.

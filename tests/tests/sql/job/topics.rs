@@ -1,8 +1,9 @@
 //! The internal topics, and input topics that change under a job.
 
-use rdkafka::admin::{AdminOptions, NewPartitions, ResourceSpecifier};
+use rdkafka::admin::{AdminOptions, ResourceSpecifier};
+use rdkafka::consumer::Consumer;
 
-use super::scene::{CHANGELOG, Kafka, REPARTITION, Scene, payment, velocity};
+use super::scene::{CHANGELOG, Kafka, Keys, REPARTITION, Scene, WAIT, payment, velocity};
 
 async fn setting(kafka: &Kafka, topic: &str, key: &str) -> String {
     let resource = ResourceSpecifier::Topic(topic);
@@ -22,7 +23,7 @@ async fn setting(kafka: &Kafka, topic: &str, key: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn internal_topics_are_checked_and_a_new_partition_count_stops_the_job() {
+async fn internal_topics_are_checked() {
     let Scene {
         alerts, kafka, api, ..
     } = &Scene::start(2).await;
@@ -36,18 +37,79 @@ async fn internal_topics_are_checked_and_a_new_partition_count_stops_the_job() {
     alerts.expect(&[("a", 1)]);
     assert_eq!(setting(kafka, CHANGELOG, "cleanup.policy").await, "compact");
     assert_eq!(setting(kafka, REPARTITION, "retention.ms").await, "-1");
+}
 
-    let more = NewPartitions::new("payments", 5);
-    let results = kafka
-        .admin
-        .create_partitions([&more], &AdminOptions::new())
+/// The input is deleted before it grows, so only the state knows the first payments.
+async fn the_state_survives_added_partitions(partitions: i32, keys: Keys<'_>) {
+    let scene = Scene::start(partitions).await;
+    let Scene {
+        alerts,
+        kafka,
+        api,
+        broker,
+        ..
+    } = &scene;
+    let cards = Vec::from_iter((0..20).map(|n| format!("c{n}")));
+    let all = |id, second| Vec::from_iter(cards.iter().map(|card| (id, card.as_str(), second)));
+    kafka
+        .pay(&[all("first", 0), all("third", 2)].concat())
         .await;
-    results.unwrap().remove(0).unwrap();
-    api.fails_with(&["has 5 partitions", "built for 2", "set its offsets"])
+    api.run(&velocity(60, 3), &[keys, &[("tasks.max", "3")]].concat())
         .await;
-    api.move_offsets(Some(&[1, 0])).await;
-    kafka.put(0, &payment("b", "c1", 1)).await;
-    alerts.expect(&[("b", 2)]);
+    api.catch_up().await;
+    for partition in 0..partitions {
+        let (_, end) = kafka
+            .consumer()
+            .fetch_watermarks("payments", partition, WAIT)
+            .unwrap();
+        kafka.delete_records(partition, end).await;
+    }
+    kafka.grow("payments", 5).await;
+    Kafka::new(&broker.address.to_string(), &[])
+        .pay(&all("second", 1))
+        .await;
+    alerts.expect(&[("third", 3); 20]);
+    assert_eq!(scene.rebuilds(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_partition_grows() {
+    the_state_survives_added_partitions(1, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keyed_input_grows() {
+    the_state_survives_added_partitions(2, &[("sql.key.field", "card")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repartitioned_input_grows() {
+    the_state_survives_added_partitions(2, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_input_gives_new_alert_ids() {
+    let Scene {
+        alerts,
+        kafka,
+        api,
+        broker,
+        ..
+    } = &Scene::start(1).await;
+    kafka.pay(&[("old", "c1", 0)]).await;
+    api.run("INSERT INTO alerts SELECT id FROM payments", &[])
+        .await;
+    let old = alerts.values(1).remove(0);
+    api.command("stop").await;
+    kafka.delete("payments").await;
+    kafka.create("payments", 1, &[("retention.ms", "-1")]).await;
+    Kafka::new(&broker.address.to_string(), &[])
+        .pay(&[("new", "c1", 0)])
+        .await;
+    api.command("resume").await;
+    let new = alerts.values(1).remove(0);
+    assert_eq!(old["_offset"], new["_offset"]);
+    assert_ne!(old["_alert_id"], new["_alert_id"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -192,7 +192,7 @@ impl Feed<'_> {
                 self.host
                     .progress(Phase::Sorted, count, Some(survey.total))?;
                 match records.decode(&record) {
-                    Ok(decoded) => sorter.push(decoded.time, &record),
+                    Ok(decoded) => sorter.push((decoded.time, 0), &record),
                     _ => run.process(record),
                 }
             })?;
@@ -201,7 +201,7 @@ impl Feed<'_> {
         self.finish(run, &survey)
     }
 
-    /// Keeps each partition's order, and merges the partitions by time so that the result is repeatable.
+    /// Sorts by time, or keeps each partition's order and merges the partitions, so that the result is repeatable.
     fn topic(&self, name: &str, lookups: Lookups) -> Result<(), Stop> {
         let records = Records::new(self.setup, self.setup.label.as_deref());
         let mut survey = Survey::default();
@@ -236,17 +236,18 @@ impl Feed<'_> {
             self.host,
             survey.counts(),
         );
+        run.set_topic_id(&self.host.topic_id(name)?);
         sorter.drain(&mut |record| run.process(record))?;
         self.finish(run, &survey)
     }
 
-    /// Checks a record without running the rule. Returns the greatest time in its partition so far.
+    /// Checks a record without running the rule. Returns its sort key in a topic.
     fn observe(
         &self,
         survey: &mut Survey,
         records: &Records,
         record: &Record,
-    ) -> Result<i64, Stop> {
+    ) -> Result<(i64, i64), Stop> {
         let place = record.place;
         survey.total += 1;
         self.host.progress(Phase::Checked, survey.total, None)?;
@@ -268,6 +269,9 @@ impl Feed<'_> {
                 *greatest = time.max(*greatest);
                 let (first, last) = survey.times.unwrap_or((time, time));
                 survey.times = Some((first.min(time), last.max(time)));
+                if self.setup.rule.is_stateful() && !self.setup.keeps_file_order {
+                    return Ok((time, place.timestamp.unwrap_or(0)));
+                }
             }
             // The run counts it.
             Err(_) if self.setup.rule.settings().skips_bad_records => {}
@@ -282,7 +286,7 @@ impl Feed<'_> {
                 )?;
             }
         }
-        Ok(*greatest)
+        Ok((*greatest, 0))
     }
 
     fn conclude(&self, survey: &mut Survey, records: &Records) -> Result<(), Stop> {
@@ -330,12 +334,9 @@ impl Feed<'_> {
         run.finish()?;
         if run.counts.late > 0 {
             self.note(format_args!(
-                "late records were dropped. The lateness is {}; {} would keep them all",
+                "late records were dropped. The lateness is {}; --lateness {} would keep them all",
                 duration(self.setup.rule.settings().lateness_ms),
-                self.setup.advice(
-                    format!("--lateness {}", duration(survey.delay_ms)),
-                    format!("sql.lateness.ms={}", survey.delay_ms)
-                )
+                duration(survey.delay_ms)
             ));
         }
         self.host.finish(run.summary())?;

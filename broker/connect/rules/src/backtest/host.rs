@@ -3,13 +3,12 @@
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::converter::Converter;
 use ottla_connect::data::RawRecord;
-use ottla_sql::engine::Rule;
 use serde::Serialize;
 
 use super::file::Conventions;
 use super::rule::{Setup, Source, reject_transforms, unknown_keys};
 use super::{Stop, Summary, feed};
-use crate::sql::keys::{KEYS, Statement};
+use crate::sql::keys::{KEYS, Statement, rule};
 
 pub type Each<'a> = &'a mut dyn FnMut(&RawRecord) -> Result<(), Stop>;
 
@@ -29,6 +28,10 @@ pub trait Host {
     fn read_input(&self, topic: &str, each: Each) -> Result<(), Stop>;
     /// Reads all committed records of a lookup topic.
     fn read_table(&self, topic: &str, each: Each) -> Result<(), Stop>;
+    /// The topic's id as Kafka's tools print it, which is a part of alert ids. It is empty if there is none.
+    fn topic_id(&self, _topic: &str) -> Result<String, Stop> {
+        Ok(String::new())
+    }
     /// Creates the converter that a connector key names.
     fn converter(&self, key: &str) -> Result<Box<dyn Converter>, Stop>;
     /// Called for every record.
@@ -67,7 +70,7 @@ pub fn run_on_topics(
     let setup = Setup {
         input: Source::Topic(statement.settings.topic.clone()),
         lookups: tables.map(|table| Source::Topic(table.topic)).collect(),
-        rule: Rule::new(statement.plan, statement.settings),
+        rule: rule(statement.plan, statement.settings, keys),
         keys: keys.clone(),
         state_max_bytes: state_max_bytes.min(limits.state),
         has_time_unit: keys.contains_key("sql.time.unit"),

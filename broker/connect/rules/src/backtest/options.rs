@@ -28,10 +28,13 @@ pub struct Backtest {
     /// Declare column types, as in "card STRING, amount DECIMAL(12,2)". Prefix NAME= for a lookup table.
     #[arg(long, value_name = "[NAME=]COLUMNS")]
     pub(super) columns: Vec<String>,
-    /// Process a file in its own order instead of sorting it, and drop records that are later than this, such as 5s.
+    /// When OVER writes a row. In order, a RANGE frame includes later rows with the same time, as in Flink.
+    #[arg(long, value_name = "WHEN", value_parser = ["on-arrival", "in-order"])]
+    pub(super) emit: Option<String>,
+    /// Process the input in its own order instead of sorting it, and drop records that are later than this, such as 5s.
     #[arg(long, value_name = "DURATION", value_parser = lateness_ms)]
     pub(super) lateness: Option<i64>,
-    /// How long LAG and ROWS frames keep an event, such as 30d.
+    /// How long LAG and ROWS frames keep an event, such as 30d. By default there is no limit.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
     pub(super) state_ttl: Option<i64>,
     /// Stop if the state and the lookup tables exceed this size, such as 4GiB.

@@ -131,7 +131,7 @@ impl Setup {
             conventions: options.conventions,
             keeps_file_order: options.lateness.is_some(),
             has_options: true,
-            rule: Rule::new(statement.plan, statement.settings),
+            rule: crate::sql::keys::rule(statement.plan, statement.settings, &keys),
             input,
             lookups,
             keys,
@@ -245,6 +245,7 @@ fn apply(
         TimeUnit::Seconds => "seconds".to_owned(),
     });
     set("sql.time.field", "--time-field", options.time_field.clone());
+    set("sql.emit", "--emit", options.emit.clone());
     set("sql.time.unit", "--time-unit", unit);
     set(
         "sql.lateness.ms",

@@ -233,6 +233,10 @@ impl<'a> Run<'a> {
         }
     }
 
+    pub fn set_topic_id(&mut self, id: &str) {
+        self.state.set_id_scope(id);
+    }
+
     pub fn process(&mut self, record: Record) -> Result<(), Stop> {
         let place = record.place;
         self.counts.read += 1;
@@ -293,14 +297,12 @@ impl<'a> Run<'a> {
                 let has_windows = matches!(self.setup.rule.plan().stage, Some(Stage::Window(_)));
                 let key =
                     (has_windows && self.records.label.is_some()).then(|| event.key().to_vec());
-                let time = event.time();
+                let (time, origin) = (event.time(), event.origin());
                 self.state
                     .process(event, &self.lookups, &mut self.outputs)?;
                 match key {
                     Some(key) => self.score.entered(&key, time, label == Some(true)),
-                    None if label == Some(true) && !self.outputs.is_empty() => {
-                        self.score.triggered()
-                    }
+                    None if label == Some(true) => self.score.awaits_row(time, origin),
                     None => {}
                 }
             }
@@ -324,7 +326,10 @@ impl<'a> Run<'a> {
                 timestamp: is_topic.then_some(origin.timestamp),
             };
             self.counts.bad += 1;
-            let why = format!("the window that ends with this record has no row: {error}");
+            let why = match self.setup.rule.has_windows() {
+                true => format!("the window that ends with this record has no row: {error}"),
+                false => error.to_string(),
+            };
             self.bad.found(&self.setup.input, place, why)?;
         }
         Ok(())

@@ -3,9 +3,9 @@
 //! A row *covers* the record that triggered it or, for a window, the records that it aggregates. Precision is the
 //! share of rows that cover a record with a true label. Recall is the share of such records that a row covers.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use ottla_sql::engine::{Output, Rule};
+use ottla_sql::engine::{Origin, Output, Rule};
 use ottla_sql::plan::{Stage, WindowKind};
 use ottla_sql::value::Datum;
 use serde::Serialize;
@@ -41,6 +41,7 @@ pub struct Labels {
 #[derive(Default)]
 pub struct Score {
     pub labels: Labels,
+    open_rows: BTreeSet<(i64, Origin)>,
     /// By key, the records with a true label whose windows may still be open.
     pending: HashMap<Vec<u8>, Pending>,
     /// An upper bound of the entries in `pending`, and the number that starts the next sweep.
@@ -62,10 +63,9 @@ impl Score {
         self.labels.unlabelled += u64::from(label.is_none());
     }
 
-    /// A record with a true label has triggered a row of its own.
-    pub fn triggered(&mut self) {
-        self.labels.true_rows += 1;
-        self.labels.covered += 1;
+    /// A record with a true label can trigger a row of its own, until the watermark passes it.
+    pub fn awaits_row(&mut self, time: i64, origin: Origin) {
+        self.open_rows.insert((time, origin));
     }
 
     /// An event has entered its windows.
@@ -86,8 +86,12 @@ impl Score {
         }
     }
 
-    /// A window has produced a row.
+    /// A record or a window has produced a row.
     pub fn closed(&mut self, output: &Output) {
+        if self.open_rows.remove(&(output.time, output.origin)) {
+            self.labels.true_rows += 1;
+            self.labels.covered += 1;
+        }
         let pending = self.pending.get_mut(&output.group);
         if let (Some(pending), Some((start, end))) = (pending, output.window) {
             let mut is_true = false;
@@ -101,6 +105,13 @@ impl Score {
 
     /// Forgets records whose windows have all closed.
     pub fn sweep(&mut self, rule: &Rule, watermark: i64) {
+        while self
+            .open_rows
+            .first()
+            .is_some_and(|(time, _)| *time < watermark)
+        {
+            self.open_rows.pop_first();
+        }
         if self.entries < self.sweep_at.max(SWEEP_MIN) {
             return;
         }

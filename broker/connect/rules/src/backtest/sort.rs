@@ -9,13 +9,13 @@ use std::os::unix::fs::FileExt;
 
 use super::{Place, Record, Stop};
 
-/// The sort key, the four numbers of a [`Place`], the length of the text, and whether that is an error and not JSON.
-type Header = [i64; 7];
+/// The two parts of the key, the four numbers of a [`Place`], the length of the text, and whether that is an error and not JSON.
+type Header = [i64; 8];
 const HEADER_BYTES: usize = size_of::<Header>();
 const NO_TIMESTAMP: i64 = i64::MIN;
 
 /// Records with equal keys are ordered by partition and offset.
-type Rank = (i64, i64, i64);
+type Rank = (i64, i64, i64, i64);
 
 pub struct Sorter {
     memory: usize,
@@ -35,11 +35,12 @@ impl Sorter {
         }
     }
 
-    pub fn push(&mut self, key: i64, record: &Record) -> Result<(), Stop> {
+    pub fn push(&mut self, key: (i64, i64), record: &Record) -> Result<(), Stop> {
         let place = record.place;
         let json = record.json.as_deref().unwrap_or_else(String::as_bytes);
         let header: Header = [
-            key,
+            key.0,
+            key.1,
             place.partition.into(),
             place.offset,
             place.line as i64,
@@ -103,7 +104,7 @@ impl Sorter {
         }
         let mut json = Vec::new();
         while let Some(Reverse((header, run))) = heads.pop() {
-            json.resize(header[5] as usize, 0);
+            json.resize(header[6] as usize, 0);
             let reader = &mut readers[run];
             reader.read_exact(&mut json).map_err(Stop::temporary)?;
             each(record(&header, &json))?;
@@ -114,7 +115,7 @@ impl Sorter {
 }
 
 fn rank(header: &Header) -> Rank {
-    (header[0], header[1], header[2])
+    (header[0], header[1], header[2], header[3])
 }
 
 fn parse(bytes: &[u8]) -> Header {
@@ -124,14 +125,14 @@ fn parse(bytes: &[u8]) -> Header {
 
 fn record<'a>(header: &Header, json: &'a [u8]) -> Record<'a> {
     let place = Place {
-        partition: header[1] as i32,
-        offset: header[2],
-        line: header[3] as u64,
-        timestamp: Some(header[4]).filter(|time| *time != NO_TIMESTAMP),
+        partition: header[2] as i32,
+        offset: header[3],
+        line: header[4] as u64,
+        timestamp: Some(header[5]).filter(|time| *time != NO_TIMESTAMP),
     };
     Record {
         place,
-        json: match header[6] {
+        json: match header[7] {
             0 => Ok(json),
             _ => Err(String::from_utf8_lossy(json).into_owned()),
         },

@@ -42,6 +42,10 @@ impl Host for Terminal<'_> {
         topic::read(self.kafka, name, &TopicRange::default(), each)
     }
 
+    fn topic_id(&self, name: &str) -> Result<String, Stop> {
+        topic::id(self.kafka, name).map_err(Stop::Setup)
+    }
+
     fn converter(&self, key: &str) -> Result<Box<dyn Converter>, Stop> {
         let mut slot = self.converters.borrow_mut();
         let converters = match &mut *slot {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use ottla_connect_sdk::clients::brokers::Brokers;
 use ottla_connect_sdk::clients::client::Client;
 use ottla_connect_sdk::clients::command_line::{LastError, client, metadata};
 use ottla_connect_sdk::clients::native;
@@ -24,6 +25,27 @@ impl From<KafkaError> for Stop {
     fn from(error: KafkaError) -> Stop {
         Stop::Setup(error.to_string())
     }
+}
+
+/// Empty if the brokers have no topic ids.
+pub fn id(kafka: &Kafka, topic: &str) -> Result<String, String> {
+    let config = client(&kafka.bootstrap_server, kafka.command_config.as_deref())?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(|error| error.to_string())?;
+    let mut brokers = Brokers::new(&config, runtime.handle().clone())?;
+    // Each request goes to the next address.
+    let described = kafka
+        .bootstrap_server
+        .split(',')
+        .skip(1)
+        .fold(brokers.describe([topic].into_iter()), |result, _| {
+            result.or_else(|_| brokers.describe([topic].into_iter()))
+        });
+    let mut ids = described.map_err(|error| error.to_string())?.topic_ids;
+    Ok(ids.remove(topic).unwrap_or_default())
 }
 
 /// Reads up to the last stable offsets at the start. An incomplete read is an error.

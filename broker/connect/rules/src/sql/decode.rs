@@ -69,12 +69,6 @@ impl From<DataError> for Rejection {
 /// `None` for a tombstone, and for a record that a transform drops.
 pub type Decoding = Result<Option<Row>, Rejection>;
 
-/// A polled record that waits for a schema. Its consumer is not polled meanwhile.
-pub struct Held {
-    pub record: RawRecord,
-    pub cause: ConnectError,
-}
-
 pub struct RecordDecoder {
     decoder: Decoder,
     /// `None` for plain JSON without transforms, which is decoded in place.

@@ -174,7 +174,6 @@ pub(crate) fn rule(plan: Plan, settings: Settings, props: &Props) -> Rule {
     Rule::new(plan, settings)
         .with_emit(emit)
         .with_format(format)
-        .with_grace()
 }
 
 /// Refuses a rule whose rows would wait in a format that cannot store them.
@@ -271,7 +270,7 @@ impl Config {
             commit_interval: Duration::from_millis(values.long("sql.commit.interval.ms") as u64),
             replication_factor: values.long("sql.replication.factor") as i32,
             tables: statement.tables,
-            rule: rule(statement.plan, statement.settings, props),
+            rule: rule(statement.plan, statement.settings, props).with_grace(),
         };
         check_format(&config.rule)?;
         config.check_topics(props)?;

@@ -177,6 +177,14 @@ impl Host for Run {
         self.read(topic, Bound::Start, Bound::End, each)
     }
 
+    fn topic_id(&self, topic: &str) -> Result<String, Stop> {
+        let cluster = self.access.cluster().map_err(|error| self.fail(error))?;
+        self.wait(async {
+            let metadata = cluster.metadata_of(&[topic]).await?;
+            Ok(metadata.topic(topic)?.id().unwrap_or_default())
+        })
+    }
+
     /// The keys come from the browser, so the registry and the credentials that they name are ignored.
     fn converter(&self, key: &str) -> Result<Box<dyn Converter>, Stop> {
         let class = self.keys.get(key).map_or("", String::as_str);

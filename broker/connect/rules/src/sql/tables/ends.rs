@@ -10,8 +10,9 @@ use rdkafka::Offset;
 use rdkafka::consumer::Consumer as _;
 use tokio::runtime::Handle;
 
-use crate::sql::consumers::{END_WAIT, Reader};
+use crate::sql::consumers::Reader;
 use crate::sql::fault::Fault;
+use crate::sql::task::END_WAIT;
 
 const LIST_WAIT: Duration = Duration::from_secs(3);
 /// A commit is acknowledged before its markers are written, so a transaction that looks open is awaited for this long.

@@ -1,6 +1,6 @@
 //! The metadata of committed offsets, through which a rule's tasks and the next rule see each partition's progress.
 
-use ottla_connect_sdk::clients::mark::UNSCOPED_IDS;
+use ottla_connect_sdk::clients::mark;
 use serde::{Deserialize, Serialize};
 
 use super::Fault;
@@ -87,8 +87,7 @@ impl Marks {
         let committed = cluster.committed(group, topic, partitions, stable)?;
         let all = Vec::from_iter(committed.into_iter().map(|(offset, metadata)| {
             let mark = Mark::decode(&metadata).filter(|_| offset >= 0);
-            has_unscoped_ids |= metadata == UNSCOPED_IDS
-                || mark.is_some_and(|mark| mark.report.is_none_or(|report| !report.scoped));
+            has_unscoped_ids |= mark::has_unscoped_ids(&metadata);
             (offset, mark)
         }));
         Ok(Marks {

@@ -39,8 +39,7 @@ use ottla_connect_sdk::base::job::{Counts, ROUND};
 use ottla_sql::engine::{Format, Lookups};
 
 use self::chain::Reports;
-pub(crate) use self::clock::Clock;
-pub(super) use self::cluster::ASK_WAIT;
+pub(super) use self::cluster::{ASK_WAIT, END_WAIT};
 pub use self::cluster::{At, Cluster, GroupOffset, Outgoing, Sink, Source};
 use self::feed::Feed;
 pub use self::marks::Marks;
