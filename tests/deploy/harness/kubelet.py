@@ -9,6 +9,7 @@ import contextlib
 import datetime
 import threading
 import time
+import urllib.error
 
 import yaml
 
@@ -184,7 +185,12 @@ class Life:
             pod.kill()
             kubelet.hosts.remove(network)
         if not self.is_over.is_set():
-            self.api.call("DELETE", self.path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
+            try:
+                self.api.call("DELETE", self.path, {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
+            except urllib.error.HTTPError as error:
+                # The API server deletes a finished pod itself, and its name can then be reused.
+                if error.code not in (404, 409):
+                    raise
 
     def _watch(self, pod):
         """Until it is to end. A container that ends or hangs is started again, unless it is a job's."""
