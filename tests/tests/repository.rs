@@ -46,7 +46,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("broker/connect/sinks", "connect connect-sdk"),
     (
         "broker/connect/rules",
-        "base client connect connect-sdk sql",
+        "base client connect connect-sdk sql tests",
     ),
     (
         "broker/connect/worker",

@@ -44,8 +44,9 @@ pub fn source_path(relative: &str) -> PathBuf {
     let package = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo");
     let tests = Path::new(&package)
         .ancestors()
-        .find(|path| path.ends_with("tests"));
-    tests.expect("a package in tests/").join(relative)
+        .map(|path| path.join("tests"))
+        .find(|path| path.join("servers.py").exists());
+    tests.expect("a package of the workspace").join(relative)
 }
 
 /// Where something is that tests/servers.py installs once. Blocks until it is there.

@@ -3,3 +3,4 @@
 mod backtest;
 mod duckdb;
 mod job;
+mod model;

@@ -9,7 +9,7 @@ mod modes;
 mod order;
 mod released;
 mod rules;
-mod scene;
+pub mod scene;
 mod schemas;
 mod status;
 mod topics;

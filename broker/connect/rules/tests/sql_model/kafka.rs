@@ -1,0 +1,219 @@
+//! Topics, transactions and group offsets in memory, with a virtual clock.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_client::murmur2_partition;
+use ottla_connect::data::{RawRecord, TimestampType};
+use ottla_connect_rules::sql::task::{Outgoing, Topic};
+use ottla_tests::random::Random;
+
+const TRANSACTION_TIMEOUT_MS: i64 = 30_000;
+
+#[derive(Default)]
+pub struct Log {
+    /// By offset. Markers, and aborted or compacted records, are `None`.
+    pub records: Vec<Option<RawRecord>>,
+    /// The offsets of each producer's records that have no marker yet.
+    open: BTreeMap<usize, Vec<usize>>,
+}
+
+impl Log {
+    pub fn end(&self) -> i64 {
+        self.records.len() as i64
+    }
+
+    pub fn stable_end(&self) -> i64 {
+        self.open
+            .values()
+            .map(|offsets| offsets[0] as i64)
+            .fold(self.end(), i64::min)
+    }
+
+    pub fn committed(&self) -> impl Iterator<Item = &RawRecord> {
+        self.records[..self.stable_end() as usize].iter().flatten()
+    }
+
+    /// Removes the tombstones and the replaced records below a stable offset.
+    pub fn compact(&mut self, below: i64) {
+        let mut seen = std::collections::BTreeSet::new();
+        for slot in self.records[..below as usize].iter_mut().rev() {
+            slot.take_if(|record| !seen.insert(record.key.clone()) || record.value.is_none());
+        }
+    }
+}
+
+/// A transactional producer in one epoch.
+#[derive(Default)]
+struct Producer {
+    id: String,
+    is_fenced: bool,
+    began: i64,
+    logs: Vec<usize>,
+}
+
+/// The partitions of a transaction learn of its end at different times.
+struct Marker {
+    due: i64,
+    producer: usize,
+    log: usize,
+    commits: bool,
+}
+
+pub struct Kafka {
+    pub now: i64,
+    pub random: Random,
+    pub logs: Vec<Log>,
+    /// Indexes of `logs`. The first is also the topic's id.
+    pub topics: BTreeMap<String, Vec<usize>>,
+    /// By group and log.
+    pub offsets: BTreeMap<(String, usize), (i64, String)>,
+    /// When a task last committed.
+    pub committed_at: i64,
+    producers: Vec<Producer>,
+    markers: Vec<Marker>,
+}
+
+impl Kafka {
+    pub fn new(seed: u64, now: i64) -> Kafka {
+        Kafka {
+            now,
+            random: Random::new(seed),
+            logs: Vec::new(),
+            topics: BTreeMap::new(),
+            offsets: BTreeMap::new(),
+            committed_at: now,
+            producers: Vec::new(),
+            markers: Vec::new(),
+        }
+    }
+
+    pub fn below(&mut self, end: i64) -> i64 {
+        self.random.below(end as u64) as i64
+    }
+
+    /// A random time within the next `millis`.
+    pub fn within(&mut self, millis: i64) -> i64 {
+        self.now + 1 + self.below(millis)
+    }
+
+    pub fn advance(&mut self, time: i64) {
+        self.now = time;
+        for index in 0..self.producers.len() {
+            let producer = &self.producers[index];
+            if !producer.logs.is_empty() && time - producer.began > TRANSACTION_TIMEOUT_MS {
+                self.fence(&producer.id.clone());
+            }
+        }
+        self.write_markers(|marker| marker.due <= time);
+    }
+
+    pub fn describe(&self, name: &str) -> Option<Topic> {
+        let logs = self.topics.get(name)?;
+        Some(Topic {
+            name: name.to_owned(),
+            id: logs[0].to_string(),
+            partitions: logs.len() as i32,
+        })
+    }
+
+    /// Creates the topic, or the partitions that it lacks.
+    pub fn grow(&mut self, name: &str, partitions: i32) -> Topic {
+        let logs = self.topics.entry(name.to_owned()).or_default();
+        while logs.len() < partitions as usize {
+            logs.push(self.logs.len());
+            self.logs.push(Log::default());
+        }
+        self.describe(name).unwrap()
+    }
+
+    pub fn find(&self, topic: &str, partition: i32) -> usize {
+        self.topics[topic][partition as usize]
+    }
+
+    pub fn fence(&mut self, id: &str) {
+        if let Some(index) = self
+            .producers
+            .iter()
+            .rposition(|producer| producer.id == id)
+        {
+            self.producers[index].is_fenced = true;
+            self.end_transaction(index, false);
+        }
+    }
+
+    pub fn start_producer(&mut self, id: String) -> usize {
+        self.fence(&id);
+        self.producers.push(Producer {
+            id,
+            ..Producer::default()
+        });
+        self.producers.len() - 1
+    }
+
+    pub fn is_fenced(&self, producer: usize) -> bool {
+        self.producers[producer].is_fenced
+    }
+
+    /// `producer` is `None` outside a transaction.
+    pub fn append(
+        &mut self,
+        producer: Option<usize>,
+        record: Outgoing<'_>,
+        timestamp: Option<i64>,
+    ) {
+        let count = self.topics[record.topic].len() as i32;
+        let partition = record
+            .partition
+            .or_else(|| Some(murmur2_partition(record.key?, count)));
+        let partition = partition.unwrap_or_else(|| self.below(count.into()) as i32);
+        let index = self.find(record.topic, partition);
+        self.write_markers(|marker| Some(marker.producer) == producer);
+        let log = &mut self.logs[index];
+        if let Some(producer) = producer {
+            log.open
+                .entry(producer)
+                .or_default()
+                .push(log.records.len());
+            let producer = &mut self.producers[producer];
+            if producer.logs.is_empty() {
+                producer.began = self.now;
+            }
+            if !producer.logs.contains(&index) {
+                producer.logs.push(index);
+            }
+        }
+        log.records.push(Some(RawRecord {
+            topic: record.topic.into(),
+            partition,
+            offset: log.end(),
+            timestamp: timestamp.or(Some(self.now)),
+            timestamp_type: TimestampType::CreateTime,
+            key: record.key.map(Bytes::copy_from_slice),
+            value: record.value.map(Bytes::copy_from_slice),
+            headers: record.headers.to_vec(),
+        }));
+    }
+
+    pub fn end_transaction(&mut self, producer: usize, commits: bool) {
+        for log in std::mem::take(&mut self.producers[producer].logs) {
+            let due = self.within(50);
+            self.markers.push(Marker {
+                due,
+                producer,
+                log,
+                commits,
+            });
+        }
+    }
+
+    fn write_markers(&mut self, is_due: impl Fn(&Marker) -> bool) {
+        for marker in self.markers.extract_if(.., |marker| is_due(marker)) {
+            let log = &mut self.logs[marker.log];
+            for offset in log.open.remove(&marker.producer).unwrap() {
+                log.records[offset].take_if(|_| !marker.commits);
+            }
+            log.records.push(None);
+        }
+    }
+}

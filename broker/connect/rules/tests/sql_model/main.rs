@@ -1,0 +1,197 @@
+//! Runs the scenarios of `tests/tests/sql/model` with the worker's real tasks on an in-memory Kafka.
+//!
+//! `OTTLA_SQL_MODEL_SEEDS` seeds run, from `OTTLA_SQL_FIRST` on. A single seed prints its history.
+
+mod clients;
+mod connector;
+mod kafka;
+#[path = "../../../../../tests/tests/sql/model/oracle.rs"]
+mod oracle;
+mod session;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use ottla_connect_rules::sql::task::{Cluster, Outgoing};
+use serde_json::{Value, json};
+
+use self::clients::{Client, Kill};
+use self::connector::Connector;
+use self::kafka::Kafka;
+use self::oracle::{Oracle, list, number, record, seeds, text};
+use self::session::Version;
+
+const START_MS: i64 = 1_800_000_000_000;
+/// This many seeds from 0 on cover every feature.
+const DEFAULT_SEEDS: u64 = 60;
+/// After the last step, the tasks must stop committing within this time.
+const PATIENCE_MS: i64 = 600_000;
+
+struct World {
+    client: Client,
+    connectors: BTreeMap<String, Connector>,
+    /// Writes the input, if that is transactional.
+    producer: Option<usize>,
+}
+
+impl World {
+    fn run_until(&mut self, end: i64) {
+        while self.client.now() < end {
+            let next = self
+                .connectors
+                .values()
+                .map(Connector::next_round)
+                .fold(end, i64::min);
+            let next = next.max(self.client.now() + 1);
+            self.client.kafka.borrow_mut().advance(next);
+            for connector in self.connectors.values_mut() {
+                connector.run(&self.client);
+            }
+        }
+    }
+
+    fn apply(&mut self, step: &Value) {
+        self.client.trace(format_args!("step {step}"));
+        let Some(rule) = step["rule"].as_str() else {
+            return self.produce(step);
+        };
+        let connector = self.connectors.entry(rule.to_owned()).or_default();
+        let task = || number(&step["task"]) as usize;
+        match text(&step["do"]) {
+            "configure" => {
+                let keys = step["config"].as_object().unwrap().iter();
+                let props = keys.map(|(key, value)| (key.clone(), text(value).to_owned()));
+                connector.configure(&self.client, Version::new(props.collect()));
+            }
+            "delete" => {
+                connector.restart();
+                self.client
+                    .kafka
+                    .borrow_mut()
+                    .topics
+                    .remove(text(&step["topic"]));
+            }
+            "freeze" => connector.freeze(task(), number(&step["until"])),
+            "kill" => connector.kill(task(), Kill::Done),
+            "kill in a send" => connector.kill(task(), Kill::AfterSends(number(&step["sends"]))),
+            "kill before a commit" => connector.kill(task(), Kill::BeforeCommit),
+            "kill after a commit" => connector.kill(task(), Kill::AfterCommit),
+            other => panic!("unknown step {other}"),
+        }
+    }
+
+    fn produce(&mut self, step: &Value) {
+        let mut kafka = self.client.kafka.borrow_mut();
+        match text(&step["do"]) {
+            "send" => {
+                let record = Outgoing {
+                    topic: text(&step["topic"]),
+                    partition: Some(number(&step["partition"]) as i32),
+                    key: step["key"].as_str().map(str::as_bytes),
+                    value: Some(text(&step["value"]).as_bytes()),
+                    headers: &[],
+                };
+                kafka.append(self.producer, record, step["timestamp"].as_i64());
+            }
+            "grow" => drop(kafka.grow(text(&step["topic"]), number(&step["partitions"]) as i32)),
+            end @ ("commit" | "abort") => {
+                kafka.end_transaction(self.producer.unwrap(), end == "commit")
+            }
+            other => panic!("unknown step {other}"),
+        }
+    }
+}
+
+/// Returns the committed records of the scenario's topics.
+fn run(seed: u64, scenario: &Value, traces: bool) -> Value {
+    let (mut kafka, topics) = (
+        Kafka::new(seed, START_MS),
+        scenario["topics"].as_object().unwrap(),
+    );
+    for (name, partitions) in topics {
+        kafka.grow(name, number(partitions) as i32);
+    }
+    let mut world = World {
+        producer: (scenario["transactional"] == true)
+            .then(|| kafka.start_producer("input".to_owned())),
+        connectors: BTreeMap::new(),
+        client: Client {
+            kafka: Rc::new(RefCell::new(kafka)),
+            fetch_records: number(&scenario["fetch_records"]),
+            fetch_ms: number(&scenario["fetch_ms"]),
+            round_ms: number(&scenario["round_ms"]),
+            traces,
+        },
+    };
+    for step in list(&scenario["steps"]) {
+        world.run_until(number(&step["at"]));
+        world.apply(step);
+    }
+    let deadline = world.client.now() + PATIENCE_MS;
+    loop {
+        let now = world.client.now();
+        assert!(
+            now < deadline,
+            "the tasks do not start, or keep committing without input"
+        );
+        world.run_until(now + number(&scenario["quiet_ms"]));
+        if world.client.kafka.borrow().committed_at <= now
+            && world.connectors.values().all(Connector::is_running)
+        {
+            break;
+        }
+    }
+    let kafka = world.client.kafka.borrow();
+    Value::from_iter(topics.keys().map(|name| {
+        let records = kafka.topics[name]
+            .iter()
+            .flat_map(|log| kafka.logs[*log].committed());
+        let records = records.map(|r| {
+            record(
+                r.partition,
+                r.offset,
+                r.timestamp,
+                r.key.as_deref(),
+                r.value.as_deref(),
+            )
+        });
+        (name, Value::from_iter(records))
+    }))
+}
+
+#[test]
+fn alerts_do_not_depend_on_the_delivery() {
+    let (mut oracle, seeds) = (
+        Oracle::start(),
+        seeds("OTTLA_SQL_MODEL_SEEDS", DEFAULT_SEEDS),
+    );
+    let mut failed = Vec::new();
+    for seed in seeds.clone() {
+        let scenario = oracle.call("draw", &[&json!(seed), &json!(START_MS)]);
+        let problems =
+            match std::panic::catch_unwind(|| run(seed, &scenario, seeds.end - seeds.start == 1)) {
+                Ok(topics) => oracle.call("check", &[&json!(seed), &topics]),
+                Err(_) => json!(["the panic above"]),
+            };
+        if !list(&problems).is_empty() {
+            println!("seed {seed} ({}): {problems}", text(&scenario["features"]));
+            failed.push(seed);
+        }
+    }
+    assert!(
+        failed.is_empty(),
+        "seeds {failed:?} fail. Replay one with OTTLA_SQL_MODEL_SEEDS=1 OTTLA_SQL_FIRST=SEED"
+    );
+    let coverage = oracle.call("coverage", &[]);
+    println!("{coverage:#}");
+    if seeds.start == 0 && seeds.end >= DEFAULT_SEEDS {
+        assert_eq!(coverage["lacking"], json!([]));
+    }
+}
+
+#[test]
+fn a_seed_gives_the_same_records_twice() {
+    let scenario = Oracle::start().call("draw", &[&json!(1), &json!(START_MS)]);
+    assert_eq!(run(1, &scenario, false), run(1, &scenario, false));
+}

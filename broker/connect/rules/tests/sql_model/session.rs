@@ -1,0 +1,231 @@
+//! Drives a real [`Task`] in the same steps as the worker's session.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use ottla_connect::config::tables::CONNECTOR;
+use ottla_connect::config::{Props, Settings};
+use ottla_connect::converter::{self, Converters};
+use ottla_connect::errors::{ErrorHandler, ErrorPolicy, Pipeline};
+use ottla_connect::transform::Chain;
+use ottla_connect_rules::sql::keys::Config;
+use ottla_connect_rules::sql::task::{
+    Cluster, Fault, Loader, Marks, RecordDecoder, Setup, Stored, Task, Topics, Work, is_ready,
+};
+use ottla_connect_sdk::base::job::Counts;
+use ottla_sql::engine::Lookups;
+
+use crate::clients::{Client, Kill, Writer};
+
+/// One configuration of a connector.
+pub struct Version {
+    pub props: Props,
+    config: Config,
+    handler: ErrorHandler,
+}
+
+impl Version {
+    pub fn new(props: Props) -> Version {
+        let policy = ErrorPolicy::of(&Settings::parse(CONNECTOR, &props).unwrap());
+        Version {
+            config: Config::of(&props).unwrap(),
+            handler: ErrorHandler {
+                policy,
+                connector: props["name"].clone(),
+                task: 0,
+            },
+            props,
+        }
+    }
+}
+
+pub enum Phase {
+    Joining,
+    Assigned(Vec<i32>),
+    Loading(Vec<i32>, Box<Writer>),
+    Active(Box<Task>),
+    /// The group has more members than partitions.
+    Spare,
+}
+
+pub struct Session {
+    pub phase: Phase,
+    pub setup: Setup,
+    pub is_member: Rc<Cell<bool>>,
+    client: Client,
+    decoder: RecordDecoder,
+    lookups: Lookups,
+    counts: Counts,
+    stored: BTreeMap<i32, Stored>,
+    next_check: i64,
+}
+
+impl Session {
+    pub fn open(client: &Client, version: &Version, must_repartition: bool) -> Session {
+        let Version {
+            props,
+            config,
+            handler,
+        } = version;
+        let group = format!("connect-{}", handler.connector);
+        let input = client.kafka.borrow().describe(&config.input).unwrap();
+        let marks = Marks::fetch(client, &group, &input.name, input.partitions, false).unwrap();
+        let is_keyed =
+            config.key_field.is_some() && !must_repartition && !marks.need_repartitioning();
+        let (mut kafka, is_stateful) = (client.kafka.borrow_mut(), config.rule.is_stateful());
+        let topics = Topics {
+            lookups: Vec::new(),
+            changelog: is_stateful
+                .then(|| kafka.grow(&format!("{group}-changelog"), input.partitions)),
+            repartition: (is_stateful && input.partitions > 1 && !is_keyed).then(|| {
+                let name = format!("{group}-repartition");
+                kafka
+                    .describe(&name)
+                    .unwrap_or_else(|| kafka.grow(&name, input.partitions))
+            }),
+            input,
+        };
+        let [key, value, header] = [false, false, true].map(|is_header| {
+            converter::build("StringConverter", &Props::new(), is_header).unwrap()
+        });
+        let pipeline = Pipeline {
+            converters: Converters { key, value, header },
+            transforms: Chain::build(props).unwrap(),
+        };
+        Session {
+            phase: Phase::Joining,
+            setup: Setup {
+                config: config.clone(),
+                group,
+                topics,
+                handler: handler.clone(),
+                cluster: Box::new(client.clone()),
+                requires_offset: false,
+                starts_at: None,
+            },
+            is_member: Rc::new(Cell::new(true)),
+            client: client.clone(),
+            decoder: RecordDecoder::new(config.rule.plan(), props, pipeline),
+            lookups: Lookups::new(&config.rule),
+            counts: Counts::default(),
+            stored: BTreeMap::new(),
+            next_check: 0,
+        }
+    }
+
+    fn work(&mut self) -> (&mut Phase, Work<'_>) {
+        let work = Work {
+            setup: &self.setup,
+            decoder: &mut self.decoder,
+            lookups: &self.lookups,
+            counts: &mut self.counts,
+        };
+        (&mut self.phase, work)
+    }
+
+    pub fn commit(&mut self) -> Result<(), Fault> {
+        match self.work() {
+            (Phase::Active(task), mut work) => task.commit(&mut work),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn round(&mut self, is_rebalancing: bool, kill: &Rc<Cell<Kill>>) -> Result<(), Fault> {
+        self.phase = match std::mem::replace(&mut self.phase, Phase::Joining) {
+            Phase::Assigned(partitions) if partitions.is_empty() => Phase::Spare,
+            Phase::Assigned(partitions) => self.take_over(partitions, kill)?,
+            Phase::Loading(partitions, writer) => self.load(partitions, writer)?,
+            Phase::Active(mut task) => {
+                task.poll(&self.setup, &self.counts)?;
+                task.process(&mut self.work().1, false)?;
+                Phase::Active(task)
+            }
+            phase => phase,
+        };
+        if matches!(&self.phase, Phase::Active(task) if task.needs_commit(&self.setup)) {
+            return Ok(());
+        }
+        if !self.is_member.get() {
+            return Err(Fault::Retry("the assignment is lost".to_owned()));
+        }
+        if is_rebalancing
+            && let Phase::Active(task) = std::mem::replace(&mut self.phase, Phase::Joining)
+        {
+            (self.stored, self.counts.lag) = (task.suspend(), 0);
+        }
+        if self.client.now() >= self.next_check {
+            self.next_check = self.client.now() + 1000;
+            let input = &self.setup.topics.input;
+            if self.client.partitions(&input.name)? > input.partitions {
+                return Err(Fault::Retry("the input has new partitions".to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    fn take_over(&mut self, partitions: Vec<i32>, kill: &Rc<Cell<Kill>>) -> Result<Phase, Fault> {
+        if partitions.last() >= Some(&self.setup.topics.input.partitions) {
+            return Err(Fault::Retry("the assignment has new partitions".to_owned()));
+        }
+        let (group, marks) = (&self.setup.group, self.setup.marks(true)?);
+        self.client
+            .trace(format_args!("{group} assigns {partitions:?}"));
+        let mut kafka = self.client.kafka.borrow_mut();
+        for index in partitions
+            .iter()
+            .filter(|index| !self.stored.contains_key(index))
+        {
+            kafka.fence(&format!("{group}-{index}"));
+        }
+        let writer = Writer {
+            client: self.client.clone(),
+            producer: kafka.start_producer(format!("{group}-{}", partitions[0])),
+            group: group.clone(),
+            is_member: self.is_member.clone(),
+            kill: kill.clone(),
+        };
+        self.stored.retain(|index, stored| {
+            partitions.contains(index)
+                && marks
+                    .mark(*index)
+                    .is_some_and(|mark| Some(mark.stamp) == stored.stamp())
+        });
+        Ok(Phase::Loading(partitions, Box::new(writer)))
+    }
+
+    /// `None` while a transaction is open in the changelog.
+    fn restore(&self, index: i32) -> Option<Stored> {
+        let Some(changelog) = &self.setup.topics.changelog else {
+            return Some(Stored::empty(&self.setup, index));
+        };
+        let kafka = &mut *self.client.kafka.borrow_mut();
+        let log = kafka.find(&changelog.name, index);
+        let cleaned = kafka.below(kafka.logs[log].end() + 1);
+        let log = Some(&mut kafka.logs[log]).filter(|log| log.stable_end() == log.end())?;
+        log.compact(cleaned);
+        let mut loader = Loader::new(&self.setup, index);
+        for record in log.committed() {
+            loader
+                .apply(record.key.as_deref().unwrap(), record.value.as_deref())
+                .unwrap();
+        }
+        Some(loader.finish().unwrap())
+    }
+
+    fn load(&mut self, partitions: Vec<i32>, writer: Box<Writer>) -> Result<Phase, Fault> {
+        let missing = partitions
+            .iter()
+            .filter(|index| !self.stored.contains_key(index));
+        let restored =
+            Vec::from_iter(missing.filter_map(|&index| Some((index, self.restore(index)?))));
+        self.stored.extend(restored);
+        let marks = self.setup.marks(true)?;
+        if self.stored.len() < partitions.len() || !is_ready(&self.setup, &self.stored, &marks) {
+            return Ok(Phase::Loading(partitions, writer));
+        }
+        let stored = std::mem::take(&mut self.stored);
+        let task = Task::start(&mut self.work().1, writer, stored, &marks)?;
+        Ok(Phase::Active(Box::new(task)))
+    }
+}

@@ -1,0 +1,263 @@
+//! Runs the scenarios of the SQL model on three brokers and two workers, several at a time.
+//!
+//! `OTTLA_SQL_CLUSTER_SEEDS` seeds run, from `OTTLA_SQL_FIRST` on. `OTTLA_SQL_WORKER` is another binary for the workers.
+
+mod oracle;
+
+use std::sync::Mutex;
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use ottla_tests::cluster::Cluster;
+use rdkafka::admin::{AdminOptions, NewPartitions};
+use rdkafka::consumer::Consumer;
+use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
+use rdkafka::{Message, Offset, TopicPartitionList};
+use serde_json::{Value, json};
+use tokio::runtime::{Handle, Runtime};
+
+use self::oracle::{Oracle, list, number, record, seeds, text};
+use super::job::scene::{Api, Kafka, WAIT};
+use crate::connect::worker::Worker;
+
+const CONCURRENT_SEEDS: usize = 5;
+
+fn now() -> i64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .as_millis() as i64
+}
+
+fn sleep_until(time: &Value) {
+    sleep(Duration::from_millis((number(time) - now()).max(0) as u64));
+}
+
+struct World {
+    runtime: Handle,
+    kafka: Kafka,
+    oracle: Mutex<Oracle>,
+    api: Api,
+    /// The worker that is killed, with the tasks that it has of any seed.
+    victim: Mutex<Worker>,
+}
+
+impl World {
+    fn ask(&self, method: &str, arguments: &[&Value]) -> Value {
+        self.oracle.lock().unwrap().call(method, arguments)
+    }
+
+    fn rest(&self, method: &str, path: &str, body: &Value) -> String {
+        self.runtime
+            .block_on(self.api.text(method, &format!("/connectors/{path}"), body))
+    }
+
+    fn operate(&self, step: &Value) {
+        sleep_until(&step["at"]);
+        let rule = text(&step["rule"]);
+        match text(&step["do"]) {
+            "configure" => drop(self.rest("PUT", &format!("{rule}/config"), &step["config"])),
+            "delete" => {
+                self.rest("PUT", &format!("{rule}/stop"), &Value::Null);
+                let deletion = self
+                    .kafka
+                    .admin
+                    .delete_topics(&[text(&step["topic"])], &AdminOptions::new());
+                // The rule may not have created the topic yet.
+                self.runtime.block_on(deletion).unwrap();
+                self.rest("PUT", &format!("{rule}/resume"), &Value::Null);
+            }
+            // Only the in-memory driver can choose the point of a kill.
+            _ => {
+                let mut worker = self.victim.lock().unwrap();
+                worker.kill9();
+                worker.start();
+            }
+        }
+    }
+
+    /// Returns when each step was acknowledged. A busy machine delays records, and the check must know of that.
+    fn produce(&self, producer: &FutureProducer, steps: &[&Value]) -> Value {
+        let acknowledgements = Vec::from_iter(steps.iter().map(|step| {
+            sleep_until(&step["at"]);
+            let mut delivery = None;
+            match text(&step["do"]) {
+                "send" => {
+                    let mut record =
+                        FutureRecord::to(text(&step["topic"])).payload(text(&step["value"]));
+                    (record.key, record.timestamp) =
+                        (step["key"].as_str(), step["timestamp"].as_i64());
+                    delivery = Some(
+                        producer
+                            .send_result(record.partition(number(&step["partition"]) as i32))
+                            .unwrap(),
+                    );
+                }
+                "grow" => {
+                    let (topic, count) =
+                        (text(&step["topic"]), number(&step["partitions"]) as usize);
+                    let more = NewPartitions::new(topic, count);
+                    let results = self.runtime.block_on(
+                        self.kafka
+                            .admin
+                            .create_partitions([&more], &AdminOptions::new()),
+                    );
+                    results.unwrap().remove(0).unwrap();
+                    await_partitions(producer, topic, count);
+                }
+                end => {
+                    producer.flush(WAIT).unwrap();
+                    match end {
+                        "commit" => producer.commit_transaction(WAIT).unwrap(),
+                        _ => producer.abort_transaction(WAIT).unwrap(),
+                    }
+                    producer.begin_transaction().unwrap();
+                }
+            }
+            self.runtime.spawn(async {
+                if let Some(delivery) = delivery {
+                    delivery.await.unwrap().unwrap();
+                }
+                now()
+            })
+        }));
+        acknowledgements
+            .into_iter()
+            .map(|time| self.runtime.block_on(time).unwrap())
+            .collect()
+    }
+
+    /// Reads the topics until the check has passed and they have stayed unchanged. Returns the remaining problems.
+    fn check(&self, seed: &Value, scenario: &Value, acknowledged: &Value) -> Value {
+        let (consumer, mut assignment, mut topics) =
+            (self.kafka.consumer(), TopicPartitionList::new(), json!({}));
+        for name in scenario["topics"].as_object().unwrap().keys() {
+            topics[name] = json!([]);
+            let metadata = consumer.fetch_metadata(Some(name), WAIT).unwrap();
+            for partition in metadata.topics()[0].partitions() {
+                assignment
+                    .add_partition_offset(name, partition.id(), Offset::Beginning)
+                    .unwrap();
+            }
+        }
+        consumer.assign(&assignment).unwrap();
+        let mut changed = Instant::now();
+        loop {
+            while let Some(polled) = consumer.poll(Duration::from_secs(3)) {
+                let Ok(m) = polled else { continue };
+                let found = record(
+                    m.partition(),
+                    m.offset(),
+                    m.timestamp().to_millis(),
+                    m.key(),
+                    m.payload(),
+                );
+                topics[m.topic()].as_array_mut().unwrap().push(found);
+                changed = Instant::now();
+            }
+            let problems = self.ask("check", &[seed, &topics, acknowledged]);
+            if list(&problems).is_empty() || changed.elapsed() > WAIT {
+                return problems;
+            }
+        }
+    }
+
+    fn passes(&self, seed: u64) -> bool {
+        let seed = json!(seed);
+        let draw = || self.ask("draw", &[&seed, &json!(now()), &json!(true)]);
+        let (scenario, mut config) = (draw(), self.kafka.config.clone());
+        if scenario["transactional"] == true {
+            config.set("transactional.id", format!("input-{seed}"));
+        }
+        let producer: FutureProducer = config.set("enable.idempotence", "true").create().unwrap();
+        if scenario["transactional"] == true {
+            producer.init_transactions(WAIT).unwrap();
+            producer.begin_transaction().unwrap();
+        }
+        for (name, partitions) in scenario["topics"].as_object().unwrap() {
+            self.runtime
+                .block_on(self.kafka.create(name, number(partitions) as i32, &[]));
+            await_partitions(&producer, name, number(partitions) as usize);
+        }
+        // The same scenario, with times that start after the preparation.
+        let scenario = draw();
+        let (operations, input): (Vec<_>, Vec<_>) = list(&scenario["steps"])
+            .iter()
+            .partition(|step| step["rule"].is_string());
+        let acknowledged = scope(|scope| {
+            scope.spawn(|| operations.iter().for_each(|step| self.operate(step)));
+            self.produce(&producer, &input)
+        });
+        let mut problems = list(&self.check(&seed, &scenario, &acknowledged)).to_vec();
+        for rule in list(&scenario["rules"]).iter().map(text) {
+            let status = self.rest("GET", &format!("{rule}/status"), &Value::Null);
+            if status.contains("FAILED") || !problems.is_empty() {
+                problems.push(status.into());
+            }
+            self.rest("PUT", &format!("{rule}/stop"), &Value::Null);
+        }
+        println!(
+            "seed {seed} ({}): {}",
+            text(&scenario["features"]),
+            json!(problems)
+        );
+        problems.is_empty()
+    }
+}
+
+fn await_partitions(producer: &FutureProducer, topic: &str, count: usize) {
+    let (began, client) = (Instant::now(), producer.client());
+    while client.fetch_metadata(Some(topic), WAIT).unwrap().topics()[0]
+        .partitions()
+        .len()
+        < count
+    {
+        assert!(began.elapsed() < WAIT, "{topic} lacks partitions");
+        sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn alerts_do_not_depend_on_the_delivery() {
+    let runtime = Runtime::new().unwrap();
+    let mut cluster = runtime.block_on(Cluster::start(&[
+        ("default.replication.factor", "3"),
+        ("group.min.session.timeout.ms", "1000"),
+        ("group.initial.rebalance.delay.ms", "0"),
+        ("offsets.topic.num.partitions", "3"),
+        ("transaction.state.log.num.partitions", "3"),
+    ]));
+    let address = cluster.node(cluster.ids()[0]).address;
+    let [leader, victim] = [(); 2].map(|()| {
+        let keys = [
+            ("session.timeout.ms", "4000"),
+            ("consumer.session.timeout.ms", "4000"),
+            ("scheduled.rebalance.max.delay.ms", "0"),
+        ];
+        let mut worker = Worker::distributed(address, &keys);
+        if let Some(binary) = std::env::var_os("OTTLA_SQL_WORKER") {
+            worker.binary = binary.into();
+        }
+        worker.start();
+        runtime.block_on(Api(worker.rest).text("GET", "/connectors", &Value::Null));
+        worker
+    });
+    let world = World {
+        runtime: runtime.handle().clone(),
+        kafka: Kafka::new(&address.to_string(), &[]),
+        oracle: Mutex::new(Oracle::start()),
+        api: Api(leader.rest),
+        victim: Mutex::new(victim),
+    };
+    let seeds = Mutex::new(seeds("OTTLA_SQL_CLUSTER_SEEDS", 2));
+    let run = || {
+        let taken = std::iter::from_fn(|| seeds.lock().unwrap().next());
+        Vec::from_iter(taken.filter(|seed| !world.passes(*seed)))
+    };
+    let failed = scope(|scope| {
+        let threads = [(); CONCURRENT_SEEDS].map(|()| scope.spawn(run));
+        threads.map(|thread| thread.join().unwrap()).concat()
+    });
+    println!("{}", world.ask("coverage", &[])["counts"]);
+    assert!(failed.is_empty(), "seeds {failed:?} fail");
+}

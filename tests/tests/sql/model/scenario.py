@@ -1,0 +1,284 @@
+"""Draws rules, events and their delivery from a seed, as a list of timed steps."""
+
+import dataclasses
+import itertools
+import json
+import random
+import zlib
+from collections.abc import Sequence
+from typing import Any
+
+from statement import CONDITIONS, OVER, WINDOWS, Statement
+
+Json = dict[str, Any]
+
+KILLS = ("kill", "kill in a send", "kill before a commit", "kill after a commit", "freeze")
+EDITS = ("new column", "new threshold", "rebuilding edit", "longer frame", "new emit mode", "new task count", "deleted changelog")
+# A large backlog is four times this limit.
+LOW_STATE_BYTES = 1_000_000
+TRANSACTION_MS = 20_000
+NEVER = 2**62
+
+
+@dataclasses.dataclass
+class Event:
+    id: int
+    card: str
+    sender: int
+    # When it happened, the time that it claims, and when it is sent.
+    time: int
+    ts: int
+    at: int
+    partition: int = 0
+
+
+@dataclasses.dataclass
+class Rule:
+    name: str
+    input: str
+    keys: dict[str, str]
+    # Each statement, and when it is configured.
+    versions: list[tuple[int, Statement]] = dataclasses.field(default_factory=list)
+    rebuilds: list[int] = dataclasses.field(default_factory=list)
+    format_1_until: int = -NEVER
+
+
+class Scenario:
+    """The rules are created at `start`. Earlier steps are a backlog. All durations are multiples of the lateness."""
+
+    def __init__(self, seed: int, start: int, is_real: bool) -> None:
+        self.random = random.Random(seed)
+        self.name, self.start, self.is_real = f"s{seed}", start, is_real
+        # Whether the scenario has each feature that it could have had.
+        self.features: dict[str, bool] = {}
+        self.steps: list[Json] = []
+        self.is_large = self.features["large backlog"] = seed % 100 == 7
+        self.lateness = min(self.random.choice((1000, 1000, 5000)), 1000 if is_real else NEVER)
+        self.idle = 3 * self.lateness
+        self.partitions = self.random.choice((3, 4) if self.is_large else (1, 2, 3, 3, 4))
+        self.topics = {self.name: self.partitions}
+        self.first, self.last = start + self.lateness, start + 10 * self.lateness
+        if self.is_large or self.has("backlog", 0.4):
+            self.first = start - (600 if self.is_large else 12) * self.lateness
+            if self.is_large or self.has("old backlog", 0.4):
+                self.first, self.last = self.first - 3_600_000, start - 3_600_000
+        self.keying = self.pick(("no key field", "no key field", "key field", "key field", "false key field"))
+        self.rules = [self.draw_rule(self.name, is_feeding=not self.is_large and self.has("chain", 0.25))]
+        if self.features.get("chain"):
+            self.rules.append(self.draw_rule(f"{self.rules[0].name}_out", is_feeding=False))
+        # When partitions are added, and from when a sender ignores the key.
+        self.grown_at = self.moment() if self.has("added partitions", 0.3) else NEVER
+        self.spread_at = self.random.choice((-NEVER, self.moment())) if self.keying == "false key field" else NEVER
+        self.events = self.draw_events()
+        self.delay()
+        self.falsify_clocks()
+        self.send()
+
+    def has(self, feature: str, chance: float) -> bool:
+        is_drawn = self.random.random() < chance
+        self.features[feature] = self.features.get(feature, False) or is_drawn
+        return is_drawn
+
+    def pick(self, features: Sequence[str]) -> str:
+        picked = self.random.choice(features)
+        self.features = dict.fromkeys(features, False) | self.features | {picked: True}
+        return picked
+
+    def span(self, least: float, most: float) -> int:
+        return int(self.random.uniform(least, most) * self.lateness)
+
+    def moment(self) -> int:
+        """A time at which the rules are busy."""
+        return self.start + self.span(0.6, 10 if self.last > self.start else 4)
+
+    def step(self, at: int, action: str, **fields: object) -> None:
+        self.steps.append({"at": at, "do": action, **fields})
+
+    def draw_rule(self, topic: str, is_feeding: bool) -> Rule:
+        draw, is_first = self.random, topic == self.name
+        kinds: Sequence[str] = ("RANGE",) if self.is_large else ("RANGE", *OVER, *WINDOWS)
+        if is_feeding:
+            firsts = {"chain from stateless": ("stateless",), "chain from OVER": OVER, "chain from window": WINDOWS}
+            kinds = firsts[self.pick(list(firsts))]
+        kind = self.pick(kinds)
+        statement = Statement(
+            kind=kind,
+            key="card" if is_first else draw.choice(("card", "shop")),
+            millis=self.lateness * draw.choice((1, 2, 8) if kind in OVER else (1, 2)) // 2,
+            rows=draw.randint(1, 3),
+            condition="non-monotone condition" if self.is_large else self.pick(CONDITIONS),
+            threshold=20 if self.is_large else 2,
+            in_order=kind in OVER and self.pick(("on arrival", "in order")) == "in order",
+            bound=draw.choice(("window_end", "window_end" if kind == "SESSION" else "window_start")),
+            has_extra=self.is_large,
+        )
+        name = f"{topic}_rule"
+        keys = {
+            "name": name,
+            "connector.class": "io.ottla.connect.SqlConnector",
+            "topics": topic,
+            "tasks.max": str(draw.randint(2, 3) if self.has("several tasks", 0.6) else 1),
+            "sql.time.field": "ts",
+            "sql.lateness.ms": str(self.lateness),
+            "sql.idle.timeout.ms": str(self.idle),
+            "sql.commit.interval.ms": str(self.span(0.1, 1)),
+            "sql.late.topic": f"{name}_late",
+        }
+        rule = Rule(name, topic, keys)
+        self.topics |= {f"{name}_out": draw.randint(1, 3), f"{name}_late": 1}
+        if self.keying != "no key field" and statement.key == "card":
+            keys["sql.key.field"] = "card"
+        if self.is_large:
+            keys["sql.state.max.bytes"] = str(LOW_STATE_BYTES)
+        elif not statement.in_order and not self.features["chain"] and self.has("format 1", 0.2):
+            keys["sql.state.format"], rule.format_1_until = "1", self.moment()
+        self.configure(rule, self.start, statement)
+        if keys.pop("sql.state.format", None):
+            self.configure(rule, rule.format_1_until, statement)
+        for at in sorted(self.moment() for _ in range(draw.choice((0, 0, 1, 2, 3)))):
+            if at > rule.format_1_until:
+                self.edit(rule, at)
+        for _ in range(draw.choice((0, 0, 1, 3))):
+            at, task, sends = self.moment(), draw.randrange(3), draw.randrange(12)
+            self.step(at, self.pick(KILLS), rule=name, task=task, sends=sends, until=at + draw.randrange(8000))
+        return rule
+
+    def configure(self, rule: Rule, at: int, statement: Statement) -> None:
+        statement = dataclasses.replace(statement, version=len(rule.versions))
+        rule.versions.append((at, statement))
+        config = rule.keys | {"sql": statement.for_ottla(f"{rule.name}_out")}
+        if statement.in_order:
+            config["sql.emit"] = "in-order"
+        self.step(at, "configure", rule=rule.name, config=config)
+
+    def edit(self, rule: Rule, at: int) -> None:
+        old = rule.versions[-1][1]
+        edit = self.pick([edit for edit in EDITS if edit not in ("longer frame", "new emit mode") or old.kind in OVER])
+        if edit in ("rebuilding edit", "longer frame", "deleted changelog") and old.kind != "stateless":
+            rule.rebuilds.append(at)
+        if edit == "deleted changelog":
+            self.step(at, "delete", rule=rule.name, topic=f"connect-{rule.name}-changelog")
+            return
+        if edit == "new task count":
+            rule.keys["tasks.max"] = str(int(rule.keys["tasks.max"]) % 3 + 1)
+        changes: dict[str, Json] = {
+            "new column": {"has_extra": True},
+            "new threshold": {"threshold": old.threshold + 1},
+            "rebuilding edit": {"argument": f"{old.argument} + id"},
+            "longer frame": {"millis": 3 * old.millis, "rows": old.rows + 1},
+            "new emit mode": {"in_order": not old.in_order},
+        }
+        self.configure(rule, at, dataclasses.replace(old, **changes.get(edit, {})))
+
+    def draw_events(self) -> list[Event]:
+        draw = self.random
+        cards = [f"c{card}" for card in range(draw.randint(3, 9))]
+        cards += cards[:1] * 20 * self.has("hot key", 0.3)
+        # Format 1 orders equal times by arrival.
+        has_ties = not self.features.get("format 1") and self.has("equal times", 0.4)
+        count = 4000 if self.is_large else draw.randint(40, 120)
+        times = sorted(draw.sample(range(self.last - self.first), count))
+        weights = [1.0] * self.partitions
+        if self.partitions > 1 and self.keying == "no key field":
+            weights[-1] = 0 if self.has("empty partition", 0.2) else 0.05 if self.has("sparse partition", 0.3) else 1
+        events = []
+        for index, passed in enumerate(times):
+            time, card = self.first + passed - passed % (self.lateness // 4 if has_ties else 1), draw.choice(cards)
+            sender = draw.choices(range(self.partitions), weights)[0]
+            if self.keying != "no key field":
+                sender = zlib.crc32(card.encode()) % self.partitions
+            events.append(Event(index, card, sender, time, ts=time, at=time))
+        return events
+
+    def delay(self) -> None:
+        """Each sender has its own partition, unless they share them."""
+        draw = self.random
+        disorder = 0.7 * self.has("disorder", 0.7)
+        batch = self.span(0.1, 0.3) if self.has("batching", 0.3) else 1
+        slowness = self.span(1.2, 3) * self.has("slow sender", 0.3)
+        stall_start = self.moment() if self.has("stalled sender", 0.3) else NEVER
+        stall_end, stalled = stall_start + self.span(1.2, 4), draw.randrange(self.partitions)
+        for event in self.events:
+            if event.sender == 0:
+                event.time = event.ts = event.time - slowness
+            event.at += self.span(0, disorder)
+            event.at += (self.start + 37 * event.sender - event.at) % batch
+        self.events.sort(key=lambda event: event.at)
+        for event in self.events:
+            if event.sender == stalled and stall_start < event.at < stall_end:
+                event.at = stall_end
+        for event in draw.sample(self.events, 3 * self.has("very late records", 0.25)):
+            event.at += self.span(2, 9)
+        self.events.sort(key=lambda event: event.at)
+        is_shared = self.keying == "no key field" and self.has("shared partitions", 0.25)
+        for event in self.events:
+            count = self.partitions + 2 * (event.at > self.grown_at)
+            if is_shared or self.is_spread(event):
+                event.partition = draw.randrange(count)
+            elif self.keying != "no key field":
+                event.partition = zlib.crc32(event.card.encode()) % count
+            else:
+                event.partition = draw.choice(range(event.sender, count, self.partitions))
+
+    def is_spread(self, event: Event) -> bool:
+        return event.at > self.spread_at and (self.spread_at == -NEVER or event.id % 3 == 0)
+
+    def falsify_clocks(self) -> None:
+        """At most one of eight consecutive records of a partition has a wrong time."""
+        errors = []
+        if self.has("fast clock", 0.3):
+            # A row that waits for the watermark is written when its time has come.
+            waits = any(not statement.is_on_arrival for rule in self.rules for _, statement in rule.versions)
+            errors += [self.span(1.5, 4), self.span(6, 8) if waits else 1_800_000]
+        if self.has("slow clock", 0.2):
+            errors += [-self.span(2, 8), -86_400_000]
+        wrong: list[int] = []
+        for error in errors:
+            event = self.random.choice(self.events)
+            log = [other.id for other in self.events if other.partition == event.partition]
+            place = log.index(event.id)
+            if not set(wrong) & set(log[max(place - 7, 0) : place + 8]):
+                event.ts += error
+                wrong.append(event.id)
+
+    def send(self) -> None:
+        draw = self.random
+        is_transactional = self.has("transactional input", 0.25)
+        is_loaded = self.first < self.start and self.has("timestamps of the load", 0.4)
+        if self.grown_at != NEVER:
+            self.step(self.grown_at, "grow", topic=self.name, partitions=self.partitions + 2)
+        committed_at = self.start
+        for event, following in itertools.zip_longest(self.events, self.events[1:]):
+            note = f"n{event.id}".ljust(1000 * self.is_large, ".")
+            value = {"id": event.id, "card": event.card, "ts": event.ts, "note": note}
+            value |= {"shop": draw.randrange(3), "amount": draw.randint(1, 9)}
+            record = {
+                "topic": self.name,
+                "partition": event.partition,
+                "key": None if self.is_spread(event) else event.card,
+                "value": json.dumps(value),
+                "timestamp": None if is_loaded else event.at,
+            }
+            self.step(event.at, "send", id=event.id, **record)
+            must_commit = following is None or following.at > committed_at + TRANSACTION_MS
+            if is_transactional and (draw.random() < 12 / len(self.events) or must_commit):
+                committed_at = max(committed_at, event.at)
+                self.step(event.at, "commit")
+                if draw.random() < 0.3:
+                    self.step(event.at, "send", **record)
+                    self.step(event.at, "abort")
+        self.steps.sort(key=lambda step: step["at"])
+
+    def to_json(self) -> Json:
+        return {
+            "features": ", ".join(sorted(feature for feature, has in self.features.items() if has)),
+            "topics": self.topics,
+            "rules": [rule.name for rule in self.rules],
+            "steps": self.steps,
+            "transactional": self.features["transactional input"],
+            # The rest is for the in-memory driver, which ends after `quiet_ms` without a commit.
+            "quiet_ms": 32_000 + 2 * self.idle,
+            "round_ms": 50 if self.is_large else 400,
+            "fetch_ms": 100 if self.is_large else self.random.choice((10, 300, 1000)),
+            "fetch_records": 40 if self.is_large else self.random.choice((10, 100, 1000)),
+        }
