@@ -120,7 +120,7 @@ impl Histories {
                     .rposition(|entry| entry.time == time && entry.row == id)
                     .expect("the entry is after the horizon");
                 let origin = event.origin;
-                if position + 1 < entries.len() && entries[position + 1].time > time {
+                if position + 1 < entries.len() {
                     self.mark_changed(slot, time, false);
                 }
                 if let Err(error) = self.evaluate_new(slot, position, event, stores, emitter) {
