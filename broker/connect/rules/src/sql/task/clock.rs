@@ -182,8 +182,20 @@ impl Clock {
         }
     }
 
-    /// Trusts the last record, because none has followed that contradicts it.
+    /// Trusts the last record, because none has followed that contradicts it. Its clock may be slow, so the record
+    /// before it also counts, as far as a third record or the time of writing agrees.
     pub fn confirm(&mut self) {
+        let lag = |sample: Sample| sample.written.saturating_sub(sample.time);
+        let mut earlier = self.recent.iter().rev().skip(1).copied();
+        match (earlier.next(), earlier.next()) {
+            (Some(previous), Some(third)) => {
+                let agrees = previous.time <= third.time
+                    || lag(third).abs_diff(lag(previous)) <= SKEW_MS as u64;
+                self.trust(if agrees { previous } else { third });
+            }
+            (Some(previous), None) if lag(previous) <= SKEW_MS => self.trust(previous),
+            _ => {}
+        }
         if let Some(&last) = self.recent.back() {
             self.trust(last);
         }
