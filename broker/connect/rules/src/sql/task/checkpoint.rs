@@ -14,6 +14,9 @@ pub const CHECKPOINT_KEY: &[u8] = b"checkpoint1";
 /// The changelog keys of the engine's records start with this byte.
 pub const STATE_PREFIX: u8 = b's';
 
+/// The default of `offset.metadata.max.bytes`.
+const MAX_METADATA_BYTES: usize = 4096;
+
 /// The numbers of the epochs in which a job begins to repartition are multiples of this.
 const MOVE_EPOCHS: u64 = 1 << 32;
 
@@ -179,6 +182,13 @@ impl Checkpoint {
             late: Tally::default(),
             skipped: Tally::default(),
         }
+    }
+
+    /// The metadata of the offset in the repartition topic. It is empty if brokers would refuse its size.
+    pub fn encode_unprocessed(&self) -> String {
+        let json = serde_json::to_string(&self.unprocessed).ok();
+        json.filter(|json| json.len() <= MAX_METADATA_BYTES)
+            .unwrap_or_default()
     }
 
     pub fn is_replaying(&self) -> bool {

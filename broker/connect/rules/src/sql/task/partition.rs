@@ -114,6 +114,7 @@ impl Partition {
             completed: self.completed(),
             closed: progress.closed,
             unanswered: progress.unanswered,
+            lead: progress.lead,
             skipped: progress.skipped,
             is_spread: self.is_spread,
             is_behind: self.queue.is_behind(),
@@ -170,7 +171,11 @@ impl Partition {
         };
         // This copy is used if the changelog is lost.
         if let (Some(topic), Some(next)) = (&topics.repartition, self.progress.repartition_next) {
-            add(topic.name.as_str(), next, String::new());
+            add(
+                topic.name.as_str(),
+                next,
+                self.progress.encode_unprocessed(),
+            );
         }
         add(&topics.input.name, self.progress.committed(), mark.encode());
         self.is_dirty = false;

@@ -127,14 +127,20 @@ fn find_repartition_offsets(
     topic: &str,
     partitions: &mut Partitions,
 ) -> Result<(), Fault> {
-    let committed = Marks::fetch(&*setup.cluster, &setup.group, topic, setup.shards(), true)?;
+    let committed = setup
+        .cluster
+        .committed(&setup.group, topic, setup.shards(), true)?;
     let indexes = Vec::from_iter(partitions.range(..setup.shards()).map(|(index, _)| *index));
     let ranges = bounds(&*setup.cluster, topic, &indexes)?;
     for (partition, (index, (low, high))) in partitions.values_mut().zip(ranges) {
-        let next = *partition
-            .progress
-            .repartition_next
-            .get_or_insert(committed.offset(index).unwrap_or(low));
+        let progress = &mut partition.progress;
+        if progress.repartition_next.is_none()
+            && let Some((offset @ 0.., metadata)) = committed.get(index as usize)
+        {
+            progress.repartition_next = Some(*offset);
+            progress.unprocessed = serde_json::from_str(metadata).unwrap_or_default();
+        }
+        let next = *progress.repartition_next.get_or_insert(low);
         if !(low..=high).contains(&next) {
             return Err(Fault::permanent(format!(
                 "the connector needs offset {next} of {topic}-{index}, which has offsets {low} to {high}. Delete that \
@@ -265,7 +271,7 @@ impl<'a> Draft<'a> {
                 if let Some(report) = mark.report {
                     (progress.unanswered, progress.closed) = (report.unanswered, report.closed);
                     progress.completed = report.completed.min(mark.floor);
-                    progress.skipped = report.skipped;
+                    (progress.skipped, progress.lead) = (report.skipped, report.lead);
                 }
                 (progress, Action::Rebuild)
             }
