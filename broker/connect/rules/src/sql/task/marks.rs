@@ -125,7 +125,8 @@ impl Marks {
         })
     }
 
-    /// For each partition, the watermark that its state had when the job began to repartition.
+    /// For each partition, the watermark that its state had when the job began to repartition. An added
+    /// partition has the highest of them, because its keys come from any other.
     pub fn closed(&self) -> Vec<i64> {
         let closed = self.all.iter().map(|(_, mark)| match mark {
             Some(mark) if mark.is_direct() => mark.floor,
@@ -133,6 +134,10 @@ impl Marks {
                 .and_then(|mark| mark.report)
                 .map_or(i64::MIN, |report| report.closed),
         });
-        closed.collect()
+        let highest = closed.clone().fold(i64::MIN, i64::max);
+        closed
+            .zip(&self.all)
+            .map(|(closed, (offset, _))| if *offset < 0 { highest } else { closed })
+            .collect()
     }
 }

@@ -206,7 +206,7 @@ impl Processor<'_> {
         progress.lead = progress
             .lead
             .max(time.saturating_sub(event.origin().timestamp));
-        let is_replayed = progress.is_replaying();
+        let (is_replayed, closed) = (progress.is_replaying(), self.closed(event.origin()));
         let Some(outbox) = self.outbox else {
             if time < watermark {
                 partition.state.observe([(partition.index, watermark)]);
@@ -218,7 +218,8 @@ impl Processor<'_> {
             return Ok(Ok(false));
         }
         // No state is ahead of this partition, except when the partition was added.
-        let may_be_late = time < watermark.max(progress.added_at) && config.late_topic.is_some();
+        let may_be_late =
+            time < watermark.max(progress.added_at).max(closed) && config.late_topic.is_some();
         outbox.push(self.sink, partition, &event, may_be_late.then_some(record))?;
         Ok(Ok(true))
     }
@@ -243,9 +244,16 @@ impl Processor<'_> {
         if rule.has_windows() && !is_replayed {
             // A delayed feed continues windows that the wall clock has passed.
             progress.history_end = progress.history_end.min(time);
-            // A state that was rebuilt or moved does not know yet that these windows are written.
-            let written = progress.emitted.max(closed);
-            if partition.state.watermark() < written && rule.completion(time).0 <= written {
+        }
+        // A state that was rebuilt or moved does not know yet which results are final.
+        let written = progress.emitted.max(closed);
+        if !is_replayed && (partition.state.watermark() < written || !progress.loading.is_empty()) {
+            let grace = if rule.waits_for_watermark() {
+                0
+            } else {
+                rule.grace_ms()
+            };
+            if rule.completion(time).0.saturating_add(grace) <= written {
                 return Ok(false);
             }
         }

@@ -275,7 +275,13 @@ impl<'a> Draft<'a> {
                 }
                 (progress, Action::Rebuild)
             }
-            (_, None) => (Checkpoint::new(input, offset), Action::Clear),
+            (_, None) => {
+                let mut progress = Checkpoint::new(input, offset);
+                if setup.repartitions() && before.is_none() {
+                    progress.closed = marks.closed()[log.index as usize];
+                }
+                (progress, Action::Clear)
+            }
         };
         progress.scoped = scoped;
 
