@@ -318,6 +318,14 @@ impl State {
         self.rows.next_time(Status::Waiting).unwrap_or(i64::MAX)
     }
 
+    /// A time before which no open session starts, or `i64::MAX`.
+    pub fn sessions_since(&mut self) -> i64 {
+        match &mut self.content {
+            Content::Windows(windows) => windows.sessions_since(),
+            _ => i64::MAX,
+        }
+    }
+
     /// The partitions and offsets, in order, of the rows that were read for a statement with other columns.
     pub fn stale(&self) -> impl Iterator<Item = (i32, i64)> {
         self.rows.stale.keys().copied()

@@ -95,6 +95,9 @@ pub(super) struct Windows {
     operations: u64,
     entries: usize,
     heap: usize,
+    /// No pane starts before this time. It is made exact when `operations` reaches `recount_at`.
+    oldest: i64,
+    recount_at: u64,
 }
 
 impl Windows {
@@ -107,6 +110,8 @@ impl Windows {
             operations: 0,
             entries: 0,
             heap: 0,
+            oldest: i64::MAX,
+            recount_at: 0,
         }
     }
 
@@ -140,9 +145,24 @@ impl Windows {
         let at = (event.time, event.origin);
         pane.add(&self.window, at, &event.values, &mut self.scratch);
         self.heap += pane.heap_size();
+        self.oldest = self.oldest.min(time);
         let last = pane.last.0;
         self.keys.schedule(slot, shape.closes_next(last, watermark));
         time >= watermark || shape.closes(last) > watermark
+    }
+
+    /// See [`super::State::sessions_since`].
+    pub fn sessions_since(&mut self) -> i64 {
+        if self.entries == 0 || matches!(self.shape, Shape::Hop { .. }) {
+            return i64::MAX;
+        }
+        if self.operations >= self.recount_at {
+            let slots = self.keys.slots();
+            self.recount_at = self.operations + slots.len() as u64;
+            let firsts = slots.filter_map(|slot| Some(self.keys.get(slot).1.front()?.first));
+            self.oldest = firsts.fold(i64::MAX, i64::min);
+        }
+        self.oldest
     }
 
     /// See [`super::State::export`].
@@ -195,6 +215,7 @@ impl Windows {
         make_room(panes);
         self.heap += allocation::<Pane>(panes.capacity()) + pane.heap_size();
         self.entries += 1;
+        self.oldest = self.oldest.min(pane.first);
         panes.insert(position, pane);
     }
 

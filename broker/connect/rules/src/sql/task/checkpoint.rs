@@ -126,6 +126,8 @@ pub struct Checkpoint {
     pub answer_from: i64,
     /// The `answer_from` of the next epoch: the time of the first row that has not been evaluated.
     pub unanswered: i64,
+    /// No open session starts before this time. `i64::MAX` means none.
+    pub sessions_since: i64,
     /// Windows that this watermark closes hold only the history of a new rule.
     pub history_end: i64,
     /// When the state was built from less history than the statement reads.
@@ -177,6 +179,7 @@ impl Checkpoint {
             loading: BTreeSet::new(),
             answer_from: i64::MAX,
             unanswered: i64::MAX,
+            sessions_since: i64::MAX,
             history_end: i64::MIN,
             incomplete_at: i64::MIN,
             late: Tally::default(),

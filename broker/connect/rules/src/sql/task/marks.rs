@@ -30,6 +30,7 @@ pub struct Report {
     pub completed: i64,
     pub closed: i64,
     pub unanswered: i64,
+    pub sessions_since: i64,
     pub lead: i64,
     pub skipped: Tally,
     /// A record has shown that `sql.key.field` does not hold.

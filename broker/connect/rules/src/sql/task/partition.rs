@@ -114,6 +114,7 @@ impl Partition {
             completed: self.completed(),
             closed: progress.closed,
             unanswered: progress.unanswered,
+            sessions_since: progress.sessions_since,
             lead: progress.lead,
             skipped: progress.skipped,
             is_spread: self.is_spread,

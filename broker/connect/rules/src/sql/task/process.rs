@@ -294,6 +294,11 @@ impl Processor<'_> {
                 self.reject_derived(&mut progress.skipped, failure.origin, failure.error)?;
             }
         }
+        // A state that is being rebuilt does not have all its sessions yet.
+        if !is_loading && state.watermark() >= progress.emitted {
+            progress.sessions_since = i64::MAX;
+        }
+        progress.sessions_since = progress.sessions_since.min(state.sessions_since());
         progress.completed = progress
             .completed
             .max(state.watermark().min(state.first_waiting()));

@@ -87,7 +87,13 @@ pub fn reconcile(
     let unanswered = marks
         .iter()
         .filter_map(|(_, mark)| Some(mark.report?.unanswered));
+    let sessions = marks
+        .iter()
+        .filter_map(|(_, mark)| Some(mark.report?.sessions_since));
     let job = Job {
+        sessions_since: sessions
+            .chain(known.clone().map(|progress| progress.sessions_since))
+            .fold(i64::MAX, i64::min),
         epoch: epochs.max_by_key(|epoch| epoch.number),
         floor: floors.min().unwrap_or(i64::MIN),
         unanswered: unanswered
@@ -157,6 +163,7 @@ struct Job {
     /// The least values of all checkpoints.
     floor: i64,
     unanswered: i64,
+    sessions_since: i64,
 }
 
 /// What one partition would do on its own.
@@ -271,6 +278,7 @@ impl<'a> Draft<'a> {
                 if let Some(report) = mark.report {
                     (progress.unanswered, progress.closed) = (report.unanswered, report.closed);
                     progress.completed = report.completed.min(mark.floor);
+                    progress.sessions_since = report.sessions_since;
                     (progress.skipped, progress.lead) = (report.skipped, report.lead);
                 }
                 (progress, Action::Rebuild)
@@ -396,6 +404,9 @@ impl<'a> Draft<'a> {
         }
         if is_new && setup.repartitions() && job.floor != i64::MIN {
             progress.added_at = setup.cluster.now();
+        }
+        if setup.repartitions() {
+            progress.sessions_since = job.sessions_since;
         }
         (progress.emitted, progress.answer_from) = (progress.floor, progress.unanswered);
         if self.action != Action::Move {

@@ -76,12 +76,13 @@ impl Log<'_> {
             progress.lead.max(0)
         };
         let since = |millis: i64| floor.saturating_sub(millis).saturating_sub(lead).max(0);
-        let (start, has_gap) = self.find(
-            progress,
-            since(rule.history_ms().saturating_add(rule.grace_ms())),
-        )?;
+        let history = rule
+            .history_ms()
+            .max(floor.saturating_sub(progress.sessions_since));
+        let (start, has_gap) =
+            self.find(progress, since(history.saturating_add(rule.grace_ms())))?;
         let (group, name) = (&setup.group, self.name());
-        if has_gap && self.find(progress, since(rule.history_ms()))?.1 {
+        if has_gap && self.find(progress, since(history))?.1 {
             let required = since(match rule.history_ms() {
                 i64::MAX => rule.plan().history.millis.max(ROWS_REQUIRED_MS),
                 millis => millis,
