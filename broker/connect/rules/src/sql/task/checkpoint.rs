@@ -120,6 +120,8 @@ pub struct Checkpoint {
     pub completed: i64,
     /// The state's watermark when the job began to repartition.
     pub closed: i64,
+    /// The number of input partitions until then.
+    pub direct_partitions: i32,
     /// The input partitions that have more history or state to send in this epoch.
     pub loading: BTreeSet<i32>,
     /// Replayed events from this time on do produce output. `i64::MAX` means none.
@@ -176,6 +178,7 @@ impl Checkpoint {
             added_at: i64::MIN,
             completed: i64::MIN,
             closed: i64::MIN,
+            direct_partitions: 0,
             loading: BTreeSet::new(),
             answer_from: i64::MAX,
             unanswered: i64::MAX,

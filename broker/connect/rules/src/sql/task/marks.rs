@@ -29,6 +29,7 @@ pub struct Report {
     pub horizon: i64,
     pub completed: i64,
     pub closed: i64,
+    pub direct_partitions: i32,
     pub unanswered: i64,
     pub sessions_since: i64,
     pub lead: i64,
@@ -136,9 +137,12 @@ impl Marks {
                 .map_or(i64::MIN, |report| report.closed),
         });
         let highest = closed.clone().fold(i64::MIN, i64::max);
+        let counts = self.iter().map(|(_, mark)| match mark.is_direct() {
+            true => mark.partitions,
+            false => mark.report.map_or(0, |report| report.direct_partitions),
+        });
+        let mut closed = Vec::from_iter(closed.take(counts.fold(0, i32::max) as usize));
+        closed.resize(self.all.len(), highest);
         closed
-            .zip(&self.all)
-            .map(|(closed, (offset, _))| if *offset < 0 { highest } else { closed })
-            .collect()
     }
 }

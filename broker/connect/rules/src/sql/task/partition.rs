@@ -113,6 +113,7 @@ impl Partition {
             horizon: progress.horizon,
             completed: self.completed(),
             closed: progress.closed,
+            direct_partitions: progress.direct_partitions,
             unanswered: progress.unanswered,
             sessions_since: progress.sessions_since,
             lead: progress.lead,

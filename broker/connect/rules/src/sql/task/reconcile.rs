@@ -279,17 +279,12 @@ impl<'a> Draft<'a> {
                     (progress.unanswered, progress.closed) = (report.unanswered, report.closed);
                     progress.completed = report.completed.min(mark.floor);
                     progress.sessions_since = report.sessions_since;
+                    progress.direct_partitions = report.direct_partitions;
                     (progress.skipped, progress.lead) = (report.skipped, report.lead);
                 }
                 (progress, Action::Rebuild)
             }
-            (_, None) => {
-                let mut progress = Checkpoint::new(input, offset);
-                if setup.repartitions() && before.is_none() {
-                    progress.closed = marks.closed()[log.index as usize];
-                }
-                (progress, Action::Clear)
-            }
+            (_, None) => (Checkpoint::new(input, offset), Action::Clear),
         };
         progress.scoped = scoped;
 
@@ -307,6 +302,9 @@ impl<'a> Draft<'a> {
         }
         let was_direct =
             setup.repartitions() && mark.map_or(is_kept && !had_repartitioned, Mark::is_direct);
+        if was_direct {
+            progress.direct_partitions = mark.map_or(progress.shards, |mark| mark.partitions);
+        }
         let repartition_id = setup.repartition_id().unwrap_or_default();
         let has_other_topic =
             progress.repartition_id != repartition_id || progress.shards != setup.shards();
