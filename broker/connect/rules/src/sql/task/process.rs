@@ -241,6 +241,10 @@ impl Processor<'_> {
         *self.unsettled += 1;
         let (rule, progress) = (&self.setup.config.rule, &mut partition.progress);
         let (time, closed) = (event.time(), self.closed(event.origin()));
+        // An edit to `in-order` makes a queued row wait for the watermark.
+        if self.outbox.is_some() && !rule.has_windows() && rule.format() > Format::V1 {
+            progress.horizon = progress.horizon.max(rule.completion(time).1);
+        }
         if rule.has_windows() && !is_replayed {
             // A delayed feed continues windows that the wall clock has passed.
             progress.history_end = progress.history_end.min(time);
