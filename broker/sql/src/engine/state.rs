@@ -166,7 +166,11 @@ impl State {
             if must_wait {
                 return Ok(false);
             }
-        } else if must_wait || timing != Timing::Now || self.rule.waits_for_watermark() {
+        } else if must_wait
+            || timing != Timing::Now
+            || self.rule.waits_for_watermark()
+            || (may_defer && rows.next_time(Status::Waiting).is_some())
+        {
             rows.add(
                 &event,
                 if is_replayed {
