@@ -214,12 +214,21 @@ impl Processor<'_> {
             return Ok(self.apply(partition, event, is_replayed));
         };
         // Readers of format 1 fail on such an event.
-        if time < watermark && rule.format() == Format::V1 {
+        if (time < watermark || (time < closed && !is_replayed)) && rule.format() == Format::V1 {
             return Ok(Ok(false));
         }
         // No state is ahead of this partition, except when the partition was added.
-        let may_be_late =
-            time < watermark.max(progress.added_at).max(closed) && config.late_topic.is_some();
+        let mut safe_from = watermark.max(progress.added_at).max(closed);
+        if is_replayed {
+            // The watermark was higher on the first reading, if the partition was at its end.
+            safe_from = safe_from.max(
+                event
+                    .origin()
+                    .timestamp
+                    .saturating_sub(rule.settings().lateness_ms),
+            );
+        }
+        let may_be_late = time < safe_from && config.late_topic.is_some();
         outbox.push(self.sink, partition, &event, may_be_late.then_some(record))?;
         Ok(Ok(true))
     }
