@@ -2,6 +2,7 @@
 
 import collections
 import datetime
+import itertools
 import json
 from collections.abc import Iterator
 from typing import Any
@@ -112,11 +113,9 @@ class Check:
             first = found.setdefault(self.identity(row), row)
             if first is row:
                 continue
-            statement = self.statements[first["v"]]
-            is_rebuilt = any(first["written"] - notice_ms(self.scenario) < at < row["written"] for at in self.rule.rebuilds)
-            is_revocable = statement.condition == "non-monotone condition" or first["v"] != row["v"]
-            if is_rebuilt and is_revocable and statement.is_on_arrival and statement.condition != "no condition" and place(row) in unordered:
-                self.counts["exempt: a rebuilt state does not know an alert that its replay does not raise"] += 1
+            if self.statements[first["v"]].is_on_arrival and self.is_rebuilt(first["written"], row["written"]):
+                # A replay answers all rows from the first waiting one on, and does not know of unconfirmed alerts.
+                self.counts["repeated by a rebuild on arrival"] += 1
             else:
                 yield f"repeated: {row}"
         for identity in sorted(found.keys() | expected[0].keys()):
@@ -126,19 +125,39 @@ class Check:
             elif identity not in expected[0]:
                 yield f"unexpected: {found[identity]}"
             elif identity not in found:
-                if all(rows[identity]["alerts"] for rows in expected):
+                if not all(rows[identity]["alerts"] for rows in expected):
+                    continue
+                if identity in unordered and (reason := self.why_final(self.by_place[identity])):
+                    self.counts[f"exempt: {reason}"] += 1
+                else:
                     yield f"missing: {expected[-1][identity]}"
             else:
                 row = found[identity] | {"alerts": True}
                 wanted, statement = expected[row["v"]][identity], self.statements[row["v"]]
                 names = wanted.keys()
-                if statement.is_on_arrival and identity in unordered:
+                if identity in unordered and (statement.is_on_arrival or self.may_be_open(self.by_place[identity])):
                     # It may have been answered before an earlier event arrived, which can only raise `n`.
                     self.counts["answered out of order"] += 1
                     wanted = wanted | {"x": row["x"], "n": min(row["n"], wanted["n"])}
                     wanted["alerts"] |= statement.condition == "non-monotone condition"
                 if any(row.get(name) != wanted[name] for name in names):
                     yield f"wrong: {row} instead of {wanted}"
+
+    def is_rebuilt(self, after: int, before: int) -> bool:
+        return any(after - notice_ms(self.scenario) < at < before for at in self.rule.rebuilds)
+
+    def may_be_open(self, row: Json) -> bool:
+        """Whether a row may have been evaluated on arrival before an edit."""
+        edits = itertools.pairwise(self.rule.versions)
+        return any(old.is_on_arrival and row["at"] < at + notice_ms(self.scenario) for (_, old), (at, _) in edits)
+
+    def why_final(self, row: Json) -> str | None:
+        """Why a row without an alert may not be evaluated again when an earlier event arrives."""
+        if row["at"] < self.rule.format_1_until + notice_ms(self.scenario):
+            return "format 1 stores no rows"
+        if self.may_be_open(row) and self.is_rebuilt(row["at"], NEVER) and self.statements[0].where() != "TRUE":
+            return "a rebuild takes a row as answered if the edited statement raises it in the replay"
+        return None
 
     def unordered(self) -> set[Identity]:
         """The rows that can arrive before an earlier event of their key."""
