@@ -186,7 +186,9 @@ class Check:
         for stray in self.strays[key]:
             if not first <= stray["ts"] <= last:
                 continue
-            if stray["at"] < self.rule.format_1_until and min(self.scenario.grown_at, self.scenario.spread_at) < self.rule.format_1_until + notice_ms(self.scenario):
+            if stray["at"] < self.rule.format_1_until and min(
+                self.scenario.grown_at, self.scenario.spread_at
+            ) < self.rule.format_1_until + notice_ms(self.scenario):
                 return "format 1 rebuilds in order to repartition, without the records behind the watermark"
             if stray["late"] and self.rule.rebuilds:
                 return "a rebuild reads the records that were late"

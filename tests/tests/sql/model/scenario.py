@@ -13,7 +13,15 @@ from statement import CONDITIONS, OVER, WINDOWS, Statement
 Json = dict[str, Any]
 
 KILLS = ("kill", "kill in a send", "kill before a commit", "kill after a commit", "freeze")
-EDITS = ("new column", "new threshold", "rebuilding edit", "longer frame", "new emit mode", "new task count", "deleted changelog")
+EDITS = (
+    "new column",
+    "new threshold",
+    "rebuilding edit",
+    "longer frame",
+    "new emit mode",
+    "new task count",
+    "deleted changelog",
+)
 # A large backlog is four times this limit.
 LOW_STATE_BYTES = 1_000_000
 TRANSACTION_MS = 20_000
