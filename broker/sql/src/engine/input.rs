@@ -1,7 +1,7 @@
 //! The stateless steps and the watermark of one input partition.
 
 use super::packed::Packed;
-use super::{Event, Lookups, Origin, Rule};
+use super::{Event, Format, Lookups, Origin, Rule};
 use crate::plan::Stage;
 use crate::value::{DataError, Datum, Row};
 
@@ -56,8 +56,21 @@ impl Input {
         lookups: &Lookups,
     ) -> Result<(i64, Option<Event>), DataError> {
         let (time, passes) = self.filter(&mut row, origin, now, lookups)?;
-        let event = passes.then(|| self.event(row, time, origin));
-        Ok((time, event.transpose()?))
+        let event = passes.then(|| self.event(row, time, origin)).transpose()?;
+        let is_unbounded =
+            |value: &Datum| matches!(value, Datum::Double(number) if !number.is_finite());
+        if self.rule.format() == Format::V1
+            && self.rule.is_stateful()
+            && event
+                .iter()
+                .flat_map(|event| &event.values)
+                .any(is_unbounded)
+        {
+            return Err(DataError::new(
+                "a value is Infinity or NaN, which state format 1 cannot store. Raise ottla.version to 2",
+            ));
+        }
+        Ok((time, event))
     }
 
     fn filter(

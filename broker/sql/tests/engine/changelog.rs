@@ -139,7 +139,7 @@ fn lost_records_and_unknown_versions_are_refused() {
     assert!(error(&newer).to_string().contains("newer release"));
 }
 
-fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
+pub fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
     for _ in 0..=random.below(3) {
         let at = random.below(bytes.len() as i64 + 1) as usize;
         match random.below(6) {

@@ -6,4 +6,5 @@ mod harness;
 mod lookups;
 mod memory;
 mod model;
+mod rows;
 mod time;

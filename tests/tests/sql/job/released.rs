@@ -12,7 +12,7 @@ use crate::upgrade::fixture::{self, Fixture};
 
 const SETTINGS: &[(&str, &str)] = &[("transaction.state.log.num.partitions", "2")];
 
-/// Release 0.2.0 gave it a time to live by default.
+/// Release 6d19166e gave it a time to live by default.
 const LAST_ROWS: &str = "INSERT INTO alerts
     SELECT id, COUNT(*) OVER (PARTITION BY card ORDER BY ts ROWS 9 PRECEDING) AS n FROM payments QUALIFY n >= 3";
 

@@ -85,7 +85,7 @@ impl Member {
     pub fn new(base: &KafkaConfig) -> Result<Member, Fault> {
         let mut config = base.clone();
         // An eager assignor keeps the generation constant for as long as an assignment lasts. Round robin spreads the
-        // first partitions, which keep all the state when the input grows. Release 0.2.0 offers only `range`.
+        // first partitions, which keep all the state when the input grows. Release 6d19166e offers only `range`.
         config.set("partition.assignment.strategy", "roundrobin,range");
         let consumer = config.create(Context {
             reporter: config.reporter(),

@@ -30,7 +30,7 @@ pub const KEYS: &[Definition] = &[
     key("sql.late.topic", Kind::String, NULL, "The topic for late records. If not set, they are only counted."),
     key("sql.key.field", Kind::String, NULL, "Declares that the record key equals this column, which the statement partitions or groups by. The input is not repartitioned while that holds."),
     key("sql.state.ttl.ms", Kind::Long, NULL, "How long events are kept for LAG and for ROWS frames. If not set, there is no limit.").check(DURATION),
-    key("sql.state.format", Kind::String, NULL, "Set it to 1 while workers of release 0.2.0 share the connector on Apache Kafka. If not set, the newest format that the brokers' ottla.version allows.").one_of(&["1"]),
+    key("sql.state.format", Kind::String, NULL, "Set it to 1 while workers of release 6d19166e share the connector on Apache Kafka. If not set, the newest format that the brokers' ottla.version allows.").one_of(&["1"]),
     key("sql.history.load", Kind::Boolean, text("true"), "Whether a new rule that starts at the latest offsets or at a time first loads the earlier events that it reads, without output."),
     key("sql.state.max.bytes", Kind::Long, text("536870912"), "The memory that one task may use for state and lookup tables. The task fails above it.").check(Check::AtLeast(1)),
     key("sql.commit.interval.ms", Kind::Long, text("100"), "The time between commits. Output is visible after its commit.").check(Check::Between(1, 10_000)),

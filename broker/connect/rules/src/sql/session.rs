@@ -362,6 +362,10 @@ impl Session {
             partitions,
             generation,
         } = assignment;
+        if partitions.last() >= Some(&setup.topics.input.partitions) {
+            let name = &setup.topics.input.name;
+            return Err(Fault::Retry(format!("topic {name} has new partitions")));
+        }
         let id = transactional_id(&setup.group, partitions[0]);
         let writer = Writer::start(&self.context.kafka.producer, &id, generation)?;
         // This only saves time: a transaction that stays open is aborted by its timeout, and its generation is stale.

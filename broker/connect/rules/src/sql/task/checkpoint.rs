@@ -58,7 +58,7 @@ impl Tally {
 }
 
 /// A partition's progress. It is written as JSON to the changelog in every transaction that concerns the partition.
-/// Times are in milliseconds, and `i64::MIN` means none. Release 0.2.0 has the fields before `content`.
+/// Times are in milliseconds, and `i64::MIN` means none. Release 6d19166e has the fields before `content`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Checkpoint {

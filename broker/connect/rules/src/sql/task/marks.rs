@@ -15,7 +15,7 @@ pub struct Mark {
     pub stamp: u64,
     pub floor: i64,
     pub repartitions: bool,
-    /// Release 0.2.0 writes none, and ignores it.
+    /// Release 6d19166e writes none, and ignores it.
     pub report: Option<Report>,
 }
 

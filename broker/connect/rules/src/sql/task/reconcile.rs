@@ -183,7 +183,7 @@ struct Draft<'a> {
     is_rerouted: bool,
 }
 
-/// Completes a checkpoint of release 0.2.0.
+/// Completes a checkpoint of release 6d19166e.
 fn migrate(setup: &Setup, checkpoint: &mut Checkpoint, state: &State, mark: Option<&Mark>) {
     let repartitions = state.upstreams().len() > 1 || !checkpoint.repartition_id.is_empty();
     checkpoint.shards = match mark {

@@ -90,7 +90,7 @@ impl Setup {
         }
     }
 
-    /// Release 0.2.0 rebuilds the state when this changes.
+    /// Release 6d19166e rebuilds the state when this changes.
     pub(super) fn layout_v1(&self, shards: i32, repartition_id: Option<&str>) -> u64 {
         let (rule, plan) = (&self.config.rule, self.config.rule.plan());
         let lookups = plan.before.iter().filter_map(|step| match step {

@@ -82,7 +82,7 @@ impl Peers {
         for index in (0..setup.topics.input.partitions).filter(|index| !is_own(*index)) {
             match marks.report(index) {
                 Some(report) => peers.add(index, report),
-                // Its task has not started, or runs release 0.2.0.
+                // Its task has not started, or runs release 6d19166e.
                 None => {
                     peers.completed = i64::MIN;
                     if setup.repartitions() && marks.mark(index).is_none() {
