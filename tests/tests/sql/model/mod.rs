@@ -222,18 +222,13 @@ fn alerts_do_not_depend_on_the_delivery() {
     let runtime = Runtime::new().unwrap();
     let mut cluster = runtime.block_on(Cluster::start(&[
         ("default.replication.factor", "3"),
-        ("group.min.session.timeout.ms", "1000"),
         ("group.initial.rebalance.delay.ms", "0"),
         ("offsets.topic.num.partitions", "3"),
         ("transaction.state.log.num.partitions", "3"),
     ]));
     let address = cluster.node(cluster.ids()[0]).address;
     let [leader, victim] = [(); 2].map(|()| {
-        let keys = [
-            ("session.timeout.ms", "4000"),
-            ("consumer.session.timeout.ms", "4000"),
-            ("scheduled.rebalance.max.delay.ms", "0"),
-        ];
+        let keys = [("scheduled.rebalance.max.delay.ms", "0")];
         let mut worker = Worker::distributed(address, &keys);
         if let Some(binary) = std::env::var_os("OTTLA_SQL_WORKER") {
             worker.binary = binary.into();
