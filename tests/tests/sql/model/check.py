@@ -120,28 +120,32 @@ class Check:
                 yield f"repeated: {row}"
         for identity in sorted(found.keys() | expected[0].keys()):
             self.counts["rows"] += 1
-            if reason := self.exemption(identity):
-                self.counts[f"exempt: {reason}"] += 1
-            elif identity not in expected[0]:
-                yield f"unexpected: {found[identity]}"
-            elif identity not in found:
-                if not all(rows[identity]["alerts"] for rows in expected):
-                    continue
-                if identity in unordered and (reason := self.why_final(self.by_place[identity])):
-                    self.counts[f"exempt: {reason}"] += 1
-                else:
-                    yield f"missing: {expected[-1][identity]}"
+            is_unordered = identity in unordered
+            if identity not in expected[0]:
+                problem: str | None = f"unexpected: {found[identity]}"
             else:
-                row = found[identity] | {"alerts": True}
-                wanted, statement = expected[row["v"]][identity], self.statements[row["v"]]
-                names = wanted.keys()
-                if identity in unordered and (statement.is_on_arrival or self.may_be_open(self.by_place[identity])):
-                    # It may have been answered before an earlier event arrived, which can only raise `n`.
-                    self.counts["answered out of order"] += 1
-                    wanted = wanted | {"x": row["x"], "n": min(row["n"], wanted["n"])}
-                    wanted["alerts"] |= statement.condition == "non-monotone condition"
-                if any(row.get(name) != wanted[name] for name in names):
-                    yield f"wrong: {row} instead of {wanted}"
+                problem = self.compare(found.get(identity), [rows[identity] for rows in expected], is_unordered)
+            if problem is None:
+                continue
+            reason = self.exemption(identity)
+            if is_unordered and identity not in found:
+                reason = reason or self.why_final(self.by_place[identity])
+            if reason:
+                self.counts[f"exempt: {reason}"] += 1
+            else:
+                yield problem
+
+    def compare(self, row: Json | None, versions: list[Json], is_unordered: bool) -> str | None:
+        """A written row must fit its version of the statement. A row is missing if every version raises it."""
+        if row is None:
+            return f"missing: {versions[-1]}" if all(version["alerts"] for version in versions) else None
+        wanted, statement = versions[row["v"]], self.statements[row["v"]]
+        if is_unordered and (statement.is_on_arrival or self.may_be_open(self.by_place[place(row)])):
+            # It may have been answered before an earlier event arrived, which can only raise `n`.
+            self.counts["answered out of order"] += 1
+            wanted = wanted | {"x": row["x"], "n": min(row["n"], wanted["n"])}
+            wanted["alerts"] |= statement.condition == "non-monotone condition"
+        return None if wanted.items() <= (row | {"alerts": True}).items() else f"wrong: {row} instead of {wanted}"
 
     def is_rebuilt(self, after: int, before: int) -> bool:
         return any(after - notice_ms(self.scenario) < at < before for at in self.rule.rebuilds)
