@@ -76,6 +76,10 @@ impl Restore {
         self.heap + self.count() * 2 * size_of::<((u64, u32), Vec<u8>)>()
     }
 
+    fn row_segments(&mut self) -> Result<Vec<StoredSegment>, StateError> {
+        std::iter::from_fn(|| next_segment(&mut self.rows)).collect()
+    }
+
     fn count(&self) -> usize {
         self.entries.len() + self.rows.len()
     }
@@ -99,10 +103,11 @@ impl Restore {
         if header.state_id != self.rule.plan().state_id.as_bytes()
             || !header.upstreams.keys().eq(upstreams)
         {
-            for (series, records) in [(Series::Entries, self.entries), (Series::Rows, self.rows)] {
-                for (id, part) in records.into_keys() {
-                    state.delete_record(series, id, part);
-                }
+            if let Some((horizon, _)) = header.expiry {
+                state.load_foreign_rows(self.row_segments()?, horizon)?;
+            }
+            for (id, part) in self.entries.into_keys() {
+                state.delete_record(id, part);
             }
             return Ok((state, Restored::OtherRule));
         }
@@ -119,7 +124,7 @@ impl Restore {
         } else {
             Restored::ShortHistory
         };
-        let rows = std::iter::from_fn(|| next_segment(&mut self.rows)).collect::<Result<_, _>>()?;
+        let rows = self.row_segments()?;
         let entries = std::iter::from_fn(|| next_segment(&mut self.entries));
         state.load(header, entries, rows)?;
         Ok((state, restored))

@@ -4,9 +4,9 @@
 //! stays until the horizon passes it, so that its latest version outlives the older ones in the changelog.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
 
-use super::changelog::{Changelog, PENDING, Place, SEPARATE, Store};
+use super::changelog::{Changelog, PENDING, Place, SEPARATE, Store, StoredSegment};
 use super::header::Series;
 use super::packed::allocation;
 use super::{Change, Event, Origin, Rule, StateError};
@@ -34,12 +34,27 @@ pub(super) enum Status {
     Lost = 5,
     /// Removed from the history as a bad record.
     Dropped = 6,
+    /// What the row was before a rebuild, until its event is replayed.
+    WasWaiting = 7,
+    WasOpen = 8,
+    WasAnswered = 9,
 }
 
 impl Status {
     fn decode(byte: u8) -> Result<Status, StateError> {
         use Status::*;
-        let all = [Waiting, Replayed, Open, Failed, Answered, Lost, Dropped];
+        let all = [
+            Waiting,
+            Replayed,
+            Open,
+            Failed,
+            Answered,
+            Lost,
+            Dropped,
+            WasWaiting,
+            WasOpen,
+            WasAnswered,
+        ];
         let status = all.get(usize::from(byte)).copied();
         status.ok_or_else(|| StateError::damaged("a row has an unknown status"))
     }
@@ -50,6 +65,20 @@ impl Status {
 
     pub fn is_open(self) -> bool {
         matches!(self, Status::Open | Status::Failed)
+    }
+
+    pub fn has_entry(self) -> bool {
+        self.is_open() || matches!(self, Status::Answered | Status::Lost)
+    }
+
+    /// The status with which a row passes through a rebuild.
+    fn carried(self) -> Option<Status> {
+        match self {
+            Status::Waiting | Status::WasWaiting => Some(Status::WasWaiting),
+            Status::Open | Status::Failed | Status::WasOpen => Some(Status::WasOpen),
+            Status::Answered | Status::WasAnswered => Some(Status::WasAnswered),
+            Status::Replayed | Status::Lost | Status::Dropped => None,
+        }
     }
 
     fn has_values(self) -> bool {
@@ -93,6 +122,10 @@ pub(super) struct Rows {
     expiry: BTreeMap<i64, Vec<u32>>,
     /// By partition and offset, the rows that were read for a statement with other columns.
     pub stale: BTreeMap<(i32, i64), u32>,
+    /// Likewise, the rows from before a rebuild.
+    carried: HashMap<(i32, i64), u32>,
+    /// Whether there have been any.
+    pub has_carried: bool,
     scratch: Vec<u8>,
     heap: usize,
 }
@@ -108,6 +141,8 @@ impl Rows {
             queues: Default::default(),
             expiry: BTreeMap::new(),
             stale: BTreeMap::new(),
+            carried: HashMap::new(),
+            has_carried: false,
             scratch: Vec::new(),
             heap: 0,
         }
@@ -119,6 +154,35 @@ impl Rows {
         let log = std::mem::take(&mut self.log);
         *self = Rows::new(&self.rule);
         self.log = log;
+    }
+
+    /// Like `clear`, but it remembers which rows were waiting, open and answered.
+    pub fn carry(&mut self) {
+        let (rows, horizon) = (std::mem::take(&mut self.slots), self.horizon);
+        self.clear();
+        for row in rows.into_iter().filter(|row| row.location != SEPARATE) {
+            let mut event = row.event();
+            event.values.clear();
+            if let Some(status) = row.status.carried().filter(|_| event.time >= horizon) {
+                self.add(&event, status);
+            }
+        }
+    }
+
+    /// Removes what `carry` has kept of a record.
+    pub fn take_carried(&mut self, origin: Origin) -> Option<Status> {
+        let id = self.carried.remove(&(origin.partition, origin.offset))?;
+        if self.carried.is_empty() {
+            self.carried.shrink_to_fit();
+        }
+        self.release(id);
+        Some(self.get(id).status)
+    }
+
+    fn release(&mut self, id: u32) {
+        self.set_bytes(id, Box::default());
+        let location = &mut self.slots[id as usize].location;
+        self.log.release(std::mem::replace(location, SEPARATE));
     }
 
     pub fn horizon(&self) -> i64 {
@@ -166,6 +230,10 @@ impl Rows {
         self.heap += allocation::<u32>(group.capacity());
         if status.is_queued() {
             self.queues[status as usize].push(Reverse((time, origin.order(), id)));
+        }
+        if status.carried() == Some(status) {
+            self.has_carried = true;
+            self.carried.insert((origin.partition, origin.offset), id);
         }
         if status.has_values() && event.layout != self.rule.layout() {
             self.stale.insert((origin.partition, origin.offset), id);
@@ -237,9 +305,11 @@ impl Rows {
             let group = group.remove();
             self.heap -= allocation::<u32>(group.capacity());
             for &id in &group {
-                self.set_bytes(id, Box::default());
-                let location = &mut self.slots[id as usize].location;
-                self.log.release(std::mem::replace(location, SEPARATE));
+                let &StoredRow { origin, status, .. } = self.get(id);
+                if status.carried() == Some(status) {
+                    self.take_carried(origin);
+                }
+                self.release(id);
             }
             self.vacant.extend(group);
         }
@@ -252,43 +322,50 @@ impl Rows {
 
     /// Reads what [`StoredRow::encode`] wrote.
     pub fn decode(&self, input: &mut &[u8]) -> Result<(Status, Event), StateError> {
-        let status = Status::decode(take_byte(input)?)?;
-        let event = Event::decode_any(take_bytes(input)?)?;
+        let (status, event) = decode_any(input)?;
         if status.has_values() {
             self.rule.check_width(&event)?;
         }
         Ok((status, event))
     }
 
-    /// Reads a segment. Segments come newest first, and `seen` has the rows of the newer ones.
+    /// Reads segments, oldest first. The rows of another statement are only fit for `carry`.
     pub fn load(
         &mut self,
-        mut input: &[u8],
-        location: u32,
-        seen: &mut std::collections::HashSet<(i32, i64)>,
+        segments: Vec<StoredSegment>,
+        horizon: i64,
+        is_foreign: bool,
     ) -> Result<(), StateError> {
-        let mut dead = 0;
-        loop {
-            let (status, event) = self.decode(&mut input)?;
-            let id = match seen.insert((event.origin.partition, event.origin.offset)) {
-                true => self.insert(&event, status, location),
-                false => NO_ROW,
-            };
-            dead += usize::from(id == NO_ROW);
-            self.log.hold(location, place(id));
-            if input.is_empty() {
-                break;
+        self.horizon = horizon;
+        let mut seen = HashSet::new();
+        for segment in segments.into_iter().rev() {
+            let location = self.log.adopt(segment.id, segment.parts);
+            let (input, mut dead) = (&mut segment.bytes.as_slice(), 0);
+            loop {
+                let (status, event) = if is_foreign {
+                    decode_any(input)?
+                } else {
+                    self.decode(input)?
+                };
+                let id = match seen.insert((event.origin.partition, event.origin.offset)) {
+                    true => self.insert(&event, status, location),
+                    false => NO_ROW,
+                };
+                dead += usize::from(id == NO_ROW);
+                self.log.hold(location, place(id));
+                if input.is_empty() {
+                    break;
+                }
             }
+            self.log.seal(location);
+            (0..dead).for_each(|_| self.log.release(location));
         }
-        self.log.seal(location);
-        (0..dead).for_each(|_| self.log.release(location));
         Ok(())
     }
 
     /// The loaded rows that have a history entry, last in order first.
     pub fn in_histories(&self) -> Vec<u32> {
-        let has_entry = |status: Status| !status.is_queued() && status != Status::Dropped;
-        let ids = (0..self.slots.len() as u32).filter(|id| has_entry(self.get(*id).status));
+        let ids = (0..self.slots.len() as u32).filter(|id| self.get(*id).status.has_entry());
         let mut ids = Vec::from_iter(ids);
         ids.sort_unstable_by_key(|id| Reverse(self.get(*id).origin.order()));
         ids
@@ -305,8 +382,16 @@ impl Rows {
             + allocation::<u32>(self.vacant.capacity())
             + allocation::<<Queue as IntoIterator>::Item>(queued)
             + self.expiry.len() * 2 * size_of::<(i64, Vec<u32>)>()
+            + allocation::<((i32, i64), u32)>(self.carried.capacity())
             + self.log.bytes()
     }
+}
+
+fn decode_any(input: &mut &[u8]) -> Result<(Status, Event), StateError> {
+    Ok((
+        Status::decode(take_byte(input)?)?,
+        Event::decode_any(take_bytes(input)?)?,
+    ))
 }
 
 fn place(id: u32) -> Place {

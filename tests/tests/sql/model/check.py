@@ -113,9 +113,9 @@ class Check:
             first = found.setdefault(self.identity(row), row)
             if first is row:
                 continue
-            if self.statements[first["v"]].is_on_arrival and self.is_rebuilt(first["written"], row["written"]):
+            if self.statements[first["v"]].is_on_arrival and self.loses_rows(first["written"], row["written"]):
                 # A replay answers all rows from the first waiting one on, and does not know of unconfirmed alerts.
-                self.counts["repeated by a rebuild on arrival"] += 1
+                self.counts["repeated by a rebuild without rows"] += 1
             else:
                 yield f"repeated: {row}"
         for identity in sorted(found.keys() | expected[0].keys()):
@@ -147,8 +147,12 @@ class Check:
             wanted["alerts"] |= statement.condition == "non-monotone condition"
         return None if wanted.items() <= (row | {"alerts": True}).items() else f"wrong: {row} instead of {wanted}"
 
-    def is_rebuilt(self, after: int, before: int) -> bool:
-        return any(after - notice_ms(self.scenario) < at < before for at in self.rule.rebuilds)
+    def loses_rows(self, after: int, before: int) -> bool:
+        """Whether a rebuild in between cannot know which rows are written: the changelog is gone, or keys move."""
+        moved_at = min(self.scenario.grown_at, self.scenario.spread_at)
+        keys_move = moved_at < before and ("sql.key.field" in self.rule.keys or self.scenario.partitions == 1)
+        times = self.rule.rebuilds if keys_move else self.rule.deletions
+        return any(after - notice_ms(self.scenario) < at < before for at in times)
 
     def may_be_open(self, row: Json) -> bool:
         """Whether a row may have been evaluated on arrival before an edit."""
@@ -159,8 +163,6 @@ class Check:
         """Why a row without an alert may not be evaluated again when an earlier event arrives."""
         if row["at"] < self.rule.format_1_until + notice_ms(self.scenario):
             return "format 1 stores no rows"
-        if self.may_be_open(row) and self.is_rebuilt(row["at"], NEVER) and self.statements[0].where() != "TRUE":
-            return "a rebuild takes a row as answered if the edited statement raises it in the replay"
         return None
 
     def unordered(self) -> set[Identity]:

@@ -44,7 +44,7 @@ class Oracle:
             "rows answered out of order": counts["answered out of order"],
             "85% of the records within the guarantee": counts["guaranteed"] > 0.85 * counts["records"],
             "99% of the rows compared": exempt < 0.01 * counts["rows"],
-            "rebuilds that repeat under 0.1% of the rows": counts["repeated by a rebuild on arrival"]
+            "rebuilds that repeat under 0.1% of the rows": counts["repeated by a rebuild without rows"]
             < 0.001 * counts["rows"],
         }
         return {"features": self.features, "counts": counts, "lacking": [name for name in needs if not needs[name]]}

@@ -48,6 +48,7 @@ class Rule:
     # Each statement, and when it is configured.
     versions: list[tuple[int, Statement]] = dataclasses.field(default_factory=list)
     rebuilds: list[int] = dataclasses.field(default_factory=list)
+    deletions: list[int] = dataclasses.field(default_factory=list)
     format_1_until: int = -NEVER
 
 
@@ -165,6 +166,7 @@ class Scenario:
         if edit in ("rebuilding edit", "longer frame", "deleted changelog") and old.kind != "stateless":
             rule.rebuilds.append(at)
         if edit == "deleted changelog":
+            rule.deletions.append(at)
             self.step(at, "delete", rule=rule.name, topic=f"connect-{rule.name}-changelog")
             return
         if edit == "new task count":

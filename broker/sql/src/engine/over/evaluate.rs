@@ -74,6 +74,17 @@ impl Histories {
         result
     }
 
+    /// Keeps an event whose row was evaluated before a rebuild.
+    pub fn restore(&mut self, event: &Event, id: u32, stores: &mut Stores) {
+        let (slot, _) = self.insert_event(event, id, stores);
+        self.trim(slot, stores);
+    }
+
+    /// A silent pass would mark rows as answered that are known to be open.
+    pub fn forget_changes(&mut self) {
+        self.changed.clear();
+    }
+
     pub(super) fn mark_changed(&mut self, slot: u32, time: i64, is_busy: bool) {
         let key = self.changed.entry(slot).or_insert(Changed {
             first: time,
@@ -106,7 +117,9 @@ impl Histories {
             } else if self.in_order {
                 let (slot, position) = self.insert_event(&event, id, stores);
                 peers.push((slot, position, id, event));
-            } else if let Err(error) = self.process(event, id, true, stores, emitter) {
+            } else if let Err(error) =
+                self.process(event, id, status == Status::Waiting, stores, emitter)
+            {
                 failures.push(Failure { origin, error });
             }
             // In order, a RANGE frame has all rows with the same time.

@@ -142,7 +142,7 @@ impl Histories {
         let time = entry.time;
         if !input.is_empty() {
             let (status, event) = stores.rows.decode(input)?;
-            if status.is_queued() || event.time != time || *event.key != *key {
+            if !status.has_entry() || event.time != time || *event.key != *key {
                 return mismatch();
             }
             entry.row = stores.rows.add(&event, status);

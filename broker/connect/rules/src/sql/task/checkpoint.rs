@@ -126,6 +126,8 @@ pub struct Checkpoint {
     pub loading: BTreeSet<i32>,
     /// Replayed events from this time on do produce output. `i64::MAX` means none.
     pub answer_from: i64,
+    /// Whether the state knows exactly which ones do, so that `answer_from` is needed only if the changelog is lost.
+    pub knows_rows: bool,
     /// The `answer_from` of the next epoch: the time of the first row that has not been evaluated.
     pub unanswered: i64,
     /// No open session starts before this time. `i64::MAX` means none.
@@ -181,6 +183,7 @@ impl Checkpoint {
             direct_partitions: 0,
             loading: BTreeSet::new(),
             answer_from: i64::MAX,
+            knows_rows: false,
             unanswered: i64::MAX,
             sessions_since: i64::MAX,
             history_end: i64::MIN,

@@ -165,7 +165,9 @@ impl Task {
         for partition in partitions.values_mut() {
             if let Some(outbox) = outbox.as_mut().filter(|_| partition.must_move) {
                 outbox.move_state(&mut *sink, partition)?;
-                partition.state.reset(&setup.upstreams(partition.index));
+                partition
+                    .state
+                    .reset(&setup.upstreams(partition.index), false);
             }
             if sorts_backlog(setup) && partition.has_state {
                 partition.frontiers = vec![None; setup.topics.input.partitions as usize];

@@ -271,7 +271,11 @@ impl Processor<'_> {
             }
         }
         let timing = match self.outbox {
-            _ if is_replayed && time < progress.answer_from.max(closed) => Timing::Replayed,
+            _ if is_replayed
+                && (progress.knows_rows || time < progress.answer_from.max(closed)) =>
+            {
+                Timing::Replayed
+            }
             Some(_) => Timing::Queued,
             None => Timing::Now,
         };
@@ -295,7 +299,7 @@ impl Processor<'_> {
         let is_moving = self.outbox.is_some() && progress.epoch.moves_state();
         state.set_replaying(is_loading && !is_moving);
         if !is_loading {
-            progress.answer_from = i64::MAX;
+            (progress.answer_from, progress.knows_rows) = (i64::MAX, true);
         }
         let waiting = state.waiting();
         let failures = state.settle(self.lookups, &mut self.outputs);

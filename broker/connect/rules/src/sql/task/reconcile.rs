@@ -394,6 +394,7 @@ impl<'a> Draft<'a> {
         // A state with other keys than before takes over what any of the old states had left to do.
         if setup.repartitions() && (self.was_direct || self.is_rerouted || is_new) {
             (progress.floor, progress.completed) = (job.floor, job.floor);
+            progress.knows_rows = false;
             progress.unanswered = if self.is_rerouted {
                 job.floor.min(job.unanswered)
             } else {
@@ -408,7 +409,8 @@ impl<'a> Draft<'a> {
         }
         (progress.emitted, progress.answer_from) = (progress.floor, progress.unanswered);
         if self.action != Action::Move {
-            self.state.reset(&setup.upstreams(index));
+            self.state
+                .reset(&setup.upstreams(index), progress.knows_rows);
         }
         if self.action == Action::Rebuild {
             let floor = if setup.repartitions() {

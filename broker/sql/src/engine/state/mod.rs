@@ -1,14 +1,15 @@
 //! The state of one partition.
 
-use std::collections::{BTreeMap, HashSet};
+mod stored;
 
-use super::changelog::{Changelog, StoredSegment};
-use super::header::{Header, RecordKey, Retention, Series};
+use std::collections::BTreeMap;
+
+use super::changelog::Changelog;
 use super::output::{Emitter, Subject};
 use super::over::{Histories, Stores};
 use super::rows::{Rows, Status};
 use super::windows::Windows;
-use super::{Change, Event, Failure, Format, Lookups, Origin, Output, Rule, StateError};
+use super::{Event, Failure, Lookups, Origin, Output, Rule, StateError};
 use crate::plan::Stage;
 use crate::value::{DataError, Datum};
 
@@ -116,6 +117,28 @@ impl State {
         output: &mut Vec<Output>,
     ) -> Result<bool, DataError> {
         (self.rule.check_width(&event)).map_err(|error| DataError::new(error.to_string()))?;
+        let mut timing = timing;
+        if let Content::Over(over) = &mut self.content
+            && timing == Timing::Replayed
+        {
+            let (log, rows) = (&mut self.log, &mut self.rows);
+            match rows.take_carried(event.origin) {
+                Some(Status::WasWaiting) => timing = Timing::Queued,
+                Some(status) => {
+                    let id = rows.add(
+                        &event,
+                        if status == Status::WasOpen {
+                            Status::Open
+                        } else {
+                            Status::Answered
+                        },
+                    );
+                    over.restore(&event, id, &mut Stores { log, rows });
+                    return Ok(true);
+                }
+                None => {}
+            }
+        }
         if event.time < self.watermark {
             // The verdict must not depend on when `settle` was last called.
             if self.rule.waits_for_watermark() || event.time < self.due_horizon() {
@@ -270,7 +293,10 @@ impl State {
                     // These failures were reported when the records were first read.
                     let repeated = &mut Vec::new();
                     over.release(Status::Replayed, due, stores, emitter, repeated);
-                    over.reevaluate(stores.rows, emitter, repeated);
+                    match stores.rows.has_carried {
+                        true => over.forget_changes(),
+                        false => over.reevaluate(stores.rows, emitter, repeated),
+                    }
                 }
                 if !self.is_replaying {
                     emitter.output = output;
@@ -378,10 +404,17 @@ impl State {
         self.upstreams.keys().copied()
     }
 
-    /// Like `discard`, with other upstream partitions.
-    pub fn reset(&mut self, upstreams: &[i32]) {
+    /// Like `discard`, with other upstream partitions. With `for_replay`, OVER remembers which rows it has written and
+    /// which were waiting, and treats their replayed events accordingly.
+    pub fn reset(&mut self, upstreams: &[i32], for_replay: bool) {
+        self.content = Content::new(&self.rule);
+        self.log.clear();
+        match self.content {
+            Content::Over(_) if for_replay => self.rows.carry(),
+            _ => self.rows.clear(),
+        }
         self.upstreams = upstreams.iter().map(|&id| (id, i64::MIN)).collect();
-        self.discard();
+        self.watermark = i64::MIN;
     }
 
     /// While this is set, the state changes as usual and emits nothing.
@@ -389,48 +422,9 @@ impl State {
         self.silent = silent;
     }
 
-    /// The changelog records since the last call. They must be written atomically and in order.
-    pub fn take_changes(&mut self) -> Vec<Change> {
-        let mut changes = match &mut self.content {
-            Content::Stateless => return Vec::new(),
-            Content::Over(over) => self.log.take(over),
-            Content::Windows(windows) => self.log.take(windows),
-        };
-        let stores_rows = self.rule.format() >= Format::V2;
-        if stores_rows {
-            changes.extend(self.rows.take_changes());
-        }
-        let expiry = match &self.content {
-            Content::Over(over) if stores_rows => Some((self.rows.horizon(), over.expired)),
-            _ => None,
-        };
-        let header = Header {
-            expiry,
-            state_id: self.rule.plan().state_id.clone().into_bytes(),
-            retention: Retention::of(&self.rule),
-            records: self.log.records() + self.rows.log.records(),
-            upstreams: self.upstreams.clone(),
-        };
-        let header = header.encode();
-        if header != self.header {
-            self.header.clone_from(&header);
-            changes.push(Change {
-                key: RecordKey::Header.encode(),
-                value: Some(header),
-            });
-        }
-        changes
-    }
-
     /// Forgets all events and watermarks. The next `take_changes` deletes their records.
     pub fn discard(&mut self) {
-        self.content = Content::new(&self.rule);
-        self.log.clear();
-        self.rows.clear();
-        self.upstreams
-            .values_mut()
-            .for_each(|known| *known = i64::MIN);
-        self.watermark = i64::MIN;
+        self.reset(&Vec::from_iter(self.upstreams()), false);
     }
 
     pub fn watermark(&self) -> i64 {
@@ -470,67 +464,5 @@ impl State {
             Content::Over(over) => over.operations(),
             Content::Windows(windows) => windows.operations(),
         }
-    }
-
-    /// Schedules the deletion of a record that is of no use to this rule.
-    pub(super) fn delete_record(&mut self, series: Series, id: u64, part: u32) {
-        match series {
-            Series::Entries => self.log.delete_record(id, part),
-            Series::Rows => self.rows.log.delete_record(id, part),
-        }
-    }
-
-    /// Fills an empty state from segments, oldest first.
-    pub(super) fn load(
-        &mut self,
-        header: Header,
-        segments: impl Iterator<Item = Result<StoredSegment, StateError>>,
-        row_segments: Vec<StoredSegment>,
-    ) -> Result<(), StateError> {
-        self.header = header.encode();
-        self.upstreams = header.upstreams;
-        self.watermark = self.least_watermark();
-        let (log, rows) = (&mut self.log, &mut self.rows);
-        log.resume();
-        if header.expiry.is_some() {
-            // Format 1 would not record what becomes of the rows.
-            self.rule = self.rule.clone().with_format(Format::V2);
-            self.content = Content::new(&self.rule);
-            rows.log.resume();
-        }
-        let oldest = self.watermark.saturating_sub(header.retention.range);
-        let (horizon, expired) =
-            (header.expiry).unwrap_or((self.watermark, oldest.saturating_sub(1)));
-        rows.expire(horizon);
-        let mut seen = HashSet::new();
-        for StoredSegment { id, parts, bytes } in row_segments.into_iter().rev() {
-            let location = rows.log.adopt(id, parts);
-            rows.load(&bytes, location, &mut seen)?;
-        }
-        for segment in segments {
-            let StoredSegment { id, parts, bytes } = segment?;
-            let location = log.adopt(id, parts);
-            let input = &mut bytes.as_slice();
-            loop {
-                match &mut self.content {
-                    Content::Stateless => return Err(StateError::OtherRule),
-                    Content::Over(over) => over.load(input, location, log)?,
-                    Content::Windows(windows) => windows.load(input, location, log)?,
-                }
-                if input.is_empty() {
-                    break;
-                }
-            }
-            log.seal(location);
-        }
-        match &mut self.content {
-            Content::Stateless => {}
-            Content::Over(over) => {
-                over.expired = expired;
-                over.loaded(&mut Stores { log, rows })?;
-            }
-            Content::Windows(windows) => windows.loaded(self.watermark, log),
-        }
-        Ok(())
     }
 }
