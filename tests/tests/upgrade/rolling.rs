@@ -52,7 +52,9 @@ async fn assert_upgrade_refused(
     let response = update(&mut connection, 2, (OTTLA_VERSION, new), UPGRADE).await;
     assert_eq!(response.error_code, INVALID_UPDATE_VERSION, "{response:?}");
     let message = response.error_message.expect("a message");
-    assert!(message.contains(obstacle), "{message:?}");
+    // A controller of the old release does not know the new level.
+    let is_unknown = message.contains(&format!("Levels 0 to {old} are supported"));
+    assert!(message.contains(obstacle) || is_unknown, "{message:?}");
     assert_eq!(finalized(&mut connection, OTTLA_VERSION).await, old);
 }
 
