@@ -124,3 +124,19 @@ async fn expiring_rows_unusable_keys_and_skipped_records_are_reported_once() {
         assert_eq!(scene.worker.log().matches(&warning).count(), 1);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_table_is_loaded_before_the_next_event() {
+    let scene = &Scene::start(1).await;
+    let Scene { kafka, api, .. } = scene;
+    kafka.create("cards", 1, COMPACT).await;
+    fill(&kafka.producer, 10);
+    set(&kafka.producer, 0, "a", Some(1)).await;
+    api.run(RULE, &[]).await;
+    finds(scene, "a", 1).await;
+    kafka.delete("cards").await;
+    kafka.create("cards", 1, COMPACT).await;
+    let producer = Kafka::new(&scene.broker.address.to_string(), &[]).producer;
+    set(&producer, 0, "a", Some(2)).await;
+    finds(scene, "a", 2).await;
+}

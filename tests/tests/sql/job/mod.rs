@@ -3,6 +3,7 @@
 //! `OTTLA_SQL_KILLS` rounds of kills (default 30) are drawn from `OTTLA_SEED`.
 
 mod changes;
+mod clocks;
 mod kills;
 mod lookups;
 mod modes;

@@ -25,6 +25,8 @@ pub struct Ends {
     pub offsets: Vec<i64>,
     /// An open transaction hides later records.
     pub are_held_back: bool,
+    /// A partition ends before records that were read from it.
+    pub have_shrunk: bool,
 }
 
 /// Has its own connections, on which no fetch is waiting.
@@ -67,10 +69,12 @@ impl Lister {
             self.partitions(&self.committed);
         }
         let written = self.offsets(&self.written, partitions)?;
-        if written == next {
+        let have_shrunk = written.iter().zip(next).any(|(end, next)| end < next);
+        if written == next || have_shrunk {
             return Ok(Ends {
                 offsets: written,
                 are_held_back: false,
+                have_shrunk,
             });
         }
         let mut allowance = self
@@ -91,6 +95,7 @@ impl Lister {
                 return Ok(Ends {
                     offsets,
                     are_held_back,
+                    have_shrunk,
                 });
             }
             allowance.0 -= pause;

@@ -163,6 +163,12 @@ impl Follower {
     }
 
     fn listed(&mut self, ends: Ends) -> Result<(), Fault> {
+        if ends.have_shrunk {
+            return Err(Fault::Retry(format!(
+                "topic {} was re-created or truncated",
+                self.topic
+            )));
+        }
         self.backoff.reset();
         self.held_back_since = ends
             .are_held_back

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_connect::data::RawRecord;
+use ottla_sql::engine::{Event, Rule};
 use serde::{Deserialize, Serialize};
 
 use super::Topic;
-use super::clock::Clock;
+use super::clock::{Clock, is_plausible};
 use super::partitioners::Partitioners;
 
 /// The changelog key of the [`Checkpoint`].
@@ -134,6 +135,10 @@ pub struct Checkpoint {
     pub sessions_since: i64,
     /// Windows that this watermark closes hold only the history of a new rule.
     pub history_end: i64,
+    /// The latest plausible event time in that history.
+    pub history_newest: i64,
+    /// The horizon of the events that were dated in the future. It counts once that time has come.
+    pub future_horizon: i64,
     /// When the state was built from less history than the statement reads.
     pub incomplete_at: i64,
     pub late: Tally,
@@ -187,6 +192,8 @@ impl Checkpoint {
             unanswered: i64::MAX,
             sessions_since: i64::MAX,
             history_end: i64::MIN,
+            history_newest: i64::MIN,
+            future_horizon: i64::MIN,
             incomplete_at: i64::MIN,
             late: Tally::default(),
             skipped: Tally::default(),
@@ -198,6 +205,15 @@ impl Checkpoint {
         let json = serde_json::to_string(&self.unprocessed).ok();
         json.filter(|json| json.len() <= MAX_METADATA_BYTES)
             .unwrap_or_default()
+    }
+
+    /// Makes idle partitions advance until the results of this event are written.
+    pub fn extend_horizon(&mut self, rule: &Rule, event: &Event, now: i64) {
+        let horizon = match is_plausible(event.time(), event.origin().timestamp, now) {
+            true => &mut self.horizon,
+            false => &mut self.future_horizon,
+        };
+        *horizon = rule.completion(event.time()).1.max(*horizon);
     }
 
     pub fn is_replaying(&self) -> bool {

@@ -66,6 +66,19 @@ pub struct Clock {
     pub senders: Senders,
 }
 
+fn written(timestamp: i64, now: i64) -> i64 {
+    if timestamp < PLAUSIBLE_TIMESTAMP {
+        now
+    } else {
+        timestamp.min(now)
+    }
+}
+
+/// Whether an event time can be right for a record with this Kafka timestamp.
+pub fn is_plausible(time: i64, timestamp: i64, now: i64) -> bool {
+    time <= written(timestamp, now).saturating_add(SKEW_MS)
+}
+
 impl Default for Clock {
     fn default() -> Clock {
         Clock::at(i64::MIN, 0)
@@ -100,20 +113,16 @@ impl Clock {
         self.lag
     }
 
-    /// Takes a record's event time and Kafka timestamp, and its time in an upstream rule.
-    pub fn observe(&mut self, time: i64, timestamp: i64, upstream: Option<i64>, now: i64) {
-        let written = if timestamp < PLAUSIBLE_TIMESTAMP {
-            now
-        } else {
-            timestamp.min(now)
-        };
+    /// Takes a record's event time and Kafka timestamp, and its time in an upstream rule. Returns whether it counts.
+    pub fn observe(&mut self, time: i64, timestamp: i64, upstream: Option<i64>, now: i64) -> bool {
+        let written = written(timestamp, now);
         let mut usable = time.min(written);
-        if time <= written.saturating_add(SKEW_MS) {
+        if is_plausible(time, timestamp, now) {
             (self.ahead, self.plausible_at) = (0, written);
         } else {
             self.ahead = self.ahead.saturating_add(1);
             if self.ahead < RECENT || written.saturating_sub(self.plausible_at) < ALL_AHEAD_MS {
-                return;
+                return false;
             }
             usable = written.saturating_sub(self.lag);
         }
@@ -138,6 +147,7 @@ impl Clock {
         {
             self.trust(median);
         }
+        true
     }
 
     fn trust(&mut self, sample: Sample) {

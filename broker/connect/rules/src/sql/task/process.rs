@@ -7,6 +7,7 @@ use ottla_sql::engine::{Event, Format, Lookups, Origin, Output, Timing};
 use ottla_sql::plan::{Plan, Stage, WindowKind};
 use ottla_sql::value::DataError;
 
+use super::clock::is_plausible;
 use super::cluster::{Outgoing, Sink};
 use super::outbox::Outbox;
 use super::partition::Partition;
@@ -114,7 +115,7 @@ impl Processor<'_> {
             return Ok(false);
         };
         partition.move_to(record.offset);
-        partition.activity.wake();
+        partition.activity.is_drained = false;
         let is_new = !partition.progress.is_replaying();
         let (time, outcome) = match reading {
             Ok((time, Some(event))) => {
@@ -145,8 +146,8 @@ impl Processor<'_> {
         }
         let timestamp = self.origin(record).timestamp;
         let upstream = progress.clock.senders.observe(record, self.now);
-        if let Some(time) = time {
-            progress.clock.observe(time, timestamp, upstream, self.now);
+        if time.is_some_and(|time| progress.clock.observe(time, timestamp, upstream, self.now)) {
+            partition.activity.wake(record.offset, self.now);
         }
         progress.newest = progress.newest.max(timestamp);
         partition.move_to(record.offset + 1);
@@ -201,7 +202,7 @@ impl Processor<'_> {
             );
         }
         if rule.waits_for_watermark() {
-            progress.horizon = progress.horizon.max(rule.completion(time).1);
+            progress.extend_horizon(rule, &event, self.now);
         }
         progress.lead = progress
             .lead
@@ -252,11 +253,21 @@ impl Processor<'_> {
         let (time, closed) = (event.time(), self.closed(event.origin()));
         // An edit to `in-order` makes a queued row wait for the watermark.
         if self.outbox.is_some() && !rule.has_windows() && rule.format() > Format::V1 {
-            progress.horizon = progress.horizon.max(rule.completion(time).1);
+            progress.extend_horizon(rule, &event, self.now);
         }
-        if rule.has_windows() && !is_replayed {
-            // A delayed feed continues windows that the wall clock has passed.
-            progress.history_end = progress.history_end.min(time);
+        if rule.has_windows() && time < progress.history_end {
+            if !is_replayed {
+                // A delayed feed continues windows that the wall clock has passed, but not those that its history has.
+                let passed = progress
+                    .history_newest
+                    .saturating_sub(rule.settings().lateness_ms);
+                progress.history_end = progress.history_end.min(time.max(passed));
+                if rule.completion(time).0 <= progress.history_end {
+                    return Ok(false);
+                }
+            } else if is_plausible(time, event.origin().timestamp, self.now) {
+                progress.history_newest = progress.history_newest.max(time);
+            }
         }
         // A state that was rebuilt or moved does not know yet which results are final.
         let written = progress.emitted.max(closed);

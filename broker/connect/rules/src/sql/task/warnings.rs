@@ -12,6 +12,8 @@ use super::{Setup, Task};
 const SHOWN_MS: i64 = 86_400_000;
 /// A wait is shown once it has lasted this long.
 const WAIT_MS: i64 = 15_000;
+/// A partition is shown if its event time is this far behind another's.
+const TRAILING_MS: i64 = 60_000;
 
 impl Task {
     pub fn warnings(&self, setup: &Setup) -> Vec<String> {
@@ -75,17 +77,29 @@ impl Task {
                 "is written by {MAX_SENDERS} or more rules. Its watermark waits for no further ones"
             ),
         );
-        if rule.settings().idle_timeout_ms.is_none() && setup.repartitions() {
+        if setup.repartitions() && now - self.started_at > WAIT_MS {
             let newest = self
                 .partitions
                 .values()
                 .map(Partition::time)
                 .fold(self.peers.newest, i64::max);
+            let idle_ms = rule.settings().idle_timeout_ms;
+            let trails =
+                |partition: &Partition, by: i64| newest.saturating_sub(partition.time()) > by;
             first(
                 &|partition| {
-                    partition.activity.is_quiet && newest.saturating_sub(partition.time()) > WAIT_MS
+                    idle_ms.is_none() && partition.activity.is_quiet && trails(partition, WAIT_MS)
                 },
                 "gets no records and holds back the watermark, because sql.idle.timeout.ms is 0",
+            );
+            first(
+                &|partition| {
+                    !partition.activity.is_dormant()
+                        && !partition.queue.has_backlog()
+                        && trails(partition, TRAILING_MS + idle_ms.unwrap_or(0))
+                },
+                "holds back the watermark: its event times are over a minute behind another partition's. Look for a \
+                 delayed sender or a slow clock",
             );
         }
         if let Some((since, index)) = self.held_since.zip(self.feed.held_by)

@@ -20,14 +20,15 @@ const OUTAGE_MS: i64 = 4_000;
 /// After how long a partition is quiet if the idle timeout is disabled.
 const QUIET_MS: i64 = 10_000;
 
-/// What the end offset of an input partition has done during this assignment.
+/// Whether an input partition gets new events during this assignment.
 pub struct Activity {
-    end: i64,
+    /// The end offset at the assignment.
+    first_end: i64,
     pub listed_at: i64,
-    /// When it last grew or was unavailable. Producers still hold the records of an outage.
+    /// When it last got a record with a usable time, or was unavailable. Producers still hold the records of an outage.
     changed_at: i64,
     has_grown: bool,
-    /// Whether it is read to its end, and that has not changed for the idle timeout.
+    /// Whether it is read to its end, and has not changed for the idle timeout.
     pub is_quiet: bool,
     /// Whether it is quiet, and no upstream rule or repartitioned event is outstanding.
     pub is_drained: bool,
@@ -38,7 +39,7 @@ pub struct Activity {
 impl Activity {
     pub fn new(end: i64, now: i64) -> Activity {
         Activity {
-            end,
+            first_end: end,
             listed_at: now,
             changed_at: now,
             has_grown: false,
@@ -53,7 +54,11 @@ impl Activity {
         self.is_quiet || !self.has_grown
     }
 
-    pub fn wake(&mut self) {
+    /// Notes a record with a usable time. Tombstones and bad records must not keep a partition from becoming idle.
+    pub fn wake(&mut self, offset: i64, now: i64) {
+        if offset >= self.first_end {
+            (self.has_grown, self.changed_at) = (true, now);
+        }
         (self.is_quiet, self.is_drained) = (false, false);
     }
 }
@@ -157,11 +162,10 @@ impl Task {
             let (next, activity) = (partition.progress.next, &mut partition.activity);
             counts.lag += u64::try_from(end - next).unwrap_or(0);
             partition.queue.end = partition.queue.end.max(end);
-            if end != activity.end || now - activity.listed_at > self.commit_ms + OUTAGE_MS {
+            if now - activity.listed_at > self.commit_ms + OUTAGE_MS {
                 activity.changed_at = now;
             }
-            activity.has_grown |= end != activity.end;
-            (activity.end, activity.listed_at) = (end, now);
+            activity.listed_at = now;
             if paused {
                 continue;
             }
@@ -245,11 +249,17 @@ fn advance(setup: &Setup, partition: &mut Partition, all: Peers, now: i64) {
             .completed
             .max(all.newest.saturating_sub(settings.lateness_ms));
     }
+    if progress.future_horizon.saturating_add(settings.lateness_ms) <= now {
+        progress.horizon = progress.horizon.max(progress.future_horizon);
+    }
     if !activity.is_quiet {
         return;
     }
     let clock = &mut progress.clock;
-    clock.confirm();
+    // Only output that waits is worth the risk that the last time is wrong.
+    if rule.waits_for_watermark() {
+        clock.confirm();
+    }
     if settings.idle_timeout_ms.is_none() {
         return;
     }
