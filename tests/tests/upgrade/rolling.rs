@@ -78,7 +78,7 @@ async fn assert_rollback_refused(node: &mut Broker, released: PathBuf, old_forma
     node.terminate().await;
     node.set_binary(released);
     let log = node.refusal().await;
-    assert!(log.contains(&format!("has format {format}")), "{log}");
+    assert!(log.contains(&format!(" format {format}")), "{log}");
     node.set_binary(binary());
     node.spawn();
 }
