@@ -159,7 +159,7 @@ impl Tables {
     }
 
     /// Applies all updates that were acknowledged before the first call. Call it until it returns true; the call after
-    /// that begins anew. Each call takes at most about a [`ROUND`].
+    /// that starts again. Each call takes at most about a [`ROUND`].
     pub fn catch_up(&mut self, counts: &mut Counts) -> Result<bool, Fault> {
         if !self.is_catching_up {
             for table in &mut self.tables {
@@ -173,7 +173,7 @@ impl Tables {
     }
 
     /// Applies the records that have arrived, and waits only for tables that are still loading. After it, an
-    /// unfinished `catch_up` begins anew.
+    /// unfinished `catch_up` starts again.
     pub fn poll(&mut self, wait: Duration, counts: &mut Counts) -> Result<(), Fault> {
         self.is_catching_up = false;
         let count = self.tables.len() as u32;
