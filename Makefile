@@ -186,7 +186,7 @@ soak: setup-tests build ## kill -9, loss of power, damage, topic life, compactio
 	OTTLA_COMPACTION_KILLS=$(SOAK_COMPACTION_KILLS) $(E2E) compaction::
 	OTTLA_MEMORY_SECONDS=$(SOAK_MEMORY_SECONDS) $(E2E) memory::
 
-chaos: setup-tests build ## three brokers on hosts of their own, and faults drawn from a seed; needs root: make chaos ROUNDS=1000
+chaos: setup-tests build ## three to seven brokers on hosts of their own, and faults drawn from a seed; needs root: make chaos ROUNDS=1000
 	OTTLA_CHAOS_ROUNDS=$(ROUNDS) $(E2E) chaos::rounds
 
 sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=10000, or make sim SEED=72 for one history

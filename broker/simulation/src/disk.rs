@@ -1,6 +1,6 @@
 //! A disk that takes its time to sync, and forgets what was not synced when its process dies.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -27,10 +27,64 @@ struct Platter {
     sync_delay: Duration,
     syncing: bool,
     is_full: bool,
+    is_hung: bool,
+    fails_next_sync: bool,
+    /// A sync has failed, so the process can write no more.
+    has_failed: bool,
+    capacity_bytes: Option<u64>,
+    /// The size of each stored batch. Other rows take no space.
+    batches: BTreeMap<(PartitionId, i64), u64>,
+    unwritten_bytes: u64,
+    peak_unwritten_bytes: u64,
     lie: Lie,
     /// Grows with each crash: what an earlier process submits goes nowhere.
     life: u64,
 }
+
+impl Platter {
+    /// Returns the bytes that the operations add.
+    fn count(&mut self, ops: &[Op]) -> u64 {
+        let mut added = 0;
+        for op in ops {
+            match op {
+                Op::PutBatch {
+                    partition,
+                    base_offset,
+                    head,
+                    body,
+                } => {
+                    let bytes = (head.len() + body.len()) as u64;
+                    self.batches.insert((*partition, *base_offset), bytes);
+                    added += bytes;
+                }
+                Op::DeleteBatches {
+                    partition,
+                    from,
+                    to,
+                    ..
+                } => {
+                    let deleted = (*partition, *from)..(*partition, *to);
+                    self.batches.retain(|key, _| !deleted.contains(key));
+                }
+                _ => {}
+            }
+        }
+        added
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.batches.values().sum()
+    }
+
+    fn room_bytes(&self) -> Option<u64> {
+        match self.is_full {
+            true => Some(0),
+            false => Some(self.capacity_bytes?.saturating_sub(self.used_bytes())),
+        }
+    }
+}
+
+const FAILURE: &str = "simulated I/O error";
 
 #[derive(Clone, Default)]
 pub struct Disk(Arc<Mutex<Platter>>);
@@ -49,6 +103,43 @@ impl Disk {
         self.platter().is_full = is_full;
     }
 
+    /// No sync completes while the disk hangs.
+    pub fn set_hung(&self, is_hung: bool) {
+        let was_hung = std::mem::replace(&mut self.platter().is_hung, is_hung);
+        if was_hung {
+            let life = self.platter().life;
+            self.sync(life);
+        }
+    }
+
+    /// The next sync fails, and so do all later writes of that process.
+    pub fn fail(&self) {
+        self.platter().fails_next_sync = true;
+    }
+
+    /// The disk is full once it stores `bytes` more. `None` removes the limit.
+    pub fn set_room(&self, bytes: Option<u64>) {
+        let mut platter = self.platter();
+        platter.capacity_bytes = bytes.map(|bytes| platter.used_bytes() + bytes);
+    }
+
+    pub fn used_bytes(&self) -> u64 {
+        self.platter().used_bytes()
+    }
+
+    /// The most bytes of batches that have waited for a sync at one time. A real store holds these in memory.
+    pub fn peak_unwritten_bytes(&self) -> u64 {
+        self.platter().peak_unwritten_bytes
+    }
+
+    /// Ends all faults, but not the failure of a running process.
+    pub fn heal(&self) {
+        self.platter().fails_next_sync = false;
+        self.set_full(false);
+        self.set_room(None);
+        self.set_hung(false);
+    }
+
     /// The disk deceives from now on.
     pub fn set_lie(&self, lie: Lie) {
         self.platter().lie = lie;
@@ -56,10 +147,12 @@ impl Disk {
 
     /// The store of a process that starts now.
     pub fn open(&self) -> Arc<DiskStore> {
-        let platter = self.platter();
+        let mut platter = self.platter();
         let memory = MemoryStore::default();
-        for ops in &platter.synced {
-            apply(&memory, ops.clone());
+        platter.batches.clear();
+        for ops in platter.synced.clone() {
+            platter.count(&ops);
+            apply(&memory, ops);
         }
         Arc::new(DiskStore {
             disk: self.clone(),
@@ -74,6 +167,8 @@ impl Disk {
         let lost = {
             let mut platter = self.platter();
             platter.life += 1;
+            platter.has_failed = false;
+            platter.unwritten_bytes = 0;
             platter.syncing = false;
             let mut waiting = std::mem::take(&mut platter.waiting);
             let kept = lucky.min(waiting.len());
@@ -102,20 +197,29 @@ impl Disk {
     }
 
     fn sync(&self, life: u64) {
-        let done: Vec<Done> = {
+        let (done, has_failed) = {
             let mut platter = self.platter();
-            if platter.life != life {
+            if platter.life != life || platter.is_hung {
                 return;
             }
             platter.syncing = false;
             let waiting = std::mem::take(&mut platter.waiting);
             let (ops, done): (Vec<_>, Vec<_>) = waiting.into_iter().unzip();
-            if platter.lie == Lie::None {
+            platter.unwritten_bytes = 0;
+            platter.has_failed |= std::mem::take(&mut platter.fails_next_sync);
+            if platter.lie == Lie::None && !platter.has_failed {
                 platter.synced.extend(ops);
             }
-            done
+            (done, platter.has_failed)
         };
-        done.into_iter().for_each(|done| done(Ok(())));
+        done.into_iter().for_each(|done| done(outcome(has_failed)));
+    }
+}
+
+fn outcome(has_failed: bool) -> Result<(), StoreError> {
+    match has_failed {
+        true => Err(StoreError::Failed(FAILURE.into())),
+        false => Ok(()),
     }
 }
 
@@ -164,6 +268,9 @@ impl Store for DiskStore {
                 return drop(platter);
             }
             apply(&self.memory, write.ops.clone());
+            platter.unwritten_bytes += platter.count(&write.ops);
+            platter.peak_unwritten_bytes =
+                platter.peak_unwritten_bytes.max(platter.unwritten_bytes);
             platter.waiting.push_back((write.ops, write.done));
             if std::mem::replace(&mut platter.syncing, true) {
                 return;
@@ -178,12 +285,21 @@ impl Store for DiskStore {
     }
 
     fn trouble(&self) -> Option<Trouble> {
-        self.disk.platter().is_full.then_some(Trouble::DiskFull)
+        let platter = self.disk.platter();
+        match platter.has_failed {
+            true => Some(Trouble::Failed(FAILURE.into())),
+            false => (platter.room_bytes() == Some(0)).then_some(Trouble::DiskFull),
+        }
+    }
+
+    fn room_bytes(&self) -> Option<u64> {
+        self.disk.platter().room_bytes()
     }
 
     fn admit(&self, _: usize) -> Result<(), StoreError> {
         match self.trouble() {
             None => Ok(()),
+            Some(Trouble::Failed(reason)) => Err(StoreError::Failed(reason)),
             Some(_) => Err(StoreError::DiskFull),
         }
     }
@@ -198,7 +314,15 @@ impl Store for DiskStore {
             done,
         });
         self.disk.sync(self.life);
-        Ok(())
+        // Nor can it wait for a hung disk. The waiting writes become durable, but still complete only after the hang.
+        let platter = &mut *self.disk.platter();
+        if platter.is_hung && platter.life == self.life && !platter.has_failed {
+            let waiting = platter.waiting.iter_mut();
+            platter
+                .synced
+                .extend(waiting.map(|(ops, _)| std::mem::take(ops)));
+        }
+        outcome(platter.has_failed)
     }
 
     fn take_unreadable(&self, wanted: &dyn Fn(PartitionId) -> bool) -> Vec<(PartitionId, i64)> {

@@ -103,6 +103,11 @@ pub enum Event {
     },
     Transaction(TxnEvent),
     Share(ShareEvent),
+    /// The cluster was restored from snapshots, and the clients of `workload` start again.
+    Restored {
+        /// What a consumer had read by then must still be there.
+        kept_until: Nanos,
+    },
 }
 
 /// What the members of the share group in `workload` did and saw. They read the transactional topic.

@@ -1,4 +1,4 @@
-//! Hosts, three or five: a network between them, and a broker, a disk and a clock on each; on some a controller, too.
+//! Hosts, three to seven: a network between them, and a broker, a disk and a clock on each; on some a controller, too.
 
 use std::collections::BTreeMap;
 
@@ -41,6 +41,8 @@ pub enum Layout {
     Five,
     /// Each of three brokers has its controller beside it, as a process of its own.
     ThreeAndControllers,
+    /// This many brokers. The first three are controllers too, and partitions have three replicas.
+    Spread(i32),
 }
 
 /// Fields are dropped in this order: processes before what they run on.
@@ -56,16 +58,17 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// Good ones, of which each has a replica of everything, and no process yet.
+    /// Healthy hosts without a process. Each has a replica of everything, except in [`Layout::Spread`].
     pub fn make(layout: Layout, seed: u64) -> Result<Hosts, String> {
-        let brokers = match layout {
-            Layout::Three | Layout::ThreeAndControllers => 3,
-            Layout::Five => 5,
+        let (brokers, voters) = match layout {
+            Layout::Three | Layout::ThreeAndControllers => (3, 3),
+            Layout::Five => (5, 5),
+            Layout::Spread(brokers) => (brokers, 3),
         };
         let apart = matches!(layout, Layout::ThreeAndControllers);
         let ids: Vec<i32> = (1..=brokers).collect();
         let network = Network::make(&ids)?;
-        let replicas = brokers.to_string();
+        let replicas = voters.to_string();
         let factors = [
             ("default.replication.factor", &*replicas),
             ("offsets.topic.replication.factor", &*replicas),
@@ -76,6 +79,9 @@ impl Hosts {
             ),
         ];
         let mut cluster = Cluster::prepare_on(&network, &[SETTINGS, &factors].concat(), apart);
+        if voters < brokers {
+            limit_voters(&mut cluster, voters);
+        }
         if let Some(security) = super::security() {
             cluster.secure(security);
         }
@@ -195,6 +201,22 @@ impl Hosts {
     fn set_network(&self) {
         let set = self.network.set(&self.troubles);
         set.unwrap_or_else(|error| panic!("{:?}: {error}", self.troubles));
+    }
+}
+
+/// Leaves the controller role to the first nodes.
+fn limit_voters(cluster: &mut Cluster, voters: i32) {
+    let list = (1..=voters)
+        .zip(cluster.voters())
+        .map(|(id, at)| format!("{id}@{at}"));
+    let list = list.collect::<Vec<_>>().join(",");
+    for id in cluster.ids() {
+        let node = cluster.node(id);
+        node.set("controller.quorum.voters", &list);
+        if id > voters {
+            node.set("process.roles", "broker");
+            node.set("listeners", &node.listener());
+        }
     }
 }
 

@@ -2,17 +2,21 @@
 //! host, and everything that may happen to them: drawn from a seed, under load by clients of our own and by real ones, and judged by the checker. And
 //! brokers that are broken on purpose, which it must find.
 //!
+//! Every third round is a storage round on three to seven brokers: lasting disk faults, then a restore from snapshots.
+//!
 //! `OTTLA_CHAOS_ROUNDS` rounds (default 4), each with a new cluster and a seed of its own: `OTTLA_CHAOS_SEED` and
 //! the numbers that follow it. Timing is not repeated: a failure may need several runs. Needs root, for the
 //! hosts; without it tests/skips excludes these tests, and they fail if they are run.
 
 mod broken;
+mod disks;
 mod faults;
 mod hosts;
 mod java;
 mod liar;
 mod real;
 mod replicas;
+mod restores;
 mod round;
 mod vanished;
 mod volumes;
@@ -99,6 +103,12 @@ async fn rounds() {
             _ => Layout::Three,
         };
         let what = format!("round {} of {rounds}", step + 1);
-        with_hosts(&what, seed, layout, round::run).await;
+        // The connector of a storage round has no login.
+        if seed.is_multiple_of(3) && security().is_none() {
+            let layout = Layout::Spread(3 + (seed / 3 % 5) as i32);
+            with_hosts(&what, seed, layout, restores::run).await;
+        } else {
+            with_hosts(&what, seed, layout, round::run).await;
+        }
     }
 }

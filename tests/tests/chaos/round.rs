@@ -18,7 +18,7 @@ use super::java::Java;
 use super::real::{self, Real};
 use super::{SHAPE, TOPIC, replicas};
 
-const BATCHES_PER_SECOND: usize = 160;
+pub const BATCHES_PER_SECOND: usize = 160;
 /// Acknowledged after everything is well again.
 const PROGRESS_BATCHES: u64 = 100;
 /// How long a round without faults lasts.
@@ -27,9 +27,9 @@ const QUIET: Duration = Duration::from_secs(10);
 const BASELINE: Duration = Duration::from_millis(500);
 const TRANSACTIONAL_TOPIC: &str = "transactional";
 /// Shorter than many faults, so that requests are repeated while the first attempt is still under way.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the share group may take to finish its records at the end.
-const DRAIN: Duration = Duration::from_secs(60);
+pub const DRAIN: Duration = Duration::from_secs(60);
 const STEPS_MIN: u64 = 3;
 const STEPS_MAX: u64 = 6;
 
@@ -129,19 +129,23 @@ pub async fn run(mut hosts: Hosts, mut random: Random) {
     println!("{:?}", checker::assert_kept(&recorder, TRANSACTIONAL_TOPIC));
 }
 
-async fn start_workload(
-    places: &Places,
-    recorder: &Recorder,
-    seed: u64,
-) -> (Workload<Tcp>, ShareGroup<Tcp>) {
-    let plan = Plan {
+pub fn workload_plan(seed: u64) -> Plan {
+    Plan {
         topic: TRANSACTIONAL_TOPIC.to_owned(),
         seed,
         timeout_ms: 10_000,
         pause_ms: 80,
         // One that began while a clock was ahead would outlast the round.
         leaves_open: false,
-    };
+    }
+}
+
+pub async fn start_workload(
+    places: &Places,
+    recorder: &Recorder,
+    seed: u64,
+) -> (Workload<Tcp>, ShareGroup<Tcp>) {
+    let plan = workload_plan(seed);
     let connect = |_| Tcp::new(places.brokers(), REQUEST_TIMEOUT, recorder);
     let share_group = ShareGroup::start(&plan, connect).await;
     let topic = Topic {

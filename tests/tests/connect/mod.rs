@@ -29,7 +29,7 @@ mod opensearch;
 mod parquet;
 mod positions;
 mod published;
-mod receiver;
+pub mod receiver;
 mod released;
 mod replay;
 mod rest;

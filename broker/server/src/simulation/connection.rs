@@ -48,7 +48,16 @@ impl Connection {
             has_refused: Arc::default(),
         };
         let tasks = &process.tasks;
-        tasks.spawn(write(world.clone(), (broker, client), answers));
+        let writer = write(world.clone(), (broker, client), answers);
+        let disk = process.groups.disk().clone();
+        // As a real listener does, it closes the connection when the node goes offline.
+        tasks.spawn(async move {
+            tokio::select! {
+                biased;
+                () = writer => {}
+                () = disk.offline() => {}
+            }
+        });
         tasks.spawn(server.read(incoming, outgoing));
         Some(Connection { requests })
     }

@@ -15,6 +15,7 @@ use super::world::World;
 /// How far wall clocks go wrong.
 const SKEW_MS: u64 = 20_000;
 const SLOWEST_SYNC_MS: u64 = 400;
+const NEARLY_FULL_BYTES: u64 = 20_000;
 /// Milliseconds that a partition's move is waited for, to have a node die in it, and how long one takes.
 const MOVE_LOOKS: u32 = 1000;
 const MOVE_MS: u64 = 250;
@@ -59,7 +60,7 @@ impl Misfortune {
         let (world, is_up) = (self.world.clone(), self.world.process(node).is_some());
         let note = |what: String| world.journal.note(what);
         let has_transactions = world.journal.commits_sent() > 0;
-        match self.random.below(if has_transactions { 22 } else { 20 }) {
+        match self.random.below(if has_transactions { 25 } else { 23 }) {
             0..=2 if is_up => self.crash(node).await,
             0..=5 if !is_up => self.start(node),
             3 if is_up && self.random.one_in(3) => {
@@ -109,7 +110,7 @@ impl Misfortune {
             }
             14 => {
                 note(format!("the disk of {node} is full"));
-                world.fill_disk(node, true);
+                world.disk(node).set_full(true);
             }
             15 | 16 => {
                 if let Some(node) = self.wait_for_move(node).await {
@@ -118,7 +119,25 @@ impl Misfortune {
                 }
             }
             17 => self.restart_all(node).await,
-            20 | 21 => {
+            20 | 21 if self.random.one_in(2) => {
+                note(format!("the disk of {node} hangs"));
+                world.disk(node).set_hung(true);
+            }
+            20 => {
+                note(format!("the disk of {node} fails"));
+                world.disk(node).fail();
+            }
+            21 => {
+                let delay = Duration::from_millis(1000 + self.random.below(3000));
+                note(format!("the disk of {node} takes {delay:?}"));
+                world.slow_disk(node, delay);
+            }
+            22 => {
+                let bytes = self.random.below(NEARLY_FULL_BYTES);
+                note(format!("the disk of {node} has room for {bytes} bytes"));
+                world.disk(node).set_room(Some(bytes));
+            }
+            23 | 24 => {
                 if let Some(node) = self.wait_for_commit(node).await {
                     note(format!("{node} dies while a transaction commits"));
                     self.crash(node).await;
@@ -130,7 +149,7 @@ impl Misfortune {
                 note("heal".to_owned());
                 world.network.heal();
                 for node in world.nodes() {
-                    world.fill_disk(node, false);
+                    world.disk(node).heal();
                     world.slow_disk(node, Duration::from_micros(300 + self.random.below(3000)));
                 }
             }

@@ -115,6 +115,10 @@ impl Journal {
         self.written().commits_sent
     }
 
+    pub fn counts(&self) -> Counts {
+        self.written().counts
+    }
+
     pub fn count(&self, change: impl FnOnce(&mut Counts)) {
         change(&mut self.written().counts);
     }

@@ -23,17 +23,19 @@
 //! | Storm | connection attempts, failed control calls and log lines stay within the limits of `costs.rs` |
 //! | Stuck | when all is well again, everything that was asked for happens, and all nodes come to the same |
 //!
-//! `volumes.rs` has a second kind of history, with wrong volumes, and its own rules.
+//! `volumes.rs`, `disks.rs` and `restores.rs` have further kinds of history, with their own rules.
 //!
 //! `make sim SEEDS=N` runs N seeds, `make sim SEED=S` one, and shows where its history is.
 
 mod clients;
 mod connection;
 mod costs;
+mod disks;
 mod faults;
 mod journal;
 mod judge;
 mod process;
+mod restores;
 mod tests;
 mod volumes;
 mod world;
@@ -80,6 +82,8 @@ pub struct Broken {
     pub resets_consumers: bool,
     /// A connection on which a batch was refused once refuses all later ones.
     pub refuses_for_ever: bool,
+    /// A node stays in service after a storage failure, and queues writes beyond its memory budget.
+    pub ignores_disks: bool,
 }
 
 pub const WHOLE: Broken = Broken {
@@ -90,6 +94,7 @@ pub const WHOLE: Broken = Broken {
     trusts_leaders: false,
     resets_consumers: false,
     refuses_for_ever: false,
+    ignores_disks: false,
 };
 
 pub struct Outcome {
@@ -111,14 +116,17 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     runtime.expect("a runtime").block_on(future)
 }
 
+/// The number of voters, which is the replication factor too, and of brokers.
+fn shape(seed: u64) -> (NodeId, NodeId) {
+    match seed % 10 {
+        9 => (5, 5 + (seed / 10 % 3) as NodeId),
+        rest => (3, [3, 4, 3, 5, 3, 6, 3, 4, 7][rest as usize]),
+    }
+}
+
 async fn simulate(seed: u64, broken: Broken) -> Outcome {
-    // One cluster in ten has five replicas of everything. Every other one has a broker more than a partition has
-    // replicas.
-    let (voters, more) = match seed % 10 {
-        9 => (5, seed / 10 % 2),
-        _ => (3, seed % 2),
-    };
-    let world = World::new(seed, voters, voters + more as NodeId, broken);
+    let (voters, size) = shape(seed);
+    let world = World::new(seed, voters, size, broken);
     world.nodes().for_each(|node| world.start(node));
     let watching = tokio::spawn(judge::watch(world.clone()));
 
@@ -163,7 +171,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         misfortune.step().await;
     }
     world.journal.note("all is well again");
-    world.heal();
+    world.heal().await;
 
     let (recovered, deadline) = (
         Instant::now().max(until) + RECOVERY,
@@ -197,14 +205,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     if judge::settle(&world, deadline + SETTLE).await.is_ok() {
         expect_progress(&world, producers, positions).await;
         if let Some((workload, share_group)) = workload {
-            let (name, deadline) = (
-                "a new member of the KIP-848 group",
-                Instant::now() + RECOVERY,
-            );
-            in_time(&world, deadline, name, workload.take_over_group()).await;
-            // The transactions that were left open must time out, also on a clock that has jumped.
-            workload.read_back(SETTLE).await;
-            share_group.drain(RECOVERY).await;
+            read_workload(&world, &workload, &share_group).await;
         }
     }
     finish(&world, Instant::now() + SETTLE).await;
@@ -214,18 +215,22 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     end(&world)
 }
 
-async fn start_workload(
-    client: &mut Client,
-    deadline: Instant,
-) -> Option<(Workload<Simulated>, ShareGroup<Simulated>)> {
-    let world = client.world.clone();
-    let plan = Plan {
+fn plan(world: &World) -> Plan {
+    Plan {
         topic: TRANSACTIONAL_TOPIC.to_owned(),
         seed: world.seed,
         timeout_ms: [1500, 4000, 15_000][(world.seed / 2 % 3) as usize],
         pause_ms: 25,
         leaves_open: true,
-    };
+    }
+}
+
+async fn start_workload(
+    client: &mut Client,
+    deadline: Instant,
+) -> Option<(Workload<Simulated>, ShareGroup<Simulated>)> {
+    let world = client.world.clone();
+    let plan = plan(&world);
     let connect = |name| Simulated::new(&world, name as NodeId);
     let share_group = ShareGroup::start(&plan, connect).await;
     if !clients::create_topic(client, TRANSACTIONAL_TOPIC, workload::PARTITIONS, deadline).await {
@@ -233,6 +238,21 @@ async fn start_workload(
         return None;
     }
     Some((Workload::start(plan, connect), share_group))
+}
+
+async fn read_workload(
+    world: &World,
+    workload: &Workload<Simulated>,
+    share_group: &ShareGroup<Simulated>,
+) {
+    let (name, deadline) = (
+        "a new member of the KIP-848 group",
+        Instant::now() + RECOVERY,
+    );
+    in_time(world, deadline, name, workload.take_over_group()).await;
+    // The transactions that were left open must time out, also on a clock that has jumped.
+    workload.read_back(SETTLE).await;
+    share_group.drain(RECOVERY).await;
 }
 
 /// `None`, and a violation, if the client has not finished by the deadline.

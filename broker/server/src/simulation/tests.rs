@@ -21,7 +21,9 @@ use super::clients::{Client, PARTITIONS, TOPIC, create_topic};
 use super::journal::Counts;
 use super::process::Process;
 use super::world::World;
-use super::{Broken, Outcome, SETTLE, WHOLE, block_on, costs, finish, run, volumes};
+use super::{
+    Broken, Outcome, SETTLE, WHOLE, block_on, costs, disks, finish, restores, run, volumes,
+};
 
 const TEST: &str = "simulation::tests::promises_are_kept";
 const SEEDS: u64 = 1000;
@@ -154,6 +156,13 @@ const BROKEN: &[(&str, Broken)] = &[
         },
     ),
     (
+        "ignores-disks",
+        Broken {
+            ignores_disks: true,
+            ..WHOLE
+        },
+    ),
+    (
         "endless-leases",
         Broken {
             endless_leases: true,
@@ -267,9 +276,11 @@ fn simulate(asked: &str) {
         std::process::abort();
     }));
     let (seed, name) = asked.split_once(' ').expect("a seed and a name");
-    let (name, run): (_, fn(u64, Broken) -> Outcome) = match name.strip_prefix("volumes ") {
-        Some(name) => (name, volumes::run),
-        None => (name, run),
+    let (name, run): (_, fn(u64, Broken) -> Outcome) = match name.split_once(' ') {
+        Some(("volumes", name)) => (name, volumes::run),
+        Some(("disks", name)) => (name, disks::run),
+        Some(("restores", name)) => (name, restores::run),
+        _ => (name, run),
     };
     let mut known = BROKEN.iter().filter(|(known, _)| *known == name);
     let (_, broken) = known.next().expect("a known name");
@@ -308,14 +319,27 @@ fn promises_are_kept() {
 
 #[test]
 fn wrong_volumes_lose_nothing_that_a_replica_knows_to_be_committed() {
+    run_kind("volumes whole", |counts| counts.acknowledged);
+}
+
+#[test]
+fn one_bad_disk_is_no_outage() {
+    run_kind("disks whole", |counts| counts.acknowledged);
+}
+
+#[test]
+fn clients_follow_a_restore_from_unsynchronised_snapshots() {
+    run_kind("restores whole", |counts| {
+        counts.transactions.min(counts.shared)
+    });
+}
+
+fn run_kind(name: &str, activity: fn(Counts) -> u64) {
     if let Some(seed) = child::number("OTTLA_SIM_SEED") {
-        return judge(seed, &apart(seed, "volumes whole"));
+        return judge(seed, &apart(seed, name));
     }
-    let (seeds, all) = run_seeds("volumes whole");
-    assert!(
-        all.acknowledged >= 20 * seeds,
-        "too little happened: {all:?}"
-    );
+    let (seeds, all) = run_seeds(name);
+    assert!(activity(all) >= 20 * seeds, "too little happened: {all:?}");
 }
 
 /// Runs and judges as many seeds as the environment asks for; their number and what happened in them.
@@ -391,6 +415,12 @@ fn an_old_offset_is_found() {
 #[test]
 fn a_disk_that_never_syncs_is_found() {
     is_found("never-syncs", &["LostWrite"]);
+}
+
+#[test]
+fn a_node_that_ignores_its_disk_is_found() {
+    is_found("disks ignores-disks", &["Unavailable"]);
+    is_found("disks ignores-disks", &["OverBudget"]);
 }
 
 #[test]

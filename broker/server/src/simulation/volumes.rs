@@ -124,7 +124,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         world.mount(victim, own);
     }
     world.journal.note("all nodes are connected again");
-    world.heal();
+    world.heal().await;
     let exits = tokio::spawn(exit_on_divergence(world.clone()));
     sleep(CALM).await;
     load.is_over.store(true, Ordering::Release);
@@ -160,7 +160,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     outcome
 }
 
-async fn pause(random: &mut Random, at_most_ms: u64) {
+pub async fn pause(random: &mut Random, at_most_ms: u64) {
     sleep(Duration::from_millis(50 + random.below(at_most_ms))).await;
 }
 

@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use ottla_log::Store;
 use ottla_node::base::identity::Identity;
 use ottla_node::bootstrap::volume;
+use ottla_node::cluster::storage_failure;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::ids::{NodeId, replica_id};
 use ottla_proto::limits::PRODUCER_MEMORY_BYTES;
@@ -27,17 +29,27 @@ use super::process::Process;
 const CLUSTER: &str = "simulated";
 /// Where wall clocks begin, ms since 1970.
 pub const BEGAN_MS: i64 = 1_700_000_000_000;
+const SHUTDOWN: Duration = Duration::from_secs(60);
 const SYNC_DELAY: Duration = Duration::from_micros(500);
 
 struct Host {
     disk: Disk,
     /// Which of its data folders it has now.
     folder: u32,
+    identity: Identity,
     /// Whether a process has claimed that folder's database.
     is_claimed: bool,
     /// What its wall clock is ahead of time, ms.
     skew_ms: Arc<AtomicI64>,
     process: Option<Arc<Process>>,
+}
+
+/// What a kind of history configures differently.
+#[derive(Default)]
+pub struct Options {
+    /// The memory budget of replication, in place of the smallest real one.
+    pub budget_bytes: Option<u64>,
+    pub settings: &'static [&'static str],
 }
 
 pub struct World {
@@ -50,6 +62,7 @@ pub struct World {
     pub fewest_replicas: NodeId,
     /// Brokers 1 to this.
     pub size: NodeId,
+    pub options: Options,
     pub network: MemoryNetwork,
     pub journal: Journal,
     began: Instant,
@@ -70,8 +83,35 @@ fn directory_id(node: NodeId, folder: u32) -> Uuid {
     Uuid::from_u128(first << 96 | 1)
 }
 
+fn new_identity(voters: NodeId, node: NodeId, folder: u32) -> Identity {
+    let is_founder = node <= voters && folder == 1;
+    let founders = (1..=voters).map(|node| replica_id(node, directory_id(node, 1)));
+    Identity {
+        format: *ottla_node::base::identity::FORMATS.end(),
+        cluster_id: CLUSTER.to_owned(),
+        node_id: node,
+        directory_id: directory_id(node, folder),
+        losses: 0,
+        founders: founders.filter(|_| is_founder).collect(),
+        voters: Vec::new(),
+        relocated: false,
+        origin: String::new(),
+        recovering: false,
+    }
+}
+
 impl World {
     pub fn new(seed: u64, voters: NodeId, size: NodeId, broken: Broken) -> Arc<World> {
+        World::with(seed, voters, size, broken, Options::default())
+    }
+
+    pub fn with(
+        seed: u64,
+        voters: NodeId,
+        size: NodeId,
+        broken: Broken,
+        options: Options,
+    ) -> Arc<World> {
         let network = MemoryNetwork::new(seed);
         network.set_faults(GENTLE);
         let hosts = (1..=size).map(|node| {
@@ -81,6 +121,7 @@ impl World {
             let host = Host {
                 disk,
                 folder: 1,
+                identity: new_identity(voters, node, 1),
                 is_claimed: false,
                 skew_ms: Arc::default(),
                 process: None,
@@ -98,6 +139,7 @@ impl World {
                 _ => voters,
             },
             size,
+            options,
             network,
             journal: Journal::new(),
             began: Instant::now(),
@@ -133,7 +175,7 @@ impl World {
     pub fn introduction(&self, node: NodeId) -> Option<IntroduceReply> {
         let hosts = self.hosts();
         let host = hosts.get(&node).filter(|host| host.process.is_some())?;
-        let identity = self.identity(node, host.folder);
+        let identity = host.identity.clone();
         Some(IntroduceReply {
             node_id: node,
             replica: identity.replica_id(),
@@ -149,7 +191,7 @@ impl World {
         let mut hosts = self.hosts();
         let host = hosts.get_mut(&node).expect("a host");
         assert!(host.process.is_none(), "{node} runs");
-        let identity = self.identity(node, host.folder);
+        let identity = host.identity.clone();
         let store = host.disk.open();
         if !std::mem::replace(&mut host.is_claimed, true) {
             volume::claim(identity.replica_id(), &*store).expect("memory can be written");
@@ -173,7 +215,7 @@ impl World {
         let cached_producers = (self.seed as usize + node as usize) % 8;
         let memory = MemoryShares {
             producer_bytes: cached_producers * PRODUCER_MEMORY_BYTES,
-            ..MemoryShares::of(MIN_MEMORY_BYTES)
+            ..MemoryShares::of(self.options.budget_bytes.unwrap_or(MIN_MEMORY_BYTES))
         };
         let groups = Groups::clustered(
             store.clone(),
@@ -190,14 +232,19 @@ impl World {
             false => groups,
         });
         self.network.listen(node, &groups);
-        host.process = Some(Process::start(
-            self,
-            self.config(node),
-            identity,
-            groups,
-            store,
-            clock,
-        ));
+        let (world, watched) = (self.clone(), groups.clone());
+        let process = Process::start(self, self.config(node), identity, groups, store, clock);
+        // A server goes offline after a storage failure, which peers and clients see as a crash.
+        process.tasks.spawn(async move {
+            let error = storage_failure::wait(&watched).await;
+            if !world.broken.ignores_disks {
+                world
+                    .journal
+                    .note(format_args!("{node} goes offline: {error}"));
+                tokio::spawn(async move { world.crash(node, 0).await });
+            }
+        });
+        host.process = Some(process);
     }
 
     /// The process dies, and with it what its disk has not synced, but for the first of these writes: less than
@@ -220,7 +267,15 @@ impl World {
     /// The process stops as one that is asked to.
     pub async fn stop(&self, node: NodeId) {
         if let Some(process) = self.process(node) {
-            process.leave().await;
+            // A server ends a shutdown that its disk blocks.
+            let _ = tokio::time::timeout(SHUTDOWN, process.leave())
+                .await
+                .inspect_err(|_| {
+                    if self.disk(node).unsynced() == 0 {
+                        self.journal
+                            .violation("Stuck", format!("the shutdown of {node}"));
+                    }
+                });
             // What it has not synced by then waits for nobody.
             self.crash(node, 1000).await;
         }
@@ -234,6 +289,7 @@ impl World {
         host.disk = Disk::default();
         host.disk.set_sync_delay(SYNC_DELAY);
         host.folder += 1;
+        host.identity = new_identity(self.voters, node, host.folder);
         host.is_claimed = false;
     }
 
@@ -254,9 +310,16 @@ impl World {
         hosts[&node].disk.set_sync_delay(sync_delay);
     }
 
-    pub fn fill_disk(&self, node: NodeId, is_full: bool) {
-        let hosts = self.hosts();
-        hosts[&node].disk.set_full(is_full);
+    pub fn disk(&self, node: NodeId) -> Disk {
+        self.hosts()[&node].disk.clone()
+    }
+
+    /// Runs an offline tool on the data directory of a stopped node.
+    pub fn offline<T>(&self, node: NodeId, tool: impl FnOnce(&mut Identity, &dyn Store) -> T) -> T {
+        let mut hosts = self.hosts();
+        let host = hosts.get_mut(&node).expect("a host");
+        assert!(host.process.is_none(), "{node} runs");
+        tool(&mut host.identity, &*host.disk.open())
     }
 
     /// The wall clock jumps.
@@ -266,33 +329,22 @@ impl World {
     }
 
     /// Ends all that is wrong, but for what wall clocks say.
-    pub fn heal(self: &Arc<World>) {
+    pub async fn heal(self: &Arc<World>) {
         self.network.heal();
         self.network.set_faults(GENTLE);
         for node in self.nodes() {
             self.slow_disk(node, SYNC_DELAY);
-            self.fill_disk(node, false);
+            self.disk(node).heal();
+            if self
+                .process(node)
+                .is_some_and(|process| process.groups.trouble().is_some())
+            {
+                self.crash(node, 0).await;
+            }
             if self.process(node).is_none() {
                 self.journal.note(format_args!("start {node}"));
                 self.start(node);
             }
-        }
-    }
-
-    fn identity(&self, node: NodeId, folder: u32) -> Identity {
-        let is_founder = node <= self.voters && folder == 1;
-        let founders = (1..=self.voters).map(|node| replica_id(node, directory_id(node, 1)));
-        Identity {
-            format: *ottla_node::base::identity::FORMATS.end(),
-            cluster_id: CLUSTER.to_owned(),
-            node_id: node,
-            directory_id: directory_id(node, folder),
-            losses: 0,
-            founders: founders.filter(|_| is_founder).collect(),
-            voters: Vec::new(),
-            relocated: false,
-            origin: String::new(),
-            recovering: false,
         }
     }
 
@@ -309,7 +361,7 @@ impl World {
             ),
             false => ("broker", format!("PLAINTEXT://n{node}:9092")),
         };
-        let set = [
+        let mut set = vec![
             format!("node.id={node}"),
             format!("process.roles={roles}"),
             format!("listeners={listeners}"),
@@ -349,6 +401,12 @@ impl World {
             format!("transaction.state.log.replication.factor={}", self.voters),
             "transaction.state.log.min.isr=1".to_owned(),
         ];
+        set.extend(
+            self.options
+                .settings
+                .iter()
+                .map(|setting| setting.to_string()),
+        );
         let loaded = ServerConfig::load(None, [], &set);
         loaded.unwrap_or_else(|e| panic!("{e}")).0
     }

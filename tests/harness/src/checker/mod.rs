@@ -29,11 +29,13 @@
 //! | double-lock | it gets no record while a member holds its lock, as a later successful acknowledgement proves |
 //! | over-limit | no delivery count exceeds the limit |
 //! | stuck-share-group | in the end, its start offsets are at the ends of the partitions |
+//! | skipped | after a restore, no group offset from before it lies past a new record |
 //! | unexpected-error | the clients in `workload` get only errors that they can retry or that fencing explains |
 
 mod groups;
 mod keys;
 mod records;
+mod restores;
 mod shares;
 #[cfg(test)]
 mod tests;
@@ -77,6 +79,7 @@ pub enum Rule {
     DoubleLock,
     OverLimit,
     StuckShareGroup,
+    Skipped,
     UnexpectedError,
 }
 
@@ -114,6 +117,8 @@ pub struct Summary {
 /// Every broken promise, at most `MAX_VIOLATIONS` for each rule.
 pub fn check(history: &History) -> (Summary, Vec<Violation>) {
     let mut found = Findings::default();
+    let restored = restores::check(history, &mut found);
+    let history = restored.as_ref().unwrap_or(history);
     let mut summary = records::check(history, &mut found);
     groups::check(history, &mut summary, &mut found);
     groups::check_ownership(history, &mut summary, &mut found);

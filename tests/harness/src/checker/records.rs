@@ -98,7 +98,8 @@ fn gather<'a>(
             | Event::Owns { .. }
             | Event::Held { .. }
             | Event::Transaction(_)
-            | Event::Share(_) => {}
+            | Event::Share(_)
+            | Event::Restored { .. } => {}
         }
     }
     partitions

@@ -5,6 +5,7 @@
 mod bugs;
 mod fetch_session;
 mod member;
+mod probes;
 mod producer;
 mod reader;
 mod session;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 
 pub use bugs::{Bug, Faulty};
 pub use fetch_session::FetchSession;
+pub use probes::{Probe, Probes};
 pub use producer::{Producer, Versions};
 pub use reader::{READ_COMMITTED, delivered};
 pub use session::{Node, Session, Target, Tcp, Transport};
@@ -74,6 +76,15 @@ pub struct Workload<T> {
 impl<T: Transport> Workload<T> {
     /// `connect` gives the transport of the client with this name.
     pub fn start(plan: Plan, connect: impl Fn(u32) -> T) -> Workload<T> {
+        Workload::start_from(0, plan, connect)
+    }
+
+    /// Starts new instances of the same clients, whose transactions have new names.
+    pub fn start_after_restore(plan: Plan, connect: impl Fn(u32) -> T) -> Workload<T> {
+        Workload::start_from(1_000_000, plan, connect)
+    }
+
+    fn start_from(transaction: u32, plan: Plan, connect: impl Fn(u32) -> T) -> Workload<T> {
         let mut names = FIRST_CLIENT..;
         let mut session = || {
             let name = names.next().expect("an unbounded range");
@@ -82,7 +93,8 @@ impl<T: Transport> Workload<T> {
         let (stop, stopped) = watch::channel(false);
         let mut clients = JoinSet::new();
         for (versions, id) in WRITERS.into_iter().zip(plan.transactional_ids()) {
-            let writer = Writer::new(Producer::new(session(), versions, &plan.topic, &id), &plan);
+            let producer = Producer::new(session(), versions, &plan.topic, &id);
+            let writer = Writer::new(producer, &plan, transaction);
             clients.spawn(writer.run(stopped.clone(), plan.leaves_open));
         }
         for partition in 0..PARTITIONS {

@@ -78,12 +78,12 @@ async fn write_offset<T: Transport>(producer: &mut Producer<T>, txn: TxnId) -> R
 }
 
 impl<T: Transport> Writer<T> {
-    pub fn new(mut producer: Producer<T>, plan: &Plan) -> Writer<T> {
+    pub fn new(mut producer: Producer<T>, plan: &Plan, next_transaction: u32) -> Writer<T> {
         producer.timeout_ms = plan.timeout_ms;
         Writer {
             producer,
             pause_ms: plan.pause_ms,
-            next_transaction: 0,
+            next_transaction,
             earlier: None,
         }
     }

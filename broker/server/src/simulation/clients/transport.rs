@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_proto::ids::NodeId;
@@ -16,6 +17,7 @@ use crate::simulation::world::{BEGAN_MS, World};
 pub struct Simulated {
     world: Arc<World>,
     client: NodeId,
+    request_timeout: Duration,
     connections: BTreeMap<NodeId, Connection>,
 }
 
@@ -24,14 +26,22 @@ impl Simulated {
         Simulated {
             world: world.clone(),
             client,
+            request_timeout: PATIENCE,
             connections: BTreeMap::new(),
+        }
+    }
+
+    pub fn with_timeout(self, request_timeout: Duration) -> Simulated {
+        Simulated {
+            request_timeout,
+            ..self
         }
     }
 }
 
 impl Clone for Simulated {
     fn clone(&self) -> Simulated {
-        Simulated::new(&self.world, self.client)
+        Simulated::new(&self.world, self.client).with_timeout(self.request_timeout)
     }
 }
 
@@ -44,7 +54,7 @@ impl Transport for Simulated {
                 timeout(PATIENCE, opened).await.ok()??
             }
         };
-        let response = timeout(PATIENCE, connection.send(frame.slice(4..)));
+        let response = timeout(self.request_timeout, connection.send(frame.slice(4..)));
         let response = response.await.ok()?.ok()?;
         self.connections.insert(to.id, connection);
         Some(response)
