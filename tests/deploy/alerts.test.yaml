@@ -204,6 +204,24 @@ tests:
               summary: "Storage of a:9644 has failed and rejects writes until a restart"
               runbook_url: docs/runbooks/OttlaStorageFailed.md
 
+  - name: a disk stalls, then fails
+    interval: 1m
+    input_series:
+      - series: 'ottla_disk_state{job="ottla", instance="a:9644", ottla_cluster="x"}'
+        values: '0 1 4 4'
+      - series: 'kafka_log_logmanager_offlinelogdirectorycount{job="ottla", instance="a:9644", ottla_cluster="x"}'
+        values: '0 0 0 1'
+    alert_rule_test:
+      - { alertname: OttlaDiskStalled, eval_time: 1m, exp_alerts: [] }
+      - alertname: OttlaDiskStalled
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: ottla, instance: "a:9644", ottla_cluster: x }
+            exp_annotations:
+              summary: "The disk of a:9644 is hung or very slow"
+              runbook_url: docs/runbooks/OttlaDiskStalled.md
+      - { alertname: OttlaDiskStalled, eval_time: 3m, exp_alerts: [] }
+
   - name: damage is read; a full disk is none
     interval: 1m
     input_series:

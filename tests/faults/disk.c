@@ -5,6 +5,7 @@
  *
  * - fails syncs, writes and reads of chosen kinds of files with a chosen errno;
  * - delays syncs, or answers them and does nothing;
+ * - blocks syncs, writes or reads until told otherwise;
  * - lets files grow up to a quota, and answers statvfs accordingly;
  * - loses power: undoes every write, truncation, creation, rename and unlink that was not synced, and
  *   ends the process. Data counts as synced by fsync or fdatasync of its file, a name by fsync of its
@@ -33,6 +34,7 @@
 #include <unistd.h>
 
 enum { LOG = 1, SST = 2, BLOB = 4, MANIFEST = 8, OTHER = 16, FOLDER = 32 };
+enum { SYNCS = 1, WRITES = 2, READS = 4 };
 
 struct control {
   volatile uint32_t lose_power;   /* 1: now */
@@ -54,6 +56,7 @@ struct control {
   volatile uint32_t read_kinds;
   volatile uint32_t read_fails;
   volatile uint32_t failed_reads;
+  volatile uint32_t hung;         /* the operations that block */
 };
 
 /* A write or truncation that is not synced: what was there before. */
@@ -300,6 +303,10 @@ __attribute__((constructor)) static void start(void) {
 
 /* --- faults --- */
 
+static void hang(int fd, uint32_t operation) {
+  while (control && (control->hung & operation) && kind_of_fd(fd)) usleep(10000);
+}
+
 static int fails(int kind, volatile uint32_t *error, volatile uint32_t *which, volatile uint32_t *left,
                  volatile uint32_t *count) {
   if (!*error || !(kind & *which) || !*left) return 0;
@@ -382,6 +389,7 @@ static ssize_t put(int fd, const void *bytes, size_t length, off_t at, int moves
   int kind = kind_of_fd(fd);
   if (!kind)
     return moves ? syscall(SYS_write, fd, bytes, length) : syscall(SYS_pwrite64, fd, bytes, length, at);
+  hang(fd, WRITES);
   ssize_t n = -1;
   pthread_mutex_lock(&lock);
   if (!WRITE_FAILS(kind)) {
@@ -402,6 +410,7 @@ ssize_t pwrite(int fd, const void *bytes, size_t length, off_t at) { return put(
 ssize_t pwrite64(int fd, const void *bytes, size_t length, off_t at) { return put(fd, bytes, length, at, 0); }
 
 static int read_fails(int fd) {
+  hang(fd, READS);
   if (!control || !control->read_errno) return 0;
   int kind = kind_of_fd(fd);
   if (!kind) return 0;
@@ -457,6 +466,7 @@ int fallocate64(int fd, int mode, off_t at, off_t length) { return allocate(fd, 
 static int sync_file(int fd, int number) {
   int kind = kind_of_fd(fd);
   if (!kind) return syscall(number, fd);
+  hang(fd, SYNCS);
   if (control->sync_delay_us) usleep(control->sync_delay_us);
   pthread_mutex_lock(&lock);
   int result = -1;

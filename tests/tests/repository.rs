@@ -133,7 +133,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("broker/connect/rules/src", "sql backtest"),
     (
         "broker/raft/src",
-        "model format partition transport log replication group tasks node",
+        "disk model format partition transport log replication group tasks node",
     ),
     (
         "broker/connect/worker/src",

@@ -19,6 +19,7 @@
 //! 6. A replica never discards or continues entries that it knows to be committed for a leader that lacks them: it
 //!    stops (`log/history.rs`).
 
+mod disk;
 mod format;
 mod group;
 mod log;
@@ -29,6 +30,8 @@ mod replication;
 mod tasks;
 mod transport;
 
+pub use disk::DiskHealth;
+pub use disk::report::DiskState;
 pub use format::aborted_rows;
 pub use format::codec::{RowReader, RowWriter};
 pub use format::tombstones::{put_tombstones_end, tombstones_end};

@@ -270,6 +270,7 @@ async fn run_server(config: ServerConfig, settings: &Settings) -> Result<Next, S
         return Ok(Next::Nothing);
     };
     let server = started.map_err(|e| e.to_string())?;
+    server.limit_shutdown(stop.clone());
     data_directory::mark_unused(&server.config);
     let banner = screen(&server.config, registry.as_ref());
     let registry = registry.and_then(|role| {

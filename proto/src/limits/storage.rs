@@ -56,6 +56,26 @@ pub const CLEANER_MARKS: usize = 64;
 /// this long.
 pub const CLEANER_RETRY_MS: u64 = 15_000;
 pub const CLEANER_DAMAGE_RETRY_MS: u64 = 600_000;
+/// How often a node samples its pending disk operations, reports them to its peers, and probes the disk with a sync.
+pub const DISK_SAMPLE_MS: u32 = 100;
+pub const DISK_REPORT_MS: u32 = 500;
+pub const DISK_PROBE_MS: u32 = 1000;
+/// A disk that makes no progress for this long is hung.
+pub const DISK_HUNG_MS: u32 = 5000;
+/// A disk is slow if stalls of this length fill most of the window, unless it writes at least at this rate.
+pub const DISK_SLOW_MS: u32 = 1000;
+pub const DISK_WINDOW_MS: u32 = 10_000;
+pub const DISK_BUSY_BYTES_PER_S: u64 = 16 << 20;
+/// A peer is faster if all its stalls of the recent period were shorter by this factor.
+pub const DISK_RECENT_MS: u32 = 3000;
+pub const DISK_SLOW_FACTOR: u32 = 4;
+/// How long a disk must work before its node returns to service. Each relapse doubles it, up to the maximum.
+pub const DISK_PROBATION_MS: u32 = 10_000;
+pub const DISK_PROBATION_MAX_MS: u32 = 320_000;
+/// After a stall of this length even a node that stays in service rejects Raft messages, which openraft would queue.
+pub const DISK_UNRESPONSIVE_MS: u64 = 60_000;
+/// A stall of this length ends a shutdown.
+pub const DISK_SHUTDOWN_MS: u64 = 10_000;
 /// How often free disk space is measured.
 pub const SPACE_CHECK_MS: u64 = 100;
 /// Least and most of the volume that `ottla.disk.reserve.bytes` keeps free by default, and its share.

@@ -20,6 +20,13 @@ pub mod kind {
     pub const ALL: u32 = 63;
 }
 
+/// Operations that can hang, as bits.
+pub mod operation {
+    pub const SYNC: u32 = 1;
+    pub const WRITE: u32 = 2;
+    pub const READ: u32 = 4;
+}
+
 /// Exit status of a process whose power was lost.
 pub const POWER_LOST: i32 = 75;
 
@@ -44,6 +51,7 @@ mod field {
     pub const READ_KINDS: u64 = 72;
     pub const READ_FAILS: u64 = 76;
     pub const FAILED_READS: u64 = 80;
+    pub const HUNG: u64 = 84;
     pub const BYTES: u64 = 88;
 }
 
@@ -118,8 +126,14 @@ impl Disk {
         self.put(field::READ_ERRNO, errno as u32);
     }
 
+    /// These operations block until [`Disk::heal`].
+    pub fn hang(&self, operations: u32) {
+        self.put(field::HUNG, operations);
+    }
+
     /// Ends every failure.
     pub fn heal(&self) {
+        self.hang(0);
         self.put(field::READ_ERRNO, 0);
         self.put(field::SYNC_ERRNO, 0);
         self.put(field::WRITE_ERRNO, 0);

@@ -20,8 +20,8 @@ use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use super::restarts::{end, judge};
 use super::{SHAPE, alone};
 
-const TOPIC: &str = "payments";
-const PARTITIONS: i32 = 6;
+pub const TOPIC: &str = "payments";
+pub const PARTITIONS: i32 = 6;
 const WAIT: Duration = Duration::from_secs(60);
 const ACTIVE_CONTROLLER: &str = "kafka_controller_kafkacontroller_activecontrollercount";
 const SETTINGS: &[(&str, &str)] = &[
@@ -34,13 +34,13 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// The disk and the metrics listener of one process.
-struct Host {
-    disk: Disk,
-    metrics: SocketAddr,
+pub struct Host {
+    pub disk: Disk,
+    pub metrics: SocketAddr,
 }
 
 impl Host {
-    fn of(node: &mut Broker) -> Host {
+    pub fn of(node: &mut Broker) -> Host {
         let (disk, metrics) = (Disk::new(&node.data()), free_address());
         node.set("ottla.metrics.listener", &metrics.to_string());
         for (key, value) in disk.environment() {
@@ -53,7 +53,7 @@ impl Host {
         self.disk.fail_syncs(kind::LOG, Errno::EIO, u32::MAX);
     }
 
-    async fn scrape(&self) -> Scrape {
+    pub async fn scrape(&self) -> Scrape {
         Scrape::parse(&http::get(self.metrics, "/metrics").await.unwrap().body).unwrap()
     }
 
@@ -76,7 +76,7 @@ impl Host {
     }
 }
 
-async fn start() -> (Cluster, [Host; 3]) {
+pub async fn start() -> (Cluster, [Host; 3]) {
     let mut cluster = Cluster::prepare(SETTINGS);
     let hosts = NODES.map(|id| Host::of(cluster.node(id)));
     cluster.spawn_all();
@@ -86,7 +86,7 @@ async fn start() -> (Cluster, [Host; 3]) {
     (cluster, hosts)
 }
 
-async fn create(connection: &mut Connection, name: &str) {
+pub async fn create(connection: &mut Connection, name: &str) {
     let topic = Topic {
         name,
         partitions: PARTITIONS,
@@ -95,7 +95,7 @@ async fn create(connection: &mut Connection, name: &str) {
     connection.create_topic(topic).await.unwrap();
 }
 
-async fn send(places: &Places, partition: i32, bytes: usize) {
+pub async fn send(places: &Places, partition: i32, bytes: usize) {
     settled("an acknowledgement", async || {
         let mut leader = places.leader(TOPIC, partition).await?;
         let response = leader.produce(TOPIC, partition, batch(0, 0, bytes)).await?;
@@ -104,7 +104,7 @@ async fn send(places: &Places, partition: i32, bytes: usize) {
     .await;
 }
 
-async fn active_controller(hosts: &[Host; 3]) -> i32 {
+pub async fn active_controller(hosts: &[Host; 3]) -> i32 {
     wait_for("an active controller", async || {
         for (id, host) in (1..).zip(hosts) {
             let scrape = host.scrape().await;

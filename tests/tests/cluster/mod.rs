@@ -10,6 +10,7 @@ mod failed_disk;
 mod failover;
 mod formation;
 mod full;
+mod hung_disk;
 mod lost;
 mod metadata;
 mod placement;

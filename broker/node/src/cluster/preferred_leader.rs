@@ -1,7 +1,7 @@
 //! Hands groups to their preferred replicas: on request (`ElectLeaders`), and by itself where
 //! `auto.leader.rebalance.enable` says so, once the preferred replica has been in sync for a while. A
 //! group's partitions have one leader, and move together. A broker that is drained leads nothing that another
-//! can lead, nor does one whose disk is full, where another one's is not.
+//! can lead, nor does one whose disk is full or very slow, where another one's is not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use ottla_proto::limits::{
     LEADER_HANDOVER_WAIT_MS, PREFERRED_LAG_MS, PREFERRED_LOOK_MS, PREFERRED_STEADY_MS,
 };
 use ottla_proto::metadata::Image;
-use ottla_raft::{Group, Groups, MemberProgress, MembershipError, Shortage, node_of};
+use ottla_raft::{DiskState, Group, Groups, MemberProgress, MembershipError, Shortage, node_of};
 use tokio::time::Instant;
 
 use crate::cluster::leader_monitor;
@@ -27,7 +27,7 @@ pub struct Preferred {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandOverError {
-    #[error("broker {0} lags too far behind the leader, or its disk is full")]
+    #[error("broker {0} lags too far behind the leader, or its disk is full or very slow")]
     NotInSync(NodeId),
     #[error(transparent)]
     Group(#[from] MembershipError),
@@ -52,11 +52,12 @@ async fn transfer(group: &Group, replica: u64) -> Result<(), HandOverError> {
     Ok(group.transfer_leader(replica, wait).await?)
 }
 
-/// Replicas that vote, answer, have room, and have had all there was a moment ago.
+/// Replicas that vote, answer, have a healthy disk with room, and have had all there was a moment ago.
 fn followers(group: &Group) -> impl Iterator<Item = u64> {
     let close = group.in_sync(Duration::from_millis(PREFERRED_LAG_MS));
     let has_room = |replica: &u64| group.shortage(*replica) == Shortage::None;
-    close.into_iter().filter(has_room)
+    let is_healthy = |replica: &u64| group.has_healthy_disk(*replica);
+    close.into_iter().filter(has_room).filter(is_healthy)
 }
 
 /// The one of them that an active broker has.
@@ -79,13 +80,19 @@ impl Preferred {
             let image = self.metadata.current();
             let now = Instant::now();
             note(&mut since, self.close(&image), now);
+            if self.groups.disk().state() == DiskState::Degraded {
+                self.leave_slow_disk().await;
+                continue;
+            }
             let replication = &self.metadata.config().replication;
             let is_full = self.groups.trouble() == Some(Trouble::DiskFull);
             if replication.drain || is_full {
                 let max_lag = Duration::from_millis(PREFERRED_LAG_MS);
                 let wanted = |member: &MemberProgress| {
                     let has_room = member.shortage == Shortage::None;
-                    !is_drained(&image, member.node) && (has_room || replication.drain)
+                    !is_drained(&image, member.node)
+                        && (has_room || replication.drain)
+                        && self.groups.has_healthy_disk(member.node)
                 };
                 leader_monitor::hand_over(self.groups.all(), max_lag, &wanted).await;
                 continue;
@@ -101,6 +108,17 @@ impl Preferred {
                 }
             }
         }
+    }
+
+    /// Transfers the groups that can elect a leader without this node's vote, which would come too late.
+    async fn leave_slow_disk(&self) {
+        let mut groups = self.groups.all();
+        groups.retain(|group| group.has_healthy_majority_elsewhere());
+        groups.sort_by_key(|group| group.id);
+        let wanted = |member: &MemberProgress| {
+            member.shortage == Shortage::None && self.groups.has_healthy_disk(member.node)
+        };
+        leader_monitor::hand_over(groups, Duration::from_millis(PREFERRED_LAG_MS), &wanted).await;
     }
 
     /// Groups that this broker leads in place of their preferred replica, which follows closely.

@@ -1,8 +1,9 @@
-//! Decides when a node goes offline because its storage has failed.
+//! Decides when a node goes offline because its storage has failed, hangs or is very slow.
 //!
 //! Such a node cannot store votes, entries or metadata. Transferring its leaderships would not be enough: it would
 //! keep serving outdated leaders and ACLs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_log::{StoreError, Trouble};
@@ -10,6 +11,18 @@ use ottla_proto::limits::LEADERSHIP_LOOK_MS;
 use ottla_raft::Groups;
 
 use crate::metadata::Metadata;
+
+/// Runs [`Groups::monitor_disk`] with the assignments of the metadata.
+pub async fn monitor(groups: Arc<Groups>, metadata: Arc<Metadata>) {
+    let assigned = || {
+        let (image, me) = (metadata.current(), metadata.node_id());
+        let own = image.groups().filter(|group| group.members.contains(&me));
+        let members = own.map(|group| group.members.iter().copied());
+        let others = members.map(|ids| ids.filter(|id| *id != me).collect());
+        has_successor(&metadata).then(|| others.collect())
+    };
+    groups.monitor_disk(assigned).await;
+}
 
 /// Waits until the storage of a cluster member has failed. Never returns on a node that runs alone.
 pub async fn wait(groups: &Groups) -> StoreError {

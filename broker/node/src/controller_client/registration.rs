@@ -8,7 +8,7 @@ use ottla_controller::brokers::{self, Heartbeat, HeartbeatReply, RegisterBroker}
 use ottla_log::Trouble;
 use ottla_proto::config::{SecurityProtocol, ServerConfig};
 use ottla_proto::metadata::{Listener, records};
-use ottla_raft::Groups;
+use ottla_raft::{DiskState, Groups};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -20,6 +20,8 @@ pub struct Registration {
     epoch: AtomicI64,
     /// What the metadata says is served: until then the broker stays fenced.
     ready: AtomicBool,
+    /// As the controller answered last.
+    is_fenced: AtomicBool,
     groups: Arc<Groups>,
     request: RegisterBroker,
     interval: Duration,
@@ -63,6 +65,7 @@ impl Registration {
             node_id: config.node_id,
             epoch: AtomicI64::new(-1),
             ready: AtomicBool::new(false),
+            is_fenced: AtomicBool::new(true),
             groups,
             request,
             interval,
@@ -125,8 +128,12 @@ impl Registration {
     }
 
     async fn beat(&self, controllers: &Controllers) {
+        // An offline broker lets its session expire, so that it is replaced like a dead one.
+        if self.groups.disk().is_offline() && self.is_fenced.load(Ordering::Acquire) {
+            return;
+        }
         match self.heartbeat(controllers, false, self.interval * 2).await {
-            Ok(_) => {}
+            Ok(reply) => self.is_fenced.store(reply.is_fenced, Ordering::Release),
             Err(ControlError::Refused(why)) => {
                 tracing::error!(
                     why,
@@ -156,9 +163,11 @@ impl Registration {
         let heartbeat = Heartbeat {
             broker_id: self.node_id,
             broker_epoch: self.epoch(),
-            want_fence: !self.ready.load(Ordering::Acquire),
+            want_fence: !self.ready.load(Ordering::Acquire) || self.groups.disk().is_offline(),
             want_shut_down,
-            disk_full: self.groups.trouble() == Some(Trouble::DiskFull),
+            // A degraded disk must get no new replicas either.
+            disk_full: self.groups.trouble() == Some(Trouble::DiskFull)
+                || self.groups.disk().state() == DiskState::Degraded,
         };
         controllers.heartbeat(&heartbeat, wait).await
     }

@@ -13,14 +13,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_log::{StoreError, Trouble};
-use ottla_proto::ids::{METADATA_GROUP, PartitionId};
+use ottla_proto::ids::{METADATA_GROUP, NodeId, PartitionId};
 use ottla_proto::limits::SHORT_LAG_ENTRIES;
 use ottla_proto::peer::{Call, LogStarts, Partitions, call, call_reply};
 
+use crate::disk::report::DiskState;
+use crate::disk::verdict::is_majority;
 use crate::group::Group;
 use crate::group::members::MemberProgress;
 use crate::off_reactor;
 use crate::replication::disk_state::Verdict;
+use crate::transport::peers::Presence;
 use crate::transport::shortage::Shortage;
 use crate::transport::{Channel, node_of};
 
@@ -78,6 +81,32 @@ impl Group {
     /// Of disk space, on the node of another replica.
     pub fn shortage(&self, replica: u64) -> Shortage {
         self.peers.shortage(node_of(replica))
+    }
+
+    /// False if the node of another replica reports a slow, hung or failed disk.
+    pub fn has_healthy_disk(&self, replica: u64) -> bool {
+        self.peers.disk_state(node_of(replica)) == DiskState::Healthy
+    }
+
+    /// Whether the other voters that are connected and have healthy disks form a majority.
+    pub fn has_healthy_majority_elsewhere(&self) -> bool {
+        let is_healthy = |node| {
+            self.peers.presence(node) == Presence::Connected
+                && self.peers.disk_state(node) == DiskState::Healthy
+        };
+        let sets = self.other_voters();
+        sets.iter().all(|set| is_majority(set, is_healthy))
+    }
+
+    /// The other nodes of each set of voters that includes this replica.
+    pub(crate) fn other_voters(&self) -> Vec<Vec<NodeId>> {
+        self.see_voter_sets(|sets| {
+            let own = sets.iter().filter(|set| set.contains(&self.replica));
+            let nodes = own.map(|set| set.iter().copied().map(node_of));
+            nodes
+                .map(|set| set.filter(|node| *node != self.node()).collect())
+                .collect()
+        })
     }
 
     /// Whether this replica follows, and its disk is full.

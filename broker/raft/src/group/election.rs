@@ -142,7 +142,7 @@ impl Group {
         let leader = vote.leader_id();
         leader.term != self.freed_term.load(Ordering::Acquire)
             && heard_at.elapsed() < self.tuning.election_max
-            && self.peers.presence(node_of(leader.voted_for)) != Presence::Gone
+            && !self.peers.is_process_gone(node_of(leader.voted_for))
     }
 
     /// The vote that the leader holds, and the leader, if its process is seen to be gone.
@@ -152,7 +152,7 @@ impl Group {
         let leader = seen
             .current_leader
             .filter(|leader| *leader != self.replica)?;
-        let gone = self.peers.presence(node_of(leader)) == Presence::Gone;
+        let gone = self.peers.is_process_gone(node_of(leader));
         (gone && seen.vote.is_committed()).then_some((seen.vote, leader))
     }
 }

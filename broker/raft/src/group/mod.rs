@@ -24,6 +24,7 @@ use ottla_proto::limits::PRODUCER_MEMORY_LIMIT;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use crate::disk::report::DiskState;
 use crate::group::members::Followers;
 use crate::log::GroupLog;
 use crate::model::command::{Command, Outcome};
@@ -106,6 +107,9 @@ impl Group {
     /// server's state: a replica alone in its group goes on to serve reads of what is committed, as
     /// nobody else can have been elected. With others its lease is not renewed any more.
     pub fn leader_epoch(&self) -> Option<i32> {
+        if self.peers.disk.is_offline() {
+            return None;
+        }
         let term = self.log.applied_term();
         let alone = {
             let metrics = self.raft.server_metrics();
@@ -262,7 +266,9 @@ impl Group {
 
     pub(crate) async fn shutdown(&self) {
         self.log.close();
-        if !matches!(self.log.store().trouble(), Some(Trouble::Failed(_))) {
+        let has_failed = matches!(self.log.store().trouble(), Some(Trouble::Failed(_)));
+        // A checkpoint only shortens the next start, and costs a sync for each group.
+        if !has_failed && self.peers.disk.state() == DiskState::Healthy {
             self.checkpoint().await;
         }
         if let Err(error) = self.raft.shutdown().await {

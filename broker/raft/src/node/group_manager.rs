@@ -13,6 +13,8 @@ use ottla_proto::memory::MemoryShares;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
+use crate::disk::DiskHealth;
+use crate::disk::store::MonitoredStore;
 use crate::group::Group;
 use crate::group::directory::Directory;
 use crate::log::GroupLog;
@@ -61,7 +63,7 @@ pub struct Groups {
     /// Set before the first group leaves the directory: whoever misses it there must not start it anew, while it
     /// still writes.
     stopping: AtomicBool,
-    peers: Arc<Peers>,
+    pub(super) peers: Arc<Peers>,
     /// False for a node that runs alone: its groups keep nothing for followers.
     clustered: bool,
     tuning: Tuning,
@@ -85,8 +87,12 @@ impl Groups {
         transport: Arc<dyn Transport>,
         tuning: Tuning,
     ) -> Groups {
+        let disk = Arc::new(DiskHealth::new(memory.append_queue_bytes));
         Groups {
-            store,
+            store: Arc::new(MonitoredStore {
+                inner: store,
+                disk: disk.clone(),
+            }),
             tail_cache: Arc::new(TailCache::new(memory.tail_cache_bytes)),
             producers: Arc::new(ProducerMemory::new(memory.producer_bytes)),
             permits: Arc::new(Semaphore::new(memory.append_queue_bytes)),
@@ -95,7 +101,7 @@ impl Groups {
             producer_expiration_ms: Arc::new(AtomicI64::new(86_400_000)),
             directory: Arc::default(),
             stopping: AtomicBool::new(false),
-            peers: Peers::new(transport, memory.peer_bytes, tuning.seed),
+            peers: Peers::new(transport, disk, memory.peer_bytes, tuning.seed),
             clustered: true,
             tuning,
             checks_history: true,
@@ -130,6 +136,15 @@ impl Groups {
     /// Why the store does not take every write now.
     pub fn trouble(&self) -> Option<Trouble> {
         self.store.trouble()
+    }
+
+    pub fn disk(&self) -> &Arc<DiskHealth> {
+        &self.peers.disk
+    }
+
+    /// The store. Reads and writes through this handle count towards [`Groups::disk`].
+    pub fn store(&self) -> &Arc<dyn Store> {
+        &self.store
     }
 
     /// Bytes that may be on their way from one peer.
@@ -190,7 +205,7 @@ impl Groups {
         let here = rpc_handler::Here {
             directory: self.directory.clone(),
             store: self.store.clone(),
-            in_flight_bytes: self.peers.in_flight_bytes,
+            peers: self.peers.clone(),
         };
         rpc_handler::serve(here, node, channel, connection).await;
     }
@@ -350,6 +365,7 @@ impl Groups {
             expiration.clone(),
             lost.subscribe(),
             (id != METADATA_GROUP).then(|| throttle.node.clone()),
+            self.disk().clone(),
         );
         tokio::spawn(proposer);
         let group = Arc::new(Group {

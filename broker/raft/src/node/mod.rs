@@ -1,6 +1,8 @@
 //! All Raft groups of one node, and its side of the peer protocol.
 
+mod disk_monitor;
 pub mod group_manager;
+mod heartbeat;
 pub mod memory_network;
 pub mod rpc_handler;
 pub mod snapshot_receive;

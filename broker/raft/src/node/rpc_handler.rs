@@ -6,24 +6,30 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use ottla_log::Store;
 use ottla_proto::ids::{GroupId, NodeId};
-use ottla_proto::limits::{PEER_CALLS, PEER_FRAME_BYTES, PEER_SESSIONS, PEER_SESSIONS_LIMIT};
+use ottla_proto::limits::{
+    DISK_UNRESPONSIVE_MS, PEER_CALLS, PEER_FRAME_BYTES, PEER_SESSIONS, PEER_SESSIONS_LIMIT,
+    PEER_SILENCE_MS,
+};
 use ottla_proto::peer::{
     Append, AppendReply, Call, CallReply, Frame, TransferLeader, VoteRequest, append_reply, call,
     call_reply,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+use crate::disk::report::Report;
 use crate::format::wire;
 use crate::group::Group;
 use crate::group::directory::Directory;
 use crate::model::types::{self, LogId, TypeConfig};
-use crate::node::snapshot_receive;
+use crate::node::{heartbeat, snapshot_receive};
+use crate::transport::peers::Peers;
 use crate::transport::shortage::Shortage;
 use crate::transport::{Channel, Connection};
 
@@ -46,13 +52,16 @@ type Request = (
 pub(crate) struct Here {
     pub directory: Arc<Directory>,
     pub store: Arc<dyn Store>,
-    /// Bytes of appends of one connection that are worked on at a time.
-    pub in_flight_bytes: usize,
+    pub peers: Arc<Peers>,
 }
 
 /// Serves a connection until it ends.
 pub(crate) async fn serve(here: Here, node: NodeId, channel: Channel, connection: Connection) {
+    let disk = here.peers.disk.clone();
     if channel == Channel::Snapshot {
+        if disk.is_offline() {
+            return;
+        }
         return snapshot_receive::receive(here.directory, node, connection).await;
     }
     let Connection {
@@ -65,13 +74,18 @@ pub(crate) async fn serve(here: Here, node: NodeId, channel: Channel, connection
         directory: here.directory,
         node,
         sessions: BTreeMap::new(),
-        bytes: Arc::new(Semaphore::new(here.in_flight_bytes)),
-        in_flight_bytes: here.in_flight_bytes,
+        bytes: Arc::new(Semaphore::new(here.peers.in_flight_bytes)),
+        peers: here.peers,
         calls: Arc::new(Semaphore::new(PEER_CALLS)),
         answers,
     };
     while let Some(frame) = receiver.recv().await {
         if writer.is_finished() {
+            break;
+        }
+        // The leader gives up a link that is silent for longer.
+        let silence = Duration::from_millis(PEER_SILENCE_MS);
+        if channel == Channel::Replication && timeout(silence, disk.room()).await.is_err() {
             break;
         }
         server.frame(frame).await;
@@ -125,7 +139,7 @@ struct Server {
     node: NodeId,
     sessions: BTreeMap<u64, mpsc::UnboundedSender<Request>>,
     bytes: Arc<Semaphore>,
-    in_flight_bytes: usize,
+    peers: Arc<Peers>,
     calls: Arc<Semaphore>,
     answers: Answers,
 }
@@ -133,12 +147,19 @@ struct Server {
 impl Server {
     /// The group here that a message is for. Nobody speaks for another node's replica.
     fn group(&self, id: u32, from: u64, to: u64) -> Result<Arc<Group>, String> {
+        let disk = &self.peers.disk;
+        if disk.is_offline() || disk.stall() >= Duration::from_millis(DISK_UNRESPONSIVE_MS) {
+            return Err("this node's disk has failed or stalls".to_owned());
+        }
         self.directory.asked(self.node, GroupId(id), from, to)
     }
 
     async fn frame(&mut self, frame: Frame) {
         if frame.ping != 0 {
             let _ = self.answers.send(Answer::Pong(frame.ping));
+        }
+        if let Some(report) = Report::from_ping(frame.ping) {
+            self.peers.note_disk(self.node, report);
         }
         for call in frame.calls {
             self.call(call).await;
@@ -198,7 +219,7 @@ impl Server {
         if !single {
             let _ = group.log.store().admit(wire::append_bytes(&request));
         }
-        let bytes = wire::append_bytes(&request).min(self.in_flight_bytes) as u32;
+        let bytes = wire::append_bytes(&request).min(self.peers.in_flight_bytes) as u32;
         let permit = self.bytes.clone().acquire_many_owned(bytes).await;
         let permit = permit.expect("the semaphore is never closed");
         if single {
@@ -289,12 +310,9 @@ async fn single_append(
     permit: OwnedSemaphorePermit,
     answers: Answers,
 ) {
-    let previous = request.prev_log_id;
-    let last = request.entries.last().map(|e| e.log_id).or(previous);
-    let result = match group.raft.append_entries(request).await {
-        // `into_stream_result` takes a conflict without a previous log id for impossible; so it is.
-        Ok(response) => result_of(response.into_stream_result(previous, last), lacks),
-        Err(error) => append_reply::Result::Failed(error.to_string()),
+    let result = match heartbeat::answer(&group, request).await {
+        Ok(result) => result_of(result, lacks),
+        Err(why) => append_reply::Result::Failed(why),
     };
     let _ = answers.send(Answer::Append(answer_to(session, 0, result)));
     drop(permit);

@@ -17,6 +17,7 @@ use ottla_proto::limits::{GROUP_ENTRIES_IN_FLIGHT, GROUP_ENTRY_BATCHES, GROUP_EN
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use crate::disk::DiskHealth;
 use crate::model::command::{Command, GroupEntry, Outcome, Payload};
 use crate::model::tuning::Clock;
 use crate::model::types;
@@ -68,15 +69,19 @@ pub(crate) async fn run(
     producer_expiration_ms: Arc<AtomicI64>,
     lost: watch::Receiver<u64>,
     throttle: Option<Arc<Throttle>>,
+    disk: Arc<DiskHealth>,
 ) {
     let mut waiting = VecDeque::new();
     let mut waiting_bytes = 0;
     let mut in_flight = InFlight::new();
     let mut gathering = Gathering::default();
     let mut open = true;
+    let mut awaits_disk = false;
     while open || !in_flight.is_empty() || !waiting.is_empty() {
+        let (was_waiting, mut has_turn) = (std::mem::take(&mut awaits_disk), false);
         tokio::select! {
             biased;
+            () = disk.room(), if was_waiting => has_turn = true,
             Some((began, produced, replies, result)) = in_flight.next() => {
                 let (now, answered) = (Instant::now(), replies.len());
                 if let Some(throttle) = &throttle && produced > 0 && result.is_ok() {
@@ -96,12 +101,23 @@ pub(crate) async fn run(
         while let Ok(request) = requests.try_recv() {
             push(&mut waiting, &mut waiting_bytes, request);
         }
+        if disk.is_offline() {
+            waiting_bytes = 0;
+            for request in waiting.drain(..) {
+                let _ = request.reply.send(Err(AppendError::NotLeader));
+            }
+        }
         let may_send = |in_flight: &InFlight, bytes: usize| {
             in_flight.is_empty()
                 || (bytes >= OVERLAP_BYTES && in_flight.len() < GROUP_ENTRIES_IN_FLIGHT)
         };
         let is_full = waiting_bytes >= OVERLAP_BYTES;
         if !gathering.is_over(Instant::now(), waiting.len(), is_full) {
+            continue;
+        }
+        // The followers can commit without this node, so commits alone do not limit what it has yet to write.
+        if !has_turn && disk.is_backlogged() {
+            awaits_disk = !waiting.is_empty();
             continue;
         }
         while !waiting.is_empty() && may_send(&in_flight, waiting_bytes) {

@@ -108,6 +108,11 @@ impl Link {
         let _ = self.queue.send(Item::Append(append, bytes));
     }
 
+    pub fn ping(&self, id: u64) {
+        self.asked.store(true, Ordering::Relaxed);
+        let _ = self.queue.send(Item::Ping(id));
+    }
+
     pub fn end_session(&self, id: u64) {
         if let Some(waiting) = self.waiting().as_mut() {
             waiting.sessions.remove(&id);

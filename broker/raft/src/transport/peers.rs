@@ -13,11 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ottla_proto::ids::NodeId;
-use ottla_proto::limits::{PEER_DIAL_MS, SNAPSHOT_TRANSFERS};
+use ottla_proto::limits::{DISK_RECENT_MS, PEER_DIAL_MS, SNAPSHOT_TRANSFERS};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use crate::disk::DiskHealth;
+use crate::disk::report::{DiskState, Report};
 use crate::transport::link::Link;
 use crate::transport::reconnect::Reconnect;
 use crate::transport::shortage::Shortage;
@@ -28,12 +30,14 @@ use crate::transport::{Channel, ConnectError, Connection, Transport};
 pub(crate) enum Presence {
     Unknown,
     Connected,
-    /// Its process is gone.
+    /// Its process is gone, or it is offline because of its disk.
     Gone,
 }
 
 pub(crate) struct Peers {
     pub transport: Arc<dyn Transport>,
+    /// This node's own.
+    pub disk: Arc<DiskHealth>,
     /// Of snapshots that leave this node.
     pub throttle: Arc<Throttle>,
     /// Bytes of appends on their way to or from one node.
@@ -47,9 +51,15 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub fn new(transport: Arc<dyn Transport>, in_flight_bytes: usize, seed: u64) -> Arc<Peers> {
+    pub fn new(
+        transport: Arc<dyn Transport>,
+        disk: Arc<DiskHealth>,
+        in_flight_bytes: usize,
+        seed: u64,
+    ) -> Arc<Peers> {
         Arc::new(Peers {
             transport,
+            disk,
             throttle: Arc::default(),
             in_flight_bytes,
             seed,
@@ -84,6 +94,8 @@ impl Peers {
             presence: Mutex::new(Presence::Unknown),
             inbound: AtomicUsize::new(0),
             shortage: AtomicU32::new(0),
+            own_disk: self.disk.clone(),
+            report: Mutex::new((None, Instant::now())),
             changes: self.changes.clone(),
         });
         nodes.insert(node, peer.clone());
@@ -96,7 +108,53 @@ impl Peers {
 
     pub fn presence(&self, node: NodeId) -> Presence {
         let peer = self.nodes().get(&node).cloned();
-        peer.map_or(Presence::Unknown, |peer| peer.presence())
+        peer.map_or(Presence::Unknown, |peer| match peer.disk_state() {
+            DiskState::Offline => Presence::Gone,
+            _ => peer.presence(),
+        })
+    }
+
+    /// Only this may end a promise to a leader: a report that it is offline can be outdated.
+    pub fn is_process_gone(&self, node: NodeId) -> bool {
+        let peer = self.nodes().get(&node).cloned();
+        peer.is_some_and(|peer| peer.presence() == Presence::Gone)
+    }
+
+    /// As the node reported last.
+    pub fn disk_state(&self, node: NodeId) -> DiskState {
+        let peer = self.nodes().get(&node).cloned();
+        peer.map(|peer| peer.disk_state()).unwrap_or_default()
+    }
+
+    pub fn note_disk(&self, node: NodeId, report: Report) {
+        if let Some(peer) = self.nodes().get(&node) {
+            peer.set_report(Some(report));
+        }
+    }
+
+    /// The current reports of the connected peers. One that sends none runs an older release, and counts as healthy.
+    pub fn disk_reports(&self) -> BTreeMap<NodeId, Report> {
+        let current = |peer: &Arc<Peer>| {
+            let (report, at) = *peer.report.lock().expect("never poisoned");
+            let report = match at.elapsed() < Duration::from_millis(DISK_RECENT_MS.into()) {
+                true => report?,
+                false => report.is_none().then(Report::default)?,
+            };
+            (peer.presence() == Presence::Connected).then_some((peer.node, report))
+        };
+        self.nodes().values().filter_map(current).collect()
+    }
+
+    /// Tells all peers about this node's disk. An offline node also ends its replication sessions.
+    pub fn report_disk(&self, report: Report) {
+        for peer in self.nodes().values() {
+            if let Some(link) = &*peer.control.link.borrow() {
+                link.ping(report.to_ping());
+            }
+            if report.state == DiskState::Offline {
+                peer.replication.close();
+            }
+        }
     }
 
     /// Of disk space, as the node said last.
@@ -178,6 +236,9 @@ pub(crate) struct Peer {
     presence: Mutex<Presence>,
     inbound: AtomicUsize,
     shortage: AtomicU32,
+    own_disk: Arc<DiskHealth>,
+    /// The peer's last report on its disk and when it came; without one, when its presence changed.
+    report: Mutex<(Option<Report>, Instant)>,
     changes: watch::Sender<u64>,
 }
 
@@ -196,6 +257,15 @@ impl Peer {
         }
     }
 
+    fn disk_state(&self) -> DiskState {
+        let (report, _) = *self.report.lock().expect("never poisoned");
+        report.unwrap_or_default().state
+    }
+
+    fn set_report(&self, report: Option<Report>) {
+        *self.report.lock().expect("never poisoned") = (report, Instant::now());
+    }
+
     fn shortage(&self) -> Shortage {
         Shortage::from_number(self.shortage.load(Ordering::Acquire))
     }
@@ -211,6 +281,7 @@ impl Peer {
     fn set_presence(&self, presence: Presence) {
         let before = std::mem::replace(&mut *self.presence_lock(), presence);
         if before != presence {
+            self.set_report(None);
             tracing::debug!(node = self.node, ?before, now = ?presence, "a peer's presence changed");
             self.changes.send_modify(|n| *n += 1);
         }
@@ -224,8 +295,9 @@ impl Peer {
     }
 
     /// The open link of a channel. Waits for as long as the peer is unreachable, so callers set a timeout: an
-    /// immediate error would make openraft retry without a pause.
+    /// immediate error would make openraft retry without a pause. An offline node reaches no peer.
     pub async fn link(&self, channel: Channel) -> Arc<Link> {
+        self.own_disk.online().await;
         let slot = self.slot(channel);
         let mut links = slot.link.subscribe();
         loop {

@@ -12,5 +12,6 @@ mod producers;
 mod reconnect;
 mod replication;
 mod simulation;
+mod slow_disk;
 mod stalled;
 mod transactions;

@@ -1,6 +1,7 @@
 //! The routes of `ottla.metrics.listener`. Health probes never need a login.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -20,6 +21,9 @@ use crate::http::telemetry::{Sources, Telemetry};
 
 /// The listener's name in `listener.name.NAME.ssl.*` and in the audit log.
 const NAME: &str = "metrics";
+
+/// After this wait, a scrape reports the store's previous statistics.
+const STATISTICS_WAIT: Duration = Duration::from_secs(1);
 
 type Shared = State<(Arc<Telemetry>, Arc<Sources>)>;
 
@@ -71,7 +75,17 @@ impl Endpoint {
 
 async fn metrics(State((telemetry, sources)): Shared) -> impl IntoResponse {
     let kind = "text/plain; version=0.0.4; charset=utf-8";
-    // The store's statistics can block on a full disk. Scrapes then occupy one thread, and none of the reactor's.
+    // The store's statistics can block on a full or hung disk. They then occupy one thread, and none of the reactor's.
+    static REFRESHING: Semaphore = Semaphore::const_new(1);
+    let refresh = async {
+        let (permit, sources) = (REFRESHING.acquire().await, sources.clone());
+        tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            sources.refresh_store_metrics();
+        })
+        .await
+    };
+    let _ = tokio::time::timeout(STATISTICS_WAIT, refresh).await;
     static RENDERING: Semaphore = Semaphore::const_new(1);
     let permit = RENDERING.acquire().await;
     let render = move || {

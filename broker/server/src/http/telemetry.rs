@@ -12,7 +12,7 @@ use ottla_log::{RocksStore, Store, Trouble};
 use ottla_node::cleanup::cleaner;
 use ottla_proto::limits::LIMIT_REACHED_METRIC;
 use ottla_proto::memory::MemoryShares;
-use ottla_raft::Groups;
+use ottla_raft::{DiskState, Groups};
 use tokio::net::TcpListener;
 
 use crate::http::metrics::Board;
@@ -69,7 +69,9 @@ const GAUGES: &[&str] = &[
     "ottla_disk_free_bytes",
     "ottla_disk_full",
     "ottla_disk_reserve_bytes",
+    "ottla_disk_stall_ms",
     "ottla_log_erasure_overdue",
+    "ottla_log_unwritten_bytes",
 ];
 
 /// What the metrics endpoint can tell.
@@ -87,6 +89,21 @@ pub struct Sources {
     /// Set once the node has joined a cluster.
     pub groups: Arc<OnceLock<Arc<Groups>>>,
     pub memory: MemoryShares,
+}
+
+impl Sources {
+    fn disk_state(&self) -> DiskState {
+        let groups = self.groups.get();
+        groups.map(|g| g.disk().state()).unwrap_or_default()
+    }
+
+    /// Can block on a full or hung disk.
+    pub(super) fn refresh_store_metrics(&self) {
+        let stats = self.store.stats();
+        metrics::gauge!("ottla_log_disk_bytes").set(stats.disk_bytes as f64);
+        metrics::gauge!("ottla_log_memtable_bytes").set(stats.memtable_bytes as f64);
+        metrics::gauge!("ottla_log_block_cache_bytes").set(stats.block_cache_bytes as f64);
+    }
 }
 
 impl Telemetry {
@@ -138,7 +155,7 @@ impl Telemetry {
     /// The answer of `/health/ready`.
     pub(super) fn readiness(&self, sources: &Sources) -> (StatusCode, String) {
         match self.ready.load(Ordering::Acquire) {
-            true => readiness(sources.store.trouble(), self.behind()),
+            true => readiness(sources.store.trouble(), sources.disk_state(), self.behind()),
             false => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "starting or stopping\n".to_owned(),
@@ -155,18 +172,19 @@ impl Telemetry {
         metrics::gauge!("kafka_log_logmanager_offlinelogdirectorycount")
             .set(f64::from(u8::from(failed)));
         cleaner::refresh_metrics();
-        let stats = sources.store.stats();
+        metrics::gauge!("ottla_disk_state").set(sources.disk_state() as u8);
         metrics::gauge!("ottla_memory_budget_bytes").set(sources.memory.budget_bytes as f64);
-        metrics::gauge!("ottla_log_disk_bytes").set(stats.disk_bytes as f64);
-        metrics::gauge!("ottla_log_memtable_bytes").set(stats.memtable_bytes as f64);
-        metrics::gauge!("ottla_log_block_cache_bytes").set(stats.block_cache_bytes as f64);
         if let Some(groups) = sources.groups.get() {
+            let disk = groups.disk();
+            metrics::gauge!("ottla_disk_stall_ms").set(disk.stall().as_millis() as f64);
+            metrics::gauge!("ottla_log_unwritten_bytes").set(disk.unwritten_bytes() as f64);
             metrics::gauge!("ottla_producer_bytes").set(groups.producer_bytes() as f64);
             metrics::gauge!("ottla_tail_cache_bytes").set(groups.tail_cache_bytes() as f64);
         }
         let mut text = self.handle.render();
         if let Some(board) = self.board.get()
             && !self.offline.load(Ordering::Acquire)
+            && sources.disk_state() != DiskState::Offline
         {
             board.write(&mut text);
         }
@@ -176,8 +194,24 @@ impl Telemetry {
 
 /// A full disk is no reason to send clients elsewhere: all but new records is served.
 /// A replica that has not caught up is: whoever stops brokers one after another waits for it.
-fn readiness(trouble: Option<Trouble>, behind: Option<String>) -> (StatusCode, String) {
+fn readiness(
+    trouble: Option<Trouble>,
+    disk: DiskState,
+    behind: Option<String>,
+) -> (StatusCode, String) {
     match (trouble, behind) {
+        (None | Some(Trouble::DiskFull), _) if disk == DiskState::Offline => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "offline until the disk recovers: it is hung or very slow\n".to_owned(),
+        ),
+        (None | Some(Trouble::DiskFull), _) if disk == DiskState::Hung => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the disk does not respond\n".to_owned(),
+        ),
+        (None, None) if disk != DiskState::Healthy => (
+            StatusCode::OK,
+            "ready, but the disk is very slow\n".to_owned(),
+        ),
         (None | Some(Trouble::DiskFull), Some(what)) => (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("not in sync: {what}\n"),

@@ -6,6 +6,7 @@ pub mod node;
 mod peering;
 mod security;
 mod storage;
+mod watchdog;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -212,8 +213,8 @@ impl Server {
         .await?;
         security.set_current(node.services.metadata.clone()).await?;
         let services = node.services.clone();
-        services.coordinators.evict_to(store.clone()).await;
-        services.transactions.evict_to(store.clone()).await;
+        services.coordinators.evict_to(groups.store().clone()).await;
+        services.transactions.evict_to(groups.store().clone()).await;
         let (topics, metadata) = (services.topics.clone(), services.metadata.clone());
         let marker = FormatMarker {
             identity,
@@ -260,6 +261,15 @@ impl Server {
 
     pub fn audit(&self) -> &Audit {
         &self.node.services.security.audit
+    }
+
+    /// Once `stop` is ready, ends the process if the disk hangs.
+    pub fn limit_shutdown(&self, stop: impl Future<Output = ()> + Send + 'static) {
+        let disk = self.groups.disk().clone();
+        tokio::spawn(async move {
+            stop.await;
+            watchdog::start(disk);
+        });
     }
 
     /// Waits until storage has failed and other nodes can take over. The caller then calls [`Server::go_offline`].

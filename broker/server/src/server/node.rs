@@ -19,6 +19,7 @@ use ottla_node::cluster::partition_migration::Moves;
 use ottla_node::cluster::preferred_leader::Preferred;
 use ottla_node::cluster::quorum_readiness::Voting;
 use ottla_node::cluster::reconcile::Reconciler;
+use ottla_node::cluster::storage_failure;
 use ottla_node::controller_client::producer_ids::ProducerIds;
 use ottla_node::controller_client::registration::Registration;
 use ottla_node::controller_client::rpc::Calls;
@@ -77,6 +78,7 @@ impl Quorum {
         let mut tasks = JoinSet::new();
         let metadata =
             start_metadata(config.clone(), groups, identity, clock.clone(), &mut tasks).await?;
+        tasks.spawn(storage_failure::monitor(groups.clone(), metadata.clone()));
         let controller = Arc::new(Controller::new((*metadata).clone(), (*config).clone()));
         let control = Arc::new(ControlService::new(
             identity.cluster_id.clone(),
@@ -341,6 +343,9 @@ impl Node {
 
     /// Tells the controller that this node is about to stop, waits for others if need be, and hands over what it leads.
     pub async fn leave(&self) {
+        if self.groups.disk().is_offline() {
+            return;
+        }
         let config = self.services.metadata.config();
         if config.roles.broker {
             self.registration.leave(&self.services.controllers).await;

@@ -79,6 +79,13 @@ groups:
           summary: "Storage of {{ $labels.instance }} has failed and rejects writes until a restart"
           runbook_url: docs/runbooks/OttlaStorageFailed.md
 
+      - alert: OttlaDiskStalled
+        expr: ottla_disk_state >= 2 unless kafka_log_logmanager_offlinelogdirectorycount > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is hung or very slow"
+          runbook_url: docs/runbooks/OttlaDiskStalled.md
+
       - alert: OttlaDamagedData
         expr: increase(ottla_storage_failures_total{kind="damaged"}[1h]) > 0
         labels: { severity: critical }

@@ -46,7 +46,12 @@ fn append(index: u64) -> Append {
 
 fn network() -> (Network, mpsc::UnboundedReceiver<Ends>) {
     let (connections, taken) = mpsc::unbounded_channel();
-    let peers = Peers::new(Arc::new(ToTest(Mutex::new(connections))), 1 << 20, 0);
+    let peers = Peers::new(
+        Arc::new(ToTest(Mutex::new(connections))),
+        Arc::default(),
+        1 << 20,
+        0,
+    );
     let store = Arc::new(MemoryStore::default());
     let cache = Arc::new(TailCache::new(1 << 20));
     let producers = Arc::new(ProducerMemory::new(1 << 20));

@@ -16,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use nix::sys::statvfs::statvfs;
 use ottla_log::Trouble;
 use ottla_node::partitions::topics::ServedTopic;
+use ottla_raft::DiskState;
 
 use super::RequestContext;
 use super::errors::NONE;
@@ -36,6 +37,9 @@ pub(super) async fn handle(
 ) -> DescribeLogDirsResponse {
     context.wait_for_place(services).await;
     let dir = services.metadata.config().log_dir.clone();
+    if services.topics.groups().disk().state() >= DiskState::Hung {
+        return response(failed(dir.to_string_lossy().into_owned()));
+    }
     let looked = tokio::task::spawn_blocking(move || look(dir)).await;
     let failing = matches!(
         services.topics.groups().trouble(),

@@ -297,6 +297,9 @@ pub async fn start(
     peer: &Arc<Peer>,
     frame: Bytes,
 ) -> Result<Pending, Malformed> {
+    if services.topics.groups().disk().is_offline() {
+        return Err(Malformed::Offline);
+    }
     // Before the whole header is read: its shape is unknown at a version that is not served.
     let api = served_api(peer, &frame)?;
     let header = guard::header(&frame).map_err(Malformed::guard)?;

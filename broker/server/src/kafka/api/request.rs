@@ -97,6 +97,8 @@ impl RequestContext {
 pub enum Malformed {
     #[error("{0}")]
     Guard(#[from] ottla_wire::guard::GuardError),
+    #[error("this node is offline because of its disk")]
+    Offline,
     #[error("api key {0} is not served")]
     NotServed(i16),
     #[error("api key {0} requires a SASL login first; check the client's security.protocol")]

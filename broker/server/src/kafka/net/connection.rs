@@ -18,6 +18,7 @@ use ottla_proto::limits::{
     FRAME_WAIT_MS, READ_BUFFER_BYTES, REQUEST_SIZE_LIMIT, REQUESTS_IN_FLIGHT_PER_CONNECTION,
     SMALL_READ_BYTES, WHOLE_FRAME_BYTES,
 };
+use ottla_raft::DiskHealth;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
@@ -64,7 +65,12 @@ pub(super) async fn serve(
         stopped,
     };
     let (peer, quotas) = (reader.peer.clone(), services.security.quotas.clone());
-    let writer = write_until(Writer::new(write, answers, is_gone, services), revoked);
+    let disk = services.topics.groups().disk().clone();
+    let writer = write_until(
+        Writer::new(write, answers, is_gone, services),
+        revoked,
+        disk,
+    );
     let writer = tokio::spawn({
         let (peer, quotas) = (peer.clone(), quotas.clone());
         async move { quotas.metered(&peer.throttle, writer).await }
@@ -76,11 +82,16 @@ pub(super) async fn serve(
 }
 
 /// Dropping the writer abandons long polls and closes the queue, which ends the reader.
-async fn write_until(writer: Writer, revoked: BoxFuture<'static, ()>) -> io::Result<()> {
+async fn write_until(
+    writer: Writer,
+    revoked: BoxFuture<'static, ()>,
+    disk: Arc<DiskHealth>,
+) -> io::Result<()> {
     tokio::select! {
         biased;
         written = writer.run() => written,
         () = revoked => Err(io::Error::other("the user was deleted")),
+        () = disk.offline() => Err(io::Error::other("this node is offline because of its disk")),
     }
 }
 
