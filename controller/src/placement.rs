@@ -119,7 +119,6 @@ pub struct Placer {
     live: BTreeSet<NodeId>,
     /// Registered, but fenced, on their way out or without disk space: the last choice as followers.
     waiting: Vec<NodeId>,
-    full: BTreeSet<NodeId>,
     groups: Vec<Candidate>,
     /// Where in `groups` those are that a broker is the preferred leader of.
     of_leader: BTreeMap<NodeId, Vec<usize>>,
@@ -159,7 +158,6 @@ impl Placer {
             ring,
             racks: Racks::new(image),
             waiting: waiting.collect(),
-            full,
             cordoned: cordoned.collect(),
             groups: Vec::new(),
             of_leader: BTreeMap::new(),
@@ -363,10 +361,10 @@ impl Placer {
 
     /// The emptiest standard group that the broker is to lead, or a new one while it has too few.
     fn group_led_by(&mut self, leader: NodeId, members: usize) -> usize {
-        // Of the brokers with room there are enough for a group.
+        // Of the live brokers with room there are enough for a group.
         let has_choice = self.ring.len() >= members;
         let is_closed =
-            |id: &NodeId| self.cordoned.contains(id) || has_choice && self.full.contains(id);
+            |id: &NodeId| self.cordoned.contains(id) || has_choice && !self.live.contains(id);
         let usable = |group: &Candidate| {
             group.members.len() == members
                 && !group.by_hand

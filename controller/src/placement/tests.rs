@@ -114,6 +114,15 @@ fn fenced_brokers_follow_only_where_they_must() {
 }
 
 #[test]
+fn existing_groups_of_a_fenced_broker_get_no_new_partitions() {
+    let mut cluster = ClusterImage::with_brokers(4);
+    cluster.create("a", 8, 3);
+    cluster.fence(2);
+    let placed = place(&mut Placer::new(&cluster.image()), 3, 8);
+    assert!(placed.iter().flatten().all(|id| *id != 2), "{placed:?}");
+}
+
+#[test]
 fn a_group_without_a_live_majority_is_left_alone() {
     let mut cluster = ClusterImage::with_brokers(5);
     cluster.create_on("a", &[&[1, 2, 3]]);
