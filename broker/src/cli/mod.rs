@@ -307,8 +307,12 @@ async fn run_server(config: ServerConfig, settings: &Settings) -> Result<Next, S
     }
     // Connectors commit to the broker, which serves until they are done.
     stop_roles.await;
+    let is_healthy = server.has_healthy_disk();
     server.stop().await;
-    tracing::info!("stopped; everything is on disk");
+    match is_healthy {
+        true => tracing::info!("stopped; everything is on disk"),
+        false => tracing::warn!("stopped without waiting for the stalled disk"),
+    }
     Ok(next)
 }
 

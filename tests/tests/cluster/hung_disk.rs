@@ -79,8 +79,8 @@ async fn an_idle_dedicated_controller_with_hung_writes_leaves_and_can_be_stopped
         create(&mut cluster.connect(1).await, TOPIC).await;
         let node = cluster.controller_beside(victim).unwrap();
         node.signal_terminate();
-        assert_eq!(node.ended().await.code(), Some(1));
-        assert!(node.log().contains("exiting without a clean shutdown"));
+        node.ended().await;
+        assert!(!node.log().contains("everything is on disk"));
         host.disk.heal();
         node.restart().await;
         wait_for_readiness(host, 200, "ready").await;
@@ -91,12 +91,11 @@ async fn an_idle_dedicated_controller_with_hung_writes_leaves_and_can_be_stopped
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hung_read_moves_the_leadership() {
     alone(300, "hung reads", async |_| {
-        let (mut cluster, hosts) = start().await;
-        send(&cluster.places(), 0, 500_000).await;
-        // Empties the caches.
-        cluster.stop_all().await;
-        cluster.spawn_all();
-        cluster.wait_until_whole().await;
+        let (cluster, hosts) = start().await;
+        // More than the tail cache holds.
+        for _ in 0..24 {
+            send(&cluster.places(), 0, 900_000).await;
+        }
         let victim = cluster.leader(1, TOPIC, 0).await;
         let host = &hosts[victim as usize - 1];
         host.disk.hang(operation::READ);
@@ -139,7 +138,7 @@ async fn slow_disks_keep_their_leaderships_until_the_others_are_faster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_broker_reports_a_hang_and_completes_the_write_afterwards() {
+async fn a_single_broker_outlasts_a_hang_unless_it_is_stopped() {
     alone(300, "a hung single broker", async |_| {
         let mut broker = Broker::prepare(&[]);
         let host = Host::of(&mut broker);
@@ -155,6 +154,11 @@ async fn a_single_broker_reports_a_hang_and_completes_the_write_afterwards() {
         let (response, ()) = tokio::join!(connection.produce(TOPIC, 0, batch(1, 0, 100)), heal);
         assert_eq!(response.unwrap().error_code, 0);
         wait_for_readiness(&host, 200, "ready").await;
+
+        host.disk.hang(operation::SYNC);
+        broker.signal_terminate();
+        assert_eq!(broker.ended().await.code(), Some(1));
+        assert!(broker.log().contains("exiting without a clean shutdown"));
     })
     .await;
 }

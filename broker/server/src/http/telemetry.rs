@@ -172,7 +172,11 @@ impl Telemetry {
         metrics::gauge!("kafka_log_logmanager_offlinelogdirectorycount")
             .set(f64::from(u8::from(failed)));
         cleaner::refresh_metrics();
-        metrics::gauge!("ottla_disk_state").set(sources.disk_state() as u8);
+        let state = match self.offline.load(Ordering::Acquire) {
+            true => DiskState::Offline,
+            false => sources.disk_state(),
+        };
+        metrics::gauge!("ottla_disk_state").set(state as u8);
         metrics::gauge!("ottla_memory_budget_bytes").set(sources.memory.budget_bytes as f64);
         if let Some(groups) = sources.groups.get() {
             let disk = groups.disk();
@@ -183,8 +187,7 @@ impl Telemetry {
         }
         let mut text = self.handle.render();
         if let Some(board) = self.board.get()
-            && !self.offline.load(Ordering::Acquire)
-            && sources.disk_state() != DiskState::Offline
+            && state != DiskState::Offline
         {
             board.write(&mut text);
         }

@@ -32,7 +32,7 @@ use ottla_proto::config::{HostPort, ServerConfig};
 use ottla_proto::ids::{GroupId, METADATA_GROUP};
 use ottla_proto::limits::{OPEN_FILES, SHUTDOWN_WAIT_MS};
 use ottla_proto::peer::PeerInfo;
-use ottla_raft::{Groups, Tuning};
+use ottla_raft::{DiskState, Groups, Tuning};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
@@ -261,6 +261,10 @@ impl Server {
 
     pub fn audit(&self) -> &Audit {
         &self.node.services.security.audit
+    }
+
+    pub fn has_healthy_disk(&self) -> bool {
+        self.groups.disk().state() == DiskState::Healthy
     }
 
     /// Once `stop` is ready, ends the process if the disk hangs.
