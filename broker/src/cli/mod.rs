@@ -270,6 +270,7 @@ async fn run_server(config: ServerConfig, settings: &Settings) -> Result<Next, S
         return Ok(Next::Nothing);
     };
     let server = started.map_err(|e| e.to_string())?;
+    server.limit_shutdown(stop.clone());
     data_directory::mark_unused(&server.config);
     let banner = screen(&server.config, registry.as_ref());
     let registry = registry.and_then(|role| {
@@ -306,8 +307,12 @@ async fn run_server(config: ServerConfig, settings: &Settings) -> Result<Next, S
     }
     // Connectors commit to the broker, which serves until they are done.
     stop_roles.await;
+    let is_healthy = server.has_healthy_disk();
     server.stop().await;
-    tracing::info!("stopped; everything is on disk");
+    match is_healthy {
+        true => tracing::info!("stopped; everything is on disk"),
+        false => tracing::warn!("stopped without waiting for the stalled disk"),
+    }
     Ok(next)
 }
 

@@ -6,6 +6,7 @@ pub mod node;
 mod peering;
 mod security;
 mod storage;
+mod watchdog;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -31,7 +32,7 @@ use ottla_proto::config::{HostPort, ServerConfig};
 use ottla_proto::ids::{GroupId, METADATA_GROUP};
 use ottla_proto::limits::{OPEN_FILES, SHUTDOWN_WAIT_MS};
 use ottla_proto::peer::PeerInfo;
-use ottla_raft::{Groups, Tuning};
+use ottla_raft::{DiskState, Groups, Tuning};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
@@ -212,8 +213,8 @@ impl Server {
         .await?;
         security.set_current(node.services.metadata.clone()).await?;
         let services = node.services.clone();
-        services.coordinators.evict_to(store.clone()).await;
-        services.transactions.evict_to(store.clone()).await;
+        services.coordinators.evict_to(groups.store().clone()).await;
+        services.transactions.evict_to(groups.store().clone()).await;
         let (topics, metadata) = (services.topics.clone(), services.metadata.clone());
         let marker = FormatMarker {
             identity,
@@ -260,6 +261,19 @@ impl Server {
 
     pub fn audit(&self) -> &Audit {
         &self.node.services.security.audit
+    }
+
+    pub fn has_healthy_disk(&self) -> bool {
+        self.groups.disk().state() == DiskState::Healthy
+    }
+
+    /// Once `stop` is ready, ends the process if the disk hangs.
+    pub fn limit_shutdown(&self, stop: impl Future<Output = ()> + Send + 'static) {
+        let disk = self.groups.disk().clone();
+        tokio::spawn(async move {
+            stop.await;
+            watchdog::start(disk);
+        });
     }
 
     /// Waits until storage has failed and other nodes can take over. The caller then calls [`Server::go_offline`].
