@@ -4,6 +4,8 @@
 //! 2. Groups that violate rack placement are spread out (the same file).
 //! 3. Replica and leader counts are evened out (`balance/even.rs`).
 //!
+//! A move starts only if it fits (`space.rs`), and `balance/revert.rs` undoes those that have become harmful or needless.
+//!
 //! Groups move as a whole, like in a manual reassignment. A new member takes its predecessor's position in the member
 //! list, and with it the preferred leadership. Manually placed groups move only for the first reason.
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +16,12 @@ use ottla_proto::metadata::{Group, Image, MetadataRecord};
 
 use crate::empty_groups::CopyTargets;
 use crate::racks::Racks;
+use crate::space::{Ledger, Reverted};
 use crate::{Decision, reassignments};
 
 mod even;
 mod repair;
+mod revert;
 
 pub use repair::{Blocked, Cause, Obstacle};
 
@@ -66,18 +70,27 @@ pub fn decide(
     gone: &BTreeSet<NodeId>,
     even_out: bool,
 ) -> Decision<Vec<Replacement>> {
-    plan(image, gone, &BTreeSet::new(), even_out).0
+    plan(image, gone, &BTreeSet::new(), Ledger::default(), even_out).decision
 }
 
-/// As [`decide`], with the repairs that cannot be made without an operator. The brokers in `was_full` only replace
-/// members that must leave.
+pub(crate) struct Plan {
+    pub decision: Decision<Vec<Replacement>>,
+    /// The moves that cannot be made without an operator.
+    pub blocked: Blocked,
+    pub reverted: Vec<Reverted>,
+    pub space: Ledger,
+}
+
+/// As [`decide`], within the free `space`. The brokers in `was_full` only replace members that must leave.
 pub(crate) fn plan(
     image: &Image,
     gone: &BTreeSet<NodeId>,
     was_full: &BTreeSet<NodeId>,
+    space: Ledger,
     even_out: bool,
-) -> (Decision<Vec<Replacement>>, Blocked) {
-    let mut balancer = Balancer::new(image, gone);
+) -> Plan {
+    let mut balancer = Balancer::new(image, gone, space);
+    balancer.restart_filling_copy();
     balancer.repair(was_full);
     if even_out && !balancer.has_urgent_work {
         balancer.even_out();
@@ -86,12 +99,17 @@ pub(crate) fn plan(
         records: balancer.records,
         reply: balancer.moves,
     };
-    (decision, balancer.blocked)
+    Plan {
+        decision,
+        blocked: balancer.blocked,
+        reverted: balancer.reverted,
+        space: balancer.space,
+    }
 }
 
 #[cfg(test)]
 fn blocked(image: &Image, gone: &BTreeSet<NodeId>) -> Blocked {
-    plan(image, gone, &BTreeSet::new(), false).1
+    plan(image, gone, &BTreeSet::new(), Ledger::default(), false).blocked
 }
 
 fn data_groups(image: &Image) -> impl Iterator<Item = &Group> {
@@ -130,17 +148,19 @@ struct Balancer<'a> {
     load: BTreeMap<(Kind, NodeId), usize>,
     /// Automatic moves for which a broker sends or receives data.
     busy: BTreeMap<NodeId, usize>,
-    /// A repair begins or waits for its turn, or a manual reassignment is in progress.
+    /// A repair begins or waits for its turn, a manual reassignment is in progress, or a move waits for a report.
     has_urgent_work: bool,
     /// Groups that have a record in this decision.
     changed: BTreeSet<GroupId>,
     records: Vec<MetadataRecord>,
     moves: Vec<Replacement>,
     blocked: Blocked,
+    space: Ledger,
+    reverted: Vec<Reverted>,
 }
 
 impl<'a> Balancer<'a> {
-    fn new(image: &'a Image, gone: &'a BTreeSet<NodeId>) -> Self {
+    fn new(image: &'a Image, gone: &'a BTreeSet<NodeId>, space: Ledger) -> Self {
         let ids = image.brokers().map(|broker| broker.id);
         let active = image.brokers().filter(|b| b.is_active() && !b.disk_full);
         let is_open = |id: &NodeId| !gone.contains(id) && !is_cordoned(image, *id);
@@ -158,6 +178,8 @@ impl<'a> Balancer<'a> {
             records: Vec::new(),
             moves: Vec::new(),
             blocked: Blocked::new(),
+            space,
+            reverted: Vec::new(),
         };
         data_groups(image).for_each(|group| balancer.count(group));
         balancer
@@ -168,6 +190,13 @@ impl<'a> Balancer<'a> {
         let (image, kind) = (self.image, self.kind(group));
         for id in group.members.iter() {
             *self.load.entry((kind, *id)).or_default() += 1;
+        }
+        if group
+            .members
+            .iter()
+            .any(|id| self.space.waiting.contains(&(group.id, *id)))
+        {
+            return;
         }
         let receives = |id: NodeId| image.live_broker(id).is_some_and(|b| !b.disk_full);
         if self.copy_targets.contains(group.id) {
@@ -207,7 +236,9 @@ impl<'a> Balancer<'a> {
     }
 
     fn moves_manually(&self, group: &Group) -> bool {
-        group.by_hand && !group.leaving.iter().any(|id| self.is_retired_or_gone(*id))
+        group.by_hand
+            && self.image.replaced_replicas(group.id).is_empty()
+            && !group.leaving.iter().any(|id| self.is_retired_or_gone(*id))
     }
 
     /// Whether the group's leader and `to` each take part in fewer than `limit` moves. An empty group has nothing to copy.
@@ -235,13 +266,17 @@ impl<'a> Balancer<'a> {
         let kind = self.kind(group);
         *self.load.entry((kind, to)).or_default() += 1;
         *self.load.entry((kind, from)).or_default() -= 1;
+        self.space.reserve(group, to);
         self.occupy(group, to);
         let group = group.id;
         self.moves.push(Replacement { group, from, to });
     }
 
     fn record(&mut self, group: &Group, members: &[NodeId]) {
-        let record = reassignments::record(group, members, group.home(), group.by_hand);
+        let mut record = reassignments::record(group, members, group.home(), group.by_hand);
+        if let MetadataRecord::Group(record) = &mut record {
+            record.replaced = self.replaced_replicas(group, members);
+        }
         self.records.push(record);
         self.changed.insert(group.id);
     }

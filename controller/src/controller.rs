@@ -10,13 +10,14 @@ use ottla_proto::limits::{METADATA_BATCH_BYTES, METADATA_BATCH_LIMIT, METADATA_R
 use ottla_proto::metadata::{
     Image, MetadataRecord, OTTLA_VERSION, encoded_len, is_internal_topic, required_level,
 };
+use ottla_proto::peer::{DiskUsage, Reservations};
 use thiserror::Error;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::Decision;
 use crate::alter_configs::{self, AlterConfigs};
-use crate::balance::{self, Blocked, Replacement};
+use crate::balance::{self, Blocked, Plan, Replacement};
 use crate::bootstrap::{self, BootstrapError};
 use crate::brokers::{self, Heartbeat, HeartbeatReply, RegisterBroker, RegisterError, StaleBroker};
 use crate::create_partitions::{self, CreatePartitions};
@@ -32,6 +33,7 @@ use crate::reassignments::{self, AlterReassignments};
 use crate::refusal_log::RefusalLog;
 use crate::refusals;
 use crate::sessions::Sessions;
+use crate::space::Space;
 
 /// Bytes that Kafka's record format adds to each record, at most.
 const RECORD_OVERHEAD_BYTES: usize = 24;
@@ -55,6 +57,7 @@ pub struct Controller<L> {
     /// One decision at a time. Holds the leader epoch whose image is complete: see `ready`.
     deciding: tokio::sync::Mutex<Option<i32>>,
     sessions: Mutex<Sessions>,
+    space: Mutex<Space>,
     empty_groups: Mutex<EmptyGroups>,
     refused: RefusalLog,
 }
@@ -67,6 +70,7 @@ impl<L: MetadataLog> Controller<L> {
             server,
             deciding: tokio::sync::Mutex::new(None),
             sessions: Mutex::new(Sessions::new(timeout)),
+            space: Mutex::default(),
             empty_groups: Mutex::default(),
             refused: RefusalLog::default(),
         }
@@ -264,9 +268,11 @@ impl<L: MetadataLog> Controller<L> {
     /// Begins the moves that repair and balance placement. To be called every second or so; answers the moves.
     pub async fn balance(&self, now: Instant) -> Result<Vec<Replacement>, ControllerError> {
         let decide = |image: &Image, server: &ServerConfig| {
-            let gone = self.gone(image, server, now);
-            let was_full = self.sessions().recently_full(image, now);
-            balance::plan(image, &gone, &was_full, server.replication.rebalance).0
+            let plan = self.plan(image, server, now);
+            for reverted in &plan.reverted {
+                self.space().note_reverted(reverted, now);
+            }
+            plan.decision
         };
         self.run_at(now, decide).await
     }
@@ -274,11 +280,40 @@ impl<L: MetadataLog> Controller<L> {
     /// The repairs that [`Controller::balance`] cannot make.
     pub async fn blocked_repairs(&self, now: Instant) -> Result<Blocked, ControllerError> {
         let decide = |image: &Image, server: &ServerConfig| {
-            let gone = self.gone(image, server, now);
-            let was_full = self.sessions().recently_full(image, now);
-            Decision::reply(balance::plan(image, &gone, &was_full, false).1)
+            let mut plan = self.plan(image, server, now);
+            self.space().explain(&plan.space, &mut plan.blocked);
+            Decision::reply(plan.blocked)
         };
         self.run_at(now, decide).await
+    }
+
+    /// Why moves lacked disk space at the last call of [`Controller::blocked_repairs`], in phrases for operators.
+    pub fn space_problems(&self) -> Vec<String> {
+        self.space().problems.clone()
+    }
+
+    /// Takes a broker's sizes and free space. Answers which moves into its groups may copy data.
+    pub async fn report_usage(
+        &self,
+        broker_id: NodeId,
+        usage: DiskUsage,
+        now: Instant,
+    ) -> Result<Reservations, ControllerError> {
+        let mut ready = self.deciding.lock().await;
+        self.ready(&mut ready, now).await?;
+        let (image, timeout) = (self.log.image(), self.session_timeout());
+        Ok(self.space().report(&image, broker_id, usage, timeout, now))
+    }
+
+    fn plan(&self, image: &Image, server: &ServerConfig, now: Instant) -> Plan {
+        let gone = self.gone(image, server, now);
+        let was_full = self.sessions().recently_full(image, now);
+        let space = self.space().update(image, self.session_timeout(), now);
+        balance::plan(image, &gone, &was_full, space, server.replication.rebalance)
+    }
+
+    fn session_timeout(&self) -> Duration {
+        Duration::from_millis(self.server.lifecycle.session_timeout_ms)
     }
 
     /// Brokers that have been offline for `ottla.broker.replace.after.ms`.
@@ -383,6 +418,7 @@ impl<L: MetadataLog> Controller<L> {
         let leader_epoch = self.log.leader_epoch().ok_or(AppendError::NotController)?;
         if *ready != Some(leader_epoch) {
             self.log.barrier(leader_epoch).await?;
+            self.space().activate(leader_epoch);
             self.sessions()
                 .activate(leader_epoch, &self.log.image(), now);
             *ready = Some(leader_epoch);
@@ -407,6 +443,10 @@ impl<L: MetadataLog> Controller<L> {
                 decide(image, &self.server)
             }
         }
+    }
+
+    fn space(&self) -> MutexGuard<'_, Space> {
+        self.space.lock().expect("never poisoned")
     }
 
     fn sessions(&self) -> MutexGuard<'_, Sessions> {

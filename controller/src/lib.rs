@@ -9,7 +9,7 @@
 //! [`alter_configs`], [`elect_leaders`], [`reassignments`], [`balance`], [`producer_ids`], [`brokers`], [`leaders`], [`features`], [`bootstrap`].
 //! `placement.rs` chooses replication groups for new partitions, `empty_groups.rs` removes unused ones,
 //! `racks.rs` rates their spread over racks, `topic_name.rs` knows what a topic may be called,
-//! `sessions.rs` which brokers are alive.
+//! `sessions.rs` which brokers are alive, [`space`] which moves fit their destinations.
 //!
 //! Architecture invariants: this crate knows neither Raft nor RocksDB, whose place the
 //! [`MetadataLog`] takes, nor Kafka's API versions and error codes, which the broker's API layer maps
@@ -44,6 +44,7 @@ mod refusal_log;
 mod refusals;
 pub mod scram;
 mod sessions;
+pub mod space;
 pub mod topic_name;
 
 pub use assignment::AssignmentError;

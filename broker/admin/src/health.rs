@@ -7,7 +7,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::{
-    DescribeClusterRequest, DescribeQuorumRequest, describe_quorum_response,
+    DescribeClusterRequest, DescribeQuorumRequest, ListPartitionReassignmentsRequest,
+    describe_quorum_response,
 };
 use ottla_proto::limits::{DISK_RESERVE_BYTES_MAX, DISK_RESERVE_PERCENT};
 use ottla_proto::metadata::CLUSTER_METADATA_TOPIC;
@@ -112,12 +113,29 @@ pub struct UnhealthyPartition {
 /// Fails only if no broker returns metadata.
 pub async fn check(cluster: &Cluster) -> Result<Health> {
     let metadata = cluster.metadata().await?;
-    let (directories, registered, quorum) = tokio::join!(
+    let (directories, registered, quorum, moves) = tokio::join!(
         log_dirs::describe(cluster, &metadata.brokers, Vec::new()),
         registered_brokers(cluster),
         quorum(cluster),
+        blocked_moves(cluster),
     );
-    Ok(assess(&metadata, directories, &registered, quorum))
+    let mut health = assess(&metadata, directories, &registered, quorum);
+    health.healthy &= moves.is_empty();
+    health.problems.extend(moves);
+    Ok(health)
+}
+
+/// Why moves lack disk space, which only Ottla reports. The quorum check needs the same controller and the same right, and
+/// reports their absence.
+async fn blocked_moves(cluster: &Cluster) -> Vec<String> {
+    let request = ListPartitionReassignmentsRequest::default().with_topics(Some(Vec::new()));
+    match timeout(QUORUM_TIMEOUT, cluster.call_any(0..=0, &request)).await {
+        Ok(Ok(response)) if response.error_code == 0 => {
+            let message = response.error_message.unwrap_or_default();
+            message.lines().map(str::to_owned).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Includes brokers that are down. Empty before Kafka 4.0, where only their ids are known, from the partitions.

@@ -101,6 +101,11 @@ impl Health {
         low.then_some(Trouble::DiskFull)
     }
 
+    pub(crate) fn room_bytes(&self) -> Option<u64> {
+        let room = self.room_bytes.load(Ordering::Relaxed);
+        (room != i64::MAX).then_some(room.max(0) as u64)
+    }
+
     pub(crate) fn pressure(&self) -> Pressure {
         match self.trouble() {
             Some(Trouble::DiskFull) => Pressure::Full,

@@ -409,6 +409,10 @@ impl Store for RocksStore {
         self.health.admit(bytes)
     }
 
+    fn room_bytes(&self) -> Option<u64> {
+        self.health.room_bytes()
+    }
+
     fn admit_small(&self) -> Result<(), StoreError> {
         self.health.admit_small()
     }

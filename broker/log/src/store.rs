@@ -182,6 +182,11 @@ pub trait Store: Send + Sync + 'static {
         Ok(())
     }
 
+    /// The bytes that can still be stored before new records are refused. `None` if no limit is known. Does not block.
+    fn room_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// How often an operator accepted that acknowledged data is lost.
     fn losses(&self) -> u64 {
         0

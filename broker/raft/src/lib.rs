@@ -36,6 +36,7 @@ pub use format::verify;
 pub use group::members::{GroupStatus, MemberProgress, MembershipError};
 pub use group::migration::Piece;
 pub use group::trim::{last_row_before, last_row_where, walk_before};
+pub use group::usage::Usage;
 pub use group::{Group, Ticket};
 pub use log::loss_recovery::{Remains, takeover};
 pub use model::command::{BatchMeta, Command, Copied, GroupEntry, Outcome, Payload, ProducerMeta};

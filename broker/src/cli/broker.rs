@@ -149,6 +149,8 @@ struct Cluster {
     metadata: MetadataResponse,
     /// Those of a partition's replicas that go once its move is done.
     leaving: BTreeMap<(TopicName, i32), Vec<BrokerId>>,
+    /// Why moves lack disk space, one reason per line.
+    blocked: StrBytes,
 }
 
 /// Partitions of these brokers for whose replicas there are too few takers, and the most replicas that one has.
@@ -239,6 +241,7 @@ fn drain(
         return Ok(ExitCode::SUCCESS);
     }
     let mut told = BTreeMap::new();
+    let mut told_blocked = BTreeSet::new();
     loop {
         let cluster = cluster_with_retries(client)?;
         let shares = shares(&cluster.metadata);
@@ -256,6 +259,12 @@ fn drain(
             };
             println!("{} {be} empty: {they} may stop", names(brokers));
             return Ok(ExitCode::SUCCESS);
+        }
+        for line in cluster.blocked.lines() {
+            // The sizes after the colon change all the time.
+            if told_blocked.insert(line.split(':').next().map(str::to_owned)) {
+                note(line);
+            }
         }
         if brokers.iter().all(|id| share(id).led == 0)
             && let Some((count, replicas)) = stuck(
@@ -348,28 +357,29 @@ fn cluster_with_retries(client: &AdminClient) -> Result<Cluster> {
 
 fn cluster(client: &AdminClient) -> Result<Cluster> {
     // Before and after, so that no move begins or ends unseen.
-    let mut leaving = leaving(client)?;
-    let metadata = metadata(client)?;
-    leaving.extend(self::leaving(client)?);
-    Ok(Cluster { metadata, leaving })
+    let mut cluster = Cluster::default();
+    add_moves(client, &mut cluster)?;
+    cluster.metadata = metadata(client)?;
+    add_moves(client, &mut cluster)?;
+    Ok(cluster)
 }
 
-fn leaving(client: &AdminClient) -> Result<BTreeMap<(TopicName, i32), Vec<BrokerId>>> {
+fn add_moves(client: &AdminClient, cluster: &mut Cluster) -> Result<()> {
     let all = ListPartitionReassignmentsRequest::default().with_topics(None);
     let answer = client.call(REASSIGNMENTS_VERSIONS, &all)?;
     check(
         "list the reassignments",
         answer.error_code,
-        answer.error_message,
+        answer.error_message.clone(),
     )?;
-    let mut leaving = BTreeMap::new();
+    cluster.blocked = answer.error_message.unwrap_or_default();
     for topic in answer.topics {
         for partition in topic.partitions {
             let name = (topic.name.clone(), partition.partition_index);
-            leaving.insert(name, partition.removing_replicas);
+            cluster.leaving.insert(name, partition.removing_replicas);
         }
     }
-    Ok(leaving)
+    Ok(())
 }
 
 fn metadata(client: &AdminClient) -> Result<MetadataResponse> {

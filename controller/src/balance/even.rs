@@ -7,6 +7,7 @@ use ottla_proto::limits::BALANCE_MOVES;
 use ottla_proto::metadata::Group;
 
 use super::{Balancer, Kind, data_groups};
+use crate::space::Fit;
 
 type GroupsOf<'a> = BTreeMap<NodeId, Vec<&'a Group>>;
 
@@ -21,7 +22,7 @@ impl<'a> Balancer<'a> {
             }
         }
         self.even_out_members(&of_member, &of_leader);
-        if self.busy.is_empty() {
+        if self.busy.is_empty() && !self.has_urgent_work {
             self.even_out_leaders(&of_leader);
         }
     }
@@ -44,15 +45,24 @@ impl<'a> Balancer<'a> {
             }
             let groups = of_member.get(&from).map_or(&[][..], |groups| groups);
             let emptier = |to: &&NodeId| self.memberships(**to) + 2 <= most;
-            let found = takers.iter().take_while(emptier).find_map(|to| {
+            let offers = takers.iter().take_while(emptier).filter_map(|to| {
                 let group = self.to_give(groups, from, *to, led(*to) < led(from))?;
                 Some((group, *to))
             });
-            let Some((group, to)) = found else { continue };
-            if self.has_turn(group, to, BALANCE_MOVES) {
+            let mut offers = offers.peekable();
+            let Some(first) = offers.peek().copied() else {
+                continue;
+            };
+            let found = offers.find(|(group, to)| self.space.fit(group, *to) != Fit::No);
+            let Some((group, to)) = found else {
+                self.block_for_space(first.0, first.1);
+                continue;
+            };
+            if self.has_turn(group, to, BALANCE_MOVES) && self.space.fit(group, to) == Fit::Yes {
                 self.replace(group, from, to);
                 takers = self.takers();
             }
+            self.has_urgent_work |= self.space.fit(group, to) == Fit::Unknown;
             fullest = fullest.max(self.memberships(from));
         }
     }
@@ -78,7 +88,13 @@ impl<'a> Balancer<'a> {
         };
         let order = |group: &&Group| {
             let waits = !self.has_turn(group, to, BALANCE_MOVES);
-            (waits, (group.members[0] == from) != wants_to_lead, group.id)
+            let is_too_large = self.space.fit(group, to) == Fit::No;
+            (
+                is_too_large,
+                waits,
+                (group.members[0] == from) != wants_to_lead,
+                group.id,
+            )
         };
         groups.iter().copied().filter(fits).min_by_key(order)
     }

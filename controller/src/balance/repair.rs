@@ -7,6 +7,7 @@ use ottla_proto::metadata::Group;
 
 use super::{Balancer, Kind, can_move, data_groups, has_majority, is_cordoned, waits_for_room};
 use crate::racks::Rack;
+use crate::space::Fit;
 
 /// Why a repair cannot be made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +18,7 @@ pub enum Cause {
     NoBroker,
     /// A group of the broker cannot change its members.
     NoMajority,
-    /// The broker is needed as a destination, and its disk is full.
+    /// The broker is needed as a destination, and its disk is full or has too little room.
     DiskFull,
 }
 
@@ -89,6 +90,11 @@ impl Balancer<'_> {
         }
     }
 
+    pub(super) fn block_for_space(&mut self, group: &Group, broker: NodeId) {
+        self.space.note_refused(group, broker);
+        self.block(group, Cause::DiskFull, broker);
+    }
+
     fn replace_members(&mut self, group: &Group, lost: &BTreeSet<Rack>) {
         if !can_move(self.image, group) {
             let is_stuck = !has_majority(self.image, group) || self.image.is_lost(group);
@@ -98,8 +104,12 @@ impl Balancer<'_> {
             }
             return;
         }
+        if self.is_batch_full() {
+            return;
+        }
         let mut members = group.members.to_vec();
-        for from in group.members.iter().copied() {
+        self.cancel_replacements(group, &mut members);
+        for from in members.clone() {
             let Some(reason) = self.reason_to_leave(group, from) else {
                 continue;
             };
@@ -111,11 +121,12 @@ impl Balancer<'_> {
                 }
                 None => self.newcomer(group, &members, from, reason),
             };
-            if let Some(to) = to.filter(|_| !self.is_batch_full()) {
+            if let Some(to) = to {
                 self.has_urgent_work = true;
                 self.exchange(group, &mut members, from, to);
             }
         }
+        self.revert_filling(group, &mut members);
         if *members != *group.members {
             self.record(group, &members);
         }
@@ -123,7 +134,7 @@ impl Balancer<'_> {
 
     fn reason_to_leave(&self, group: &Group, id: NodeId) -> Option<Reason> {
         let is_missing = self.gone.contains(&id) || self.image.broker(id).is_none();
-        let lacks_room = waits_for_room(self.image, group, id) && !self.moves_manually(group);
+        let lacks_room = self.lacks_room(group, id) && !self.moves_manually(group);
         if !is_missing && !lacks_room {
             // A move that can complete does so first.
             return (self.drained.contains(&id) && !group.is_moving()).then_some(Reason::Asked);
@@ -172,7 +183,9 @@ impl Balancer<'_> {
         }
         let others = self.image.brokers().map(|broker| broker.id).filter(fits);
         let usable = others.filter(|id| !is_cordoned(self.image, *id));
-        let full = usable.chain([from]).find(|id| self.is_full(*id));
+        let full = usable
+            .chain([from])
+            .find(|id| self.is_full(*id) || self.lacks_room(group, *id));
         match full.filter(|id| !self.drained.contains(id)) {
             Some(full) => self.block(group, Cause::DiskFull, full),
             None => self.block(group, Cause::NoBroker, from),
@@ -180,17 +193,28 @@ impl Balancer<'_> {
         None
     }
 
-    /// The least loaded of the best ranked brokers. If they are busy the repair waits, rather than take a worse rack.
+    /// The least loaded of the best ranked brokers with room. If they are busy the repair waits, rather than take a worse rack.
     fn choose<R: Ord>(
         &mut self,
         group: &Group,
         ranked: &[(R, NodeId)],
         limit: usize,
     ) -> Option<NodeId> {
+        let possible = ranked
+            .iter()
+            .filter(|(_, id)| self.space.fit(group, *id) != Fit::No);
+        let Some(best) = possible.map(|(rank, _)| rank).min() else {
+            let (_, roomiest) = ranked
+                .iter()
+                .max_by_key(|(_, id)| self.space.available(*id))?;
+            self.block_for_space(group, *roomiest);
+            return None;
+        };
         self.has_urgent_work = true;
-        let best = ranked.iter().map(|(rank, _)| rank).min()?;
         let best = ranked.iter().filter(|(rank, _)| rank == best);
-        let free = best.filter(|(_, id)| self.has_turn(group, *id, limit));
+        let free = best.filter(|(_, id)| {
+            self.has_turn(group, *id, limit) && self.space.fit(group, *id) == Fit::Yes
+        });
         let kind = self.kind(group);
         free.map(|(_, id)| *id)
             .min_by_key(|id| (self.load(kind, *id), *id))
@@ -201,7 +225,10 @@ impl Balancer<'_> {
         let is_target = self.copy_targets.contains(group.id);
         for id in group.members.iter().copied() {
             let waits = waits_for_room(self.image, group, id) && self.moves_manually(group);
-            if waits || is_target && self.is_full(id) {
+            if waits
+                || self.space.waiting.contains(&(group.id, id))
+                || is_target && self.is_full(id)
+            {
                 self.block(group, Cause::DiskFull, id);
             }
         }

@@ -160,7 +160,15 @@ fn a_broker_that_was_full_is_not_filled_again_until_it_has_rested() {
     let rest = Duration::from_millis(FULL_DISK_REST_MS);
     let mut plan_after = |time| {
         let was_full = sessions.recently_full(&cluster.image(), start + time);
-        let (decision, blocked) = plan(&cluster.image(), &BTreeSet::new(), &was_full, true);
+        let Plan {
+            decision, blocked, ..
+        } = plan(
+            &cluster.image(),
+            &BTreeSet::new(),
+            &was_full,
+            Ledger::default(),
+            true,
+        );
         let causes: Vec<_> = blocked.keys().map(|o| (o.cause, o.broker)).collect();
         (decision.reply.is_empty(), causes)
     };

@@ -303,8 +303,10 @@ fn a_full_disk_gets_nothing_and_holds_up_nothing() {
         !begun.is_empty() && begun.iter().all(|(_, to)| *to == 4),
         "{begun:?}"
     );
-    // Its disk fills up before they are done: they wait, until somebody else has room.
+    // Its disk fills up before they are done: they are reverted, and wait until somebody else has room.
     cluster.set_full(4, true);
+    assert_eq!(balance(&mut cluster, &[]), [(4, 1); 3]);
+    settle(&mut cluster);
     assert_eq!(balance(&mut cluster, &[]), []);
     cluster.add_broker(5, None);
     let elsewhere = balance(&mut cluster, &[]);

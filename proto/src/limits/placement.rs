@@ -78,6 +78,15 @@ pub const EMPTY_MANUAL_GROUP_MS: u64 = 5_000;
 pub const GROUP_MEMBERS: usize = 5;
 /// How fast a broker sends new replicas their first copies, all together, unless `leader.replication.throttled.rate` is set.
 pub const FIRST_COPY_BYTES_PER_S: u64 = 100 << 20;
+/// A move starts only if this share of its destination's capacity stays free, or [`MOVE_HEADROOM_BYTES_MAX`] if that is less.
+pub const MOVE_HEADROOM_PERCENT: u64 = 10;
+pub const MOVE_HEADROOM_BYTES_MAX: u64 = 100 << 30;
+/// A move is reverted once its completion would leave less than this share of that headroom.
+pub const MOVE_REVERT_PERCENT: u64 = 20;
+/// After a revert, no move to that broker starts for this long. It doubles up to [`FULL_DISK_REST_MS`].
+pub const MOVE_RETRY_MS: u64 = 60_000;
+/// How often a broker that takes part in a move reports its disk usage.
+pub const MOVE_REPORT_MS: u64 = 250;
 /// Partitions that a leader brings into its groups from others at a time.
 pub const PARTITION_COPIES: usize = 8;
 /// How often brokers look whether partitions are to come, and what is left of those that went.

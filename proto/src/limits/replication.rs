@@ -138,5 +138,9 @@ pub const SNAPSHOT_STATES_BYTES: usize = 512 << 20;
 pub const SNAPSHOT_WRITE_BYTES: usize = 16 << 20;
 /// Snapshots on their way to one peer; those of other groups wait.
 pub const SNAPSHOT_TRANSFERS: usize = 2;
+/// How long a snapshot waits for its sender's corrupt data to be repaired, before it leaves that data out.
+pub const SNAPSHOT_REPAIR_WAIT_MS: u64 = 5_000;
+/// How long tombstones are kept after the last data was sent to a replica that catches up. It covers pauses between transfers.
+pub const TOMBSTONE_HOLD_MS: u64 = 10_000;
 /// How long the other side of a snapshot transfer may be silent.
 pub const SNAPSHOT_SILENCE_MS: u64 = 30_000;

@@ -161,6 +161,7 @@ pub struct Image {
     /// The other way round.
     pub(super) copies: SharedMap<PartitionId, PartitionId>,
     pub(super) groups: SharedMap<GroupId, Group>,
+    pub(super) replaced: SharedMap<GroupId, Arc<[u64]>>,
     pub(super) brokers: SharedMap<NodeId, Arc<Broker>>,
     pub(super) topic_configs: SharedMap<Arc<str>, Arc<ConfigMap>>,
     pub(super) broker_configs: SharedMap<Arc<str>, Arc<ConfigMap>>,
@@ -188,6 +189,7 @@ impl Default for Image {
             moves: SharedMap::default(),
             copies: SharedMap::default(),
             groups: SharedMap::default(),
+            replaced: SharedMap::default(),
             brokers: SharedMap::default(),
             topic_configs: SharedMap::default(),
             broker_configs: SharedMap::default(),
@@ -304,6 +306,11 @@ impl Image {
 
     pub fn group(&self, id: GroupId) -> Option<&Group> {
         self.groups.get(&id)
+    }
+
+    /// The replicas that the group's current move replaces because their brokers were offline.
+    pub fn replaced_replicas(&self, id: GroupId) -> &[u64] {
+        self.replaced.get(&id).map_or(&[], |replicas| replicas)
     }
 
     /// Whether the id was given to a group that no longer exists. False for an id that this image has not reached yet.

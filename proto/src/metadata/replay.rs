@@ -162,6 +162,7 @@ impl Image {
                 }
                 Some(_) => {
                     self.groups.remove(&id);
+                    self.replaced.remove(&id);
                     Ok(())
                 }
             };
@@ -193,6 +194,10 @@ impl Image {
             settled: known.map_or(settled, |g| g.settled.max(settled)),
         };
         self.groups.insert(id, group);
+        self.replaced.remove(&id);
+        if !r.replaced.is_empty() {
+            self.replaced.insert(id, r.replaced.as_slice().into());
+        }
         self.next_group_id = self.next_group_id.max(after);
         Ok(())
     }

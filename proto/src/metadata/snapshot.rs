@@ -21,7 +21,7 @@ pub fn snapshot(image: &Image) -> Vec<MetadataRecord> {
     brokers.sort_unstable_by_key(|broker| broker.epoch);
     out.extend(brokers.into_iter().map(|broker| register_broker(broker)));
     for group in image.groups() {
-        push_group(&mut out, group);
+        push_group(&mut out, image, group);
     }
     for topic in image.topics() {
         push_topic(&mut out, topic);
@@ -95,7 +95,7 @@ fn register_broker(broker: &Broker) -> MetadataRecord {
     })
 }
 
-fn push_group(out: &mut Vec<MetadataRecord>, group: &Group) {
+fn push_group(out: &mut Vec<MetadataRecord>, image: &Image, group: &Group) {
     out.push(MetadataRecord::Group(records::Group {
         group_id: group.id.0,
         members: group.members.to_vec(),
@@ -106,6 +106,7 @@ fn push_group(out: &mut Vec<MetadataRecord>, group: &Group) {
         by_hand: group.by_hand,
         settled_term: group.settled.term,
         settled_index: group.settled.index,
+        replaced: image.replaced_replicas(group.id).to_vec(),
     }));
     let is_new = group.leader.is_none() && group.leader_epoch == 0 && group.in_sync.is_empty();
     if !is_new {

@@ -1,4 +1,4 @@
-//! The controller removes empty Raft groups, and repairs placement after a zone was lost.
+//! The controller removes empty Raft groups, repairs placement after a zone was lost, and holds back moves that do not fit.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -13,6 +13,7 @@ use ottla_tests::batch::Batch;
 use ottla_tests::broker::{binary, free_address};
 use ottla_tests::client::{FetchAsk, checked, text};
 use ottla_tests::cluster::{Cluster, NODES, wait_for};
+use ottla_tests::disk::Disk;
 use ottla_tests::http;
 use ottla_tests::places::settled;
 use ottla_tests::prometheus::Scrape;
@@ -146,13 +147,17 @@ async fn empty_groups_are_deleted_also_on_a_broker_that_was_offline() {
     .await;
 }
 
+async fn scrape(address: SocketAddr) -> Result<Scrape, String> {
+    let answer = http::get(address, "/metrics").await;
+    Scrape::parse(&answer.map_err(|e| e.to_string())?.body)
+}
+
 /// Waits until the controllers' gauges add up to this many groups that a lost rack holds up.
 async fn wait_for_gauge(listeners: &[SocketAddr], groups: f64) {
     wait_for("the gauge", async || {
         let mut sum = 0.0;
         for address in listeners {
-            let answer = http::get(*address, "/metrics").await;
-            let scrape = Scrape::parse(&answer.map_err(|e| e.to_string())?.body)?;
+            let scrape = scrape(*address).await?;
             sum += scrape.value("ottla_placement_blocked_groups", &[("reason", "lost_rack")]);
         }
         (sum == groups).then_some(()).ok_or(format!("{sum}"))
@@ -214,6 +219,84 @@ async fn a_lost_zone_is_replaced_on_request_and_refilled_when_it_returns() {
         ottla(&["broker", "undrain", "4", "5", "--bootstrap-server", &server]);
         wait_for_replicas(&cluster, "all zones again", has_all_zones).await;
         assert_records(&cluster, 4).await;
+        cluster.kill9_all();
+    })
+    .await;
+}
+
+/// Waits until `ottla cluster health` says that a move to broker 4 needs this much.
+async fn wait_for_shortage(server: SocketAddr, mib: u32) {
+    let problem = format!("1 move waits for disk space on broker 4: the next needs {mib} MiB");
+    wait_for(&problem, async || {
+        let arguments = [
+            "cluster",
+            "health",
+            "--bootstrap-server",
+            &server.to_string(),
+        ];
+        let output = Command::new(binary())
+            .args(arguments)
+            .output()
+            .expect("the program runs");
+        let report = String::from_utf8_lossy(&output.stdout).into_owned();
+        report.contains(&problem).then_some(()).ok_or(report)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reassignment_waits_for_disk_space_across_a_controller_failover() {
+    const QUOTA: u64 = 2 << 30;
+    alone(300, "a small destination", async |_| {
+        let mut cluster = Cluster::prepare(&[("ottla.disk.reserve.bytes", "67108864")]);
+        let (small, listener) = (cluster.add_broker(), free_address());
+        let node = cluster.node(small);
+        let (disk, server) = (Disk::new(&node.data()), node.address);
+        disk.set_quota(QUOTA);
+        node.set("ottla.metrics.listener", &listener.to_string());
+        for (key, value) in disk.environment() {
+            node.set_environment(key, &value);
+        }
+        cluster.spawn_all();
+        cluster.wait_until_whole().await;
+        create(&cluster, 2, Some([1, 2, 3])).await;
+        for index in [0, 1].repeat(12) {
+            let mut leader = cluster
+                .places()
+                .leader(TOPIC, index)
+                .await
+                .expect("a leader");
+            let answer = leader
+                .produce(TOPIC, index, Batch::filled(1, 900_000).encode())
+                .await;
+            assert_eq!(answer.expect("an answer").error_code, 0);
+        }
+        let room = async || {
+            let scrape = scrape(listener).await.expect("metrics");
+            (scrape.value("ottla_disk_free_bytes", &[])
+                - scrape.value("ottla_disk_reserve_bytes", &[])) as u64
+        };
+        disk.set_quota(QUOTA - room().await + (8 << 20));
+        wait_for("a smaller disk", async || {
+            (room().await < 9 << 20).then_some(()).ok_or(String::new())
+        })
+        .await;
+
+        // First one partition, then its whole group.
+        reassign(&cluster, &[[1, 2, small]]).await;
+        wait_for_shortage(server, 11).await;
+        reassign(&cluster, &[[1, 2, small]; 2]).await;
+        wait_for_shortage(server, 21).await;
+        let controller = cluster.controller(small, None).await;
+        cluster.node(controller).kill9();
+        cluster.controller(small, Some(controller)).await;
+        cluster.node(controller).spawn();
+        wait_for_shortage(server, 21).await;
+        assert!(!cluster.log(small).contains("disk full"));
+
+        disk.set_quota(QUOTA);
+        wait_for_replicas(&cluster, "the move", |replicas| replicas == [1, 2, small]).await;
+        assert_records(&cluster, 2).await;
         cluster.kill9_all();
     })
     .await;

@@ -80,7 +80,8 @@ fn describe(cause: Cause) -> (&'static str, &'static str) {
         ),
         Cause::DiskFull => (
             "disk_full",
-            "replicas must move to this broker, but its disk is full. Free or add space, or add a broker in its rack",
+            "replicas must move to this broker, but its disk has too little room; `ottla cluster health` shows the sizes. \
+             Free or add space, or add a broker in its rack",
         ),
     }
 }

@@ -247,6 +247,10 @@ impl ControlService {
                 }))
             }
             Some(Kind::Leaders(reports)) => self.leaders(caller, reports).await,
+            Some(Kind::DiskUsage(usage)) => {
+                let reserved = self.controller.report_usage(caller, usage, Instant::now());
+                Ok(control_reply::Kind::Reservations(reserved.await?))
+            }
             Some(Kind::ProducerIds(asked)) => {
                 let controller = &self.controller;
                 let block = controller.allocate_producer_ids(caller, asked.broker_epoch);

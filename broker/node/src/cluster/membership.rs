@@ -10,17 +10,19 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_client::Backoff;
+use ottla_controller::space::Reservation;
 use ottla_proto::config::QuorumVoter;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId};
 use ottla_proto::limits::{
     FORMATION_CALL_WAIT_MS, GROUP_MEMBERS, LEADER_HANDOVER_WAIT_MS, MEMBERSHIP_LOOK_MS,
     MEMBERSHIP_STEP_WAIT_MS, PREFERRED_LAG_MS,
 };
-use ottla_proto::metadata::Image;
+use ottla_proto::metadata::{self, Image, OTTLA_VERSION};
 use ottla_raft::{Group, Groups, MembershipError, node_of};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use crate::cluster::disk_usage::ReservedSpace;
 use crate::controller_client::rpc::Calls;
 use crate::metadata::Metadata;
 
@@ -32,6 +34,7 @@ pub struct Membership {
     pub calls: Arc<dyn Calls>,
     pub voters: Vec<QuorumVoter>,
     pub steps: Arc<Steps>,
+    pub reserved: Arc<ReservedSpace>,
 }
 
 /// Groups that a step is being made in. It may lead to members that are not wanted any more: while one is under way a
@@ -122,11 +125,12 @@ fn step(present: &Present, target: &Target) -> Option<Step> {
         let stays = sets.find(|set| set.contains(&present.leader));
         return stays.map(|set| Step::Promote(Vec::new(), set.clone()));
     }
-    if *voters != target.voters {
-        return change_voters(present, target);
-    }
+    // The destination of a redirected move frees its space without waiting for the new one.
     let is_wanted = |replica: &&u64| wanted().any(|wanted| wanted == *replica);
     let spare = learners.iter().find(|replica| !is_wanted(replica));
+    if spare.is_none() && *voters != target.voters {
+        return change_voters(present, target);
+    }
     spare.copied().map(Step::Drop)
 }
 
@@ -179,6 +183,12 @@ impl Membership {
                 throttled_to = rate;
             }
             let image = self.metadata.current();
+            if image.feature(OTTLA_VERSION) >= 2 {
+                self.groups
+                    .all()
+                    .iter()
+                    .for_each(|group| group.allow_snapshot_gaps());
+            }
             let led = |id| self.groups.get(id).filter(|g| g.leader_epoch().is_some());
             for group in image.groups() {
                 let Some(running) = led(group.id) else {
@@ -187,6 +197,9 @@ impl Membership {
                 let target = target_of(&image, &group.members, &by_node(&running.members().0));
                 // Of a member that nobody knows any more there is nothing to bring.
                 if target.voters.len() == group.members.len() {
+                    let target = self
+                        .until_reserved(&image, group, &running)
+                        .unwrap_or(target);
                     self.bring(running, target, Some(group.members.clone()));
                 }
             }
@@ -195,6 +208,23 @@ impl Membership {
                 self.bring(quorum, target, None);
             }
         }
+    }
+
+    /// The target while a new member waits for disk space: the nodes that the group has, on their current disks.
+    fn until_reserved(
+        &self,
+        image: &Image,
+        group: &metadata::Group,
+        running: &Group,
+    ) -> Option<Target> {
+        let (voters, mut learners) = running.members();
+        let present = by_node(&(&voters | &learners));
+        let mut missing = group.adding().filter(|id| !present.contains_key(id));
+        missing.find(|id| !self.reserved.allows(Reservation::Replica(group.id, *id)))?;
+        let voters = by_node(&voters);
+        let target = target_of(image, &Vec::from_iter(voters.keys().copied()), &voters);
+        learners.retain(|replica| group.members.contains(&node_of(*replica)));
+        Some(Target { learners, ..target })
     }
 
     /// `wanted`: the members that the metadata had when `target` was made of it.
@@ -476,6 +506,8 @@ mod tests {
         let target = target(&[1, 2, 4], &[]);
         let first = step(&present(&[1, 2, 3], &[], &[]), &target);
         assert_eq!(first, Some(Step::Add(4)));
+        let redirected = step(&present(&[1, 2, 3], &[4, 5], &[]), &target);
+        assert_eq!(redirected, Some(Step::Drop(5)));
         let promoted = step(&present(&[1, 2, 3], &[4], &[]), &target);
         assert_eq!(promoted, Some(Step::Promote(vec![4], set(&[1, 2, 4]))));
     }

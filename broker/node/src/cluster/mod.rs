@@ -4,6 +4,7 @@ mod blocked_repairs;
 pub mod control_service;
 pub mod controlled_shutdown;
 pub mod controller_tasks;
+pub mod disk_usage;
 pub mod fenced_takeover;
 pub mod group_removal;
 pub mod leader_monitor;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use ottla_controller::space::Reservation;
 use ottla_log::StoreError;
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_proto::limits::{
@@ -21,6 +22,7 @@ use ottla_raft::{AppendError, Command, Group, Groups, Piece};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::cluster::disk_usage::ReservedSpace;
 use crate::controller_client::{ControlError, Controllers};
 use crate::coordinator::Coordinators;
 use crate::metadata::Metadata;
@@ -54,6 +56,7 @@ pub struct Moves {
     pub groups: Arc<Groups>,
     pub controllers: Arc<Controllers>,
     pub coordinators: Arc<Coordinators>,
+    pub reserved: Arc<ReservedSpace>,
     /// Copies that are being made here.
     pub copying: Mutex<BTreeSet<PartitionId>>,
     /// Copies that had nearly all, but not on every replica.
@@ -144,7 +147,7 @@ impl Moves {
             if copying.len() >= PARTITION_COPIES {
                 return;
             }
-            if !is_led(to) || !copying.insert(to.id) {
+            if !is_led(to) || !self.has_space(to) || !copying.insert(to.id) {
                 continue;
             }
             let (moves, from, to) = (self.clone(), *from, *to);
@@ -162,7 +165,7 @@ impl Moves {
     async fn bring(&self, from: PartitionId, to: Partition) -> Result<(), Obstacle> {
         let (mut failures, mut refusals, mut tombstones_end) = (0, 0, 0);
         let mut next_producer = None;
-        while self.metadata.current().partition_move(from) == Some(&to) {
+        while self.metadata.current().partition_move(from) == Some(&to) && self.has_space(&to) {
             let group = self.groups.get(to.group).ok_or(Obstacle::NotLeader)?;
             let epoch = group.leader_epoch().ok_or(Obstacle::NotLeader)?;
             let (end, is_complete) = group.partition(to.id).with_state(|state| {
@@ -215,6 +218,10 @@ impl Moves {
             }
         }
         Ok(())
+    }
+
+    fn has_space(&self, copy: &Partition) -> bool {
+        self.reserved.allows(Reservation::Copy(copy.id))
     }
 
     fn waiting(&self) -> MutexGuard<'_, BTreeSet<PartitionId>> {

@@ -131,6 +131,19 @@ impl Controllers {
         }
     }
 
+    /// A controller of an older release refuses.
+    pub async fn report_usage(
+        &self,
+        usage: peer::DiskUsage,
+        wait: Duration,
+    ) -> Result<peer::Reservations, ControlError> {
+        let kind = control_request::Kind::DiskUsage(usage);
+        match self.ask(kind, wait.as_millis() as u64).await? {
+            control_reply::Kind::Reservations(reservations) => Ok(reservations),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     pub async fn report_leaders(
         &self,
         broker_epoch: i64,

@@ -11,6 +11,11 @@ use crate::transport::peers::Presence;
 const IN_SYNC_LAG: Duration = Duration::from_secs(30);
 
 impl Group {
+    /// Whether compaction must keep tombstones and transaction markers, because another replica is catching up from this one.
+    pub fn keeps_tombstones(&self) -> bool {
+        self.throttle.tombstones.is_held()
+    }
+
     pub(crate) fn exempt_needed_voters(&self) {
         let current = self.current_members();
         self.see_voter_sets(|sets| self.throttle.exempt_needed(sets, &current));

@@ -1,5 +1,6 @@
 //! Finding corrupt batches, and tracking the replicas that report them.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use ottla_proto::limits::HEAL_SUSPECT_MS;
 use tokio::time::Instant;
 
 use crate::group::Group;
+use crate::log::gaps;
 use crate::partition::Partition;
 use crate::transport::node_of;
 
@@ -58,12 +60,21 @@ impl Group {
     /// The offset before which an unfinished repair may have left aborted records without their marker; 0 if there is
     /// no such repair.
     pub fn repair_end(&self, partition: &Partition) -> i64 {
-        self.log.repairs.end(partition.id)
+        let gap_end = self.log.gaps.get(partition.id).map_or(0, |gap| gap.end);
+        self.log.repairs.end(partition.id).max(gap_end)
     }
 
     /// Fails with [`StoreError::Healing`] if `offset` is before [`Group::repair_end`].
     pub fn check_repaired(&self, partition: &Partition, offset: i64) -> Result<(), StoreError> {
-        self.log.repairs.check(partition.id, offset)
+        match self.log.gaps.get(partition.id) {
+            Some(gap) if offset < gap.end => Err(gaps::missing(partition.id, gap.start)),
+            _ => self.log.repairs.check(partition.id, offset),
+        }
+    }
+
+    /// Lets snapshots for voters leave out data that this replica cannot read. Requires `ottla.version` 2.
+    pub fn allow_snapshot_gaps(&self) {
+        self.log.gaps.may_send.store(true, Ordering::Relaxed);
     }
 
     /// Whether the replica on that node has recently asked this one for data to repair itself with.

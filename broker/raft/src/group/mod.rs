@@ -9,6 +9,7 @@ pub mod members;
 pub mod migration;
 mod transactions;
 pub mod trim;
+pub mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -230,7 +231,8 @@ impl Group {
             return Ok(found);
         }
         let log = &self.log;
-        let found = log.committed_batches(partition.id, offset, end_offset, max_bytes);
+        let read = |end| log.committed_batches(partition.id, offset, end, max_bytes);
+        let found = log.gaps.read_before(partition.id, offset..end_offset, read);
         found.map_err(|error| match error {
             // Clients try again, and soon find another leader, or this replica healed.
             StoreError::Damaged { .. } if !self.is_alone() => {

@@ -84,6 +84,7 @@ impl Group {
         end: i64,
     ) -> Result<i64, StoreError> {
         let store = &**self.log.store();
+        let end = self.log.gaps.readable_end(partition, start..end);
         let row = last_row_before(store, partition, start..end, timestamp_ms)?;
         Ok(row.map_or(start, |row| row.base_offset))
     }
@@ -119,6 +120,7 @@ impl Group {
         end: i64,
     ) -> Result<i64, StoreError> {
         let end = end.min(self.log.stored_end(partition).max(start));
+        let end = self.log.gaps.readable_end(partition, start..end);
         let from = self.seek_timestamp(partition, timestamp_ms, start, end)?;
         let walked = walk_before(&**self.log.store(), partition, from..end, timestamp_ms);
         Ok(walked.map_or(from, |walked| walked.offset))

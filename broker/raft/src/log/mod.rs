@@ -4,6 +4,7 @@
 
 pub mod checkpoint;
 pub mod election_metrics;
+pub mod gaps;
 pub mod history;
 pub mod loss_recovery;
 pub mod partitions;
@@ -34,6 +35,7 @@ use crate::format::aborted_rows;
 use crate::format::producer_rows::ProducerRows;
 use crate::format::restored::Restored;
 use crate::format::rows::{self, Checkpoint};
+use crate::log::gaps::Gaps;
 use crate::log::history::History;
 use crate::log::repairs::Repairs;
 use crate::log::snapshot_install::Staging;
@@ -119,6 +121,7 @@ pub(crate) struct GroupLog {
     pub(crate) unreadable: AtomicU64,
     pub(crate) history: History,
     pub(crate) repairs: Repairs,
+    pub(crate) gaps: Gaps,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -155,6 +158,7 @@ impl GroupLog {
         } = restored;
         let producer_rows = ProducerRows::read(id, &*store)?;
         producer_rows.delete_staged(&*store)?;
+        let gaps = Gaps::read(id, &*store)?;
         let repairs = Repairs::read(id, &*store)?;
         let producers = producers.open_account();
         let new = |p, state| Arc::new(Partition::new(p, id, state, producers.clone()));
@@ -196,6 +200,7 @@ impl GroupLog {
             unreadable: AtomicU64::new(0),
             history: History::default(),
             repairs,
+            gaps,
         };
         log.replay_tail()?;
         log.restore_staging()?;

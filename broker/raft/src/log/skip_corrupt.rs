@@ -66,7 +66,11 @@ impl GroupLog {
         good
     }
 
-    fn give_up(&self, partition: &Partition, lost: Range<i64>) -> Result<(), StoreError> {
+    pub(crate) fn give_up(
+        &self,
+        partition: &Partition,
+        lost: Range<i64>,
+    ) -> Result<(), StoreError> {
         let id = partition.id;
         say_lost(self.id, id, &lost);
         let state = partition.with_state(|state| state.without_cached_producers());

@@ -12,6 +12,7 @@
 //! is shown it; a start finishes what a crash left of that.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -52,6 +53,16 @@ pub(crate) struct Staging {
     partitions: BTreeMap<PartitionId, StagedRow>,
     /// Those that the snapshot has: data of no other is taken.
     announced: BTreeMap<PartitionId, Announced>,
+    received: BTreeMap<PartitionId, Received>,
+    /// What the sender of the current transfer could not read.
+    gaps: BTreeMap<PartitionId, Range<i64>>,
+}
+
+/// What this process has staged of a partition.
+struct Received {
+    bytes: u64,
+    /// It has no record that a tombstone before this offset deletes.
+    clean_end: i64,
 }
 
 /// A partition of the snapshot, as the sender tells of it first.
@@ -140,6 +151,7 @@ impl GroupLog {
         let mut guard = lock(&self.staging);
         let staging = guard.get_or_insert_default();
         staging.announced.clear();
+        staging.gaps.clear();
         let mut haves = Vec::with_capacity(partitions.len());
         for announcement in partitions {
             let id = &announcement.id;
@@ -168,7 +180,13 @@ impl GroupLog {
             // What it had before may have records whose tombstones are not to be had any more, and so may what
             // came in an earlier transfer.
             let seen = staged.map_or(end_offset, |staged| staged.from);
-            if announcement.tombstones_end.max(tombstones_end) > seen {
+            let lacks_tombstones = match staging.received.get(id) {
+                Some(received) => {
+                    announcement.tombstones_end > received.clean_end.max(have.end_offset)
+                }
+                None => announcement.tombstones_end.max(tombstones_end) > seen,
+            };
+            if lacks_tombstones {
                 have.leader_epoch = NOT_A_PREFIX;
             }
             haves.push(have);
@@ -191,6 +209,12 @@ impl GroupLog {
         let Some(announced) = staging.announced.get_mut(&partition) else {
             return Err(StageError::Unannounced(partition));
         };
+        if data.end_offset > 0 {
+            let staged = staging.partitions.get(&partition);
+            let next = staged.map_or(announced.from, |staged| staged.next_offset);
+            let start = if replace { 0 } else { next };
+            staging.gaps.insert(partition, start..data.end_offset);
+        }
         if batches.is_empty() && index.is_empty() && !replace {
             done(Ok(()));
             return Ok(());
@@ -218,6 +242,7 @@ impl GroupLog {
         };
         if replace {
             ops.extend(staged::discard(partition, &staged));
+            staging.received.remove(&partition);
             staged = StagedRow {
                 replace: true,
                 from: 0,
@@ -232,6 +257,7 @@ impl GroupLog {
             false => partition,
         };
         let (first, mut next) = (staged.next_offset, staged.next_offset);
+        let bytes: usize = batches.iter().map(Bytes::len).sum();
         for batch in batches {
             let (base_offset, last) = batch_span(&batch).ok_or(StageError::Order)?;
             if base_offset < next || !staged::is_as_long_as_it_says(&batch) {
@@ -262,6 +288,14 @@ impl GroupLog {
         ops.extend(aborted.map(|row| aborted_rows::put(place(row.marker_offset), row)));
         staged.next_offset = next;
         staging.partitions.insert(partition, staged);
+        let clean_end = data.tombstones_end;
+        let received = staging.received.entry(partition);
+        let received = received.or_insert(Received {
+            bytes: 0,
+            clean_end,
+        });
+        received.bytes += bytes as u64;
+        received.clean_end = received.clean_end.min(clean_end);
         ops.push(Op::PutState {
             key: staged::key(self.id, partition),
             value: staged::encode(&staged),
@@ -270,6 +304,12 @@ impl GroupLog {
         let sync = false;
         self.store.submit(Write { ops, sync, done });
         Ok(())
+    }
+
+    pub(crate) fn staged_bytes(&self) -> u64 {
+        let staging = lock(&self.staging);
+        let received = staging.iter().flat_map(|s| s.received.values());
+        received.map(|received| received.bytes).sum()
     }
 
     /// Takes no more data: whoever runs the group next must not find it come from elsewhere.
@@ -303,6 +343,9 @@ impl GroupLog {
             self.partition(*id).begin_life();
         }
         self.write(plan.ops).await?;
+        for (id, gap) in plan.gaps {
+            self.gaps.set(id, gap);
+        }
         for id in plan.moving {
             loop {
                 let (store, group) = (self.store.clone(), self.id);
@@ -376,13 +419,19 @@ impl GroupLog {
     fn plan(&self, image: &Image, last: LogId) -> Result<Plan, StoreError> {
         let mut plan = Plan::default();
         let log_goes_on = lock(&self.tail).last > Some(last);
-        let mut staged = lock(&self.staging)
+        let (mut staged, mut gaps) = lock(&self.staging)
             .as_ref()
-            .map(|staging| staging.partitions.clone())
+            .map(|staging| (staging.partitions.clone(), staging.gaps.clone()))
             .unwrap_or_default();
         for (id, state) in &image.partitions {
             let here = self.partition(*id);
             let staged = staged.remove(id);
+            let replace = staged.is_some_and(|staged| staged.replace);
+            if let Some(gap) = self.gaps.after_snapshot(*id, gaps.remove(id), replace) {
+                plan.ops.extend(self.gaps.ops(*id, &gap));
+                plan.gaps.push((*id, gap));
+                plan.renewed.insert(*id);
+            }
             self.plan_data(&here, state, staged.as_ref(), log_goes_on, &mut plan);
             plan.ops.push(Op::PutState {
                 key: StateKey::partition(self.id, *id),
@@ -525,6 +574,7 @@ struct Plan {
     moving: Vec<PartitionId>,
     /// Their data is not what it was, or has been compacted elsewhere.
     renewed: BTreeSet<PartitionId>,
+    gaps: Vec<(PartitionId, Range<i64>)>,
 }
 
 /// Deletes a partition's batches from `from`, where the committed ones end, up to `to`.

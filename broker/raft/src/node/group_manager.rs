@@ -137,6 +137,11 @@ impl Groups {
         self.peers.in_flight_bytes
     }
 
+    /// See [`Store::room_bytes`].
+    pub fn room_bytes(&self) -> Option<u64> {
+        self.store.room_bytes()
+    }
+
     /// Bytes of records in the tail cache.
     pub fn tail_cache_bytes(&self) -> usize {
         self.tail_cache.bytes()

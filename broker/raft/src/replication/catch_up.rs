@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use crate::log::read::record_bytes;
 use crate::model::tuning::Clock;
 use crate::model::types::{Entry, EntryPayload};
+use crate::replication::tombstone_hold::TombstoneHold;
 use crate::transport::node_of;
 use crate::transport::pacer::Destination;
 use crate::transport::throttle::{Purpose, Throttle};
@@ -17,6 +18,7 @@ const LIVE_MS: i64 = 1000;
 
 pub(crate) struct GroupThrottle {
     pub node: Arc<Throttle>,
+    pub tombstones: TombstoneHold,
     clock: Clock,
     needed: watch::Sender<BTreeSet<u64>>,
     in_sync: Mutex<Vec<u64>>,
@@ -26,6 +28,7 @@ impl GroupThrottle {
     pub fn new(node: Arc<Throttle>, clock: Clock) -> Arc<GroupThrottle> {
         Arc::new(GroupThrottle {
             node,
+            tombstones: TombstoneHold::default(),
             clock,
             needed: watch::Sender::default(),
             in_sync: Mutex::default(),
@@ -82,6 +85,7 @@ impl GroupThrottle {
         if newest_ms.is_some_and(|ms| (self.clock)().saturating_sub(ms) > LIVE_MS)
             && !self.is_in_sync(to)
         {
+            let _tombstones = self.tombstones.acquire();
             self.pass(to, record_bytes(entries), Purpose::CatchUp).await;
         }
     }

@@ -7,6 +7,7 @@ pub mod lease;
 pub mod network;
 pub mod sequencer;
 pub mod snapshot_send;
+pub mod tombstone_hold;
 
 use crate::log::storage::StateMachine;
 use crate::model::types::TypeConfig;

@@ -497,7 +497,10 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 return Err(TransferError::Refused(SPARED.to_owned()));
             }
             let sent = snapshot_send::send(self, vote).await;
-            if let Err(TransferError::Store(error @ StoreError::Healing(_))) = &sent {
+            if let Err(TransferError::Store(
+                error @ (StoreError::Healing(_) | StoreError::Damaged { .. }),
+            )) = &sent
+            {
                 tracing::warn!(%error, group = %self.log.id, to = self.to, "cannot send a snapshot until an intact replica has repaired this one");
                 tokio::time::sleep(Duration::from_millis(HEAL_RETRY_MS)).await;
             }

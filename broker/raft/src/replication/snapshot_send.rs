@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_log::{IndexRow, Store, StoreError, batch_span};
 use ottla_proto::ids::{METADATA_GROUP, PartitionId};
-use ottla_proto::limits::{PEER_FRAME_BYTES, SNAPSHOT_SILENCE_MS};
+use ottla_proto::limits::{PEER_FRAME_BYTES, SNAPSHOT_REPAIR_WAIT_MS, SNAPSHOT_SILENCE_MS};
 use ottla_proto::peer::snapshot_part::Kind;
 use ottla_proto::peer::{
     Frame, SnapshotBegin, SnapshotData as Data, SnapshotEnd, SnapshotHave, SnapshotIndexRow,
@@ -120,6 +121,7 @@ pub(crate) async fn send(client: &Client, vote: Vote) -> Result<Vote, TransferEr
     if client.log.id == METADATA_GROUP {
         return transfer(client, vote).await;
     }
+    let _tombstones = client.throttle.tombstones.acquire();
     // Throttled transfers of other groups may hold the regular slots for hours.
     let urgent = async {
         client.throttle.until_needed(client.to, true).await;
@@ -186,6 +188,16 @@ async fn transfer(client: &Client, vote: Vote) -> Result<Vote, TransferError> {
         .voter_ids()
         .any(|id| id == client.to);
     let is_awaited = is_voter || client.log.id == METADATA_GROUP;
+    // A learner with a gap could take the place of the only voter that has the data.
+    let may_omit = is_voter
+        && client.log.id != METADATA_GROUP
+        && client.log.gaps.may_send.load(Ordering::Relaxed);
+    let mut source = Source {
+        log: &client.log,
+        announced: gone,
+        may_omit,
+        has_waited: false,
+    };
     for (index, (id, state)) in image.partitions.iter().enumerate() {
         let have = haves.get(&id.0);
         let purpose =
@@ -193,7 +205,7 @@ async fn transfer(client: &Client, vote: Vote) -> Result<Vote, TransferError> {
                 true => Purpose::CatchUp,
                 false => Purpose::FirstCopy,
             };
-        send_data(client, *id, state, have, purpose, &sender).await?;
+        send_data(client, &mut source, *id, state, have, purpose, &sender).await?;
         // A receiver that has failed says so while data is still on its way.
         if index % 64 == 0
             && let Some(refusal) = refusal(&mut receiver)
@@ -321,8 +333,40 @@ fn start(state: &PartitionState, have: Option<&SnapshotHave>) -> (i64, bool) {
     }
 }
 
+/// The data of one transfer.
+struct Source<'a> {
+    log: &'a Arc<GroupLog>,
+    /// The ends of removed tombstones, which the receiver has checked its data against.
+    announced: HashMap<PartitionId, i64>,
+    may_omit: bool,
+    has_waited: bool,
+}
+
+impl Source<'_> {
+    /// `None`: the rest of the partition is left out, so that its corruption does not hold up the group.
+    async fn read(
+        &mut self,
+        id: PartitionId,
+        from: i64,
+        end: i64,
+    ) -> Result<Option<Read>, StoreError> {
+        loop {
+            let log = self.log.clone();
+            match off_reactor(move || Read::of(&log, id, from, end)).await {
+                Err(StoreError::Damaged { .. } | StoreError::Healing(_)) if self.may_omit => {}
+                read => return read.map(Some),
+            }
+            if std::mem::replace(&mut self.has_waited, true) {
+                return Ok(None);
+            }
+            tokio::time::sleep(Duration::from_millis(SNAPSHOT_REPAIR_WAIT_MS)).await;
+        }
+    }
+}
+
 async fn send_data(
     client: &Client,
+    source: &mut Source<'_>,
     id: PartitionId,
     state: &PartitionState,
     have: Option<&SnapshotHave>,
@@ -333,20 +377,30 @@ async fn send_data(
     let pass = move |bytes: usize| client.throttle.pass(client.to, bytes, purpose);
     let (mut next, mut replace) = start(state, have);
     let end = state.log_end_offset;
-    // Of what is behind it a replica with data of its own must see every tombstone.
-    let mut kept_end = if replace { 0 } else { next };
+    // The receiver has no record that a tombstone before this offset deletes. It must get every later tombstone.
+    let mut clean_end = source.announced.get(&id).copied().unwrap_or(0);
     if replace {
         tracing::warn!(group = %log.id, partition = %id, ?have, "a replica's data cannot be continued; replacing it");
     }
     while next < end || replace {
-        let (reader, from) = (log.clone(), next);
-        let read = off_reactor(move || Read::of(&reader, id, from, end)).await?;
+        let Some(read) = source.read(id, next, end).await? else {
+            tracing::warn!(group = %log.id, partition = %id, offset = next, "sending a snapshot without the rest of a corrupt partition");
+            let gap = Data {
+                partition: id.0,
+                replace,
+                end_offset: end,
+                batches_crc: wire::checksum(&[]),
+                ..Data::default()
+            };
+            return put_data(pass, sender, gap).await;
+        };
         let span = span(&read.batches);
         let is_within = span.is_some_and(|(first, _)| first < next);
-        let has_gone = read.tombstones_end > kept_end;
-        if kept_end > state.log_start_offset && (is_within || has_gone) {
+        let has_data = next > state.log_start_offset;
+        if (has_data && is_within) || read.tombstones_end > next.max(clean_end) {
             // What it has ends within one of our batches, or before a tombstone that is gone since it said so.
-            (next, replace, kept_end) = (state.log_start_offset, true, 0);
+            (next, clean_end) = (state.log_start_offset, read.tombstones_end);
+            replace |= has_data;
             continue;
         }
         let Some((_, last)) = span else {
@@ -385,7 +439,8 @@ impl Read {
         // The receiver would keep aborted records without their marker. A repair may end or begin during the read.
         log.repairs.check(id, from)?;
         let store = log.store();
-        let batches = store.batches(id, from, end, PEER_FRAME_BYTES)?;
+        let read = |end| store.batches(id, from, end, PEER_FRAME_BYTES);
+        let batches = log.gaps.read_before(id, from..end, read)?;
         let (index, aborted) = match span(&batches) {
             Some((first, last)) => (
                 index(&**store, id, first, last)?,

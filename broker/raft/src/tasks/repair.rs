@@ -95,6 +95,7 @@ impl Drop for Healer {
 impl Healer {
     async fn look(&mut self, group: &Arc<Group>) {
         drop_obsolete_marks(group).await;
+        drop_obsolete_gaps(group).await;
         // Alone it could ask nobody.
         if group.is_alone() {
             return;
@@ -102,7 +103,11 @@ impl Healer {
         let log = &group.log;
         let now = Instant::now();
         let mut found = log.store().take_unreadable(&|id| log.has_partition(id));
-        let marked = log.repairs.partitions().into_iter();
+        let marked = log
+            .repairs
+            .partitions()
+            .into_iter()
+            .chain(log.gaps.partitions());
         // A mark does not say where the damage is.
         found.extend(
             marked
@@ -202,10 +207,45 @@ impl Healer {
     }
 }
 
-/// The log start offset, if a repair has left the partition partly replaced.
+/// The log start offset, if a repair has left the partition partly replaced. Otherwise the start of its gap, if any.
 fn unfinished_from(log: &GroupLog, id: PartitionId) -> Option<i64> {
     let start = log.partition(id).bounds().log_start_offset;
-    (start < log.repairs.end(id)).then_some(start)
+    let gap = log.gaps.get(id).filter(|gap| start < gap.end);
+    let marked = (start < log.repairs.end(id)).then_some(start);
+    marked.or(gap.map(|gap| gap.start.max(start)))
+}
+
+/// A gap ends for the same reasons as a mark.
+async fn drop_obsolete_gaps(group: &Group) {
+    let log = &group.log;
+    for id in log.gaps.partitions() {
+        // A snapshot may be extending the gap.
+        let Ok(_no_snapshot) = group.receiving.try_lock() else {
+            return;
+        };
+        let Some(gap) = log.gaps.get(id) else {
+            continue;
+        };
+        let partition = log.partition(id);
+        let (start, is_removed) = partition.with_state(|s| (s.log_start_offset, s.removed));
+        let lost = gap.start.max(start)..gap.end;
+        if !is_removed && !lost.is_empty() {
+            let is_given_up = group.is_alone() && log.store().accepts_loss();
+            let log = log.clone();
+            if !is_given_up
+                || off_reactor(move || log.give_up(&partition, lost))
+                    .await
+                    .is_err()
+            {
+                continue;
+            }
+        }
+        // A restart must not bring the deleted offsets back without their gap.
+        log.persist_commit();
+        if log.write(log.gaps.ops(id, &(0..0)).into()).await.is_ok() {
+            log.gaps.set(id, 0..0);
+        }
+    }
 }
 
 /// A mark ends with its offsets, or when no other replica is left and the operator accepts a loss.
@@ -311,6 +351,10 @@ async fn take_from(
     let gone = gone.max(damaged.tombstones_end);
     let gone = gone.max(group.log.repairs.end(id));
     if gone > from {
+        if gone > next {
+            // A source that ends before these tombstones would bring back the records that they deleted.
+            taking.ask(gone - 1, end).await?;
+        }
         taking.mark(gone).await?;
         let start = taking.partition.bounds().log_start_offset;
         taking.copy(start, from).await?;
@@ -319,6 +363,14 @@ async fn take_from(
     taking.put(damaged).await?;
     if gone > from {
         taking.unmark(next).await?;
+    }
+    if let Some(gap) = group
+        .log
+        .gaps
+        .get(id)
+        .filter(|gap| (from..=next).contains(&gap.start))
+    {
+        next = taking.copy(gap.start, gap.end).await?;
     }
     loop {
         let log = group.log.clone();

@@ -11,7 +11,7 @@ use crate::harness::{Cluster, GROUP, WAIT, batch, read, replica, sized_batch, va
 const P: PartitionId = PartitionId(1);
 
 /// A cluster with batches of two records at offsets 0, 2 and so on, which no node has in its memory.
-async fn filled(seed: u64, batches: u64) -> Cluster {
+pub async fn filled(seed: u64, batches: u64) -> Cluster {
     let mut cluster = Cluster::start(seed, 3).await;
     for value in 0..batches {
         cluster.append(vec![batch(1, 2, value, None)]).await;
@@ -133,7 +133,7 @@ async fn damage_that_is_examined_heals() {
 
 /// As compaction does it on two members, each by itself: the record at offset 4 has gone, and then the tombstone
 /// at `tombstone`, too.
-fn compact(cluster: &Cluster, nodes: &[NodeId], tombstone: i64) {
+pub fn compact(cluster: &Cluster, nodes: &[NodeId], tombstone: i64) {
     for node in nodes {
         let gone = [4, tombstone].map(|base_offset| Op::DeleteBatch {
             partition: P,

@@ -1,6 +1,7 @@
 //! Groups of several members: replication, catching up, leadership, membership, and a simulation.
 
 mod catch_up;
+mod copies;
 mod full;
 mod group;
 mod harness;

@@ -11,6 +11,7 @@ use ottla_node::cleanup::scrub;
 use ottla_node::cluster::control_service::ControlService;
 use ottla_node::cluster::controlled_shutdown;
 use ottla_node::cluster::controller_tasks;
+use ottla_node::cluster::disk_usage::{ReservedSpace, UsageReporter};
 use ottla_node::cluster::fenced_takeover::Fenced;
 use ottla_node::cluster::group_removal::GroupRemoval;
 use ottla_node::cluster::leader_monitor::{self, Leaderships};
@@ -159,6 +160,7 @@ impl Node {
             identity.cluster_id.clone(),
         ));
         let steps = Arc::new(Steps::default());
+        let reserved = Arc::new(ReservedSpace::default());
         if let Some(calls) = calls {
             let membership = Membership {
                 metadata: metadata.clone(),
@@ -166,6 +168,7 @@ impl Node {
                 calls,
                 voters: config.quorum_voters.clone(),
                 steps: steps.clone(),
+                reserved: reserved.clone(),
             };
             tasks.spawn(membership.run());
             let preferred = Preferred {
@@ -286,10 +289,18 @@ impl Node {
                 groups: groups.clone(),
                 controllers: controllers.clone(),
                 coordinators: coordinators.clone(),
+                reserved: reserved.clone(),
                 copying: Default::default(),
                 waiting: Default::default(),
             });
             tasks.spawn(moves.run());
+            let reporter = UsageReporter {
+                metadata: metadata.clone(),
+                groups: groups.clone(),
+                controllers: controllers.clone(),
+                reserved,
+            };
+            tasks.spawn(reporter.run());
             let fenced = Fenced {
                 metadata: metadata.clone(),
                 groups: groups.clone(),

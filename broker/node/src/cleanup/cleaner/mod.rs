@@ -105,6 +105,10 @@ impl Log for Begun<'_> {
         (!removed).then(|| partition.bounds().log_start_offset)
     }
 
+    fn keeps_tombstones(&self) -> bool {
+        self.replica.group.keeps_tombstones() || self.replica.partition.is_pulled()
+    }
+
     fn unless_replaced(&self, submit: &mut dyn FnMut()) -> bool {
         self.replica.group.before_compaction();
         self.replica.partition.unless_replaced(self.life, submit)
@@ -374,7 +378,12 @@ impl Shared {
                 found
             }
         };
-        let (state, settings) = (&known.state, &job.settings);
+        let mut settings = job.settings.clone();
+        if job.replica.group.keeps_tombstones() {
+            // Otherwise the expired ones would cause one pass after another.
+            settings.delete_retention_ms = u64::MAX;
+        }
+        let (state, settings) = (&known.state, &settings);
         if survey::is_out_of_question(log, state, &first_dirty, settings, now_ms) {
             return Ok(None);
         }

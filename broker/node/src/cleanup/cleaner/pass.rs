@@ -56,6 +56,9 @@ pub trait Log {
     /// `None` once the partition is removed.
     fn log_start_offset(&self) -> Option<i64>;
 
+    /// Whether a copy of the partition is being made, which needs every tombstone.
+    fn keeps_tombstones(&self) -> bool;
+
     /// Runs what hands a write to the store, unless the data is other data than the pass has begun
     /// with: a snapshot may replace it. False then.
     fn unless_replaced(&self, submit: &mut dyn FnMut()) -> bool;
@@ -105,6 +108,7 @@ pub fn run(task: &Task<'_>, pace: &mut dyn Pace) -> Result<Option<Report>, PassE
         marks,
         now_ms: (task.clock)(),
         delete_retention_ms: task.delete_retention_ms,
+        keeps_tombstones: task.log.keeps_tombstones(),
     };
     let group = task.row.group;
     let known = tombstones_end(task.store, group, task.partition)?;
@@ -302,6 +306,13 @@ impl Task<'_> {
         if self.store.admit_small().is_err() {
             return Ok(false);
         }
+        // A copy may have begun during the pass.
+        let tombstones = StateKey::tombstones(self.row.group, self.partition);
+        let removes_tombstones =
+            |op: &Op| matches!(op, Op::PutState { key, .. } if *key == tombstones);
+        if ops.iter().any(removes_tombstones) && self.log.keeps_tombstones() {
+            return Ok(false);
+        }
         let first = ops.iter().filter_map(replaced).min();
         if !self.submit(ops)? {
             return Ok(false);
@@ -313,7 +324,6 @@ impl Task<'_> {
                 to: i64::MAX,
                 bytes: 0,
             };
-            let tombstones = StateKey::tombstones(self.row.group, self.partition);
             let rows = [self.row, tombstones].map(|key| Op::DeleteState { key });
             self.submit([everything].into_iter().chain(rows).collect())?;
             return Ok(false);

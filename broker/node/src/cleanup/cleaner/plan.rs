@@ -76,6 +76,8 @@ pub struct Rules<'a> {
     pub marks: &'a Marks,
     pub now_ms: i64,
     pub delete_retention_ms: u64,
+    /// No tombstone or marker expires in this pass.
+    pub keeps_tombstones: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,7 +96,8 @@ impl Rules<'_> {
             return Fate::Superseded;
         }
         let (now_ms, retention_ms) = (self.now_ms, self.delete_retention_ms);
-        match record.is_tombstone && self.marks.is_expired(record.offset, now_ms, retention_ms) {
+        let may_expire = record.is_tombstone && !self.keeps_tombstones;
+        match may_expire && self.marks.is_expired(record.offset, now_ms, retention_ms) {
             true => Fate::Expired,
             false => Fate::Stays,
         }
@@ -224,6 +227,7 @@ impl<'a> Sweep<'a> {
         let (now_ms, retention_ms) = (self.rules.now_ms, self.rules.delete_retention_ms);
         let (horizon_ms, replacement) = match self.unfinished.marker(header, now_ms, retention_ms) {
             MarkerFate::Stays => return (true, None),
+            MarkerFate::Goes if self.rules.keeps_tombstones => (now_ms, None),
             MarkerFate::Goes => {
                 // A replica that has the records and not the marker would never learn how they ended.
                 self.tombstones_end = self.tombstones_end.max(header.last_offset() + 1);

@@ -157,6 +157,30 @@ fn one_value_per_key_is_left_and_tombstones_go_after_their_time() {
 }
 
 #[test]
+fn a_copy_keeps_expired_tombstones_but_not_superseded_records() {
+    let mut world = World::new(Disk::memory(), EAGER);
+    for record in [old(1, Some(1)), old(1, None), old(2, Some(1))] {
+        world.produce(&[record], Codec::None);
+    }
+    world.clean(1000, u64::MAX);
+    world.now_ms += 1000;
+    for key in [2, 3] {
+        world.produce(&[old(key, Some(1))], Codec::None);
+    }
+    // The copy begins during the first pass, and ends before the third.
+    for (looks, left) in [
+        (Some(1), &[1, 2, 3, 4][..]),
+        (Some(0), &[1, 3, 4]),
+        (None, &[3, 4]),
+    ] {
+        world.copied_after_looks.set(looks);
+        world.pass(1000).unwrap();
+        let offsets: Vec<_> = world.read().iter().map(|r| r.offset).collect();
+        assert_eq!(offsets, left);
+    }
+}
+
+#[test]
 fn what_was_deleted_in_a_row_is_deleted_as_a_range_and_its_index_moves_on() {
     let mut world = World::new(Disk::memory(), EAGER);
     for _ in 0..100 {

@@ -106,8 +106,21 @@ impl<'a> Taking<'a> {
     pub async fn put(&mut self, piece: Piece) -> Result<(), HealError> {
         let (log, id) = (self.group.log.clone(), self.partition.id);
         let batches = piece.batches.len() as u64;
-        let ops = off_reactor(move || piece.ops(&log, id)).await?;
+        let (group, start) = (self.group, self.partition.bounds().log_start_offset);
+        let gaps = &group.log.gaps;
+        let filled = gaps
+            .get(id)
+            .filter(|gap| (piece.from..piece.end).contains(&gap.start.max(start)));
+        let rest = filled.map(|gap| piece.end..gap.end);
+        // A snapshot may be extending the gap.
+        let no_snapshot = rest.as_ref().map(|_| group.receiving.try_lock());
+        let _no_snapshot = no_snapshot.transpose().map_err(|_| HealError::Replaced)?;
+        let mut ops = off_reactor(move || piece.ops(&log, id)).await?;
+        ops.extend(rest.iter().flat_map(|rest| gaps.ops(id, rest)));
         self.write(ops).await?;
+        if let Some(rest) = rest {
+            gaps.set(id, rest);
+        }
         self.batches += batches;
         if self.partition.with_state(|state| state.removed) {
             let everything = Op::DeleteBatches {
@@ -266,7 +279,13 @@ pub(crate) async fn answer(
             return;
         }
         ask = match get(receiver).await {
-            Ok(Kind::Ask(ask)) => ask,
+            Ok(Kind::Ask(ask)) => {
+                // Not for the first request, which a replica that cannot be repaired repeats for ever.
+                if let Some(group) = directory.get(id) {
+                    drop(group.throttle.tombstones.acquire());
+                }
+                ask
+            }
             Ok(Kind::End(_)) => {
                 if let Some(group) = directory.get(id) {
                     lock(&group.suspects).remove(&from);

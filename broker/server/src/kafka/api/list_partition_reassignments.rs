@@ -1,5 +1,7 @@
 //! ListPartitionReassignments v0 (KIP-455): the partitions whose groups move, as the active controller knows
 //! it. Partitions that do not move, or do not exist, are left out.
+//!
+//! The message of a successful response says why moves lack disk space, one reason per line.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +30,9 @@ pub(super) async fn handle(
     }
     let asked = request.topics.map(named);
     let found = reassignments::list(&services.metadata.current(), asked.as_ref());
-    response(found)
+let problems = services.controller.space_problems();
+let message = (!problems.is_empty()).then(|| StrBytes::from_string(problems.join("\n")));
+response(found).with_error_message(message)
 }
 
 fn named(topics: Vec<ListPartitionReassignmentsTopics>) -> BTreeMap<String, BTreeSet<i32>> {

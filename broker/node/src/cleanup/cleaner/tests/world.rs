@@ -124,9 +124,15 @@ pub struct World {
     pub trimmed_after_looks: Cell<Option<(u32, i64)>>,
     /// After so many writes the data is other data.
     pub replaced_after_writes: Cell<Option<u32>>,
+    pub copied_after_looks: Cell<Option<u32>>,
 }
 
 impl Log for World {
+    fn keeps_tombstones(&self) -> bool {
+        let looks = &self.copied_after_looks;
+        looks.replace(looks.get().map(|left| left.saturating_sub(1))) == Some(0)
+    }
+
     fn unless_replaced(&self, submit: &mut dyn FnMut()) -> bool {
         if self.replaced_after_writes.get() == Some(0) {
             return false;
@@ -182,6 +188,7 @@ impl World {
             removed_after_looks: Cell::new(None),
             trimmed_after_looks: Cell::new(None),
             replaced_after_writes: Cell::new(None),
+            copied_after_looks: Cell::new(None),
         }
     }
 
