@@ -16,6 +16,8 @@ WRONG = [
     ({"controllers": {"replicas": 5}}, "controllers.replicas: 5 controllers are more than the 3 brokers"),
     ({"controllers": {"resources": {"limits": {"memory": "128Mi"}}, "separate": True}}, "controllers.resources.limits.memory: 75% of it is"),
     ({"replicas": 1, "config": {"default.replication.factor": 3}}, "config.default.replication.factor: 3 copies need at least as many brokers"),
+    ({"maintenance": "yes"}, "'/maintenance'"),
+    ({"maintenance": True, "persistence": {"enabled": False}}, "maintenance: without persistence"),
     ({"replicas": 0}, "'/replicas'"),
     ({"replcas": 1}, "'replcas' not allowed"),
     ({"config": {"num.partitons": 3}}, "'num.partitons' not allowed"),

@@ -10,6 +10,10 @@ replicas: 3
 # fixes those pods. Do not set it in a values file.
 repair: false
 
+# Stops all brokers and controllers, and mounts each of their volumes in an idle pod, for `ottla doctor` and `ottla recover`.
+# See docs/disaster-recovery.md#restore-with-the-helm-chart.
+maintenance: false
+
 # The metadata quorum: 1, 3 or 5 controllers. The count can be raised but not lowered. A single broker is its own
 # controller.
 controllers:

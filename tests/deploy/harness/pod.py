@@ -127,16 +127,23 @@ class Pod:
         expansions = {"$$": "$"} | {f"$({name})": value for name, value in self.env().items()}
         return [re.sub(r"\$\$|\$\([^)]*\)", lambda m: expansions.get(m[0], m[0]), word) for word in words]
 
-    def start(self):
+    def _mounted(self):
+        """The folders and the mounts, each by path."""
         mounts = {mount["mountPath"]: mount for mount in self.container.get("volumeMounts", [])}
-        volumes = {path: self._volume(mount) for path, mount in mounts.items()}
+        return {path: self._volume(mount) for path, mount in mounts.items()}, mounts
+
+    def isolated_command(self):
+        """The command line that runs the container in the pod's network."""
+        spec = self._container(*self._mounted())
+        return self.network.within("unshare", "--mount", sys.executable, "-B", str(CONTAINER), str(spec), mount=False)
+
+    def start(self):
         with self.log.open("ab") as log:
             options = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
             if isolated():
-                spec = self._container(volumes, mounts)
-                command = ["unshare", "--mount", sys.executable, "-B", str(CONTAINER), str(spec)]
-                self.process = subprocess.Popen(self.network.within(*command, mount=False), **options)
+                self.process = subprocess.Popen(self.isolated_command(), **options)
             else:
+                volumes, _ = self._mounted()
                 argv = [word.replace(CONFIG, volumes[CONFIG]) for word in self.argv()]
                 self.process = subprocess.Popen(argv, executable=tools.ottla(), env=self.env(), **options)
 

@@ -3,6 +3,7 @@
 mod addresses;
 mod controllers;
 mod copies;
+mod snapshots;
 mod survivors;
 mod volumes;
 

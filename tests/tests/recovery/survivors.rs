@@ -8,7 +8,7 @@ use ottla_tests::places::Places;
 
 use super::*;
 
-async fn producer_id(places: &Places) -> i64 {
+pub(super) async fn producer_id(places: &Places) -> i64 {
     let ask = async || Ok(places.any().await?.init_producer_id().await?.0);
     settled("a producer id", ask).await
 }
@@ -46,7 +46,9 @@ async fn one_disk_of_three_becomes_the_cluster_again() {
     )
     .unwrap();
     assert!(node.refusal().await.contains("Run the same command again"));
+    let interrupted = property(&node.data(), "directory.id");
     node.recover("survivor", &[]);
+    assert_ne!(property(&node.data(), "directory.id"), interrupted);
     let doctor = Command::new(binary())
         .arg("doctor")
         .arg(node.data())

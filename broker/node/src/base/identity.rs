@@ -46,7 +46,7 @@ pub struct Identity {
     /// The cluster was once started with other voter addresses or another cluster id. It may be a copy.
     pub relocated: bool,
     /// Random if the cluster id was configured, otherwise empty. Nodes that start without their volumes create a second
-    /// cluster with the same configured id, and this tells the two apart.
+    /// cluster with the same configured id, and this tells the two apart. A restore replaces it (`bootstrap/restored.rs`).
     pub origin: String,
     /// `ottla recover` has begun to change the database and has not finished.
     pub recovering: bool,

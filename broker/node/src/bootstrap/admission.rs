@@ -16,6 +16,7 @@ use crate::base::identity::{Identity, list};
 use crate::bootstrap::formation::{Ask, ask_within};
 use crate::bootstrap::registrations::Registrations;
 use crate::bootstrap::relocation::RELOCATED;
+use crate::bootstrap::restored::{self, NotRestored};
 use crate::bootstrap::voters::Voters;
 
 /// How long a node waits for a majority's answers once one voter has answered.
@@ -38,6 +39,8 @@ pub enum AdmissionError {
          see docs/disaster-recovery.md"
     )]
     Stale(NodeId),
+    #[error(transparent)]
+    NotRestored(#[from] NotRestored),
 }
 
 /// Fails if another process with this replica id answers at one of this node's addresses. `identity` still has the
@@ -95,6 +98,7 @@ pub async fn check_not_stale(
             first_contact.get_or_insert_with(Instant::now);
         }
         for reply in replies {
+            restored::check(&identity.origin, reply.node_id, &reply.origin)?;
             let known = reply.registration.as_ref();
             if known.is_some_and(|known| registrations.has_missed(identity.replica_id(), known)) {
                 return Err(AdmissionError::Stale(reply.node_id));

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::base::identity::{Identity, cluster_name, list};
 use crate::bootstrap::formation::{Ask, ask_within};
+use crate::bootstrap::restored;
 use crate::metadata::Metadata;
 
 const LOOK: Duration = Duration::from_secs(5);
@@ -87,6 +88,14 @@ fn log(cluster_id: &str, finding: &Finding) {
                 node,
                 "the metadata quorum has no leader, and voter {node} does not respond"
             );
+        }
+        Finding::OtherCluster(node, theirs) if restored::separates(cluster_id, theirs) => {
+            tracing::error!(
+                node,
+                "voter {node} and this node were not restored with the same plan: its cluster is {theirs:?}, this node's is \
+             {cluster_id:?}. Stop the node that missed `ottla recover restore`; see \"Restore a cluster\" in \
+             docs/disaster-recovery.md"
+            )
         }
         Finding::OtherCluster(node, theirs) => tracing::error!(
             node,

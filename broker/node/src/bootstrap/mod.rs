@@ -6,6 +6,7 @@ pub mod formation;
 pub mod registrations;
 pub mod rejoin;
 pub mod relocation;
+pub mod restored;
 pub mod volume;
 pub mod voter_discovery;
 pub mod voters;

@@ -2,7 +2,7 @@
 //! replayed into an image that everyone else watches.
 
 pub mod replicas;
-pub(crate) mod snapshot;
+pub mod snapshot;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, RwLock};

@@ -36,7 +36,7 @@ pub async fn write_if_due(metadata: &Metadata) -> Result<(), AppendError> {
 }
 
 /// The snapshot's records, in batches of bounded size.
-fn batches(
+pub fn batches(
     records: &[MetadataRecord],
     covers: i64,
     now_ms: i64,

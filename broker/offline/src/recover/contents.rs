@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_log::Tag;
 use ottla_log::verify::Offline;
+use ottla_log::{StateKey, Tag};
 use ottla_proto::ids::GroupId;
 use ottla_proto::metadata::Image;
 use ottla_raft::takeover;
@@ -32,28 +32,9 @@ impl Contents {
         let mut failures = Vec::new();
         let store = Offline::open(database, &mut failures);
         let store = store.ok_or_else(|| RecoverError::Unreadable(failures.join("; ")))?;
-        let mut checks: BTreeMap<GroupId, GroupCheck> = BTreeMap::new();
-        let mut diverged = BTreeSet::new();
-        let states = store.state_rows(|key, row| {
-            let is_node =
-                |tag| matches!(tag, Tag::Identity | Tag::Synced | Tag::Freed | Tag::Losses);
-            if let Some(key) = key.filter(|key| !is_node(key.tag)) {
-                diverged.extend(takeover::is_divergence_marker(&key).then_some(key.group));
-                let check = checks.entry(key.group);
-                check
-                    .or_insert_with_key(|id| GroupCheck::new(*id))
-                    .state_row(key, row);
-            }
-        });
-        let rows = store.raft_rows(|key, row| {
-            if let Some((group, index)) = key {
-                let check = checks.entry(group);
-                check
-                    .or_insert_with_key(|id| GroupCheck::new(*id))
-                    .raft_row(index, row);
-            }
-        });
-        states.and(rows).map_err(RecoverError::Unreadable)?;
+        let Rows {
+            checks, diverged, ..
+        } = Rows::read(&store)?;
         let replicas = checks.into_iter().map(|(id, check)| {
             let members = check.members();
             (
@@ -71,5 +52,56 @@ impl Contents {
             groups: groups.collect(),
             diverged,
         })
+    }
+}
+
+/// What the state rows and the Raft log of each group say.
+#[derive(Default)]
+pub struct Rows {
+    pub checks: BTreeMap<GroupId, GroupCheck>,
+    pub diverged: BTreeSet<GroupId>,
+    /// The number of accepted losses.
+    pub losses: u64,
+    /// How many of them each group has recovered from.
+    pub mended: BTreeMap<GroupId, u64>,
+}
+
+impl Rows {
+    pub(super) fn read(store: &Offline) -> Result<Rows, RecoverError> {
+        let mut rows = Rows::default();
+        let states = store.state_rows(|key, row| {
+            if let Some(key) = key {
+                rows.state_row(key, row);
+            }
+        });
+        let entries = store.raft_rows(|key, row| {
+            if let Some((group, index)) = key {
+                rows.check(group).raft_row(index, row);
+            }
+        });
+        states.and(entries).map_err(RecoverError::Unreadable)?;
+        Ok(rows)
+    }
+
+    pub fn state_row(&mut self, key: StateKey, row: &[u8]) {
+        let number = || row.try_into().map_or(0, u64::from_be_bytes);
+        match key.tag {
+            Tag::Identity | Tag::Synced | Tag::Freed => {}
+            Tag::Losses => self.losses = number(),
+            Tag::Mended => {
+                self.mended.insert(key.group, number());
+            }
+            _ => {
+                self.diverged
+                    .extend(takeover::is_divergence_marker(&key).then_some(key.group));
+                self.check(key.group).state_row(key, row);
+            }
+        }
+    }
+
+    pub fn check(&mut self, group: GroupId) -> &mut GroupCheck {
+        self.checks
+            .entry(group)
+            .or_insert_with(|| GroupCheck::new(group))
     }
 }

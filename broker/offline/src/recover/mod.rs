@@ -3,6 +3,7 @@
 
 mod contents;
 mod report;
+pub mod restore;
 mod survivor;
 
 use std::collections::BTreeSet;
@@ -21,6 +22,7 @@ use ottla_proto::limits::{CLUSTER_ID_BYTES, DOCTOR_MEMORY_BYTES};
 use ottla_proto::memory::MemoryShares;
 
 use contents::Contents;
+use restore::commands::{self, PlanArgs, RestoreArgs};
 use survivor::Plan;
 
 #[derive(Subcommand)]
@@ -48,6 +50,19 @@ pub enum RecoverCommand {
         #[arg(long, value_delimiter = ',', value_name = "NODE_ID")]
         lost: Vec<NodeId>,
     },
+    /// Restore a cluster from snapshots, step 1: print what this data directory holds. Changes nothing.
+    ///
+    /// The output contains the cluster's metadata, including its secrets.
+    Inventory {
+        /// The data directory of a stopped node: its `log.dirs`.
+        dir: PathBuf,
+    },
+    /// Restore a cluster from snapshots, step 2: choose the newest replicas from the inventories of all nodes.
+    ///
+    /// Prints the outcome for each partition. Needs no data directory.
+    Plan(PlanArgs),
+    /// Restore a cluster from snapshots, step 3: apply the plan to this data directory. Run it on every node.
+    Restore(RestoreArgs),
 }
 
 #[derive(Args)]
@@ -67,6 +82,12 @@ enum RecoverError {
     Volume(#[from] VolumeError),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Restore(#[from] restore::RestoreError),
+    #[error("{0}: {1}")]
+    File(String, String),
+    #[error("`ottla recover restore` was interrupted. Run it again with the same plan")]
+    Restoring,
     #[error("the data directory is {0}; stop the node first")]
     Locked(#[from] LockError),
     #[error("{0}. Check the data directory with `ottla doctor`")]
@@ -104,16 +125,24 @@ pub fn run(command: RecoverCommand) -> ExitCode {
         RecoverCommand::Rejoin(target) => (target, rejoin(target)),
         RecoverCommand::Copy { target, cluster_id } => (target, copy(target, cluster_id)),
         RecoverCommand::Survivor { target, lost } => (target, survivor(target, lost)),
+        RecoverCommand::Restore(args) => (&args.target, commands::restore(args)),
+        RecoverCommand::Inventory { dir } => return exit_code(Some(dir), commands::inventory(dir)),
+        RecoverCommand::Plan(args) => return exit_code(None, commands::plan(args)),
     };
-    match done {
-        Ok(_) if target.dry_run => say("Dry run: nothing was changed.\n"),
-        Ok(next) => say(&format!("Done. {next}\n")),
-        Err(error) => {
-            eprintln!("ottla: {}: {error}", target.dir.display());
-            return ExitCode::FAILURE;
-        }
+    let done = done.map(|next| match target.dry_run {
+        true => say("Dry run: nothing was changed.\n"),
+        false => say(&format!("Done. {next}\n")),
+    });
+    exit_code(Some(&target.dir), done)
+}
+
+fn exit_code(directory: Option<&Path>, done: Result<(), RecoverError>) -> ExitCode {
+    match (done, directory) {
+        (Ok(()), _) => return ExitCode::SUCCESS,
+        (Err(error), Some(directory)) => eprintln!("ottla: {}: {error}", directory.display()),
+        (Err(error), None) => eprintln!("ottla: {error}"),
     }
-    ExitCode::SUCCESS
+    ExitCode::FAILURE
 }
 
 /// A closed pipe (`| head`) is no error.
@@ -124,6 +153,9 @@ fn say(text: &str) {
 /// The identity of a directory that no node has open, and a lock that keeps it so.
 fn hold(directory: &Path) -> Result<(Identity, Held), RecoverError> {
     let identity = Identity::read(directory)?;
+    if restore::is_interrupted(&identity) {
+        return Err(RecoverError::Restoring);
+    }
     let settled = Identity {
         recovering: false,
         ..identity.clone()
@@ -135,6 +167,10 @@ fn hold(directory: &Path) -> Result<(Identity, Held), RecoverError> {
 /// The database takes its own lock, which closing `held` afterwards would release.
 fn open(identity: &Identity, directory: &Path, held: Held) -> Result<RocksStore, RecoverError> {
     drop(held);
+    open_store(identity, directory)
+}
+
+fn open_store(identity: &Identity, directory: &Path) -> Result<RocksStore, RecoverError> {
     let options = StoreOptions::new(MemoryShares::of(DOCTOR_MEMORY_BYTES));
     let path = Identity::database(directory);
     let store = RocksStore::open_after_losses(&path, &options, identity.losses)?;

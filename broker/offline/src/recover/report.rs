@@ -93,16 +93,19 @@ fn kept(contents: &Contents, partition: &Partition) -> String {
     let Some(end) = end.filter(|end| end.log_end_offset > 0) else {
         return "has no records here; any that were written are missing".to_owned();
     };
-    let (start, next) = (end.log_start_offset, end.log_end_offset);
-    let mut text = match start < next {
-        true => format!("keeps offsets {start} to {}; ", next - 1),
-        false => String::new(),
-    };
-    let _ = write!(text, "records from offset {next} on may be missing");
+    let mut text = kept_offsets(end.log_start_offset, end.log_end_offset);
     if end.is_unclear || group.is_some_and(|group| !group.is_certain) {
         text += "; its log is corrupt, so earlier records may be missing too";
     }
     text
+}
+
+pub fn kept_offsets(start: i64, next: i64) -> String {
+    let kept = match start < next {
+        true => format!("keeps offsets {start} to {}; ", next - 1),
+        false => String::new(),
+    };
+    format!("{kept}records from offset {next} on may be missing")
 }
 
 fn table(contents: &Contents, outcome: impl Fn(&Group, &Partition) -> String) -> String {

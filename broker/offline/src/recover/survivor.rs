@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use ottla_base::time::now_ms;
 use ottla_log::Store;
 use ottla_node::base::identity::Identity;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, METADATA_PARTITION, NodeId};
@@ -76,9 +76,8 @@ impl Plan {
     ) -> Result<(), RecoverError> {
         if self.lost.is_empty() {
             // Former peers that come back must not count this node as one of their voters.
-            if !identity.recovering {
-                identity.directory_id = Uuid::new_v4();
-            }
+            // Also after an interrupted run, which may have had `--lost` and kept the id.
+            identity.directory_id = Uuid::new_v4();
             identity.losses = store.losses();
         } else if store.losses() > identity.losses {
             return Err(RecoverError::LostData);
@@ -95,18 +94,7 @@ impl Plan {
 
     /// The metadata records that go with a takeover of the quorum.
     fn batch(&self, image: &Image) -> Bytes {
-        let mut records = vec![
-            MetadataRecord::ProducerIds(records::ProducerIds {
-                broker_id: -1,
-                broker_epoch: -1,
-                next_producer_id: image.next_producer_id() + SKIPPED_PRODUCER_IDS,
-            }),
-            MetadataRecord::Counters(records::Counters {
-                next_partition_id: image.next_partition_id().0 + SKIPPED_PARTITION_IDS,
-                next_group_id: image.next_group_id().0 + SKIPPED_GROUP_IDS,
-                next_broker_epoch: image.next_broker_epoch() + SKIPPED_BROKER_EPOCHS,
-            }),
-        ];
+        let mut records = Vec::new();
         for group in image.groups() {
             let is_taken = self.taken.contains(&group.id);
             let is_gone = |node| self.is_lost(node) || node == self.me && self.lost.is_empty();
@@ -125,14 +113,29 @@ impl Plan {
                 ..records::Group::default()
             }));
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now_ms = now.map_or(0, |since| since.as_millis() as i64);
-        let mut builder = BatchBuilder::new();
-        for record in &records {
-            builder.append(None, Some(&metadata::encode(record)), now_ms);
-        }
-        builder.build()
+        takeover_batch(image, &records, now_ms())
     }
+}
+
+/// The batch that every takeover of the metadata quorum appends: it skips ids, and ends with `more`.
+pub fn takeover_batch(image: &Image, more: &[MetadataRecord], now_ms: i64) -> Bytes {
+    let skips = vec![
+        MetadataRecord::ProducerIds(records::ProducerIds {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id: image.next_producer_id() + SKIPPED_PRODUCER_IDS,
+        }),
+        MetadataRecord::Counters(records::Counters {
+            next_partition_id: image.next_partition_id().0 + SKIPPED_PARTITION_IDS,
+            next_group_id: image.next_group_id().0 + SKIPPED_GROUP_IDS,
+            next_broker_epoch: image.next_broker_epoch() + SKIPPED_BROKER_EPOCHS,
+        }),
+    ];
+    let mut builder = BatchBuilder::new();
+    for record in skips.iter().chain(more) {
+        builder.append(None, Some(&metadata::encode(record)), now_ms);
+    }
+    builder.build()
 }
 
 #[cfg(test)]

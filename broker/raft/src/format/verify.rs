@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::vote::RaftLeaderId;
 use ottla_log::{StateKey, Tag};
-use ottla_proto::ids::{GroupId, PartitionId};
+use ottla_proto::ids::{GroupId, LogPosition, PartitionId};
 use ottla_proto::limits::{DOCTOR_FINDINGS, INDEX_INTERVAL_BYTES};
 
 use crate::format::rows;
@@ -82,6 +82,7 @@ pub struct GroupCheck {
     purged: Option<LogId>,
     last: Option<LogId>,
     membership: Membership,
+    removed: Vec<(u64, u64)>,
 }
 
 /// A group's members at the end of its log.
@@ -111,6 +112,7 @@ impl GroupCheck {
             purged: None,
             last: None,
             membership: Membership::default(),
+            removed: Vec::new(),
         }
     }
 
@@ -120,6 +122,19 @@ impl GroupCheck {
             voter_sets: self.membership.get_joint_config().clone(),
             learners: self.membership.learner_ids().collect(),
         }
+    }
+
+    /// The last entry of the log, according to the rows taken so far.
+    pub fn position(&self) -> Option<LogPosition> {
+        self.last.or(self.purged).map(|id| LogPosition {
+            term: id.leader_id.term,
+            index: id.index,
+        })
+    }
+
+    /// The ids of the partitions that were removed before the checkpoint, as half-open ranges.
+    pub fn removed(&self) -> &[(u64, u64)] {
+        &self.removed
     }
 
     fn problem(&mut self, partition: Option<PartitionId>, detail: String) {
@@ -161,11 +176,10 @@ impl GroupCheck {
                 Ok(purged) => self.purged = purged,
                 Err(error) => self.broken(error.to_string()),
             },
-            Tag::Removed => {
-                if let Err(error) = rows::decode_removed(row) {
-                    self.problem(None, error.to_string());
-                }
-            }
+            Tag::Removed => match rows::decode_removed(row) {
+                Ok(removed) => self.removed = removed.ranges().collect(),
+                Err(error) => self.problem(None, error.to_string()),
+            },
             Tag::Replica => {
                 if let Err(error) = rows::decode_replica(row) {
                     self.problem(None, error.to_string());

@@ -296,7 +296,7 @@ pub(crate) fn leave(id: GroupId, store: &dyn Store) -> Result<Vec<Op>, StoreErro
     Ok(ops)
 }
 
-fn all_of(partition: PartitionId) -> Op {
+pub(crate) fn all_of(partition: PartitionId) -> Op {
     Op::DeleteBatches {
         partition,
         from: 0,

@@ -10,7 +10,7 @@ kind: StatefulSet
 {{ include "ottla.metadata" (dict "root" .root "part" .part "annotations" (dict "checksum/template" (sha256sum $pod))) }}
 spec:
   serviceName: {{ $name }}-headless
-  replicas: {{ int .replicas }}
+  replicas: {{ if .root.Values.maintenance }}0{{ else }}{{ int .replicas }}{{ end }}
   # A majority must be up before any is ready. Upgrades still go one by one, and wait for readiness.
   podManagementPolicy: Parallel
   updateStrategy: { type: RollingUpdate }
@@ -21,7 +21,7 @@ spec:
   {{- if $isPersistent }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: {{ $persistence.whenDeleted }}
-    whenScaled: {{ $persistence.whenScaled }}
+    whenScaled: {{ if .root.Values.maintenance }}Retain{{ else }}{{ $persistence.whenScaled }}{{ end }}
   # Immutable, so common labels and annotations do not apply.
   volumeClaimTemplates:
     - metadata:

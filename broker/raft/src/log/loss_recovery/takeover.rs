@@ -1,5 +1,7 @@
 //! Makes a replica the only voter of its group, after the others are lost. Works on a store that no group runs on.
 
+pub mod restore;
+
 use bytes::{Bytes, BytesMut};
 use ottla_log::{BATCH_HEAD_BYTES, BatchFacts, Op, StateKey, Store, StoreError, Tag};
 use ottla_proto::ids::{GroupId, PartitionId};
@@ -7,8 +9,8 @@ use ottla_proto::ids::{GroupId, PartitionId};
 use super::Mend;
 use crate::format::restored::Restored;
 use crate::format::{rows, staged};
-use crate::log::history;
-use crate::model::types::{self, StoredMembership};
+use crate::log::{history, truncate};
+use crate::model::types::{self, LogId, StoredMembership};
 
 /// Terms that a takeover skips. The lost replicas may have held elections that this one never saw, and clients detect
 /// a truncation only in a leader epoch above all that they know.
@@ -22,26 +24,51 @@ pub fn take_over(
     replica: u64,
     batch: Option<(PartitionId, Bytes)>,
 ) -> Result<(), StoreError> {
+    match replay(store, id)? {
+        (mend, Some(last)) => lead(mend, replica, last, batch),
+        (_, None) => Ok(()),
+    }
+}
+
+/// The group's state at the end of its stored log, and that end.
+fn replay(store: &dyn Store, id: GroupId) -> Result<(Mend<'_>, Option<LogId>), StoreError> {
     settle_staged(store, id)?;
-    let restored = Restored::read(id, store)?;
+    let mut restored = Restored::read(id, store)?;
     let has_gaps = Restored::needs_mending(id, store)? || restored.hole(id, store)?.is_some();
-    let voted = restored.vote.map_or(0, |vote| vote.leader_id().term);
+    if !has_gaps {
+        // Skip what the checkpoint covers: a repeated `Adopt` would count the later batches twice.
+        restored.purged = restored.purged.max(restored.checkpoint.applied);
+    }
     let mut mend = Mend::new(id, store, restored)?;
-    let Some(last) = mend.raft_rows()? else {
-        return Ok(());
-    };
-    if has_gaps {
+    let last = mend.raft_rows()?;
+    if has_gaps && last.is_some() {
         mend.all_batches()?;
     }
+    Ok((mend, last))
+}
+
+/// Appends `batches`, and writes the state as that of a group whose only member is `replica`.
+fn lead(
+    mut mend: Mend<'_>,
+    replica: u64,
+    last: LogId,
+    batches: impl IntoIterator<Item = (PartitionId, Bytes)>,
+) -> Result<(), StoreError> {
+    let id = mend.id;
+    let voted = mend.restored.vote.map_or(0, |vote| vote.leader_id().term);
     // No other replica has this log id, so each one that joins gets the changes below in a snapshot.
     let term = voted.max(last.leader_id.term) + SKIPPED_TERMS;
     let end = Some(types::log_id(term, last.index + 1));
     let alone = types::membership(vec![[replica].into()], [replica].into());
     let alone = alone.expect("its voter is its member");
     mend.restored.checkpoint.membership = StoredMembership::new(end, alone);
-    if let Some((partition, batch)) = batch {
+    for (partition, batch) in batches {
         mend.append(partition, &batch, term as i32)?;
     }
+    // A removal that was not applied yet has left its batches behind.
+    let removed = mend.restored.partitions.iter().filter(|(_, s)| s.removed);
+    mend.ops
+        .extend(removed.map(|(id, _)| truncate::all_of(*id)));
     let key = history::marker(id);
     mend.ops.push(Op::DeleteState { key });
     mend.ops.push(put_owner(id, replica));
