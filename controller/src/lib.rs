@@ -40,6 +40,7 @@ mod placement;
 pub mod producer_ids;
 mod racks;
 pub mod reassignments;
+mod recoveries;
 mod refusal_log;
 mod refusals;
 pub mod scram;

@@ -18,13 +18,14 @@ mod generated {
 pub use generated::peer::v1::*;
 
 /// Oldest and newest version of the service that this build speaks.
-pub const VERSIONS: std::ops::RangeInclusive<u32> = 1..=2;
+pub const VERSIONS: std::ops::RangeInclusive<u32> = 1..=3;
 
 impl control_request::Kind {
     /// The peer version that introduced this request. It is not sent on a connection that negotiated a lower one.
     pub fn since_version(&self) -> u32 {
         use control_request::Kind::*;
         match self {
+            Recoveries(_) | FindTransactions(_) => 3,
             Register(_) | Heartbeat(_) | Leaders(_) | ProducerIds(_) | Forwarded(_)
             | CreateTopics(_) | HandOvers(_) | Pull(_) | Copied(_) | Voters(_) => 1,
             Features(_) | VerifyTransaction(_) | WriteMarkers(_) | MetadataOffset(_) | Share(_)
@@ -130,7 +131,7 @@ mod tests {
         let reply = answer_hello(&b, &a.hello()).unwrap();
         assert_eq!(
             (reply.node_id, reply.broker_epoch, reply.version),
-            (2, 7, 2)
+            (2, 7, 3)
         );
         check_reply(&a, 2, &reply).unwrap();
         assert_eq!(
@@ -143,7 +144,7 @@ mod tests {
     fn a_newer_peer_falls_back_to_our_version() {
         let mut hello = node("c", 1).hello();
         hello.max_version = 9;
-        assert_eq!(answer_hello(&node("c", 2), &hello).unwrap().version, 2);
+        assert_eq!(answer_hello(&node("c", 2), &hello).unwrap().version, 3);
     }
 
     #[test]
@@ -161,7 +162,7 @@ mod tests {
         let other = answer_hello(&me, &node("d", 1).hello()).unwrap_err();
         assert_eq!(other.code(), Code::FailedPrecondition);
         let mut newer = node("c", 1).hello();
-        (newer.min_version, newer.max_version) = (3, 4);
+        (newer.min_version, newer.max_version) = (4, 5);
         assert_eq!(
             answer_hello(&me, &newer).unwrap_err().code(),
             Code::FailedPrecondition

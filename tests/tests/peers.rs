@@ -157,7 +157,7 @@ async fn a_peer_is_answered_beside_kafka_clients() {
             max_version: 9,
             ..hello(&cluster_id)
         };
-        assert_eq!(call(&channel, HELLO, newer).await.unwrap().version, 2);
+        assert_eq!(call(&channel, HELLO, newer).await.unwrap().version, 3);
         producing.finish().await;
     })
     .await;
@@ -186,8 +186,8 @@ async fn strangers_are_told_why() {
         let long = refused(hello(&"x".repeat(1 << 20))).await;
         assert!(long.len() < 1000, "{} bytes", long.len());
         let too_new = HelloRequest {
-            min_version: 3,
-            max_version: 4,
+            min_version: 4,
+            max_version: 5,
             ..hello(&cluster_id)
         };
         let why = refused(too_new).await;

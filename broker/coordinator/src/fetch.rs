@@ -6,7 +6,9 @@ use uuid::Uuid;
 
 use crate::durable_group::DurableGroup;
 use crate::shard::Shard;
-use crate::{FetchGroup, FetchOffsets, GroupError, GroupOffsets, PartitionOffset, TopicOffsets};
+use crate::{
+    FetchGroup, FetchOffsets, GroupError, GroupOffsets, PartitionOffset, Position, TopicOffsets,
+};
 
 impl Shard {
     pub(crate) fn fetch_offsets(&self, request: &FetchOffsets) -> Vec<GroupOffsets> {
@@ -20,12 +22,14 @@ impl Shard {
     fn fetch_group(&self, request: &FetchGroup, stable: bool) -> Vec<TopicOffsets> {
         let group = self.durable.get(&request.group_id);
         let Some(topics) = &request.topics else {
-            return group.map_or_else(Vec::new, |g| self.all_offsets(g, stable));
+            return group.map_or_else(Vec::new, |g| self.all_offsets(&request.group_id, g, stable));
         };
         let mut found = Vec::with_capacity(topics.len());
         for topic in topics {
             let id = (self.topic_ids)(&topic.name);
-            let lookup = |&index: &i32| answer(group, (&topic.name, id), index, stable);
+            let lookup = |&index: &i32| {
+                self.offset((&request.group_id, group), (&topic.name, id), index, stable)
+            };
             found.push(TopicOffsets {
                 name: topic.name.clone(),
                 partitions: topic.partitions.iter().map(lookup).collect(),
@@ -36,17 +40,18 @@ impl Shard {
 
     /// All offsets of a group, if it has any.
     pub(crate) fn offsets_of(&self, id: &str) -> Option<GroupOffsets> {
-        let topics = self.all_offsets(self.durable.get(id)?, false);
+        let topics = self.all_offsets(id, self.durable.get(id)?, false);
         let group_id = id.to_owned();
         (!topics.is_empty()).then_some(GroupOffsets { group_id, topics })
     }
 
     /// Every partition with a committed offset.
-    fn all_offsets(&self, group: &DurableGroup, stable: bool) -> Vec<TopicOffsets> {
+    fn all_offsets(&self, group_id: &str, group: &DurableGroup, stable: bool) -> Vec<TopicOffsets> {
         let topics = group.offsets.iter().map(|(name, partitions)| {
             let id = (self.topic_ids)(name);
             let current = partitions.iter().filter(|(_, value)| value.is_of(id));
-            let answer = |(&index, _)| answer(Some(group), (name, id), index, stable);
+            let answer =
+                |(&index, _)| self.offset((group_id, Some(group)), (name, id), index, stable);
             TopicOffsets {
                 name: name.clone(),
                 partitions: current.map(answer).collect(),
@@ -54,23 +59,35 @@ impl Shard {
         });
         topics.filter(|t| !t.partitions.is_empty()).collect()
     }
-}
 
-fn answer(
-    group: Option<&DurableGroup>,
-    (topic, topic_id): (&str, Option<Uuid>),
-    partition: i32,
-    stable: bool,
-) -> PartitionOffset {
-    let unstable = stable && group.is_some_and(|g| g.is_pending(topic, partition));
-    let value = group.and_then(|g| g.offset(topic, partition));
-    let value = value.filter(|value| !unstable && value.is_of(topic_id));
-    PartitionOffset {
-        partition,
-        offset: value.map_or(-1, |v| v.offset),
-        leader_epoch: value.map_or(-1, |v| v.leader_epoch),
-        metadata: value.map_or_else(String::new, |v| v.metadata.clone()),
-        error: unstable.then_some(GroupError::UnstableOffsetCommit),
+    fn offset(
+        &self,
+        (group_id, group): (&str, Option<&DurableGroup>),
+        (topic, topic_id): (&str, Option<Uuid>),
+        partition: i32,
+        stable: bool,
+    ) -> PartitionOffset {
+        let unstable = stable && group.is_some_and(|g| g.is_pending(topic, partition));
+        let value = group.and_then(|g| g.offset(topic, partition));
+        let value = value.filter(|value| !unstable && value.is_of(topic_id));
+        let corrected = value.and_then(|value| {
+            self.recoveries.as_ref()?.correct(Position {
+                group_id,
+                partition: (topic_id?, partition),
+                offset: value.offset,
+                leader_epoch: value.leader_epoch,
+                commit_ms: Some(value.commit_timestamp_ms),
+            })
+        });
+        PartitionOffset {
+            partition,
+            offset: corrected.unwrap_or(value.map_or(-1, |v| v.offset)),
+            leader_epoch: value
+                .filter(|_| corrected.is_none())
+                .map_or(-1, |v| v.leader_epoch),
+            metadata: value.map_or_else(String::new, |v| v.metadata.clone()),
+            error: unstable.then_some(GroupError::UnstableOffsetCommit),
+        }
     }
 }
 

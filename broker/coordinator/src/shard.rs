@@ -15,7 +15,8 @@ use crate::scan::{Purpose, Scans};
 use crate::sweep::Sweeps;
 use crate::timers::{Timer, Timers};
 use crate::{
-    Catalog, Command, Decision, GroupConfig, GroupState, Now, ReplayError, Response, Token,
+    Catalog, Command, Decision, GroupConfig, GroupState, Now, Recoveries, ReplayError, Response,
+    Token,
 };
 
 /// Bounds of one tick; what is left stays due.
@@ -34,6 +35,7 @@ pub struct Shard {
     pub(crate) ids: Box<dyn FnMut() -> Uuid + Send>,
     pub(crate) topic_ids: TopicIds,
     pub(crate) catalog: Box<dyn Catalog>,
+    pub(crate) recoveries: Option<Box<dyn Recoveries>>,
     pub(crate) durable: Durable,
     pub(crate) fences: Fences,
     /// The groups of the consumer protocol that have members.
@@ -61,6 +63,7 @@ impl Shard {
             ids,
             topic_ids: Box::new(|_| None),
             catalog: Box::new(NoTopics),
+            recoveries: None,
             durable: Durable::default(),
             fences: Fences::default(),
             checked: HashMap::new(),
@@ -83,6 +86,12 @@ impl Shard {
     /// Gives groups of the consumer protocol their topics and settings.
     pub fn with_catalog(mut self, catalog: Box<dyn Catalog>) -> Shard {
         self.catalog = catalog;
+        self
+    }
+
+    /// Corrects committed offsets whenever they are read. Needs [`Shard::with_topic_ids`].
+    pub fn with_recoveries(mut self, recoveries: Box<dyn Recoveries>) -> Shard {
+        self.recoveries = Some(recoveries);
         self
     }
 

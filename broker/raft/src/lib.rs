@@ -31,6 +31,7 @@ mod transport;
 
 pub use format::aborted_rows;
 pub use format::codec::{RowReader, RowWriter};
+pub use format::recovery::PendingRecovery;
 pub use format::tombstones::{put_tombstones_end, tombstones_end};
 pub use format::verify;
 pub use group::members::{GroupStatus, MemberProgress, MembershipError};

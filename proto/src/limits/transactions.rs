@@ -1,4 +1,4 @@
-//! Limits of the transaction coordinator.
+//! Limits of the transaction coordinator, and of the corrections after a recovery.
 
 use super::Limit;
 
@@ -6,6 +6,7 @@ pub(super) static REACHABLE: &[&Limit] = &[
     &TRANSACTION_MEMORY,
     &TRANSACTION_RECORD_SIZE,
     &TRANSACTION_LIST_SIZE,
+    &RECOVERY_REPORT_SIZE,
 ];
 
 /// Open transactions must fit into the memory share of transactions. Idle transactional ids are evicted instead.
@@ -23,6 +24,24 @@ pub static TRANSACTION_LIST_SIZE: Limit = Limit::new(
     "transaction_list_size",
     "Raise ottla.memory.bytes, lower transactional.id.expiration.ms, or filter the list.",
 );
+
+/// See [`RECOVERY_REPORT_BYTES`].
+pub static RECOVERY_REPORT_SIZE: Limit = Limit::new(
+    "recovery_report_size",
+    "Further corrections are made, but not reported. Compare group offsets with the end offsets in GET /recoveries.",
+);
+/// The text of the corrections that one broker lists.
+pub const RECOVERY_REPORT_BYTES: usize = 8 << 20;
+/// Recovered partitions, or producer ids, in one call to another node.
+pub const RECOVERY_ITEMS_PER_CALL: usize = 4000;
+/// The pause between two such calls doubles from the first value to the second.
+pub const RECOVERY_BACKOFF_MIN_MS: u64 = 250;
+pub const RECOVERY_BACKOFF_MAX_MS: u64 = 5000;
+/// Offsets with an older leader epoch, and open transactions, are still checked if they date from this long after a
+/// recovery. It covers clock skew and clients that have not noticed yet.
+pub const RECOVERY_GRACE_MS: i64 = 300_000;
+/// For this long after a recovery of `__share_group_state`, a group without state is assumed to have lost it.
+pub const RECOVERY_SHARE_STATE_MS: i64 = 3_600_000;
 
 /// The record of one transaction in `__transaction_state`: its topic names, and four bytes per partition.
 pub const TRANSACTION_RECORD_BYTES: usize = 1 << 20;

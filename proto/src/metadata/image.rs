@@ -7,7 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::SharedMap;
-use super::records::{ScramDecoyKey, SecurityProtocol};
+use super::records::{Recovery, ScramDecoyKey, SecurityProtocol};
 use super::security::{Acls, ClientQuotas, ScramUsers};
 use crate::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId, replica_id};
 
@@ -160,6 +160,8 @@ pub struct Image {
     pub(super) moves: SharedMap<PartitionId, Partition>,
     /// The other way round.
     pub(super) copies: SharedMap<PartitionId, PartitionId>,
+    /// By topic id and partition index.
+    pub(super) recoveries: SharedMap<(Uuid, i32), Arc<[Recovery]>>,
     pub(super) groups: SharedMap<GroupId, Group>,
     pub(super) brokers: SharedMap<NodeId, Arc<Broker>>,
     pub(super) topic_configs: SharedMap<Arc<str>, Arc<ConfigMap>>,
@@ -187,6 +189,7 @@ impl Default for Image {
             partitions: SharedMap::default(),
             moves: SharedMap::default(),
             copies: SharedMap::default(),
+            recoveries: SharedMap::default(),
             groups: SharedMap::default(),
             brokers: SharedMap::default(),
             topic_configs: SharedMap::default(),

@@ -8,6 +8,7 @@
 //! - `image.rs`: the image and its look-ups; `replay.rs`: what each record does to it.
 //! - `snapshot.rs`: the records that rebuild an image without its history.
 //! - `follower.rs`: the log from where it begins, snapshots among its records.
+//! - `recoveries.rs`: where the logs of recovered partitions ended.
 //! - `security.rs`: ACLs, SCRAM credentials and client quotas.
 //! - `shared_map.rs`: the map that makes an image cheap to derive from its predecessor.
 //! - `features.rs`: the feature levels that this build knows.
@@ -15,6 +16,7 @@ mod features;
 mod follower;
 mod image;
 mod record;
+mod recoveries;
 mod replay;
 mod security;
 mod shared_map;

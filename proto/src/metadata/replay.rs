@@ -66,6 +66,7 @@ impl Image {
             MetadataRecord::Feature(r) => self.replay_feature(r),
             MetadataRecord::Counters(r) => self.replay_counters(r),
             MetadataRecord::PartitionMove(r) => self.replay_partition_move(r),
+            MetadataRecord::Recovery(r) => self.replay_recovery(r),
             MetadataRecord::Acl(r) => self.replay_acl(r),
             MetadataRecord::ScramCredential(r) => self.replay_scram_credential(r),
             MetadataRecord::ScramDecoyKey(r) => self.replay_scram_decoy_key(r),
@@ -352,6 +353,9 @@ impl Image {
             self.partitions.remove(&partition.id);
             self.end_move(partition.id);
             self.count_partition(partition.group, -1);
+        }
+        for index in 0..topic.partitions.len() as i32 {
+            self.recoveries.remove(&(id, index));
         }
         self.topic_configs.remove(&*name);
         Ok(())

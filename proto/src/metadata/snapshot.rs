@@ -30,6 +30,12 @@ pub fn snapshot(image: &Image) -> Vec<MetadataRecord> {
         let (topic, index) = image.partition_by_id(from)?;
         Some(partition_move(topic.id, index, Some(to)))
     }));
+    out.extend(
+        image
+            .all_recoveries()
+            .copied()
+            .map(MetadataRecord::Recovery),
+    );
     for (name, configs) in image.topic_configs.iter() {
         push_configs(&mut out, ConfigResource::Topic, name, configs);
     }

@@ -3,6 +3,7 @@
 mod addresses;
 mod controllers;
 mod copies;
+pub mod positions;
 mod survivors;
 mod volumes;
 

@@ -14,6 +14,7 @@ use super::{EARLIEST, INVALID_RECORD_STATE, Queue, SETTINGS};
 use crate::upgrade::features::{UPGRADE, finalized, update};
 
 const SHARE_SESSION_LIMIT_REACHED: i16 = 133;
+const SAFE_DOWNGRADE: i8 = 2;
 
 #[tokio::test]
 async fn acknowledgements_and_delivery_counts_survive_kill_9() {
@@ -53,7 +54,7 @@ async fn the_session_limit_is_reported() {
 }
 
 #[tokio::test]
-async fn the_loss_of_the_state_topic_is_logged_once_and_a_new_member_continues() {
+async fn the_state_topic_is_deleted_only_while_share_groups_are_off_and_its_loss_is_logged() {
     const WARNING: &str = "share group has no stored state";
     let broker = Broker::start_with(SETTINGS).await;
     let queue = Queue::new(broker.address, &[EARLIEST]).await;
@@ -61,12 +62,17 @@ async fn the_loss_of_the_state_topic_is_logged_once_and_a_new_member_continues()
     let mut a = queue.join().await;
     assert_eq!(a.receive(10).await, [(0, 1, 1)]);
     assert!(!broker.log().contains(WARNING));
-    let deleted = queue
-        .leader()
-        .await
-        .delete_topic("__share_group_state")
-        .await;
-    deleted.expect("a deletion");
+    let delete = async || {
+        queue
+            .leader()
+            .await
+            .delete_topic("__share_group_state")
+            .await
+    };
+    delete().await.expect_err("share groups are on");
+    set_share_version(&queue, 0, SAFE_DOWNGRADE).await;
+    delete().await.expect("a deletion");
+    set_share_version(&queue, 1, UPGRADE).await;
     assert_ne!(a.acknowledge(&[(0, 1, ACCEPT)]).await, 0);
     within(60, "the warning", async {
         while !broker.log().contains(WARNING) {
@@ -95,7 +101,6 @@ async fn set_share_version(queue: &Queue, level: i16, direction: i8) {
 
 #[tokio::test]
 async fn a_lowered_share_version_delays_refusals_and_keeps_the_progress() {
-    const SAFE_DOWNGRADE: i8 = 2;
     const UNSUPPORTED_VERSION: i16 = 35;
     let broker = Broker::start_with(SETTINGS).await;
     let queue = Queue::new(broker.address, &[EARLIEST]).await;

@@ -48,7 +48,7 @@ impl Queue {
         .await;
     }
 
-    async fn alter(&self, start_offset: i64) -> i16 {
+    pub async fn alter(&self, start_offset: i64) -> i16 {
         let partition =
             AlterShareGroupOffsetsRequestPartition::default().with_start_offset(start_offset);
         let topic = AlterShareGroupOffsetsRequestTopic::default()

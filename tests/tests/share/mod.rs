@@ -8,6 +8,7 @@ mod durability;
 mod groups;
 mod histories;
 pub mod member;
+mod recovery;
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{

@@ -1,5 +1,5 @@
 //! Transactions over the raw protocol. With `OTTLA_REFERENCE=host:port`, every test outside `changes`,
-//! `durability` and `limits` runs against Apache Kafka instead.
+//! `durability`, `recovery` and `limits` runs against Apache Kafka instead.
 
 mod admin;
 mod changes;
@@ -9,6 +9,7 @@ mod histories;
 mod limits;
 mod offsets;
 mod reads;
+mod recovery;
 mod retries;
 
 use std::cell::Cell;

@@ -49,6 +49,22 @@ impl Progress {
         finished.map(|span| span.length).sum()
     }
 
+    /// The offset from which on no record was delivered.
+    pub(super) fn end_offset(&self) -> i64 {
+        self.start_offset + self.spans.iter().map(|span| span.length).sum::<i64>()
+    }
+
+    /// Forgets the records from `end_offset` on.
+    pub(super) fn truncate(&mut self, end_offset: i64) {
+        self.start_offset = self.start_offset.min(end_offset);
+        let mut left = end_offset - self.start_offset;
+        self.spans.retain_mut(|span| {
+            span.length = span.length.min(left);
+            left -= span.length;
+            span.length > 0
+        });
+    }
+
     pub(super) fn encode(&self, out: &mut BytesMut) {
         out.put_i64(self.start_offset);
         put_compact_array(out, &self.spans, |out, span| {

@@ -15,7 +15,7 @@ use super::{Progress, Span};
 use crate::records::Reader;
 use crate::records::wire::put_string;
 use crate::shard::valid_group_id;
-use crate::{Memory, Now, Partition, Record, ReplayError};
+use crate::{Memory, Now, Partition, Position, Record, Recoveries, ReplayError};
 
 /// Kafka's tools skip records of this type.
 const KEY_TYPE: i16 = 1000;
@@ -172,6 +172,7 @@ type Writes = Vec<(Partition, Option<Entry>)>;
 pub struct StateShard {
     groups: BTreeMap<String, Group>,
     is_deleted: IsDeleted,
+    recoveries: Option<Box<dyn Recoveries>>,
     /// The last lease or stamp. They also follow the wall clock, so that they do not repeat after a deletion or a reload.
     serial: i64,
     partitions: usize,
@@ -185,12 +186,35 @@ impl StateShard {
         StateShard {
             groups: BTreeMap::new(),
             is_deleted,
+            recoveries: None,
             serial: 0,
             partitions: 0,
             bytes: 0,
             room_bytes: usize::MAX,
             sweep_ms: 0,
         }
+    }
+
+    /// Corrects progress that was stored before a recovery of its partition.
+    pub fn with_recoveries(mut self, recoveries: Box<dyn Recoveries>) -> StateShard {
+        self.recoveries = Some(recoveries);
+        self
+    }
+
+    /// An entry's progress, without the records that its partition has lost.
+    fn progress(&self, group_id: &str, partition: Partition, entry: &Entry) -> Progress {
+        let mut progress = entry.progress.clone();
+        let position = Position {
+            group_id,
+            partition,
+            offset: progress.end_offset(),
+            leader_epoch: entry.leader_epoch,
+            commit_ms: None,
+        };
+        if let Some(end_offset) = self.recoveries.as_ref().and_then(|r| r.correct(position)) {
+            progress.truncate(end_offset);
+        }
+        progress
     }
 
     /// # Errors
@@ -268,11 +292,14 @@ impl StateShard {
         let current = group.map_or(0, |group| group.stamp);
         let writes = match operation {
             Operation::Describe => {
-                let summary = |(partition, entry): (&Partition, &Entry)| Summary {
-                    partition: *partition,
-                    leader_epoch: entry.leader_epoch,
-                    start_offset: entry.progress.start_offset,
-                    finished: entry.progress.finished(),
+                let summary = |(partition, entry): (&Partition, &Entry)| {
+                    let progress = self.progress(id, *partition, entry);
+                    Summary {
+                        partition: *partition,
+                        leader_epoch: entry.leader_epoch,
+                        start_offset: progress.start_offset,
+                        finished: progress.finished(),
+                    }
                 };
                 let (stamp, partitions) = (current, entries.map(summary).collect());
                 return Ok((Vec::new(), Outcome::Described { stamp, partitions }));
@@ -302,12 +329,13 @@ impl StateShard {
                 if leader_epoch < old.leader_epoch {
                     return Err(Failure::Fenced);
                 }
-                let (lease, progress) = (serial, old.progress.clone());
+                let (lease, progress) = (serial, self.progress(id, partition, old));
                 let new = Entry {
                     leader_epoch,
                     lease,
                     sequence: 0,
-                    ..old.clone()
+                    progress: progress.clone(),
+                    ..*old
                 };
                 return Ok((
                     vec![(partition, Some(new))],
@@ -341,11 +369,19 @@ impl StateShard {
                 offsets,
                 ..
             } => {
-                let new =
-                    |offset: i64| Some(Entry::new(metadata_offset, Progress::at(offset.max(-1))));
+                // The leader epoch keeps earlier recoveries from changing the new offset.
+                let new = |partition, offset: i64| {
+                    Some(Entry {
+                        leader_epoch: self
+                            .recoveries
+                            .as_ref()
+                            .map_or(0, |r| r.recovery_epoch(partition)),
+                        ..Entry::new(metadata_offset, Progress::at(offset.max(-1)))
+                    })
+                };
                 offsets
                     .into_iter()
-                    .map(|(partition, offset)| (partition, new(offset)))
+                    .map(|(partition, offset)| (partition, new(partition, offset)))
                     .collect()
             }
             Operation::Delete { topics, .. } => {

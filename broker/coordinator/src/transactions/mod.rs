@@ -15,10 +15,12 @@
 //! - `transition.rs`: what a producer's request does to that state.
 //! - `table.rs`: the states of all ids, in memory or evicted.
 //! - `shard.rs`: commands, held requests and timeouts.
+//! - `recovery.rs`: what changes after a recovery.
 //! - `scan.rs`: listing and expiry.
 
 mod command;
 mod record;
+mod recovery;
 mod scan;
 mod shard;
 mod table;

@@ -28,6 +28,8 @@ pub struct Shard {
     pub(super) config: Config,
     load: u64,
     is_v2: bool,
+    /// See [`Shard::retire_producers_below`].
+    pub(super) first_producer_id: i64,
     pinned_bytes_max: usize,
     pub(super) table: Table,
     pub(super) scans: VecDeque<Scan>,
@@ -62,6 +64,7 @@ impl Shard {
             config,
             load,
             is_v2: false,
+            first_producer_id: i64::MIN,
             pinned_bytes_max: usize::MAX,
             table: Table::default(),
             scans: VecDeque::new(),
@@ -98,6 +101,7 @@ impl Shard {
         self.next_expiry_ms = Some(now.steady_ms + first_ms);
         let ids = self.table.ids_from("");
         ids.filter_map(|id| markers(id, self.table.get(id)?))
+            .map(|markers| self.without_stale_commit(markers))
             .collect()
     }
 
@@ -125,11 +129,12 @@ impl Shard {
         decision
     }
 
-    fn context(&self, now: Now) -> Context {
+    pub(super) fn context(&self, now: Now) -> Context {
         Context {
             wall_ms: now.wall_ms,
             max_timeout_ms: self.config.max_timeout_ms,
             is_v2: self.is_v2,
+            first_producer_id: self.first_producer_id,
         }
     }
 

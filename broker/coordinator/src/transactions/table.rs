@@ -168,6 +168,10 @@ impl Table {
         self.deadlines.first()
     }
 
+    pub fn ongoing(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.deadlines.iter().map(|(_, id)| id)
+    }
+
     /// The ids in memory from `from` on, in order.
     pub fn ids_from<'a>(&'a self, from: &str) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
         let entries = self.entries.range::<str, _>((Included(from), Unbounded));

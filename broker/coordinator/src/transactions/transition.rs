@@ -18,6 +18,8 @@ pub(super) struct Context {
     pub max_timeout_ms: i64,
     /// The cluster's `transaction.version` is 2 or more.
     pub is_v2: bool,
+    /// Lower producer ids are retired.
+    pub first_producer_id: i64,
 }
 
 fn refused(error: TransactionError) -> Step {
@@ -40,6 +42,7 @@ pub(super) fn decide(current: Option<&Transaction>, update: &Update, context: &C
     {
         return refused(InvalidTimeout);
     }
+    let current = current.filter(|t| !is_forgotten(t, update, context));
     match (current, &update.operation) {
         (Some(t), _) if t.state.is_prepared() => refused(Concurrent),
         (None, &Operation::Init { timeout_ms, .. }) => with_new_id(update, |id| {
@@ -77,6 +80,16 @@ pub(super) fn decide(current: Option<&Transaction>, update: &Update, context: &C
             false => end_classic(t, producer, commit, context),
         },
     }
+}
+
+/// An id whose producer id is retired behaves as if it had expired, except towards producers that are known to be
+/// fenced. The epoch before the stored one is not: the abort after the recovery may have raised it.
+fn is_forgotten(t: &Transaction, update: &Update, context: &Context) -> bool {
+    let is_fenced =
+        |p: Producer| p.id == t.producer.id && p.epoch < t.producer.epoch.saturating_sub(1);
+    t.producer.id < context.first_producer_id
+        && !t.state.is_open()
+        && !matches!(update.operation, Operation::Init { expected: Some(p), .. } if is_fenced(p))
 }
 
 fn check(t: &Transaction, producer: Producer) -> Result<(), TransactionError> {

@@ -193,6 +193,9 @@ impl ControlService {
             let transactions = self.transactions()?;
             return Ok(error_codes(transactions.answer_verification(asked).await));
         }
+        if let Some(Kind::FindTransactions(asked)) = request.kind {
+            return Ok(error_codes(self.transactions()?.find_open(asked).await));
+        }
         if let Some(Kind::WriteMarkers(asked)) = request.kind {
             let transactions = self.transactions()?;
             return Ok(error_codes(
@@ -256,6 +259,13 @@ impl ControlService {
                     len: block.len,
                 }))
             }
+            Some(Kind::Recoveries(reported)) => {
+                self.controller
+                    .record_recoveries(&reported.partitions)
+                    .await?;
+                let offset = self.controller.committed_offset().await?;
+                Ok(control_reply::Kind::MetadataOffset(offset))
+            }
             Some(Kind::CreateTopics(topics)) => self.create_topics(topics).await,
             Some(Kind::Forwarded(request)) => self.forwarded(request).await,
             Some(Kind::Copied(told)) => {
@@ -277,6 +287,7 @@ impl ControlService {
                 | Kind::Pull(_)
                 | Kind::Features(_)
                 | Kind::VerifyTransaction(_)
+                | Kind::FindTransactions(_)
                 | Kind::WriteMarkers(_)
                 | Kind::Share(_)
                 | Kind::Audit(_),

@@ -12,4 +12,5 @@ pub mod partition_migration;
 pub mod preferred_leader;
 pub mod quorum_readiness;
 pub mod reconcile;
+mod recoveries;
 pub mod storage_failure;

@@ -10,12 +10,15 @@ use ottla_proto::metadata::{self, Image};
 use ottla_raft::{Command, Group, GroupError, Groups, Remains};
 use tokio::sync::{oneshot, watch};
 
+use crate::cluster::recoveries;
+use crate::controller_client::Controllers;
 use crate::coordinator::Coordinators;
 use crate::metadata::Metadata;
 use crate::partitions::topics::{ServedTopic, Topics};
 
 pub struct Reconciler {
     pub metadata: Arc<Metadata>,
+    pub controllers: Arc<Controllers>,
     pub groups: Arc<Groups>,
     pub topics: Arc<Topics>,
     pub coordinators: Arc<Coordinators>,
@@ -168,6 +171,7 @@ impl Reconciler {
             }
         };
         tracing::info!(group = %group.id, "replication group started");
+        recoveries::record(&running, &self.metadata, &self.controllers).await;
         if may_lead {
             let wait = Duration::from_millis(GROUP_START_WAIT_MS);
             running.wait_for_leadership(wait).await;

@@ -169,6 +169,18 @@ impl Controllers {
         }
     }
 
+    /// Returns an offset at which the metadata has these recoveries.
+    pub async fn record_recoveries(
+        &self,
+        partitions: Vec<records::Recovery>,
+    ) -> Result<i64, ControlError> {
+        let kind = control_request::Kind::Recoveries(peer::Recoveries { partitions });
+        match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
+            control_reply::Kind::MetadataOffset(offset) => Ok(offset),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// Makes topics with the cluster's defaults. Returns once this node's image has them.
     pub async fn create_topics(&self, names: Vec<String>) -> Result<Vec<Made>, ControlError> {
         let kind = control_request::Kind::CreateTopics(TopicsToCreate { names });

@@ -24,9 +24,10 @@ impl ProducerIds {
         }
     }
 
-    pub async fn next(&self) -> Result<i64, ControlError> {
+    /// An unused id. A block that was allocated before the id `lowest` is discarded.
+    pub async fn next(&self, lowest: i64) -> Result<i64, ControlError> {
         let mut block = self.block.lock().await;
-        if block.is_empty() {
+        if block.is_empty() || block.start < lowest {
             let epoch = self.registration.epoch();
             let allocated = self.controllers.allocate_producer_ids(epoch).await?;
             *block = allocated.first..allocated.first + allocated.len;

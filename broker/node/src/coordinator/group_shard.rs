@@ -70,6 +70,7 @@ impl Shard for GroupShard {
         let topic_id = move |name: &str| Some(served.by_name(name).ok()?.topic.id);
         let mut groups = ottla_coordinator::Shard::new(groups).with_topic_ids(Box::new(topic_id));
         if let Some(metadata) = metadata {
+            groups = groups.with_recoveries(Box::new(Metadata::clone(&metadata)));
             groups = groups.with_catalog(Box::new(ImageCatalog(metadata)));
         }
         GroupShard {

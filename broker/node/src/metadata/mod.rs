@@ -1,6 +1,7 @@
 //! The metadata quorum as this broker follows it: committed records of `__cluster_metadata-0`,
 //! replayed into an image that everyone else watches.
 
+pub(crate) mod recoveries;
 pub mod replicas;
 pub(crate) mod snapshot;
 
@@ -39,6 +40,7 @@ struct Inner {
     config: RwLock<Arc<ServerConfig>>,
     clock: ottla_raft::Clock,
     unsaved: Mutex<Unsaved>,
+    corrections: Mutex<recoveries::Corrections>,
 }
 
 /// What the log holds behind the last snapshot.
@@ -76,6 +78,7 @@ impl Metadata {
             static_config: config,
             clock,
             unsaved: Mutex::default(),
+            corrections: Mutex::default(),
         }))
     }
 

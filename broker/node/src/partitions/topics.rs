@@ -101,6 +101,8 @@ pub struct ServedTopic {
     pub compression: Option<TopicCompression>,
     /// Lives as long as the topic, whatever its configuration becomes.
     pub counts: Arc<TopicCounts>,
+    /// Whether any of its partitions has a recovery in the metadata.
+    pub is_recovered: bool,
     /// By partition: its replica here, or why there is none.
     replicas: Vec<Result<Replica, Unavailable>>,
 }
@@ -332,6 +334,8 @@ impl Topics {
             config: Arc::new(effective),
             compression: config::topic_compression(config, image.topic_configs(&topic.name)),
             counts: before.map(|t| t.counts.clone()).unwrap_or_default(),
+            is_recovered: (0..replicas.len() as i32)
+                .any(|index| !image.recoveries(topic.id, index).is_empty()),
             replicas,
         }
     }

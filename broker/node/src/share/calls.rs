@@ -143,6 +143,14 @@ pub(super) fn call(
     }
 }
 
+/// The partition that a call opens, and the field for the leader epoch of its last recovery.
+pub(super) fn recovery_epoch(call: &mut ShareCall) -> Option<(Partition, &mut i64)> {
+    match &mut call.kind {
+        Some(share_call::Kind::Open(one)) => Some((partition_of(one)?, &mut one.offset)),
+        _ => None,
+    }
+}
+
 pub(super) fn end_offsets_call(partitions: Vec<Partition>) -> ShareCall {
     let list = list(0, 0, partitions.into_iter().map(|p| (p, 0)));
     ShareCall {

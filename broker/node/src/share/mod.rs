@@ -33,6 +33,8 @@ use partition::SharePartition;
 use sessions::Session;
 use store::StateStore;
 
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
+
 /// Any client can fetch a partition without stored state, so the warning is limited for the whole broker.
 const MISSING_STATE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -103,7 +105,7 @@ impl ShareGroups {
                 %topic_id,
                 index,
                 "a share group has no stored state for a partition that it fetches, and gets no records from it. \
-                 If __share_group_state was deleted, restart the group's members"
+                 If __share_group_state has lost data, restart the group's members"
             );
         }
     }

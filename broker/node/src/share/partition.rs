@@ -201,6 +201,11 @@ impl SharePartition {
             && Arc::ptr_eq(&self.replica.partition, &replica.partition)
     }
 
+    /// The time of a recent recovery in which the group may have lost its state.
+    pub fn state_recovered_ms(&self) -> Option<i64> {
+        self.groups.store.recovered_ms(&self.key.0)
+    }
+
     /// Whether it is open, and belongs to this leadership.
     pub fn serves(&self, replica: &Replica, leader_epoch: i32) -> bool {
         self.is_of(replica, leader_epoch) && !self.stored.borrow().is_closed
@@ -411,6 +416,8 @@ impl SharePartition {
                 }
                 Err(_) => return None,
             };
+            let is_missing = opened == Err(Failure::Uninitialized)
+                && !self.groups.store.recreate(&self.key.0, partition).await;
             {
                 let mut inner = self.inner();
                 if matches!(inner.phase, Phase::Closed) || inner.holders.is_empty() {
@@ -424,7 +431,7 @@ impl SharePartition {
                     inner.wake_holders();
                     return Some(lease);
                 }
-                if opened == Err(Failure::Uninitialized) {
+                if is_missing {
                     self.groups.warn_of_missing_state(&self.key);
                 }
                 inner.phase = Phase::Opening(opened.err());

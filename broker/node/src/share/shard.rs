@@ -44,11 +44,13 @@ impl Shard for ShareShard {
     type ReplayError = ReplayError;
 
     fn new(_: String, _: i32, metadata: Arc<Metadata>) -> ShareShard {
+        let recoveries = Box::new(Metadata::clone(&metadata));
         // This broker's image may be older than the topic.
-        ShareShard(StateShard::new(Box::new(move |topic_id, existed_at| {
+        let shard = StateShard::new(Box::new(move |topic_id, existed_at| {
             let image = metadata.current();
             image.applied_offset() >= existed_at && image.topic_by_id(topic_id).is_none()
-        })))
+        }));
+        ShareShard(shard.with_recoveries(recoveries))
     }
 
     fn replay(

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_client::Backoff;
-use ottla_coordinator::Partition;
 use ottla_coordinator::share::{Call, Failure, Operation, Outcome};
+use ottla_coordinator::{Partition, Recoveries};
 use ottla_log::Table;
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{
-    SHARE_BATCH_BYTES, SHARE_BATCHES_IN_FLIGHT, SHARE_CALL_MS, SHARE_CALL_QUEUE, SHARE_REQUEST_MS,
-    SHARE_RETRY_FIRST_MS, SHARE_RETRY_MAX_MS,
+    RECOVERY_SHARE_STATE_MS, SHARE_BATCH_BYTES, SHARE_BATCHES_IN_FLIGHT, SHARE_CALL_MS,
+    SHARE_CALL_QUEUE, SHARE_REQUEST_MS, SHARE_RETRY_FIRST_MS, SHARE_RETRY_MAX_MS,
 };
 use ottla_proto::peer::{ShareAnswer, ShareAnswers, ShareCall, ShareCalls};
 use prost::Message;
@@ -28,7 +28,7 @@ use crate::metadata::Metadata;
 use crate::partitions::topics::Topics;
 
 const NAMES: Names = Names {
-    topic: "__share_group_state",
+    topic: super::SHARE_STATE_TOPIC,
     serves: "share groups",
     replication_factor_key: "share.coordinator.state.topic.replication.factor",
 };
@@ -91,7 +91,13 @@ impl StateStore {
         let attempt = async {
             match self.shards.find(group_id).await.ok()? {
                 node if node == self.metadata.node_id() => self.call_here(call).await,
-                node => calls::outcome(self.send(node, calls::call(call)).await?),
+                node => {
+                    let mut call = calls::call(call);
+                    if let Some((partition, epoch)) = calls::recovery_epoch(&mut call) {
+                        *epoch = self.metadata.recovery_epoch(partition).into();
+                    }
+                    calls::outcome(self.send(node, call).await?)
+                }
             }
         };
         let answer = timeout(CALL_TIMEOUT, attempt).await;
@@ -110,6 +116,38 @@ impl StateStore {
             }
             sleep(backoff.next_delay()).await;
         }
+    }
+
+    /// The time of a recent recovery in which the group may have lost its state.
+    pub fn recovered_ms(&self, group_id: &str) -> Option<i64> {
+        let index = index_of(&*self.shards.topic.get()?, group_id).ok()?;
+        let time_ms = self
+            .metadata
+            .current()
+            .last_recovery(NAMES.topic, index)?
+            .time_ms;
+        (self.topics.now_ms().saturating_sub(time_ms) < RECOVERY_SHARE_STATE_MS).then_some(time_ms)
+    }
+
+    /// Creates the state that a running member has lost in a recovery. Returns whether it did.
+    pub(super) async fn recreate(&self, group_id: &str, partition: Partition) -> bool {
+        let image = self.metadata.current();
+        let (Some(topic), Some(_)) = (image.topic_by_id(partition.0), self.recovered_ms(group_id))
+        else {
+            return false;
+        };
+        let initialize = Operation::Initialize {
+            metadata_offset: image.applied_offset(),
+            partitions: vec![partition],
+        };
+        let is_created = self.call(group_id, initialize).await.is_ok();
+        if is_created {
+            let (topic, index) = (&topic.name, partition.1);
+            self.metadata.report_correction(format!(
+                "{topic}-{index}: recreated the lost state of share group {group_id:?}"
+            ));
+        }
+        is_created
     }
 
     /// The high watermarks of those partitions whose leaders respond.
@@ -151,7 +189,13 @@ impl StateStore {
 
     /// Serves the calls of another broker.
     pub async fn answer(&self, request: ShareCalls) -> ShareAnswers {
-        let answer = |call| async move {
+        let answer = |mut call| async move {
+            // Opening stores the new leader epoch, after which the progress would no longer be corrected.
+            if let Some((partition, epoch)) = calls::recovery_epoch(&mut call)
+                && *epoch > i64::from(self.metadata.recovery_epoch(partition))
+            {
+                return calls::answer(Err(Failure::Unavailable));
+            }
             match calls::asked(call) {
                 Some(Asked::State(call)) => calls::answer(
                     self.call_here(call)

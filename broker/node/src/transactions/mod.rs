@@ -5,11 +5,13 @@
 //! - `verify.rs`: asks a transaction's coordinator, on any broker, whether partitions are in the transaction.
 //! - `completion.rs`: sends a transaction's markers to the partition leaders until all are written.
 //! - `markers.rs`: writes markers to the partitions that this broker leads.
+//! - `orphans.rs`: aborts the transactions that a recovered coordinator has lost.
 //! - `calls.rs`: sends verifications and markers, and backs off from a broker that is down.
 
 mod calls;
 mod completion;
 mod markers;
+mod orphans;
 mod shard;
 mod verify;
 
@@ -161,7 +163,8 @@ impl Transactions {
     }
 
     pub async fn new_producer_id(&self) -> Result<i64, ResponseError> {
-        self.node.producer_ids.next().await.map_err(|error| {
+        let lowest = self.last_recovery().map_or(0, |r| r.next_producer_id);
+        self.node.producer_ids.next(lowest).await.map_err(|error| {
             tracing::warn!(%error, "failed to allocate a producer ID");
             // Kafka's answer while it has no block of ids. The client retries.
             ResponseError::CoordinatorLoadInProgress

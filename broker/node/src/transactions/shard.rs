@@ -10,11 +10,11 @@ use ottla_proto::limits::{
     TRANSACTION_HELD_REQUESTS, TRANSACTION_HOLD_MS, TRANSACTION_IDS_PER_TICK,
     TRANSACTION_RECORD_BYTES,
 };
-use ottla_proto::metadata::TRANSACTION_VERSION;
+use ottla_proto::metadata::{Image, TRANSACTION_VERSION};
 use tokio::sync::watch;
 
-use super::Transactions;
 use super::completion::Completion;
+use super::{TRANSACTION_STATE_TOPIC, Transactions};
 use crate::coordinator::runtime::bounds::{self, Bounds};
 use crate::coordinator::runtime::{Decision, Shard};
 use crate::metadata::Metadata;
@@ -32,6 +32,8 @@ pub struct TransactionShard {
     load: u64,
     settings: Settings,
     machine: transactions::Shard,
+    /// The offset of the metadata whose recoveries were last applied. `None`: that is due now.
+    recoveries_at: Option<i64>,
     /// Dropped with the shard, which ends its completions.
     alive: watch::Sender<()>,
     committed: Counter,
@@ -56,13 +58,48 @@ impl TransactionShard {
         }
     }
 
+    fn retire_producers(&mut self, image: &Image) {
+        if let Some(recovery) = image.last_recovery(TRANSACTION_STATE_TOPIC, self.index) {
+            self.machine
+                .retire_producers_below(recovery.next_producer_id);
+        }
+    }
+
+    fn report_abort(&self, markers: &Markers) {
+        let (id, producer_id) = (&markers.transactional_id, markers.producer.id);
+        self.settings.metadata.report_correction(format!(
+            "transactional id {id:?}: aborted the transaction of producer {producer_id}"
+        ));
+    }
+
+    /// Aborts the transactions that recoveries have affected, once for each image.
+    fn follow_recoveries(&mut self, now: Now, image: &Image) -> Vec<Record> {
+        let offset = image.applied_offset();
+        if self.recoveries_at.replace(offset) == Some(offset) || !image.has_recoveries() {
+            return Vec::new();
+        }
+        self.retire_producers(image);
+        let decision = self.machine.abort_recovered(now, |topic, index| {
+            Some(image.last_recovery(topic, index)?.time_ms)
+        });
+        decision
+            .markers
+            .iter()
+            .for_each(|markers| self.report_abort(markers));
+        self.start_completions(decision.markers);
+        decision.records
+    }
+
     fn decide(
         &mut self,
+        now: Now,
         step: impl FnOnce(&mut transactions::Shard) -> transactions::Decision,
     ) -> Decision<Response> {
-        let level = (self.settings.metadata.current()).feature(TRANSACTION_VERSION);
-        self.machine.set_v2(level >= 2);
-        let decision = step(&mut self.machine);
+        let image = self.settings.metadata.current();
+        self.machine.set_v2(image.feature(TRANSACTION_VERSION) >= 2);
+        let aborts = self.follow_recoveries(now, &image);
+        let mut decision = step(&mut self.machine);
+        decision.records.splice(..0, aborts);
         self.start_completions(decision.markers);
         for event in decision.events {
             match event {
@@ -119,6 +156,7 @@ impl Shard for TransactionShard {
             load,
             settings,
             machine: transactions::Shard::new(config, load),
+            recoveries_at: Some(-1),
             alive: watch::Sender::new(()),
             committed: completed("commit"),
             aborted: completed("abort"),
@@ -139,7 +177,21 @@ impl Shard for TransactionShard {
     fn end_transaction(&mut self, _: Now, _: i64, _: bool) {}
 
     fn loaded(&mut self, now: Now) {
+        let image = self.settings.metadata.current();
+        if image.has_recoveries() {
+            self.retire_producers(&image);
+            self.recoveries_at = None;
+        }
         let markers = self.machine.loaded(now);
+        for aborted in markers.iter().filter(|markers| !markers.commit) {
+            if self
+                .machine
+                .retired_producer(&aborted.transactional_id)
+                .is_some()
+            {
+                self.report_abort(aborted);
+            }
+        }
         self.start_completions(markers);
     }
 
@@ -148,15 +200,25 @@ impl Shard for TransactionShard {
     }
 
     fn handle(&mut self, now: Now, token: Token, command: Command) -> Decision<Response> {
-        self.decide(|machine| machine.handle(now, token, command))
+        if let Command::Update(update) = &command
+            && let Some(new) = update.new_producer_id
+            && let Some(old) = self.machine.retired_producer(&update.transactional_id)
+        {
+            let id = &update.transactional_id;
+            self.settings.metadata.report_correction(format!(
+                "transactional id {id:?}: replaced producer id {old} with {new}"
+            ));
+        }
+        self.decide(now, |machine| machine.handle(now, token, command))
     }
 
     fn tick(&mut self, now: Now) -> Decision<Response> {
-        self.decide(|machine| machine.tick(now))
+        self.decide(now, |machine| machine.tick(now))
     }
 
     fn next_deadline_ms(&self) -> Option<i64> {
-        self.machine.next_deadline_ms()
+        self.recoveries_at
+            .map_or(Some(0), |_| self.machine.next_deadline_ms())
     }
 
     fn usage(&self) -> Usage {

@@ -102,6 +102,13 @@ fn kept(contents: &Contents, partition: &Partition) -> String {
     if end.is_unclear || group.is_some_and(|group| !group.is_certain) {
         text += "; its log is corrupt, so earlier records may be missing too";
     }
+    for (producer, open) in end.transactions.iter() {
+        let first = open.first_offset;
+        let _ = write!(
+            text,
+            "; aborts the transaction of producer {producer} from offset {first}"
+        );
+    }
     text
 }
 

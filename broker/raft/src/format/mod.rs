@@ -3,6 +3,7 @@
 pub mod aborted_rows;
 pub mod codec;
 pub mod producer_rows;
+pub mod recovery;
 pub mod restored;
 pub mod rows;
 pub mod staged;

@@ -7,6 +7,7 @@ pub mod disk_pressure;
 pub mod election;
 pub mod members;
 pub mod migration;
+mod recovery;
 mod transactions;
 pub mod trim;
 

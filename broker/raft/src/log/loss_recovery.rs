@@ -12,6 +12,7 @@
 //! Only for a group that no other node has: with others, theirs is what counts.
 
 pub(super) mod aborted;
+mod cutoff;
 mod producers;
 pub mod takeover;
 
@@ -451,6 +452,7 @@ impl<'a> Mend<'a> {
 
     /// Writes all of it as a checkpoint at the end of the log.
     fn finish(mut self, replica: u64, last: Option<LogId>) -> Result<Restored, StoreError> {
+        self.cut_off(replica, last)?;
         self.finish_producers();
         self.ops.push(truncate::mended(self.id, self.store));
         let (id, restored) = (self.id, &mut self.restored);

@@ -291,6 +291,8 @@ pub(crate) fn leave(id: GroupId, store: &dyn Store) -> Result<Vec<Op>, StoreErro
     ops.extend(tags.map(|tag| Op::DeleteState {
         key: StateKey::group(tag, id),
     }));
+    let key = crate::format::recovery::key(id);
+    ops.push(Op::DeleteState { key });
     let key = history::marker(id);
     ops.push(Op::DeleteState { key });
     Ok(ops)

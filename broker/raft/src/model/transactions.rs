@@ -126,7 +126,11 @@ impl Transactions {
     }
 
     /// The row that an abort marker of this producer would get. `None` if it has no open transaction.
-    fn abort_row(&self, producer_id: i64, marker_offset: i64) -> Option<AbortedTransaction> {
+    pub(crate) fn abort_row(
+        &self,
+        producer_id: i64,
+        marker_offset: i64,
+    ) -> Option<AbortedTransaction> {
         let first_offset = self.get(producer_id)?.first_offset;
         let other = self.by_offset.keys().find(|first| **first != first_offset);
         Some(AbortedTransaction {

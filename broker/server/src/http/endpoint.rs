@@ -49,12 +49,13 @@ impl Endpoint {
         };
         let routes = Routes::default()
             .get("/metrics", Read, metrics)
+            .get("/recoveries", Read, recoveries)
             .get("/health/live", Open, async || "live\n")
             .get("/health/ready", Open, ready);
         let not_found = async || {
             (
                 StatusCode::NOT_FOUND,
-                "GET /metrics, /health/live or /health/ready\n",
+                "GET /metrics, /recoveries, /health/live or /health/ready\n",
             )
         };
         let service = routes.into_service(Arc::new(policy), (telemetry, sources), not_found);
@@ -82,6 +83,12 @@ async fn metrics(State((telemetry, sources)): Shared) -> impl IntoResponse {
         Ok(text) => Ok(([(CONTENT_TYPE, kind)], text)),
         Err(_) => Err(StatusCode::INTERNAL_SERVER_ERROR),
     }
+}
+
+async fn recoveries(State((telemetry, _)): Shared) -> impl IntoResponse {
+    telemetry
+        .recovery_report()
+        .ok_or((StatusCode::SERVICE_UNAVAILABLE, "starting\n"))
 }
 
 async fn ready(State((telemetry, sources)): Shared) -> impl IntoResponse {

@@ -25,6 +25,7 @@ const COUNTERS: &[&str] = &[
     "kafka_server_group_coordinator_metrics_consumer_group_rebalance_total",
     "kafka_server_group_coordinator_metrics_group_completed_rebalance_total",
     "kafka_server_group_coordinator_metrics_offset_expiration_total",
+    "ottla_recovery_corrections_total",
     "kafka_server_socketservermetrics_responses_total",
     "ottla_connections_refused_total",
     "ottla_connections_slow_closed_total",
@@ -148,6 +149,10 @@ impl Telemetry {
 
     fn behind(&self) -> Option<String> {
         self.board.get().and_then(Board::behind)
+    }
+
+    pub(super) fn recovery_report(&self) -> Option<String> {
+        Some(self.board.get()?.metadata.recovery_report())
     }
 
     pub(super) fn render(&self, sources: &Sources) -> String {

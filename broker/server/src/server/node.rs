@@ -261,6 +261,7 @@ impl Node {
             tasks.spawn(removal.run(images));
             let reconciler = Reconciler {
                 reconciled,
+                controllers: controllers.clone(),
                 metadata: metadata.clone(),
                 groups: groups.clone(),
                 topics: topics.clone(),
@@ -281,6 +282,7 @@ impl Node {
             };
             tasks.spawn(leaderships.run());
             tasks.spawn(transactions.clone().run());
+            tasks.spawn(transactions.clone().abort_orphans());
             let moves = Arc::new(Moves {
                 metadata: metadata.clone(),
                 groups: groups.clone(),

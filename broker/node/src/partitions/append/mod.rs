@@ -6,6 +6,7 @@
 mod completion;
 mod copies;
 mod first_batches;
+mod lost_sequences;
 mod sequence_gaps;
 
 use std::collections::HashMap;
@@ -162,6 +163,12 @@ impl<'a> Appender<'a> {
         if let Some((_, guard)) = batch.transaction {
             guard_append(&mut checked.command, guard);
         }
+        let forget_producer = match topic.is_recovered {
+            true => lost_sequences::forget_producer(self.metadata, replica, &checked.command)
+                .await
+                .map_err(Error::Store)?,
+            false => None,
+        };
         group.admit(checked.bytes).map_err(Error::Store)?;
         let store_producers = admit_producer(self.metadata, group, partition, batch.identity)
             .map_err(Error::Append)?;
@@ -174,6 +181,7 @@ impl<'a> Appender<'a> {
             copies: 0,
         });
         append.commands.extend(store_producers);
+        append.commands.extend(forget_producer);
         append.commands.push(checked.command);
         append.bytes += checked.bytes;
         append.copies = append.copies.max(copies);

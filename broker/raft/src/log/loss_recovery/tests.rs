@@ -430,7 +430,7 @@ fn with_transactions() -> (Arc<MemoryStore>, GroupLog) {
 }
 
 #[track_caller]
-fn assert_transactions(store: &MemoryStore, log: &GroupLog) {
+fn assert_transactions(store: &MemoryStore, log: &GroupLog, ends: (i64, i64)) {
     let row = AbortedTransaction {
         producer_id: 5,
         first_offset: 0,
@@ -438,13 +438,13 @@ fn assert_transactions(store: &MemoryStore, log: &GroupLog) {
         stable_offset: 1,
     };
     assert_eq!(
-        aborted_rows::within(store, PartitionId(1), 0..9).unwrap(),
+        aborted_rows::within(store, PartitionId(1), 0..4).unwrap(),
         [row]
     );
     assert_eq!(stored(store, 1)[2], ottla_log::abort_marker(2, 5, 1));
     let partition = log.partition(PartitionId(1));
     let aborted_end = partition.with_state(|state| state.transactions.aborted_end);
-    assert_eq!((partition.last_stable_offset(), aborted_end), (1, 3));
+    assert_eq!((partition.last_stable_offset(), aborted_end), ends);
 }
 
 #[test]
@@ -475,7 +475,13 @@ fn an_abort_is_restored_from_its_entry_its_marker_or_its_row() {
         println!("{has_checkpoint} {lost:03b}");
         let chosen = (0..).zip(losses).filter(|(bit, _)| lost >> bit & 1 == 1);
         store.lose(chosen.map(|(_, op)| op).collect());
-        assert_transactions(&store, &open(&store).unwrap());
+        assert_transactions(&store, &open(&store).unwrap(), (5, 5));
+        // The recovery has aborted the open transaction.
+        let rows = aborted_rows::within(&*store, partition, 4..9).unwrap();
+        assert_eq!(
+            Vec::from_iter(rows.iter().map(|row| (row.producer_id, row.first_offset))),
+            [(6, 1)]
+        );
     }
 }
 
@@ -484,5 +490,5 @@ fn a_corrupt_abort_marker_is_restored_from_its_row() {
     let (store, log) = with_transactions();
     store.damage(PartitionId(1), 2);
     log.give_up_damaged().unwrap();
-    assert_transactions(&store, &log);
+    assert_transactions(&store, &log, (1, 3));
 }

@@ -8,13 +8,14 @@ use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::delete_topics::{DeleteTopicError, DeletedTopic, Reply, TopicKey};
-use ottla_proto::metadata::AUDIT_TOPIC;
+use ottla_node::share::SHARE_STATE_TOPIC;
+use ottla_proto::metadata::{AUDIT_TOPIC, SHARE_VERSION};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use super::RequestContext;
 use super::brokers;
-use super::errors::{NONE, Refusal, audit_topic};
+use super::errors::{NONE, Refusal, audit_topic, share_state_topic};
 pub(super) use super::throttle::mutations::delete_topics as handle;
 use crate::kafka::services::Services;
 
@@ -32,15 +33,19 @@ pub(super) async fn apply(
             .map(|name| Ok(TopicKey::Name(name.to_string())))
             .collect(),
     };
-    let audit_id = services
-        .metadata
-        .current()
-        .topic(AUDIT_TOPIC)
-        .map(|topic| topic.id);
-    let unless_managed = |key: TopicKey| match &key {
-        TopicKey::Name(name) if name == AUDIT_TOPIC => Err(refused(&key, audit_topic())),
-        TopicKey::Id(id) if Some(*id) == audit_id => Err(refused(&key, audit_topic())),
-        _ => Ok(key),
+    let image = services.metadata.current();
+    let unless_managed = |key: TopicKey| {
+        let name = match &key {
+            TopicKey::Name(name) => Some(name.as_str()),
+            TopicKey::Id(id) => image.topic_by_id(*id).map(|topic| &*topic.name),
+        };
+        match name {
+            Some(AUDIT_TOPIC) => Err(refused(&key, audit_topic())),
+            Some(SHARE_STATE_TOPIC) if image.feature(SHARE_VERSION) > 0 => {
+                Err(refused(&key, share_state_topic()))
+            }
+            _ => Ok(key),
+        }
     };
     let asked: Vec<_> = asked
         .into_iter()

@@ -47,6 +47,11 @@ pub(super) fn audit_topic() -> Refusal {
     Refusal::new(ResponseError::InvalidRequest, message)
 }
 
+pub(super) fn share_state_topic() -> Refusal {
+    let message = "Share groups would lose their progress and skip records. To delete this topic, first set share.version to 0.";
+    Refusal::new(ResponseError::InvalidRequest, message)
+}
+
 /// An error code with what the client's log will show.
 #[derive(Clone, Debug)]
 pub(super) struct Refusal {

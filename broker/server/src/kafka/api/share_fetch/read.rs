@@ -194,7 +194,7 @@ impl Fetch<'_> {
                     survey.bytes += cached.unwrap_or(self.min_bytes);
                     survey.readable.push((partition, shared));
                 }
-                Next::Position => match self.first_offset(&replica).await {
+                Next::Position => match self.first_offset(&shared).await {
                     Ok(offset) => shared.position(offset),
                     Err(refusal) => drop(self.deliveries.insert(partition, Err(refusal))),
                 },
@@ -212,18 +212,21 @@ impl Fetch<'_> {
         }
     }
 
-    /// Applies `share.auto.offset.reset`.
-    async fn first_offset(&self, replica: &Replica) -> Result<i64, Refusal> {
-        let bounds = replica.partition.bounds();
-        Ok(match self.settings.reset {
-            OffsetReset::Latest => bounds.high_watermark,
-            OffsetReset::Earliest => bounds.log_start_offset,
+    /// Applies `share.auto.offset.reset`. A group that may have lost its state skips nothing written since the recovery.
+    async fn first_offset(&self, shared: &SharePartition) -> Result<i64, Refusal> {
+        let bounds = shared.replica.partition.bounds();
+        let time = match self.settings.reset {
+            OffsetReset::Latest => None,
+            OffsetReset::Earliest => return Ok(bounds.log_start_offset),
             OffsetReset::ByDuration { ms } => {
-                let time = self.services.topics.now_ms().saturating_sub(ms).max(0);
-                let found = first_at_or_after(self.services, replica, bounds, time).await?;
-                found.map_or(bounds.high_watermark, |(offset, _)| offset)
+                Some(self.services.topics.now_ms().saturating_sub(ms).max(0))
             }
-        })
+        };
+        let Some(time) = time.into_iter().chain(shared.state_recovered_ms()).min() else {
+            return Ok(bounds.high_watermark);
+        };
+        let found = first_at_or_after(self.services, &shared.replica, bounds, time).await?;
+        Ok(found.map_or(bounds.high_watermark, |(offset, _)| offset))
     }
 
     /// `None` if nothing can be read now. A delivery without records means that the fetch should look again, such as
