@@ -191,7 +191,7 @@ async fn strangers_are_told_why() {
             ..hello(&cluster_id)
         };
         let why = refused(too_new).await;
-        assert!(why.contains("3 to 4") && why.contains("1 to 2"), "{why}");
+        assert!(why.contains("4 to 5") && why.contains("1 to 3"), "{why}");
         let backwards = HelloRequest {
             min_version: 5,
             max_version: 0,

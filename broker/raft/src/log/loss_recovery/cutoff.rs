@@ -30,7 +30,8 @@ impl Mend<'_> {
             term = term.max((written - state.epoch_base()).max(0) as u64);
             // An incomplete copy gets its transactions from its source.
             if !state.is_copying() {
-                let rows = self.abort_open(id, &mut state, written)?;
+                let epoch = written.max(last.leader_id.term as i32 + state.epoch_base());
+                let rows = self.abort_open(id, &mut state, epoch)?;
                 aborted.extend(rows.into_iter().map(|row| (id, row)));
             }
             self.restored.partitions.insert(id, state);
