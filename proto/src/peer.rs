@@ -25,6 +25,7 @@ impl control_request::Kind {
     pub fn since_version(&self) -> u32 {
         use control_request::Kind::*;
         match self {
+            Recoveries(_) | FindTransactions(_) => 3,
             Register(_) | Heartbeat(_) | Leaders(_) | ProducerIds(_) | Forwarded(_)
             | CreateTopics(_) | HandOvers(_) | Pull(_) | Copied(_) | Voters(_) => 1,
             Features(_) | VerifyTransaction(_) | WriteMarkers(_) | MetadataOffset(_) | Share(_)
