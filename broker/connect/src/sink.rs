@@ -170,6 +170,16 @@ pub trait SinkTask: Send {
         false
     }
 
+    /// Whether a truncation needs a new sink, which reads the uncommitted records again.
+    fn restarts_after_truncation(&self) -> bool {
+        false
+    }
+
+    /// Sentences for the task's status about what has happened since the last call.
+    fn take_warnings(&mut self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The consumer group's session timeout. Another task may own this task's topic-partitions once that much time
     /// has passed since the last successful commit. Called before the first [`SinkTask::open`].
     fn set_session_timeout(&mut self, _timeout: Duration) {}

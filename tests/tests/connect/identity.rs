@@ -108,7 +108,7 @@ async fn recreate(broker: &Broker, name: &str, numbers: Range<i64>) {
 }
 
 /// The offset, leader epoch and metadata that a connector has committed for its first partition.
-async fn committed(broker: &Broker, name: &str) -> Option<(i64, i32, String)> {
+pub async fn committed(broker: &Broker, name: &str) -> Option<(i64, i32, String)> {
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(GroupId(text(&format!("connect-{name}"))))
         .with_topics(None);
@@ -130,7 +130,7 @@ pub async fn wait_for_commit(broker: &Broker, name: &str, offset: i64) -> (i64, 
 }
 
 /// Commits without joining the group, as MirrorMaker does.
-async fn commit(
+pub async fn commit(
     broker: &Broker,
     name: &str,
     topic: &str,

@@ -30,6 +30,7 @@ mod parquet;
 mod positions;
 mod published;
 mod receiver;
+pub mod recovery;
 mod released;
 mod replay;
 mod rest;

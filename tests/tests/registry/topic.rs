@@ -7,6 +7,7 @@ use ottla_tests::http;
 use super::support::{
     COMPACT, Rest, TOPIC, configure, create_topic, prepare, produce, read_topic, records, start,
 };
+use crate::connect::recovery::{back_up, restore};
 
 const IMPATIENT: &str = "kafkastore.timeout.ms=300";
 const INT: &str = r#"{"schema": "\"int\""}"#;
@@ -178,6 +179,38 @@ async fn nodes_agree_after_the_topic_is_restored_and_grows_again() {
         )
         .await;
     assert!(paused.log().contains("schemas may be lost"));
+}
+
+#[tokio::test]
+async fn a_restarted_registry_does_not_reuse_the_ids_that_a_recovery_lost() {
+    let (mut broker, rest) = start("").await;
+    let register = async |name: &str| {
+        let (path, body) = (
+            format!("POST /subjects/{name}/versions"),
+            INT.replace("int", name),
+        );
+        let (_, response) = rest.send(&path, body.as_bytes()).await.unwrap();
+        response["id"].as_i64().expect("an id")
+    };
+    assert_eq!(register("int").await, 1);
+    back_up(&broker);
+    assert_eq!(register("long").await, 2);
+    restore(&mut broker).await;
+    rest.until("GET /health", "", "healthy").await;
+    // A write without a schema must store the gap too.
+    rest.script(r#"PUT /config {"compatibility": "FULL"} -> {}"#)
+        .await;
+    rest.restart(&mut broker).await;
+    let id = register("string").await;
+    assert!(id > 100_000, "{id}");
+    assert_eq!(register("bytes").await, id + 1);
+    rest.script(
+        r#"GET /schemas/ids/2 -> !40403
+        PUT /mode/long {"mode": "IMPORT"} -> {}
+        POST /subjects/long/versions {<"long">, "id": 2} -> {"id": 2}"#,
+    )
+    .await;
+    assert!(broker.log().contains("Ids above 1 may have been lost"));
 }
 
 #[tokio::test]

@@ -9,6 +9,8 @@ use crate::sink::Passed;
 /// Longest manifest that is read.
 pub const MAX_MANIFEST_BYTES: usize = 16 << 20;
 const VERSION: u32 = 1;
+/// The version of a manifest that starts at offsets which its chain already covers.
+const REWIND_VERSION: u32 = 2;
 
 /// What became of the records of the range. Their sum is the length of the range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,7 +121,9 @@ pub enum ManifestError {
     TooLarge,
     #[error("the manifest cannot be read: {0}")]
     Malformed(String),
-    #[error("the manifest has version {0}; only version {VERSION} is supported")]
+    #[error(
+        "the manifest has version {0}; only versions {VERSION} and {REWIND_VERSION} are supported"
+    )]
     Version(u32),
     #[error("the manifest is not in canonical form")]
     NotCanonical,
@@ -180,6 +184,15 @@ impl Manifest {
         }
     }
 
+    /// Declares that the chain goes back to this manifest's first offset, because the brokers have lost records or commits.
+    pub fn mark_rewind(&mut self) {
+        self.version = REWIND_VERSION;
+    }
+
+    pub fn is_rewind(&self) -> bool {
+        self.version == REWIND_VERSION
+    }
+
     pub fn signed(mut self, signer: &dyn Signer) -> Manifest {
         self.algorithm = signer.algorithm().to_owned();
         self.key_id = signer.key_id().to_owned();
@@ -199,7 +212,7 @@ impl Manifest {
         }
         let manifest: Manifest =
             serde_json::from_slice(bytes).map_err(|e| ManifestError::Malformed(e.to_string()))?;
-        if manifest.version != VERSION {
+        if ![VERSION, REWIND_VERSION].contains(&manifest.version) {
             return Err(ManifestError::Version(manifest.version));
         }
         if manifest.to_bytes() != bytes {

@@ -154,7 +154,7 @@ impl<'a> ChainCheck<'a> {
         self.check_range(&manifest)?;
         check_sum(&manifest)?;
         let proof = &mut self.proof;
-        if proof.manifests == 0 {
+        if proof.manifests == 0 || manifest.first_offset < proof.first_offset {
             proof.first_offset = manifest.first_offset;
         }
         proof.manifests += 1;
@@ -211,7 +211,7 @@ impl<'a> ChainCheck<'a> {
                 first: next,
                 last: first - 1,
             }),
-            next if first < next => Err(Fault::Overlap {
+            next if first < next && !manifest.is_rewind() => Err(Fault::Overlap {
                 first,
                 last: last.min(next - 1),
             }),

@@ -196,11 +196,12 @@ impl Replica {
         let (mut batches, from) = (Batches::of(data), self.position);
         while let Some(size) = batches.next_size() {
             let mut is_intact = true;
-            let next = batches.read(size, EXPANDED_BATCH_BYTES, |_, record| {
+            let next = batches.read(size, EXPANDED_BATCH_BYTES, |header, record| {
                 let offset = record.offset;
                 if offset < from {
                     return;
                 }
+                self.last_epoch = header.partition_leader_epoch;
                 self.last_record = Some((offset, record.timestamp));
 match Arc::make_mut(&mut self.state)
                     .apply(offset, record.key.unwrap_or_default(), record.value)

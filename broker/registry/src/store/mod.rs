@@ -1,6 +1,7 @@
 //! This node's copy of the topic: [`follower`] keeps it current, and [`writer`] appends to the topic.
 
 mod follower;
+mod recovery;
 mod topic;
 mod writer;
 
@@ -32,6 +33,8 @@ struct Replica {
     position: i64,
     /// The offset and the timestamp of the last record read.
     last_record: Option<(i64, i64)>,
+    /// The leader epoch of that record.
+    last_epoch: i32,
     skipped_records: u64,
     /// The response of each attempt of this node's current write, by write id. An attempt can arrive late.
     attempts: HashMap<String, Arc<Value>>,

@@ -36,6 +36,8 @@ pub struct Topic {
     router: Router,
     brokers: usize,
     pub cluster_id: String,
+    /// As of [`Topic::locate`]. [`Topic::start_offset`] fails if it is outdated.
+    pub leader_epoch: i32,
     /// Set whenever the connection is replaced.
     pub has_reconnected: bool,
 }
@@ -55,6 +57,7 @@ impl Topic {
             router: router.with_ipv6_brackets(),
             brokers: 0,
             cluster_id: String::new(),
+            leader_epoch: -1,
             has_reconnected: false,
         }
     }
@@ -113,6 +116,7 @@ impl Topic {
                 topic.partitions.len()
             )));
         };
+        self.leader_epoch = partition.leader_epoch;
         let leader = brokers.get(&partition.leader_id.0);
         self.router.select(leader.cloned());
         self.has_reconnected |= !self.router.is_connected();
@@ -167,7 +171,11 @@ impl Topic {
     }
 
     pub async fn start_offset(&mut self) -> Result<i64> {
-        let partitions = vec![ListOffsetsPartition::default().with_timestamp(EARLIEST)];
+        let partitions = vec![
+            ListOffsetsPartition::default()
+                .with_current_leader_epoch(self.leader_epoch)
+                .with_timestamp(EARLIEST),
+        ];
         let topic = ListOffsetsTopic::default()
             .with_name(self.name())
             .with_partitions(partitions);

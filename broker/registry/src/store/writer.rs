@@ -92,13 +92,22 @@ impl Store {
         }
         self.catch_up(self.settings.timeout).await?;
         let write = Uuid::new_v4().to_string();
-        let attempt = write.clone();
+        let (attempt, leader_epoch) = (write.clone(), topic.leader_epoch);
         let decided = self.query(move |replica| {
             // Deciding again after a success could delete a second "latest" version.
             if let Some(response) = replica.outcome.as_deref().cloned() {
                 return Ok((None, None, response));
             }
+            let (known_id, recovered) = (replica.state.max_id, replica.without_lost_ids(leader_epoch, now_ms()));
+            let replica = recovered.as_ref().unwrap_or(replica);
             let (records, response) = decide(&replica.state)?;
+            if recovered.is_some() && !records.is_empty() {
+                tracing::warn!(
+                    "the schema registry's topic was recovered or moved. Ids above {known_id} may have been lost, so \
+                     new ids follow {}",
+                    replica.state.max_id
+                );
+            }
             let batch = (!records.is_empty()).then(|| batch(replica, start, records, write));
             Ok((replica.topic_id, batch, response))
         });
@@ -147,6 +156,13 @@ impl Store {
     }
 }
 
+fn now_ms() -> i64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_millis() as i64
+}
+
 /// `start` is the log start offset.
 fn batch(replica: &Replica, start: i64, mut records: Vec<Record>, write: String) -> Bytes {
     let state = &replica.state;
@@ -160,10 +176,7 @@ fn batch(replica: &Replica, start: i64, mut records: Vec<Record>, write: String)
     // A batch that was meant for a deleted topic must not fence the writers of its successor.
     let topic_bits = (replica.topic_id.unwrap_or_default().as_u128() >> 100) as i64;
     let token = state.token.max(start);
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_millis() as i64;
+    let now = now_ms();
     let mut builder = BatchBuilder::new();
     builder.producer(
         FIRST_PRODUCER_ID + (topic_bits << 32) + token / EPOCHS,

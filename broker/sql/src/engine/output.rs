@@ -137,6 +137,9 @@ impl Emitter<'_> {
                 &[][..],
             ),
         };
+        // After a truncation, another record can have the same offset.
+        let timestamp = subject.origin.timestamp.to_be_bytes();
+        let has_timestamp = subject.window.is_none() && !self.id_scope.is_empty();
         let digest = Sha256::new()
             .chain_update(&self.rule.plan().version)
             .chain_update(&self.rule.settings().topic)
@@ -144,7 +147,7 @@ impl Emitter<'_> {
             .chain_update([0])
             .chain_update(numbers[0].to_be_bytes())
             .chain_update(numbers[1].to_be_bytes())
-            .chain_update(group)
+            .chain_update(if has_timestamp { &timestamp[..] } else { group })
             .finalize();
         let id = u128::from_be_bytes(std::array::from_fn(|index| digest[index]));
         format!("{id:032x}")

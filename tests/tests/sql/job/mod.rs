@@ -8,6 +8,7 @@ mod kills;
 mod lookups;
 mod modes;
 mod order;
+mod recovery;
 mod released;
 mod rules;
 pub mod scene;

@@ -4,9 +4,11 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use ottla_client::Backoff;
 use ottla_connect::data::RawRecord;
+use ottla_connect::sink::TopicPartition;
 use ottla_connect_sdk::base::system::now_ms;
 use ottla_connect_sdk::clients::brokers::Brokers;
 use ottla_connect_sdk::clients::client::KafkaConfig;
@@ -15,7 +17,7 @@ use rdkafka::consumer::Consumer as _;
 use rdkafka::{Message, Offset};
 
 use super::consumers::{Polled, Reader};
-use super::task::{ASK_WAIT, At, Cluster, Fault, Source, Topic};
+use super::task::{ASK_WAIT, At, Cluster, EpochEnd, Fault, Source, Topic};
 
 /// One fetch of each partition is about this much in total, so that all of them advance together.
 const FETCH_ROUND_BYTES: usize = 16 << 20;
@@ -38,6 +40,40 @@ impl Kafka {
             consumer: consumer.clone(),
             brokers,
         })
+    }
+
+    fn ask_epoch_ends(
+        &self,
+        topic: &str,
+        epochs: &[(i32, Option<i32>)],
+    ) -> Result<HashMap<i32, EpochEnd>, Fault> {
+        let failed = |error| Fault::broker(format_args!("check {topic} for truncation"), &error);
+        let mut brokers = self.brokers.borrow_mut();
+        let described = brokers.describe([topic].into_iter()).map_err(failed)?;
+        let mut asked = Vec::new();
+        for &(partition, epoch) in epochs {
+            let tp = TopicPartition {
+                topic: topic.into(),
+                partition,
+            };
+            let Some(leader) = described.leaders.get(&tp) else {
+                return Err(Fault::Retry(format!("{topic}-{partition} has no leader")));
+            };
+            asked.push((tp, epoch.unwrap_or(i32::MAX).min(leader.epoch)));
+        }
+        // A leader refuses the request if the metadata has an outdated epoch.
+        let ends = brokers.epoch_ends(&described, &asked).map_err(failed)?;
+        let found = asked.iter().map(|(tp, _)| {
+            let end = ends.get(tp).copied().unwrap_or(i64::MAX);
+            (
+                tp.partition,
+                EpochEnd {
+                    current: described.leaders[tp].epoch,
+                    end,
+                },
+            )
+        });
+        Ok(found.collect())
     }
 }
 
@@ -86,6 +122,26 @@ impl Cluster for Kafka {
         })
     }
 
+    fn epoch_ends(
+        &self,
+        topic: &str,
+        epochs: &[(i32, Option<i32>)],
+    ) -> Result<HashMap<i32, EpochEnd>, Fault> {
+        if epochs.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let deadline = Instant::now() + ASK_WAIT;
+        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+        loop {
+            match self.ask_epoch_ends(topic, epochs) {
+                Err(Fault::Retry(_)) if Instant::now() < deadline => {
+                    std::thread::sleep(backoff.next_delay())
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
     fn read(&self, starts: &[(&str, i32, i64)]) -> Result<Box<dyn Source>, Fault> {
         let mut topics = Vec::from_iter(starts.iter().map(|start| start.0));
         topics.sort_unstable();
@@ -127,6 +183,16 @@ impl Source for Records {
 
     fn positions(&self, topic: &str) -> Vec<(i32, i64)> {
         self.reader.positions(topic)
+    }
+
+    fn leader_epochs(&self, topic: &str) -> Vec<(i32, i32)> {
+        let list = self.reader.consumer().position().unwrap_or_default();
+        let elements = list.elements().into_iter().enumerate();
+        let own = elements.filter(|(_, element)| element.topic() == topic);
+        own.filter_map(|(index, element)| {
+            Some((element.partition(), native::committed_epoch(&list, index)?))
+        })
+        .collect()
     }
 
     fn fetched_end(&self, topic: &str, partition: i32) -> i64 {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use ottla_client::Backoff;
 use ottla_connect::config::Start;
 use ottla_connect::error::ConnectError;
+use ottla_connect::sink::TopicPartition;
 use ottla_connect_sdk::base::job::{Counts, ROUND};
 use ottla_connect_sdk::clients::brokers::Brokers;
 use ottla_connect_sdk::clients::client::KafkaConfig;
@@ -71,6 +72,7 @@ pub struct Session {
     /// Since when the task has been active, or has had no partitions.
     working_since: Option<Instant>,
     next_check: Instant,
+    leader_epochs: BTreeMap<TopicPartition, i32>,
 }
 
 fn start_policy(context: &JobContext) -> Result<StartPolicy, Fault> {
@@ -195,6 +197,7 @@ impl Session {
             stored: BTreeMap::new(),
             working_since: None,
             next_check: Instant::now(),
+            leader_epochs: BTreeMap::new(),
         })
     }
 
@@ -304,7 +307,9 @@ impl Session {
             &mut self.brokers.borrow_mut(),
             self.setup.config.rule.format(),
         );
-        self.setup.topics.confirm(brokers)?;
+        self.setup
+            .topics
+            .confirm(brokers, &mut self.leader_epochs)?;
         if format < self.wanted_format
             && allowed_format(brokers).is_ok_and(|allowed| allowed > format)
         {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_connect::audit::hex;
+use ottla_connect::sink::TopicPartition;
 use ottla_connect_sdk::clients::brokers::{Brokers, Described};
 use ottla_connect_sdk::clients::client::Admin;
 use ottla_connect_sdk::sinks::context::JobContext;
@@ -17,6 +18,7 @@ use tokio::runtime::Handle;
 
 use super::fault::Fault;
 use super::keys::{Config, is_topic_character, is_topic_name};
+use super::task::has_skipped_epochs;
 
 /// A record that the job writes can be larger than the record that it read.
 pub const RECORD_BYTES_MAX: &str = "67108864";
@@ -198,8 +200,13 @@ impl Topics {
         })
     }
 
-    /// Ends the session if a topic was re-created or has more partitions. The next session decides what that means.
-    pub(super) fn confirm(&self, brokers: &mut Brokers) -> Result<(), Fault> {
+    /// Ends the session if a topic was re-created or recovered, or has more partitions. The next session decides what that
+    /// means. `epochs` has the first leader epochs that the session has seen.
+    pub(super) fn confirm(
+        &self,
+        brokers: &mut Brokers,
+        epochs: &mut BTreeMap<TopicPartition, i32>,
+    ) -> Result<(), Fault> {
         let internal = self.changelog.iter().chain(&self.repartition);
         let all = self.lookups.iter().chain(internal).chain([&self.input]);
         // Unavailable brokers fail the next commit, if they stay so.
@@ -212,6 +219,17 @@ impl Topics {
                 let name = &topic.name;
                 return Err(Fault::Retry(format!(
                     "topic {name} was re-created or has new partitions"
+                )));
+            }
+        }
+        for (tp, leader) in &described.leaders {
+            if has_skipped_epochs(
+                *epochs.entry(tp.clone()).or_insert(leader.epoch),
+                leader.epoch,
+            ) {
+                return Err(Fault::Retry(format!(
+                    "{}-{} was recovered or moved",
+                    tp.topic, tp.partition
                 )));
             }
         }

@@ -49,6 +49,8 @@ pub struct ChainReport {
     pub unchecked_signatures: bool,
     /// Set if files at the start are missing, and a checkpoint shows that they were old enough.
     pub expiry: Option<Expiry>,
+    /// The number and first offset of each manifest at which the chain goes back.
+    pub rewinds: Vec<(u64, i64)>,
     /// Offsets that the chain does not claim to have objects for: those before its start, and skipped ranges.
     left_out: Vec<Range<i64>>,
 }
@@ -183,7 +185,8 @@ impl Walk<'_> {
             if broken.is_some() {
                 continue;
             }
-            if !first {
+            // After a rewind, records that survived can form the same object again.
+            if !first && progress.report.rewinds.is_empty() {
                 let twice = Broken::at(sequence, Fault::ObjectTwice { key: object.key });
                 broken = Some(progress.finish(0).await?.unwrap_or(twice));
                 continue;
@@ -258,6 +261,9 @@ impl Progress<'_> {
             ));
         }
         report.scheme = scheme;
+        if manifest.is_rewind() {
+            report.rewinds.push((sequence, manifest.first_offset));
+        }
         report.connector = Some(manifest.connector.clone());
         let offsets = manifest.first_offset..manifest.last_offset.saturating_add(1);
         if manifest.counts.sum() == Some(manifest.counts.skipped) {

@@ -18,6 +18,7 @@ use super::report::Report;
 use super::target::{File, Target};
 use super::topic::Topic;
 use super::verdict;
+use crate::connector::rewinds;
 
 const CHECKPOINTS_AHEAD: usize = 16;
 
@@ -113,6 +114,10 @@ async fn list(target: &Target, report: &mut Report) -> Result<Listing, String> {
             chain.or_default().push(sequence);
         } else if parse_checkpoint_name(name).is_some() {
             listing.checkpoints.push(name.to_owned());
+        } else if rewinds::parse_entry_name(name).is_some() && size == rewinds::CONTENT.len() as u64
+        {
+            // Only the search for a record uses the index.
+            listing.bytes -= size;
         } else if names::is_among_manifests(name) {
             report
                 .strange

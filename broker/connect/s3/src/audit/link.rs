@@ -77,7 +77,7 @@ impl Link {
 async fn look(
     target: &Target,
     index: &Index,
-    next: &mut BTreeMap<(String, i32), u64>,
+    next: &mut BTreeMap<(String, i32), (u64, i64)>,
     meter: &dyn Meter,
 ) -> Result<Linked, String> {
     // The first manifest of each chain that has not expired.
@@ -92,7 +92,9 @@ async fn look(
     target.list(note).await?;
     let mut linked = Linked::default();
     'chains: for ((topic, partition), first) in chains {
-        let sequence = next.entry((topic.clone(), partition)).or_insert(first);
+        let (sequence, covered) = next
+            .entry((topic.clone(), partition))
+            .or_insert((first, -1));
         loop {
             let name = manifest_name(&topic, partition, *sequence);
             let manifest = match target.manifest(&name, meter).await? {
@@ -103,6 +105,10 @@ async fn look(
             let mut manifest = manifest.map_err(|e| format!("{target}/{name}: {e}"))?;
             // Companions with keys or headers repeat the offsets of the object that has the values.
             manifest.objects.retain(|object| object.records > 0);
+            // After a rewind, the documents with these ids have the lost records.
+            manifest
+                .objects
+                .retain(|object| object.first_offset > *covered);
             apart(&manifest.objects).map_err(|key| {
                 format!("{target}/{name}: the offset range of {key} overlaps another object's; linking requires \
                     object paths by partition")
@@ -118,6 +124,7 @@ async fn look(
                 }
             }
             *sequence += 1;
+            *covered = manifest.last_offset.max(*covered);
         }
     }
     Ok(linked)

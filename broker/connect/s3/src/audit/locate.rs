@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NoMeter;
 use super::target::{File, Target};
-use crate::connector::ArchiveReader;
+use crate::connector::{ArchiveReader, rewinds};
 
 /// The search skips this many corrupt manifests.
 const CORRUPT_MAX: usize = 32;
@@ -103,8 +103,7 @@ pub async fn locate(archive: &ArchiveReader, position: &Position) -> Result<Find
             .find(|head| head.topic == position.topic && head.partition == position.partition),
         corrupt: BTreeMap::new(),
     };
-    // Every manifest covers at least one offset, so its number is at most its first offset.
-    let (mut low, mut high) = (0, position.offset as u64 + 1);
+    let (mut low, mut high) = search.bounds().await?;
     let mut later = None;
     while low < high {
         let middle = low + (high - low) / 2;
@@ -165,6 +164,31 @@ impl Search<'_> {
             self.corrupt.insert(sequence, fault.clone());
         }
         Ok(checked.ok())
+    }
+
+    /// The range of manifests in which offsets ascend and the offset has its newest record.
+    async fn bounds(&mut self) -> Result<(u64, u64), String> {
+        let Position {
+            topic,
+            partition,
+            offset,
+        } = self.position;
+        let directory = rewinds::entry_name(&format!("{MANIFESTS}/{topic}/{partition}"));
+        let (mut name, mut low) = (rewinds::entry_name(&self.position.manifest(0)), 0);
+        while let Some(next) = self.target.next_name(&directory, &name).await?
+            && next > name
+        {
+            // If the manifest is unusable, the search reports that instead of finding a lost record.
+            if let Some(sequence) = rewinds::parse_entry_name(&next)
+                && (self.first_valid_from(sequence).await?)
+                    .is_some_and(|m| m.sequence > sequence || m.first_offset <= *offset)
+            {
+                low = sequence;
+            }
+            name = next;
+        }
+        // Every manifest covers at least one offset.
+        Ok((low, low.saturating_add(*offset as u64 + 1)))
     }
 
     async fn first_valid_from(&mut self, sequence: u64) -> Result<Option<Manifest>, String> {

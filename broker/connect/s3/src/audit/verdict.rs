@@ -95,6 +95,12 @@ impl Judge<'_> {
 
     fn chain(&mut self, chain: &ChainReport, attested: &Attested) {
         let name = format!("{}-{}", chain.topic, chain.partition);
+        for (sequence, offset) in &chain.rewinds {
+            self.report.notes.push(format!(
+                "{name}: manifest {sequence} goes back to offset {offset}, because the brokers lost records or \
+                 commits. Earlier manifests have lost or repeated records from that offset on"
+            ));
+        }
         if let Some(broken) = &chain.broken {
             let hint = "if a lifecycle rule expires this archive, pass its age with --retention";
             let lacks_start = chain.proof.objects == 0 && broken.why.contains("is missing");
@@ -229,6 +235,12 @@ impl Judge<'_> {
             .count();
         if expired > 0 {
             text += &format!(" The start of {expired} chains has expired.");
+        }
+        let chains = self.report.chains.iter();
+        let rewound = chains.filter(|c| !c.rewinds.is_empty()).count();
+        if rewound > 0 {
+            text +=
+                &format!(" {rewound} chains cover some offsets more than once, after a recovery.");
         }
         let uncovered = self.report.uncovered.count();
         if uncovered > 0 {

@@ -23,6 +23,7 @@ mod tags;
 
 pub use access::{Address, builder};
 pub use audit::ArchiveReader;
+pub(crate) use audit::rewinds;
 use ottla_connect_sdk::sinks::Descriptor;
 
 use audit::Audit;

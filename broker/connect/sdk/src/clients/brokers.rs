@@ -172,7 +172,7 @@ impl Brokers {
         let mut by_leader: BTreeMap<&str, BTreeMap<&str, Vec<_>>> = BTreeMap::new();
         for (tp, epoch) in epochs {
             let leader = described.leaders.get(tp);
-            let Some(leader) = leader.filter(|leader| leader.epoch > *epoch) else {
+            let Some(leader) = leader.filter(|leader| leader.epoch >= *epoch) else {
                 continue;
             };
             let partition = OffsetForLeaderPartition::default()

@@ -328,7 +328,7 @@ impl State {
         }
     }
 
-    /// Makes the ids of rows depend on this text, such as the id of the input topic.
+    /// Makes the ids of rows depend on this text, such as the id of the input topic, and on their records' timestamps.
     pub fn set_id_scope(&mut self, scope: &str) {
         scope.clone_into(&mut self.id_scope);
     }

@@ -162,12 +162,13 @@ impl Follower {
         self.stall = Some(ConnectError::retriable(what).because(ConnectError::retriable(cause)));
     }
 
+    fn truncated(&self) -> Fault {
+        Fault::Retry(format!("topic {} was re-created or truncated", self.topic))
+    }
+
     fn listed(&mut self, ends: Ends) -> Result<(), Fault> {
         if ends.have_shrunk {
-            return Err(Fault::Retry(format!(
-                "topic {} was re-created or truncated",
-                self.topic
-            )));
+            return Err(self.truncated());
         }
         self.backoff.reset();
         self.held_back_since = ends
@@ -195,6 +196,9 @@ impl Follower {
         let reached = match reader.poll(wait)? {
             Polled::Record(message) => {
                 let record = native::record(&message, self.topic.clone());
+                if record.offset < self.next[record.partition as usize] {
+                    return Err(self.truncated());
+                }
                 self.next[record.partition as usize] = record.offset + 1;
                 return Ok(Followed::Record(record));
             }

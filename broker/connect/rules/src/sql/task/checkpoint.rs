@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Topic;
 use super::clock::{Clock, is_plausible};
 use super::partitioners::Partitioners;
+use super::recovery::{Anchors, Recovery};
 
 /// The changelog key of the [`Checkpoint`].
 pub const CHECKPOINT_KEY: &[u8] = b"checkpoint1";
@@ -143,6 +144,11 @@ pub struct Checkpoint {
     pub incomplete_at: i64,
     pub late: Tally,
     pub skipped: Tally,
+    /// Stored only in the offset's mark.
+    #[serde(skip)]
+    pub anchors: Anchors,
+    #[serde(skip)]
+    pub recovery: Option<Recovery>,
 }
 
 impl Default for Checkpoint {
@@ -197,6 +203,8 @@ impl Checkpoint {
             incomplete_at: i64::MIN,
             late: Tally::default(),
             skipped: Tally::default(),
+            anchors: Anchors::default(),
+            recovery: None,
         }
     }
 

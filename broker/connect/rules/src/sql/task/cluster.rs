@@ -25,6 +25,13 @@ pub enum At {
     Time(i64),
 }
 
+pub struct EpochEnd {
+    /// The partition's leader epoch.
+    pub current: i32,
+    /// The offset after the epoch that was asked for.
+    pub end: i64,
+}
+
 pub trait Cluster {
     /// Milliseconds since the epoch.
     fn now(&self) -> i64;
@@ -51,6 +58,15 @@ pub trait Cluster {
         stable: bool,
     ) -> Result<Vec<(i64, String)>, Fault>;
 
+    /// Asks the leaders where these epochs end; `None` is the current one. Omits partitions that have no leader epochs.
+    fn epoch_ends(
+        &self,
+        _topic: &str,
+        _epochs: &[(i32, Option<i32>)],
+    ) -> Result<HashMap<i32, EpochEnd>, Fault> {
+        Ok(HashMap::new())
+    }
+
     /// Reads committed records from these topics, partitions and offsets.
     fn read(&self, starts: &[(&str, i32, i64)]) -> Result<Box<dyn Source>, Fault>;
 }
@@ -60,6 +76,11 @@ pub trait Source {
 
     /// The next offset of each partition that was read. It also passes transaction markers and aborted records.
     fn positions(&self, topic: &str) -> Vec<(i32, i64)>;
+
+    /// The leader epoch of the last record or marker of each partition that was read.
+    fn leader_epochs(&self, _topic: &str) -> Vec<(i32, i32)> {
+        Vec::new()
+    }
 
     /// The high watermark in the latest fetch response, or a negative number.
     fn fetched_end(&self, topic: &str, partition: i32) -> i64;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::Fault;
 use super::checkpoint::{Epoch, Tally};
 use super::cluster::Cluster;
+use super::recovery::{Anchors, Recovery};
 
 /// `sql1:PARTITIONS:STAMP:FLOOR:REPARTITIONS:REPORT`. Tools that set offsets drop it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +35,9 @@ pub struct Report {
     pub sessions_since: i64,
     pub lead: i64,
     pub skipped: Tally,
+    #[serde(default)]
+    pub anchors: Anchors,
+    pub recovery: Option<Recovery>,
     /// A record has shown that `sql.key.field` does not hold.
     pub is_spread: bool,
     pub is_behind: bool,

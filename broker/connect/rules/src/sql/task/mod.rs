@@ -4,7 +4,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `checkpoint`, `marks`, `repartition`, `stored` | stored formats |
-//! | `reconcile`, `replay`, `refresh` | fitting the stored state to the statement and the topics |
+//! | `reconcile`, `recovery`, `replay`, `refresh` | fitting the stored state to the statement and the topics |
 //! | `feed`, `clock`, `chain`, `watch` | the order of the input, and the progress of event time |
 //! | `partition`, `process`, `outbox`, `receive`, `rejects` | what a record does |
 //! | `partitioners`, `warnings` | the check of `sql.key.field`; the status |
@@ -21,6 +21,7 @@ mod partitioners;
 mod process;
 mod receive;
 mod reconcile;
+mod recovery;
 mod refresh;
 mod rejects;
 mod repartition;
@@ -40,7 +41,7 @@ use ottla_sql::engine::{Format, Lookups};
 
 use self::chain::Reports;
 pub(super) use self::cluster::{ASK_WAIT, END_WAIT};
-pub use self::cluster::{At, Cluster, GroupOffset, Outgoing, Sink, Source};
+pub use self::cluster::{At, Cluster, EpochEnd, GroupOffset, Outgoing, Sink, Source};
 use self::feed::Feed;
 pub use self::marks::Marks;
 use self::outbox::Outbox;
@@ -48,6 +49,7 @@ use self::partition::{Partition, Partitions};
 use self::process::{Halt, Processor};
 pub use self::reconcile::is_ready;
 pub(super) use self::reconcile::recreated;
+pub(super) use self::recovery::has_skipped_epochs;
 use self::refresh::Refresh;
 use self::repartition::Progress;
 pub use self::setup::Setup;
@@ -441,6 +443,7 @@ impl Task {
         if !self.needs_commit(setup) {
             return Ok(());
         }
+        recovery::advance(setup, &*self.feed.source, &mut self.partitions)?;
         let sink = &mut *self.shared.sink;
         if let Some(outbox) = &mut self.shared.outbox {
             outbox.send(

@@ -118,6 +118,8 @@ impl Partition {
             sessions_since: progress.sessions_since,
             lead: progress.lead,
             skipped: progress.skipped,
+            anchors: progress.anchors,
+            recovery: progress.recovery,
             is_spread: self.is_spread,
             is_behind: self.queue.is_behind(),
             is_awaited: self.is_awaited(setup),

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | no offset, or one that was set back | clear the state |
 //! | another statement's state, too little history, or no state for a task's offset | rebuild it by replay |
+//! | the brokers have lost input, repartitioned events or commits | rebuild it from what is left |
 //! | the job has begun to repartition | move it |
 //! | otherwise, including added partitions and an offset that was set forward | keep it |
 
@@ -16,8 +17,12 @@ use super::clock::Clock;
 use super::cluster::bounds;
 use super::marks::Mark;
 use super::partition::{Partition, Partitions};
-use super::replay::{Log, abandoned_events};
+use super::recovery::{self, Finding, Loss, Recovery};
+use super::replay::{Log, abandoned_events, has_history};
 use super::{Fault, Marks, Setup, Stored};
+
+/// A rebuild after a loss skips this many epochs, which the lost commits may have used.
+const LOST_EPOCHS: u64 = 1 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Action {
@@ -55,6 +60,10 @@ pub fn reconcile(
     }
     let indexes = Vec::from_iter(stored.keys().copied());
     let ranges = bounds(&*setup.cluster, &setup.config.input, &indexes)?;
+    let findings = recovery::examine(setup, &indexes, marks)?;
+    let mut internal = findings.values().flat_map(|found| &found[1..]);
+    let can_rebuild =
+        internal.any(|found| found.is_recovered_or_moved) && has_history(setup, marks)?;
     let drafts = stored.into_iter().map(|(index, stored)| {
         let (low, high) = ranges[&index];
         Draft::new(
@@ -66,6 +75,8 @@ pub fn reconcile(
             },
             stored,
             marks,
+            findings.get(&index).copied().unwrap_or_default(),
+            can_rebuild,
         )
     });
     let drafts = drafts.collect::<Result<Vec<_>, _>>()?;
@@ -90,11 +101,15 @@ pub fn reconcile(
     let sessions = marks
         .iter()
         .filter_map(|(_, mark)| Some(mark.report?.sessions_since));
+    let epoch = epochs.max_by_key(|epoch| epoch.number);
+    let mut recoveries = marks.iter().filter_map(|(_, mark)| mark.report?.recovery);
     let job = Job {
+        is_recovering: drafts.iter().any(|draft| draft.loss.is_some())
+            || recoveries.any(|recovery| Some(recovery.epoch) == epoch.map(|epoch| epoch.number)),
         sessions_since: sessions
             .chain(known.clone().map(|progress| progress.sessions_since))
             .fold(i64::MAX, i64::min),
-        epoch: epochs.max_by_key(|epoch| epoch.number),
+        epoch,
         floor: floors.min().unwrap_or(i64::MIN),
         unanswered: unanswered
             .chain(known.map(|progress| progress.unanswered))
@@ -106,7 +121,7 @@ pub fn reconcile(
     }
     let has_repartitioned = |index: &i32| marks.mark(*index).is_some_and(|mark| mark.repartitions);
     if let Some(topic) = &setup.topics.repartition {
-        find_repartition_offsets(setup, &topic.name, &mut partitions)?;
+        find_repartition_offsets(setup, &topic.name, &mut partitions, job.is_recovering)?;
     } else if indexes.iter().any(has_repartitioned) {
         // The statement no longer has state.
         for (index, first) in abandoned_events(setup)? {
@@ -132,6 +147,7 @@ fn find_repartition_offsets(
     setup: &Setup,
     topic: &str,
     partitions: &mut Partitions,
+    is_recovering: bool,
 ) -> Result<(), Fault> {
     let committed = setup
         .cluster
@@ -147,7 +163,14 @@ fn find_repartition_offsets(
             progress.unprocessed = serde_json::from_str(metadata).unwrap_or_default();
         }
         let next = *progress.repartition_next.get_or_insert(low);
-        if !(low..=high).contains(&next) {
+        if is_recovering
+            && progress
+                .recovery
+                .is_some_and(|recovery| recovery.loss != Loss::Possible(false))
+        {
+            // Records below the start were processed in commits that are lost.
+            progress.repartition_next = Some(next.min(high).max(low));
+        } else if !(low..=high).contains(&next) {
             return Err(Fault::permanent(format!(
                 "the connector needs offset {next} of {topic}-{index}, which has offsets {low} to {high}. Delete that \
                  topic and restart the connector to rebuild the state; the alerts of the missing records are lost"
@@ -159,6 +182,8 @@ fn find_repartition_offsets(
 
 /// What the partitions of a job that repartitions have in common.
 struct Job {
+    /// Whether the epoch follows a loss.
+    is_recovering: bool,
     epoch: Option<Epoch>,
     /// The least values of all checkpoints.
     floor: i64,
@@ -181,6 +206,7 @@ struct Draft<'a> {
     was_direct: bool,
     /// Whether keys were repartitioned to other states than now.
     is_rerouted: bool,
+    loss: Option<Loss>,
 }
 
 /// Completes a checkpoint of release 6d19166e.
@@ -206,7 +232,14 @@ fn migrate(setup: &Setup, checkpoint: &mut Checkpoint, state: &State, mark: Opti
 }
 
 impl<'a> Draft<'a> {
-    fn new(log: Log<'a>, stored: Stored, marks: &Marks) -> Result<Draft<'a>, Fault> {
+    /// `can_rebuild` says that a rebuild loses nothing, so that a possible loss justifies one.
+    fn new(
+        log: Log<'a>,
+        stored: Stored,
+        marks: &Marks,
+        findings: [Finding; 3],
+        can_rebuild: bool,
+    ) -> Result<Draft<'a>, Fault> {
         let Stored {
             state,
             is_complete,
@@ -256,14 +289,47 @@ impl<'a> Draft<'a> {
                 log.name()
             )));
         }
-        let offset = committed.unwrap_or(log.low);
+        let [read, received, written] = findings;
+        let report = mark.and_then(|mark| mark.report);
+        let offset = committed
+            .unwrap_or(log.low)
+            .min(read.lost_from.unwrap_or(i64::MAX));
+        let in_step = checkpoint
+            .as_ref()
+            .filter(|stored| Some(stored.stamp) == mark.map(|mark| mark.stamp));
+        let marked_epoch = report
+            .map(|report| report.epoch)
+            .filter(|epoch| setup.topics.changelog.is_some() && epoch.lineage == setup.lineage());
+        let is_suspect = received.is_recovered_or_moved || written.is_recovered_or_moved;
+        // A mark of release 6d19166e has no anchors, but Ottla moves its offset back.
+        let loss = if read.lost_from.is_some()
+            || in_step.is_some_and(|stored| offset < stored.committed())
+        {
+            Some(Loss::Input(offset))
+        } else if let Some(end) = received.lost_from {
+            Some(Loss::Repartition(end))
+        } else if in_step.is_none()
+            && marked_epoch.is_some()
+            && before.is_some() == checkpoint.is_some()
+        {
+            Some(Loss::Commits)
+        } else {
+            is_suspect.then_some(Loss::Possible(can_rebuild))
+        };
+        let is_lost = !matches!(loss, None | Some(Loss::Possible(_)));
+        let first = checkpoint
+            .as_ref()
+            .filter(|_| is_lost)
+            .map_or(0, |stored| stored.first.min(offset));
         log.check_range(offset)?;
 
         let scoped = checkpoint
             .as_ref()
             .map_or(!marks.has_unscoped_ids, |checkpoint| checkpoint.scoped);
         let (mut progress, mut action) = match (checkpoint, mark) {
-            (Some(stored), Some(mark)) if stored.stamp == mark.stamp => (stored, Action::Keep),
+            (Some(stored), Some(mark)) if stored.stamp == mark.stamp && !is_lost => {
+                (stored, Action::Keep)
+            }
             (Some(mut stored), None) if committed.is_some() && offset >= stored.committed() => {
                 if stored.is_replaying() {
                     (stored.next, stored.replay_until) = (stored.next.max(log.low), offset);
@@ -274,7 +340,7 @@ impl<'a> Draft<'a> {
             }
             (_, Some(mark)) => {
                 let mut progress = Checkpoint::new(input, offset);
-                (progress.first, progress.floor) = (0, mark.floor);
+                (progress.first, progress.floor) = (first, mark.floor);
                 if let Some(report) = mark.report {
                     (progress.unanswered, progress.closed) = (report.unanswered, report.closed);
                     progress.completed = report.completed.min(mark.floor);
@@ -286,7 +352,15 @@ impl<'a> Draft<'a> {
             }
             (_, None) => (Checkpoint::new(input, offset), Action::Clear),
         };
-        progress.scoped = scoped;
+        // Unscoped ids would repeat at reused offsets.
+        progress.scoped =
+            scoped || read.is_recovered_or_moved || report.is_some_and(|report| report.scoped);
+        progress.anchors = findings.map(|found| found.anchor);
+        progress.recovery = report.and_then(|report| report.recovery);
+        if received.lost_from.is_some() || (is_lost && received.is_recovered_or_moved) {
+            // Events that were on their way may be gone, so all after the watermark are answered again.
+            progress.unanswered = progress.unanswered.min(progress.floor);
+        }
 
         let is_kept = action == Action::Keep;
         let had_repartitioned = mark.map_or(!progress.repartition_id.is_empty(), |mark| {
@@ -312,6 +386,7 @@ impl<'a> Draft<'a> {
             && had_repartitioned
             && (progress.shards != setup.shards() || progress.key != setup.key());
         let fits = is_complete
+            && loss != Some(Loss::Possible(true))
             && progress.content == Some(setup.content())
             && progress.wanted_epoch.is_none();
         if is_kept && fits && was_direct && format > Format::V1 && !progress.is_replaying() {
@@ -320,7 +395,7 @@ impl<'a> Draft<'a> {
             action = Action::Rebuild;
         }
 
-        let epoch = before.as_ref().map(|before| {
+        let mut epoch = before.as_ref().map(|before| {
             let next = before.wanted_epoch.unwrap_or(before.epoch.number + 1);
             match action {
                 Action::Keep => before.epoch,
@@ -329,13 +404,29 @@ impl<'a> Draft<'a> {
                 _ => new_epoch(setup, next),
             }
         });
+        if loss.is_some() && action == Action::Rebuild {
+            let highest = epoch
+                .iter()
+                .chain(&marked_epoch)
+                .map(|epoch| epoch.number)
+                .max();
+            epoch = highest.map(|number| {
+                new_epoch(
+                    setup,
+                    (number + 1).next_multiple_of(LOST_EPOCHS) + LOST_EPOCHS,
+                )
+            });
+        }
         if mark.is_some_and(|mark| !mark.repartitions) {
             progress.repartition_epoch =
                 before.as_ref().map_or(1, |before| before.epoch.number + 1);
         }
         let same_topic = before
             .filter(|before| before.repartition_id == repartition_id && log.index < setup.shards());
-        progress.repartition_next = same_topic.and_then(|before| before.repartition_next);
+        progress.repartition_next = match is_lost {
+            true => received.lost_from,
+            false => same_topic.and_then(|before| before.repartition_next),
+        };
         repartition_id.clone_into(&mut progress.repartition_id);
         Ok(Draft {
             log,
@@ -347,6 +438,7 @@ impl<'a> Draft<'a> {
             has_offset: committed.is_some(),
             was_direct,
             is_rerouted,
+            loss,
         })
     }
 
@@ -374,6 +466,16 @@ impl<'a> Draft<'a> {
         }
         let mut progress = self.progress;
         self.log.check_range(progress.next)?;
+        progress.scoped |= job.is_recovering;
+        if let Some(loss) = self.loss {
+            let recovery = Recovery {
+                at: setup.cluster.now(),
+                loss,
+                epoch: progress.epoch.number,
+            };
+            tracing::warn!("{}: {}", setup.group, recovery.describe(setup, index));
+            progress.recovery = Some(recovery);
+        }
         (progress.content, progress.key, progress.shards) =
             (Some(setup.content()), setup.key(), setup.shards());
         progress.is_format_2 = setup.config.rule.format() > Format::V1;
@@ -418,8 +520,9 @@ impl<'a> Draft<'a> {
             } else {
                 progress.floor
             };
-            // An operator who has set the offset accepts an incomplete history.
-            self.log.rewind(progress, floor, !self.has_mark)?;
+            // An operator who has set the offset accepts an incomplete history. After a loss there is no other.
+            self.log
+                .rewind(progress, floor, !self.has_mark || job.is_recovering)?;
             self.state.set_history_start(
                 floor
                     .saturating_sub(rule.history_ms())

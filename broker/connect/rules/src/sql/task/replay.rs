@@ -6,7 +6,7 @@ use ottla_connect::time::iso_timestamp;
 
 use super::checkpoint::Checkpoint;
 use super::clock::Clock;
-use super::cluster::{ASK_WAIT, At, Scan};
+use super::cluster::{ASK_WAIT, At, Scan, bounds};
 use super::partitioners::Partitioners;
 use super::{Fault, Marks, Setup, receive};
 use crate::sql::topics::internal_name;
@@ -112,6 +112,29 @@ impl Log<'_> {
         progress.partitioners = Partitioners::ALL;
         Ok(())
     }
+}
+
+/// Whether every input partition still has the records that a rebuild would read.
+pub fn has_history(setup: &Setup, marks: &Marks) -> Result<bool, Fault> {
+    let (cluster, input, rule) = (&*setup.cluster, &setup.topics.input, &setup.config.rule);
+    let starts = marks.iter().map(|(_, mark)| {
+        let start = mark.floor.saturating_sub(rule.history_ms());
+        mark.report
+            .map_or(start, |report| start.min(report.sessions_since))
+    });
+    let lead = marks
+        .iter()
+        .filter_map(|(_, mark)| Some(mark.report?.lead))
+        .fold(0, i64::max);
+    let since = starts
+        .min()
+        .unwrap_or(0)
+        .saturating_sub(lead)
+        .saturating_sub(rule.grace_ms());
+    let indexes = Vec::from_iter(0..input.partitions);
+    let firsts = cluster.offsets(&input.name, &indexes, At::Time(since.max(0)), ASK_WAIT)?;
+    let mut ranges = bounds(cluster, &input.name, &indexes)?.into_iter();
+    Ok(ranges.all(|(index, (low, high))| low == 0 || *firsts.get(&index).unwrap_or(&high) > low))
 }
 
 /// For each input partition, the first offset whose event was repartitioned and never processed.

@@ -21,7 +21,7 @@ pub struct Setup {
     pub starts_at: Option<i64>,
 }
 
-fn hash(description: &serde_json::Value) -> u64 {
+pub(super) fn hash(description: &serde_json::Value) -> u64 {
     let digest = Sha256::digest(description.to_string());
     digest[..8]
         .iter()

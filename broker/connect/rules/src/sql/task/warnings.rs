@@ -139,6 +139,13 @@ impl Task {
                     .to_owned(),
             );
         }
+        for (index, partition) in &self.partitions {
+            let recent = partition
+                .progress
+                .recovery
+                .filter(|recovery| now - recovery.at < SHOWN_MS);
+            all.extend(recent.map(|recovery| recovery.describe(setup, *index)));
+        }
         all
     }
 }

@@ -97,6 +97,11 @@ impl Auditor {
         self.audit.archive_tag
     }
 
+    /// Identifies the folder and the connector.
+    pub fn writer_tag(&self) -> u64 {
+        super::archive_tag(&self.audit.connector, &self.audit.url)
+    }
+
     /// Starts to locate the chains, and returns them in the same order. If one cannot continue, none is located.
     pub fn open(&mut self, openings: Vec<Opening>) -> Result<Vec<Chain>, ConnectError> {
         if openings.iter().any(|opening| opening.cluster_id.is_none()) {

@@ -9,7 +9,7 @@ use ottla_connect_sdk::base::system::now_ms;
 
 use super::archive::{Archive, Lookup};
 use super::locate::End;
-use super::{Audit, Opening};
+use super::{Audit, Opening, rewinds};
 
 #[derive(Clone)]
 pub struct Chain(Arc<Shared>);
@@ -82,6 +82,21 @@ impl Chain {
         self.state().map(|located| located.first)
     }
 
+    /// Set if the next manifest takes the chain back.
+    pub fn rewind_warning(&self) -> Option<String> {
+        let Opening {
+            partition, offset, ..
+        } = self.opening();
+        let last = (*self.state())?.end.next_offset - 1;
+        (*offset <= last).then(|| {
+            format!(
+                "the brokers have lost records or commits of {}-{}, so its audit chain covers offsets {offset} to \
+                 {last} a second time",
+                partition.topic, partition.partition
+            )
+        })
+    }
+
     /// Writes the manifest of a segment whose objects are all stored, and returns its SHA-256.
     pub async fn put_manifest(
         &self,
@@ -108,7 +123,7 @@ impl Chain {
         } = &*self.0;
         let partition = &opening.partition;
         let range = (segment.first, segment.last);
-        let manifest = Manifest::new(
+        let mut manifest = Manifest::new(
             segment.link,
             (
                 opening.cluster_id.as_deref().unwrap_or_default(),
@@ -119,11 +134,19 @@ impl Chain {
             segment.counts,
             objects,
         );
+        let name = manifest_name(&partition.topic, partition.partition, manifest.sequence);
+        let next_offset = self.state().map(|located| located.end.next_offset);
+        if Some(segment.first) < next_offset {
+            manifest.mark_rewind();
+            let (entry, content) = (rewinds::entry_name(&name), rewinds::CONTENT.to_vec());
+            archive
+                .put(&entry, content, partition.clone(), (-1, -1))
+                .await?;
+        }
         let manifest = match &audit.key {
             Some(key) => manifest.signed(key.as_ref()),
             None => manifest,
         };
-        let name = manifest_name(&partition.topic, partition.partition, manifest.sequence);
         let put = archive.put(&name, manifest.to_bytes(), partition.clone(), range);
         let Err(error) = put.await else {
             return Ok(manifest.hash());

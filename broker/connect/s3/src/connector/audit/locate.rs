@@ -8,7 +8,7 @@ use std::fmt::Display;
 use ottla_connect::audit::{
     Link, MANIFESTS, Manifest, Scheme, hex, manifest_name, parse_manifest_name, parse_sha256,
 };
-use ottla_connect::error::{ConnectError, ErrorKind};
+use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkError;
 use ottla_connect_sdk::base::system::now_ms;
 use sha2::{Digest, Sha256};
@@ -24,7 +24,7 @@ const NEW_CHAIN: &str = "start a new chain under another topics.dir (or aws.s3.p
 pub struct End {
     /// Of the next manifest.
     pub link: Link,
-    /// Below the opening's offset if there is a gap that the connector accepts.
+    /// Below the opening's offset if there is a gap that the connector accepts, and above it after a recovery.
     pub next_offset: i64,
     pub written_ms: i64,
 }
@@ -54,14 +54,16 @@ impl Locator<'_> {
     /// The committed link, unless it belongs to another folder or the bucket has moved past it.
     async fn committed_end(&self) -> Result<Option<End>, ConnectError> {
         let Opening { link, planned, .. } = self.opening;
-        let mut modified_ms = None;
+        let (mut modified_ms, mut next_offset) = (None, self.opening.offset);
         if let Some(last) = link.sequence.checked_sub(1) {
             let is_here = self.is_committed_here();
             match self.archive.get(&self.name(last)).await? {
                 Lookup::Found(file) if Some(sha256(&file)) == link.previous => {
                     let manifest = self.parse(last, &file)?;
                     self.check_manifest(&manifest)?;
-                    if manifest.last_offset != self.opening.offset - 1 {
+                    next_offset = manifest.last_offset.saturating_add(1);
+                    let rewinds = is_here && self.opening.offset < next_offset;
+                    if next_offset != self.opening.offset && !rewinds {
                         return Ok(None);
                     }
                     modified_ms = Some(file.modified_ms);
@@ -73,7 +75,11 @@ impl Locator<'_> {
                     )));
                 }
                 // The manifest has expired or was deleted. A new chain would hide the deletion.
-                Lookup::Missing | Lookup::Denied if is_here || self.known_at(link).is_some() => {}
+                Lookup::Missing | Lookup::Denied if is_here || self.known_at(link).is_some() => {
+                    if let Some(known) = self.known_at(link) {
+                        next_offset = next_offset.max(known.head.next_offset);
+                    }
+                }
                 // Metadata of earlier releases has no tag, and their roles did not have to read.
                 Lookup::Denied if self.opening.archive_tag == 0 => {}
                 _ => return Ok(None),
@@ -96,7 +102,7 @@ impl Locator<'_> {
         }
         let planned_end = link.sequence.saturating_add(planned.len() as u64);
         let is_behind = self.known().is_some_and(|k| k.head.manifests > planned_end);
-        Ok((!is_behind).then(|| self.end(*link, self.opening.offset, modified_ms)))
+        Ok((!is_behind).then(|| self.end(*link, next_offset, modified_ms)))
     }
 
     /// The last manifest, or a checkpoint's head if that is further because manifests have expired or were deleted.
@@ -165,7 +171,9 @@ impl Locator<'_> {
                 offset - 1
             )));
         }
-        if offset >= next {
+        // An operator's change drops the metadata, so the brokers have lost records or commits. A task that was paused
+        // while its successor wrote gets here too, but cannot commit the plan that it needs to write.
+        if offset >= next || self.is_committed_here() {
             return Ok(end);
         }
         let why = format!(
@@ -174,10 +182,6 @@ impl Locator<'_> {
              unchanged; otherwise {NEW_CHAIN}",
             next - 1
         );
-        // A task that was paused while its successor wrote gets here too, and a restart cures that.
-        if self.is_committed_here() {
-            return Err(ConnectError::new(ErrorKind::Connect, self.message(why)));
-        }
         Err(self.refuse(why))
     }
 

@@ -7,6 +7,7 @@
 //! | `auditor.rs` | the sink's interface; schedules lookups and checkpoints |
 //! | `locate.rs`, `recent.rs` | where a chain continues when its partition is opened |
 //! | `chain.rs` | appends manifests |
+//! | `rewinds.rs` | the index of the manifests at which a chain goes back |
 //! | `publish.rs` | writes checkpoints |
 //! | `archive.rs` | access to the bucket |
 //! | `reader.rs` | the same for the REST API |
@@ -18,6 +19,7 @@ mod locate;
 mod publish;
 mod reader;
 mod recent;
+pub(crate) mod rewinds;
 
 use std::sync::Arc;
 

@@ -191,7 +191,7 @@ async fn manifests_of_an_interrupted_plan_are_adopted_after_a_key_rotation() {
 
 /// As after the brokers were restored from a backup.
 #[tokio::test]
-async fn a_committed_link_that_the_bucket_has_passed_is_refused() {
+async fn a_committed_link_that_the_bucket_has_passed_rewinds_the_chain() {
     let bucket = memory();
     let mut task = Task::start(&bucket, OLD_KEY, opening(0, 0)).await.unwrap();
     task.append(0).await;
@@ -199,13 +199,19 @@ async fn a_committed_link_that_the_bucket_has_passed_is_refused() {
     task.append(10).await;
     task.append(20).await;
     for committed in stale {
-        let error = Task::start(&bucket, OLD_KEY, committed)
-            .await
-            .err()
-            .unwrap();
-        assert!(error.message.contains("offset to 30"), "{error}");
-        assert!(!is_permanent(&error), "a woken task must recover");
+        let next = Task::start(&bucket, OLD_KEY, committed).await.unwrap();
+        assert_eq!(next.link, task.link);
+        assert!(next.chain.rewind_warning().unwrap().contains("10 to 29"));
     }
+    // The second task inherits the plan, and adopts the first one's manifest.
+    for _ in 0..2 {
+        let committed = task.committed(10, &[(10, 19)]);
+        let mut next = Task::start(&bucket, OLD_KEY, committed).await.unwrap();
+        next.append(10).await;
+        assert_eq!(next.link.sequence, 4);
+    }
+    let set_back = Task::start(&bucket, OLD_KEY, opening(0, 10)).await;
+    assert!(is_permanent(&set_back.err().unwrap()));
 }
 
 #[tokio::test]

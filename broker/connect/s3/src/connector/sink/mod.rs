@@ -7,11 +7,13 @@
 //! | `room.rs` | what stays in memory, and what waits |
 //! | `uploads.rs` | which objects and manifests are uploaded next |
 //! | `transfer.rs` | uploading an object, and recognising one that exists |
+//! | `recovery.rs` | continuing after the brokers have lost records or commits |
 //! | `ending.rs` | leaving no plan behind when the task stops or fails |
 
 mod ending;
 mod partition;
 mod place;
+mod recovery;
 mod room;
 mod transfer;
 mod uploads;
@@ -30,6 +32,7 @@ use ottla_connect_sdk::sinks::context::Surroundings;
 use self::ending::Failure;
 use self::partition::Partition;
 use self::place::{NotPlaced, Placer};
+use self::recovery::Series;
 use super::S3Config;
 use super::audit::{Auditor, Opening};
 use super::store::Bucket;
@@ -58,6 +61,7 @@ pub struct S3Sink {
     failure: Option<Failure>,
     /// There is too much in memory, and no room in the spool.
     cramped: bool,
+    warnings: Vec<String>,
 }
 
 fn fatal(message: impl ToString) -> SinkError {
@@ -95,20 +99,49 @@ impl S3Sink {
             last_start_ms: None,
             failure: None,
             cramped: false,
+            warnings: Vec::new(),
         }
     }
 
     fn open_one(&mut self, assigned: Assigned, source: Source) -> Result<(), SegmentError> {
         let (partition, committed) = (assigned.partition, assigned.committed);
-        let cluster_id = source.cluster_id.or(assigned.cluster_id);
+        let cluster_id = source.cluster_id.clone().or(assigned.cluster_id);
+        let origin = Origin::of(cluster_id.as_deref(), source.topic_id.as_deref());
+        let mut start = committed.clone();
+        let idle_series = Series::take_from(&mut start);
+        let metadata = Metadata::decode(&start)?;
+        let last_plan = metadata.segments.last();
+        let stored_series =
+            idle_series.or(last_plan.and_then(|plan| Series::of_upload(plan.upload)));
+        // The chain refuses offsets that were set back, so an audited connector needs only one series.
+        let audit_series = self.auditor.as_ref().map(|a| Series::new(a.writer_tag()));
+        let series = audit_series.or(stored_series);
+        let series = series.unwrap_or_else(|| Series::new(rand::random()));
+        let is_truncated = recovery::is_truncated(&metadata, start.offset, origin, &source);
+        if is_truncated {
+            start.metadata = metadata.origin.to_string();
+            self.warnings.extend(last_plan.map(|plan| {
+                format!(
+                    "{}-{} has lost records of the unfinished upload of offsets {} to {}, which is abandoned. Any of \
+                     its objects that were uploaded stay in the bucket",
+                    partition.topic, partition.partition, metadata.segments[0].first, plan.last
+                )
+            }));
+        }
         let segments = Segments::restore(Start {
             bounds: self.bounds.clone(),
             bucket: &self.bucket.name,
-            origin: Origin::of(cluster_id.as_deref(), source.topic_id.as_deref()),
-            committed: &committed,
-            seed: rand::random(),
+            origin,
+            committed: &start,
+            seed: series.first_upload(),
         })?;
-        let chain = Metadata::decode(&committed)?.chain;
+        let mut chain = metadata.chain;
+        // A commit before the first manifest does not name the archive.
+        if let Some(auditor) = self.auditor.as_ref().filter(|_| chain.archive == 0)
+            && (is_truncated || stored_series == audit_series)
+        {
+            chain.archive = auditor.archive_tag();
+        }
         if chain.link.sequence > 0 && self.auditor.is_none() {
             tracing::warn!(
                 "{}-{}: the manifest chain ends at offset {} because ottla.audit.enable is no longer set",
@@ -126,7 +159,8 @@ impl S3Sink {
             cluster_id,
             topic_id: source.topic_id,
         });
-        let state = Partition::new(segments, committed, opening);
+        let mut state = Partition::new(segments, committed, opening, series);
+        state.is_truncated = is_truncated;
         self.open.insert(partition, state);
         Ok(())
     }
@@ -175,11 +209,21 @@ impl SinkTask for S3Sink {
         true
     }
 
+    fn restarts_after_truncation(&self) -> bool {
+        true
+    }
+
+    fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
+
     fn identify(&mut self, partition: &TopicPartition, source: &Source) -> Result<(), SinkError> {
         self.sources.insert(partition.clone(), source.clone());
         let what = match source.replaced {
             None => return Ok(()),
             Some(Replaced::Recreated) => "was deleted and recreated",
+            Some(Replaced::Truncated) if !self.open.contains_key(partition) => return Ok(()),
+            // The offsets went back without a new leader epoch, so it is unknown where the logs diverge.
             Some(Replaced::Truncated) => "has lost its newest records",
         };
         self.fail_partition(partition, &SegmentError::Replaced(what));
@@ -192,7 +236,7 @@ impl SinkTask for S3Sink {
             let name = assigned.partition.clone();
             let source = self.sources.remove(&name).unwrap_or_default();
             // The task only finishes the uploads that have begun, and fails.
-            if source.replaced.is_some() {
+            if source.replaced.is_some() && self.failure.is_some() {
                 continue;
             }
             if let Err(error) = self.open_one(assigned, source) {

@@ -6,6 +6,7 @@ use ottla_connect::rotate::Commit;
 use ottla_connect::rotate::segments::{Segments, Version};
 
 use super::place::Contents;
+use super::recovery::Series;
 use super::uploads::{Probe, Upload};
 use crate::connector::audit::{Chain, Opening};
 use crate::connector::evolution::CurrentSchemas;
@@ -39,6 +40,11 @@ pub(super) struct Partition {
     pub replaced: bool,
     /// An upload that had begun was withdrawn, and its records must be read again.
     pub abandoned: bool,
+    series: Series,
+    /// It was opened after a truncation, so objects of any series may have its names.
+    pub is_truncated: bool,
+    /// Whether an object has needed another name.
+    pub has_renamed: bool,
 }
 
 impl Partition {
@@ -46,6 +52,7 @@ impl Partition {
         segments: Segments<Contents>,
         committed: Commit,
         opening: Option<Opening>,
+        series: Series,
     ) -> Partition {
         Partition {
             segments,
@@ -65,7 +72,16 @@ impl Partition {
             stuck: false,
             replaced: false,
             abandoned: false,
+            series,
+            is_truncated: false,
+            has_renamed: false,
         }
+    }
+
+    fn commit(&self) -> (Commit, Version) {
+        let (mut commit, version) = self.segments.commit();
+        self.series.add_to(&mut commit);
+        (commit, version)
     }
 
     /// A plan with a chain must name the link that its first manifest will have.
@@ -75,12 +91,12 @@ impl Partition {
 
     /// Whether there is a plan to commit, or the end of one.
     pub fn must_commit(&self) -> bool {
-        let differs = |c: &Commit| c.metadata != self.segments.commit().0.metadata;
+        let differs = |c: &Commit| c.metadata != self.commit().0.metadata;
         self.may_commit() && self.committed.as_ref().is_none_or(differs)
     }
 
     pub fn pre_commit(&mut self) -> Option<Commit> {
-        let (commit, version) = self.segments.commit();
+        let (commit, version) = self.commit();
         let new = self.may_commit() && self.committed.as_ref() != Some(&commit);
         self.asked = new.then(|| (commit.clone(), version));
         new.then_some(commit)

@@ -4,11 +4,13 @@ use std::collections::VecDeque;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_connect::audit::ObjectEntry;
+use ottla_connect::partition::before_file;
 use ottla_connect::rotate::segments::{Closed, Object, Origin, Planner};
 use ottla_connect::sink::{SinkError, TopicPartition};
 
 use super::fatal;
 use super::place::Contents;
+use super::recovery::Series;
 use crate::connector::audit::Audit;
 use crate::connector::buffer::Share;
 use crate::connector::store::{
@@ -18,6 +20,8 @@ use crate::connector::store::{
 /// Object metadata: the segment's upload id, and the cluster and topic of its records.
 const UPLOAD: &str = "ottla-upload";
 const ORIGIN: &str = "ottla-origin";
+/// Object metadata: the newest Kafka timestamp of its records.
+const TIMESTAMP: &str = "ottla-timestamp";
 /// Names that are looked up at a time.
 const PROBES_MAX: usize = 16;
 /// The store rounds times to seconds, and clocks differ.
@@ -30,6 +34,15 @@ pub(super) struct Transfer {
     origin: Origin,
     upload: String,
     planner: Planner,
+    series: Option<Series>,
+    is_truncated: bool,
+}
+
+pub(super) struct Uploaded {
+    /// With auditing. They describe the stored files, even if another task uploaded them.
+    pub entries: Vec<ObjectEntry>,
+    /// The object's name, if the usual one was taken before a recovery.
+    pub renamed: Option<String>,
 }
 
 impl Transfer {
@@ -38,6 +51,7 @@ impl Transfer {
         source: &TopicPartition,
         origin: Origin,
         segment: &Closed<Contents>,
+        is_truncated: bool,
     ) -> Transfer {
         Transfer {
             bucket: bucket.clone(),
@@ -45,6 +59,8 @@ impl Transfer {
             origin,
             upload: format!("{:016x}", segment.plan.upload),
             planner: segment.planner,
+            series: Series::of_upload(segment.plan.upload),
+            is_truncated,
         }
     }
 
@@ -66,21 +82,20 @@ impl Transfer {
 
     async fn probe_one(&self, name: String, range: (i64, i64)) -> Result<(), SinkError> {
         match self.bucket.head(&name).await.map_err(SinkError::Fatal)? {
-            Some(found) if !self.has_records(&found, range) => {
+            Some(found) if !self.has_records(&found, range) && !self.precedes_recovery(&found) => {
                 Err(self.taken(&name, &found, range))
             }
             _ => Ok(()),
         }
     }
 
-    /// With auditing, returns the manifest's entries. They describe the stored files, even if another task uploaded them.
     pub async fn upload(
         self,
         object: Object<Contents>,
         mut share: Share,
         attempts: &Attempts,
         audit: Option<Audit>,
-    ) -> Result<Vec<ObjectEntry>, SinkError> {
+    ) -> Result<Uploaded, SinkError> {
         let (contents, range) = (object.contents, (object.first, object.last));
         let newest_ms = contents.newest_ms;
         let bodies = move || contents.described.bodies(contents.buffer);
@@ -91,15 +106,18 @@ impl Transfer {
         let marks = [
             (UPLOAD, self.upload.clone()),
             (ORIGIN, self.origin.to_string()),
+            (TIMESTAMP, newest_ms.to_string()),
         ];
-        let mut entries = Vec::new();
+        let (mut names, mut entries, mut renamed) = (object.names, Vec::new(), None);
         // The values come last, so that a reader who finds them finds their keys and headers.
-        for (index, (name, body)) in object.names.iter().zip(bodies).enumerate().rev() {
+        let mut left = 0..names.len();
+        while let Some(index) = left.next_back() {
+            let (name, body) = (&names[index], &bodies[index]);
             let bytes = body.payload.content_length() as u64;
             let file = NewObject {
                 key: name.clone(),
                 source: self.source.clone(),
-                body: body.payload,
+                body: body.payload.clone(),
                 first: range.0,
                 last: range.1,
                 content_type: body.content_type,
@@ -110,7 +128,20 @@ impl Transfer {
                 Created::Exists { sha256, found } => {
                     let identical = found.sha256 == sha256 && found.bytes == bytes;
                     let same = identical || self.is_of_this_plan(&found, newest_ms);
-                    if !same || !self.has_records(&found, range) {
+                    let same = same && self.has_records(&found, range);
+                    let same_time = found.marks.get(TIMESTAMP) == Some(&newest_ms.to_string());
+                    if !(same && same_time) && renamed.is_none() && self.precedes_recovery(&found) {
+                        // Every task that has this plan arrives at the same names.
+                        let prefix = format!("recovered-{}+", self.upload);
+                        names = names
+                            .iter()
+                            .map(|name| before_file(name, &prefix))
+                            .collect();
+                        (left, renamed) = (0..names.len(), names.first().cloned());
+                        entries.clear();
+                        continue;
+                    }
+                    if !same {
                         return Err(self.taken(name, &found, range));
                     }
                     (found.sha256, found.bytes)
@@ -127,7 +158,17 @@ impl Transfer {
                 });
             }
         }
-        Ok(entries)
+        Ok(Uploaded { entries, renamed })
+    }
+
+    /// Whether this partition wrote the file under a plan whose records or commit the brokers have lost.
+    fn precedes_recovery(&self, found: &Stored) -> bool {
+        let upload = found.marks.get(UPLOAD);
+        let series = upload.and_then(|id| Series::of_upload(u64::from_str_radix(id, 16).ok()?));
+        upload != Some(&self.upload)
+            && found.marks.get(ORIGIN) == Some(&self.origin.to_string())
+            && found.marks.get(PARTITION) == Some(&self.source.partition.to_string())
+            && (self.is_truncated || (series.is_some() && series == self.series))
     }
 
     /// Whether the file has these offsets of this topic-partition.

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::partition::Partition;
-use super::transfer::Transfer;
+use super::transfer::{Transfer, Uploaded};
 use super::{S3Sink, fatal};
 use crate::connector::audit::Auditor;
 use crate::connector::buffer::Share;
@@ -42,7 +42,7 @@ pub(super) enum Probe {
 
 enum Done {
     /// An object of so many bytes before compression, and its files.
-    Object(u64, Vec<ObjectEntry>),
+    Object(u64, Uploaded),
     Manifest([u8; 32]),
 }
 
@@ -70,12 +70,13 @@ impl Upload {
         !self.manifest_begun && self.attempts.revoke()
     }
 
-    fn collect(&mut self) -> Result<(), SinkError> {
+    fn collect(&mut self, renamed: &mut Option<String>) -> Result<(), SinkError> {
         while let Some(done) = ended(&mut self.jobs) {
             match done.inspect_err(|_| self.failed = true)? {
-                Done::Object(bytes, entries) => {
+                Done::Object(bytes, uploaded) => {
                     self.bytes -= bytes;
-                    self.entries.extend(entries);
+                    self.entries.extend(uploaded.entries);
+                    *renamed = renamed.take().or(uploaded.renamed);
                 }
                 Done::Manifest(hash) => self.manifest = Some(hash),
             }
@@ -86,7 +87,11 @@ impl Upload {
 
 impl Partition {
     /// Takes the results of its requests, and moves past the segments that are complete. Returns the first error.
-    fn collect(&mut self, report: &mut Report) -> Result<(), SinkError> {
+    fn collect(
+        &mut self,
+        report: &mut Report,
+        renamed: &mut Option<String>,
+    ) -> Result<(), SinkError> {
         let mut result = Ok(());
         if let Probe::Running(jobs) = &mut self.probe
             && let Some(probed) = ended(jobs)
@@ -95,7 +100,7 @@ impl Partition {
             result = probed;
         }
         for upload in &mut self.uploads {
-            result = result.and(upload.collect());
+            result = result.and(upload.collect(renamed));
         }
         self.stuck |= result.is_err();
         while self.has_all_objects() {
@@ -120,11 +125,12 @@ impl Partition {
         self.uploads.front().is_some_and(ended) && self.segments.closed()[0].objects.is_empty()
     }
 
-    fn locate(&mut self, archive: u64) {
+    fn locate(&mut self, archive: u64, warnings: &mut Vec<String>) {
         let chain = self.chain.as_ref().filter(|_| self.locating);
         let Some(link) = chain.and_then(|chain| chain.try_located()) else {
             return;
         };
+        warnings.extend(chain.and_then(|chain| chain.rewind_warning()));
         self.locating = false;
         let end = ChainEnd { link, archive };
         if end != self.segments.chain() {
@@ -148,7 +154,7 @@ impl Partition {
                 Probe::Running(_) => return,
                 // A single file's conditional upload is that check.
                 Probe::Due if own && segment.objects.iter().flat_map(|o| &o.names).count() > 1 => {
-                    let transfer = Transfer::new(bucket, name, origin, segment);
+                    let transfer = Transfer::new(bucket, name, origin, segment, self.is_truncated);
                     let mut jobs = Jobs::new();
                     jobs.spawn_on(transfer.probe(&segment.objects), runtime);
                     self.probe = Probe::Running(jobs);
@@ -211,11 +217,22 @@ fn open_chains<'a>(
 impl S3Sink {
     pub(super) fn collect(&mut self, report: &mut Report) {
         let mut result = Ok(());
-        for partition in self.open.values_mut() {
+        for (name, partition) in &mut self.open {
             if let Some(auditor) = &self.auditor {
-                partition.locate(auditor.archive_tag());
+                partition.locate(auditor.archive_tag(), &mut self.warnings);
             }
-            result = result.and(partition.collect(report));
+            let mut renamed = None;
+            result = result.and(partition.collect(report, &mut renamed));
+            if let Some(object) = renamed.filter(|_| !partition.has_renamed) {
+                partition.has_renamed = true;
+                // The directories can have the values of fields.
+                let file = object.rsplit('/').next().unwrap_or_default();
+                self.warnings.push(format!(
+                    "the brokers have lost records or commits of {}-{}. The old objects stay, and new ones with the \
+                     same names get a prefix, as in {file}. Records that survived can be in both",
+                    name.topic, name.partition
+                ));
+            }
         }
         if let Err(error) = result {
             self.fail(error);
@@ -254,15 +271,16 @@ impl S3Sink {
             partition.turn = self.turns;
             let origin = partition.segments.origin();
             let segment = partition.segments.uploadable(index).expect("it has begun");
-            let transfer = Transfer::new(&self.bucket, name, origin, segment);
+            let transfer =
+                Transfer::new(&self.bucket, name, origin, segment, partition.is_truncated);
             let object = segment.objects.pop_front().expect("it has one left");
             let upload = &mut partition.uploads[index];
             let (bytes, attempts) = (object.bytes, upload.attempts.clone());
             let share = Share::new(self.around.held_bytes.clone(), bytes as usize);
             let audit = self.placer.audit.clone();
             let job = async move {
-                let entries = transfer.upload(object, share, &attempts, audit).await?;
-                Ok(Done::Object(bytes, entries))
+                let uploaded = transfer.upload(object, share, &attempts, audit).await?;
+                Ok(Done::Object(bytes, uploaded))
             };
             upload.bytes += bytes;
             upload.jobs.spawn_on(job, &self.around.runtime);

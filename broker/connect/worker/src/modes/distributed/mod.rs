@@ -7,12 +7,14 @@
 //! | `runner.rs` | the thread that starts and stops what is this worker's, and says how it goes |
 //! | `states.rs` | what this worker has said of its units |
 //! | `topics.rs` | the three topics: made, checked, read, written |
+//! | `images.rs` | replays the config and status topics |
 //! | `store.rs` | changes of connectors, written by the leader alone |
 //! | `shared.rs` | what those know together: images of the topics, the place in the group |
 //!
 //! Who runs what and what a topic's records mean is decided in [`ottla_connect::cluster`].
 
 mod client;
+mod images;
 mod member;
 mod runner;
 mod shared;
@@ -158,51 +160,19 @@ impl Distributed {
         let (orders, told) = mpsc::channel();
         let stop_reading = Arc::new(AtomicBool::new(false));
         let (ready, is_ready) = mpsc::channel();
-        let (image, tell, ready_one) = (shared.clone(), orders.clone(), ready.clone());
-        let live = Arc::new(AtomicBool::new(false));
-        let caught_up = live.clone();
         let configs_reader = topics::follow(
             consumer.clone(),
             &configs.name,
             1,
             stop_reading.clone(),
-            move |offset, key, value| {
-                let (replayed, next) = {
-                    let mut configs = image.configs();
-                    (configs.replay(offset, key, value), configs.offset())
-                };
-                match replayed {
-                    // What was asked for before this worker began has been done.
-                    Ok(Some(restart)) if live.load(Ordering::Relaxed) => {
-                        let _ = tell.send(Order::Restart(restart));
-                    }
-                    Ok(_) => {}
-                    Err(error) => {
-                        tracing::warn!("skipping an invalid record of the config topic: {error}")
-                    }
-                }
-                image.read.send_replace(next);
-                let _ = tell.send(Order::Look);
-            },
-            move || {
-                caught_up.store(true, Ordering::Relaxed);
-                let _ = ready_one.send(());
-            },
+            images::configs(shared.clone(), orders.clone(), ready.clone()),
         );
-        let image = shared.clone();
         let states_reader = topics::follow(
             consumer,
             &states.name,
             state_partitions,
             stop_reading.clone(),
-            move |_, key, value| {
-                if let Err(error) = image.statuses().replay(key, value) {
-                    tracing::warn!("skipping an invalid record of the status topic: {error}");
-                }
-            },
-            move || {
-                let _ = ready.send(());
-            },
+            images::statuses(shared.clone(), orders.clone(), ready),
         );
         let mut threads = vec![
             configs_reader.map_err(WorkerError::Client)?,

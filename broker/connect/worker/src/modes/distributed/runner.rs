@@ -19,6 +19,10 @@ use crate::runtime::worker::Worker;
 
 /// Between two looks at what tasks say of themselves.
 const LOOK: Duration = Duration::from_millis(200);
+/// How long the tasks of a connector show [`REVERTED`].
+const REVERTED_SHOWN: Duration = Duration::from_secs(86_400);
+const REVERTED: &str =
+    "the config topic has lost the latest changes to this connector. Repeat them";
 
 /// What the runner is told. `done` hears when it has happened.
 pub enum Order {
@@ -34,6 +38,10 @@ pub enum Order {
     },
     /// The configurations have changed.
     Look,
+    /// The config topic has lost changes to these connectors.
+    Reverted(Vec<String>),
+    /// The status topic has lost records.
+    RewriteStatuses,
     Restart(Restart),
     RestartTask {
         unit: Unit,
@@ -73,6 +81,8 @@ pub struct Runner {
     shared: Arc<Shared>,
     states: States,
     running: BTreeMap<Unit, Running>,
+    /// When each connector was reverted.
+    reverted: BTreeMap<String, Instant>,
     generation: i32,
     /// As statuses name this worker.
     id: String,
@@ -85,6 +95,7 @@ impl Runner {
             shared,
             states,
             running: BTreeMap::new(),
+            reverted: BTreeMap::new(),
             generation: 0,
             id,
         }
@@ -121,6 +132,13 @@ impl Runner {
                 let _ = done.send(());
             }
             Order::Look => self.reconcile(),
+            Order::Reverted(names) => {
+                for name in names {
+                    tracing::warn!("{name}: {REVERTED}");
+                    self.reverted.insert(name, Instant::now());
+                }
+            }
+            Order::RewriteStatuses => self.mine().iter().for_each(|unit| self.states.forget(unit)),
             Order::Restart(restart) => self.restart(&restart),
             Order::RestartTask { unit, done } => {
                 self.stop(&BTreeSet::from([unit]));
@@ -249,6 +267,7 @@ impl Runner {
     /// Writes states that have changed.
     fn say(&mut self) {
         self.states.look();
+        self.reverted.retain(|_, at| at.elapsed() < REVERTED_SHOWN);
         let mut tasks = BTreeMap::new();
         for unit in self.mine() {
             let (state, trace, warnings) = match &unit {
@@ -257,9 +276,12 @@ impl Runner {
                     None => continue,
                 },
                 Unit::Task(..) => {
-                    let Some(status) = self.running.get(&unit).map(Running::status) else {
+                    let Some(mut status) = self.running.get(&unit).map(Running::status) else {
                         continue;
                     };
+                    if self.reverted.contains_key(unit.connector()) {
+                        status.warnings.push(REVERTED.to_owned());
+                    }
                     tasks.insert(unit.clone(), status.clone());
                     if status.state == State::Unassigned {
                         continue;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use ottla_client::Backoff;
 use ottla_connect::cluster::Entry;
 use ottla_connect_sdk::clients::client::{Admin, Client, Consumer, KafkaConfig, Producer};
+use ottla_connect_sdk::clients::native;
 use rdkafka::admin::{AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
@@ -184,7 +185,7 @@ fn is_passing(code: RDKafkaErrorCode) -> bool {
     .contains(&code)
 }
 
-/// Replaces a client whose certificates have changed.
+/// Replaces a client whose certificates have changed, or which has failed for good.
 struct Renewal {
     config: KafkaConfig,
     not_before: Instant,
@@ -198,78 +199,103 @@ impl Renewal {
 
     fn successor<T>(
         &mut self,
-        client: &Client<T>,
+        is_stale: bool,
         create: impl FnOnce(&KafkaConfig) -> KafkaResult<Client<T>>,
     ) -> Option<Client<T>> {
-        if !client.is_outdated() || Instant::now() < self.not_before {
+        if !is_stale || Instant::now() < self.not_before {
             return None;
         }
         let created = create(&self.config).inspect_err(|error| {
-            tracing::error!("cannot use the new certificates: {error}");
+            tracing::error!("cannot replace a Kafka client: {error}");
             self.not_before = Instant::now() + RENEW_AGAIN;
         });
         created.ok()
     }
 }
 
-/// A consumer of all partitions, each at its offset.
-fn reader(config: &KafkaConfig, topic: &str, offsets: &[Offset]) -> KafkaResult<Consumer> {
+/// The next offset of a partition, and the leader epoch of the record before it.
+type Position = (Offset, Option<i32>);
+
+/// A consumer of all partitions, each at its position.
+fn reader(config: &KafkaConfig, topic: &str, positions: &[Position]) -> KafkaResult<Consumer> {
     let consumer = config.consumer()?;
     let mut list = TopicPartitionList::new();
-    for (partition, offset) in (0..).zip(offsets) {
-        list.add_partition_offset(topic, partition, *offset)?;
+    for (index, (offset, epoch)) in positions.iter().enumerate() {
+        list.add_partition_offset(topic, index as i32, *offset)?;
+        native::set_committed_epoch(&mut list, index, epoch.unwrap_or(-1));
     }
     consumer.assign(&list)?;
     Ok(consumer)
 }
 
+pub enum Followed<'a> {
+    /// An offset, a key and a value.
+    Record(i64, &'a str, Option<&'a [u8]>),
+    /// The topic has been read from its beginning to its end.
+    CaughtUp,
+    /// The topic has lost records that were read, and is read again from its beginning.
+    Truncated,
+}
+
 /// Reads a topic from its beginning, in a thread of its own, until told to stop.
-///
-/// `each` gets offset, key and value; `caught_up` is called once, when all that was there has been read.
 pub fn follow(
     mut config: KafkaConfig,
     topic: &str,
     partitions: i32,
     stop: Arc<AtomicBool>,
-    mut each: impl FnMut(i64, &str, Option<&[u8]>) + Send + 'static,
-    caught_up: impl FnOnce() + Send + 'static,
+    mut each: impl FnMut(Followed<'_>) + Send + 'static,
 ) -> Result<JoinHandle<()>, String> {
     config
-        .set("auto.offset.reset", "earliest")
+        // Otherwise the client would follow a truncation silently.
+        .set("auto.offset.reset", "error")
         .set("enable.auto.commit", "false")
         .set("enable.partition.eof", "true")
         .set("isolation.level", "read_committed");
-    let mut next = vec![Offset::Beginning; partitions as usize];
+    let mut next = vec![(Offset::Beginning, None); partitions as usize];
     let mut consumer = reader(&config, topic, &next).map_err(|e| format!("{topic}: {e}"))?;
     let mut renewal = Renewal::new(config);
     let name = topic.to_owned();
     let body = move || {
-        let mut caught_up = Some(caught_up);
+        let mut is_truncated = false;
         let mut ended = HashSet::new();
         while !stop.load(Ordering::Relaxed) {
-            if let Some(new) = renewal.successor(&consumer, |c| reader(c, &name, &next)) {
-                consumer = new;
+            let is_stale = is_truncated || consumer.is_outdated();
+            if let Some(new) = renewal.successor(is_stale, |c| reader(c, &name, &next)) {
+                (consumer, is_truncated) = (new, false);
+            } else if is_truncated {
+                std::thread::sleep(POLL_WAIT);
+                continue;
             }
             let polled = consumer.poll(POLL_WAIT);
             if let Some(Ok(message)) = &polled {
-                next[message.partition() as usize] = Offset::Offset(message.offset() + 1);
+                next[message.partition() as usize] = (
+                    Offset::Offset(message.offset() + 1),
+                    native::leader_epoch(message),
+                );
             }
             match polled {
                 None => {}
                 Some(Ok(message)) => match message.key().map(std::str::from_utf8) {
-                    Some(Ok(key)) => each(message.offset(), key, message.payload()),
+                    Some(Ok(key)) => {
+                        each(Followed::Record(message.offset(), key, message.payload()))
+                    }
                     _ => tracing::warn!(
                         "{name}: skipping the record at offset {}: its key is missing or not UTF-8",
                         message.offset()
                     ),
                 },
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
-                    ended.insert(partition);
-                    if ended.len() == partitions as usize
-                        && let Some(caught_up) = caught_up.take()
-                    {
-                        caught_up();
+                    if ended.insert(partition) && ended.len() == partitions as usize {
+                        each(Followed::CaughtUp);
                     }
+                }
+                Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::AutoOffsetReset))) => {
+                    tracing::warn!("topic {name} was truncated; reading it again");
+                    each(Followed::Truncated);
+                    next.fill((Offset::Beginning, None));
+                    ended.clear();
+                    is_truncated = true;
+                    std::thread::sleep(LOOK_AGAIN);
                 }
                 Some(Err(error)) => {
                     tracing::warn!("{name}: {error}");
@@ -297,7 +323,9 @@ impl Writer {
     /// the new one gets any.
     pub fn renew(&self) {
         let (producer, renewal) = &mut *self.0.lock().expect("no panic while it is held");
-        if let Some(new) = renewal.successor(producer, KafkaConfig::producer) {
+        // A truncation can leave a gap in the sequence numbers, which is fatal.
+        let is_stale = producer.is_outdated() || producer.client().fatal_error().is_some();
+        if let Some(new) = renewal.successor(is_stale, KafkaConfig::producer) {
             let _ = producer.flush(FLUSH_WAIT);
             *producer = new;
         }

@@ -13,7 +13,7 @@ use super::supervisor::is_stopped;
 use super::{Builder, Control, State, Status};
 
 const WARNINGS_INTERVAL: Duration = Duration::from_secs(1);
-const WARNINGS_MAX: usize = 10;
+pub(super) const WARNINGS_MAX: usize = 10;
 const WARNING_CHARS_MAX: usize = 500;
 
 /// Runs the job until it is told to stop, or fails.
@@ -51,7 +51,7 @@ pub fn run(
 }
 
 /// Limits the number and length of warnings. Secrets are hidden first, because a truncated one would not be found.
-fn for_status(mut warnings: Vec<String>) -> Vec<String> {
+pub(super) fn for_status(mut warnings: Vec<String>) -> Vec<String> {
     if warnings.len() > WARNINGS_MAX {
         let omitted = warnings.split_off(WARNINGS_MAX - 1).len();
         warnings.push(format!("{omitted} more warnings"));

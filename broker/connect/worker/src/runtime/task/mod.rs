@@ -4,7 +4,6 @@ mod compacted;
 mod consumer;
 mod deleted;
 mod delivered;
-mod epochs;
 mod job;
 mod partitions;
 mod rebalance;

@@ -10,7 +10,6 @@ use ottla_connect_sdk::base::system::now_ms;
 
 use super::compacted;
 use super::delivered::Delivered;
-use super::epochs::Epochs;
 use super::rebalance::{Event, Opening};
 use super::run::Running;
 
@@ -22,7 +21,8 @@ pub struct Position {
     /// Where the next record is expected.
     pub next: i64,
     pub delivered: Delivered,
-    pub epochs: Epochs,
+    /// The leader epoch to commit. All that was read, including planned records, lies before its end.
+    pub epoch: Option<i32>,
     pub source: Source,
     /// The start offset, until the partition has a committed offset.
     pub uncommitted_start: Option<Commit>,
@@ -91,22 +91,17 @@ impl Running<'_> {
             let (tp, start) = (&opening.assigned.partition, &opening.assigned.committed);
             let replaced = opening.source.replaced;
             if replaced == Some(Replaced::Truncated) {
-                tracing::warn!(
-                    "{}: {}-{} was truncated; reading continues at offset {}",
-                    self.handler.connector,
-                    tp.topic,
-                    tp.partition,
-                    start.offset
-                );
+                self.warn(format!(
+                    "{}-{} was truncated; reading continues at offset {}. The destination keeps the lost records",
+                    tp.topic, tp.partition, start.offset
+                ));
             }
             let identified = self.sink.identify(tp, &opening.source);
             identified.map_err(|e| self.sink_failed(e))?;
-            let mut epochs = Epochs::default();
-            epochs.read(start.offset - 1, opening.epoch);
             let position = Position {
                 next: start.offset,
                 delivered: Delivered::default(),
-                epochs,
+                epoch: opening.epoch,
                 source: opening.source,
                 uncommitted_start: (opening.fresh && replaced.is_none()).then(|| start.clone()),
                 finish_by: None,
@@ -133,8 +128,8 @@ impl Running<'_> {
         closed.map_err(|e| self.sink_failed(e))
     }
 
-    /// The next record has another offset than expected. False if it may belong to a re-created topic: the polled
-    /// records are then dropped, and the task starts again.
+    /// The next record has another offset than expected. False if the task must start again, because the topic was
+    /// re-created or truncated. The polled records are then dropped.
     pub(super) fn move_to(
         &mut self,
         tp: &TopicPartition,
@@ -154,6 +149,15 @@ impl Running<'_> {
                 tp.topic, tp.partition
             );
             return Err(ConnectError::new(ErrorKind::Connect, message));
+        }
+        if self.sink.restarts_after_truncation() && epoch > self.positions[tp].epoch {
+            self.warn(format!(
+                "{}-{} has lost its records from offset {offset} on; the task starts again from its last commit",
+                tp.topic, tp.partition
+            ));
+            self.must_restart = true;
+            self.consumer.ready(Vec::new());
+            return self.close(std::slice::from_ref(tp)).map(|()| false);
         }
         let source = Source {
             leader_epoch: epoch,
@@ -200,7 +204,7 @@ impl Running<'_> {
             let low = self.consumer.log_start(&tp).unwrap_or(0);
             self.skip_to(&tp, offset, low)?;
             let position = self.positions.get_mut(&tp).expect("it is open");
-            position.epochs.read(offset - 1, epoch);
+            position.epoch = position.epoch.max(epoch);
         }
         Ok(())
     }

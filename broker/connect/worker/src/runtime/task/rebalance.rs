@@ -41,13 +41,13 @@ pub enum Event {
 pub struct Opening {
     pub assigned: Assigned,
     pub source: Source,
-    /// The leader epoch of the record before the committed offset.
+    /// A leader epoch that ends at or after the committed offset.
     pub epoch: Option<i32>,
     /// Whether the partition has no committed offset yet.
     pub fresh: bool,
 }
 
-/// An offset to commit, with the leader epoch of the record before it.
+/// An offset to commit, with the leader epoch of the last record that was read.
 pub type Progress = (TopicPartition, Commit, Option<i32>);
 
 /// What is known before the consumer subscribes.
@@ -145,12 +145,22 @@ impl ConsumerContext for Context {
     }
 }
 
-/// Explicit offsets, so that the sink and the client agree on where reading begins.
+/// Explicit offsets, so that the sink and the client agree on where reading begins. With their leader epochs, the client
+/// detects a truncation even if it has read nothing yet.
 fn starts(openings: &[Opening]) -> KafkaResult<TopicPartitionList> {
     let mut list = TopicPartitionList::new();
-    for Opening { assigned, .. } in openings {
+    for (
+        index,
+        Opening {
+            assigned, epoch, ..
+        },
+    ) in openings.iter().enumerate()
+    {
         let (tp, offset) = (&assigned.partition, assigned.committed.offset);
         list.add_partition_offset(&tp.topic, tp.partition, Offset::Offset(offset))?;
+        if let Some(epoch) = epoch {
+            native::set_committed_epoch(&mut list, index, *epoch);
+        }
     }
     Ok(list)
 }
@@ -272,6 +282,13 @@ impl Context {
         }
         self.rewind_truncated(&mut openings);
         self.find_intact_ends(&mut openings);
+        for Opening { epoch, source, .. } in &mut openings {
+            // An epoch above the leader's was copied from another cluster.
+            let leader = source.leader_epoch;
+            *epoch = epoch
+                .or(leader)
+                .filter(|e| leader.is_none_or(|leader| *e <= leader));
+        }
         Ok(openings)
     }
 
@@ -295,29 +312,27 @@ impl Context {
         low.ok_or_else(|| format!("{name}: the broker named no log start offset"))
     }
 
-    /// If the epoch of the last committed record now ends below the committed offset, the log was truncated there.
+    /// If the committed leader epoch now ends below the committed offset, the log was truncated there.
     fn rewind_truncated(&self, openings: &mut [Opening]) {
         let epochs = openings.iter().filter_map(|opening| {
             let (assigned, source) = (&opening.assigned, &opening.source);
-            let retained = source.start_offset < Some(assigned.committed.offset);
-            let epoch = opening
-                .epoch
-                .filter(|e| retained && Some(*e) < source.leader_epoch)?;
+            let epoch = opening.epoch.filter(|e| Some(*e) < source.leader_epoch)?;
             Some((assigned.partition.clone(), epoch))
         });
         let ends = lock(&self.sources).epoch_ends(&epochs.collect::<Vec<_>>());
         for opening in openings {
             let committed = &mut opening.assigned.committed;
             let end = ends.get(&opening.assigned.partition);
-            if let Some(end) = end.filter(|end| **end < committed.offset) {
+            let retained = opening.source.start_offset < Some(committed.offset);
+            if let Some(end) = end.filter(|end| retained && **end < committed.offset) {
                 committed.offset = *end;
-                if !committed.metadata.starts_with(MARK_PREFIX) {
-                    committed.metadata.clear();
-                }
                 opening.source.intact_end = Some(*end);
                 opening.epoch = None;
                 opening.source.resumed = false;
                 opening.source.replaced = Some(Replaced::Truncated);
+            } else if !committed.metadata.starts_with(MARK_PREFIX) {
+                // A plan reaches beyond the committed offset.
+                opening.source.intact_end = end.copied();
             } else if end.is_some()
                 || opening.epoch.is_some() && opening.epoch == opening.source.leader_epoch
             {

@@ -72,7 +72,7 @@ impl Running<'_> {
                 break;
             }
             position.next = offset + 1;
-            position.epochs.read(offset, epoch);
+            position.epoch = position.epoch.max(epoch);
             self.counts.records += 1;
             self.counts.bytes += record.size_bytes() as u64;
             if let Some(time_ms) = record.timestamp {
@@ -204,6 +204,9 @@ impl Running<'_> {
             };
             let mut attempts = Attempts::start(now_ms());
             self.handle(&failure, &mut attempts)?;
+        }
+        for warning in self.sink.take_warnings() {
+            self.warn(warning);
         }
         self.urgent |= report.commit;
         self.counts.duplicates_skipped += report.duplicates;

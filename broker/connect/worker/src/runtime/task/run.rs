@@ -17,6 +17,7 @@ use ottla_connect_sdk::clients::dead_letters::DeadLetters;
 use tokio::runtime::Handle;
 
 use super::consumer::{Committed, Polled, TaskConsumer};
+use super::job::{WARNINGS_MAX, for_status};
 use super::partitions::Position;
 use super::rebalance::Progress;
 use super::waiting::Waiting;
@@ -39,6 +40,8 @@ const RECORDS_PER_MICROSECOND_MAX: u64 = 5;
 const CONFIRMED_IDLE: Duration = Duration::from_secs(5);
 /// How often the lag of paused partitions is measured.
 const LAG_EVERY: Duration = Duration::from_secs(5);
+/// How long the status shows warnings after the last one.
+const WARNINGS_SHOWN: Duration = Duration::from_secs(86_400);
 
 /// How old a confirmation may be for a record at this offset: less than a re-created topic needs to reach that offset.
 fn confirmation_age(offset: i64) -> Duration {
@@ -88,6 +91,9 @@ pub(super) struct Running<'a> {
     pub met_bad_record: bool,
     /// The sink or a dead letter has failed, so the sink must not be flushed again.
     pub unsafe_to_drain: bool,
+    /// Polled records were dropped after a truncation, so the task needs a new consumer and sink.
+    pub must_restart: bool,
+    warned_at: Instant,
 }
 
 /// Why a task ends without a failure.
@@ -168,6 +174,8 @@ impl<'a> Running<'a> {
             urgent: false,
             met_bad_record: false,
             unsafe_to_drain: false,
+            must_restart: false,
+            warned_at: Instant::now(),
         })
     }
 
@@ -177,8 +185,20 @@ impl<'a> Running<'a> {
         error
     }
 
+    /// Logs the warning, and adds it to the status.
+    pub(super) fn warn(&mut self, warning: String) {
+        tracing::warn!("{}: {warning}", self.handler.connector);
+        self.warned_at = Instant::now();
+        let mut status = self.status.lock().expect("no panic while it is held");
+        status.warnings.splice(..0, for_status(vec![warning]));
+        status.warnings.truncate(WARNINGS_MAX);
+    }
+
     fn show(&self) {
         let mut status = self.status.lock().expect("no panic while it is held");
+        if self.warned_at.elapsed() > WARNINGS_SHOWN {
+            status.warnings.clear();
+        }
         status.counts = self.counts;
         status.counts.lag = self.paused_lag.0.unwrap_or_else(|| self.consumer.lag());
         status.counts.partitions = self.positions.len() as u64;
@@ -200,7 +220,7 @@ impl<'a> Running<'a> {
         loop {
             let stopped = self.told_to_stop(commands);
             let changed = self.consumer.sources().has_changed();
-            if stopped || changed {
+            if stopped || changed || self.must_restart {
                 let recreated = self.abandon_changed()?;
                 self.drain()?;
                 return Ok(match stopped {
@@ -235,6 +255,9 @@ impl<'a> Running<'a> {
         self.poll()?;
         if !(*self.paused && self.waiting.is_some()) {
             self.put_confirmed()?;
+        }
+        if self.must_restart {
+            return Ok(());
         }
         self.pass_markers()?;
         self.finish_deleted()?;
@@ -343,7 +366,7 @@ impl<'a> Running<'a> {
             }
         }
         let with_epochs = offsets.into_iter().filter_map(|(tp, commit)| {
-            let epoch = self.positions.get_mut(&tp)?.epochs.before(commit.offset);
+            let epoch = self.positions.get(&tp)?.epoch;
             Some((tp, commit, epoch))
         });
         Ok(with_epochs.collect())

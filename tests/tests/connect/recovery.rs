@@ -1,0 +1,296 @@
+//! Sinks and workers after a broker is restored from a backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use nix::sys::signal::Signal;
+use ottla_tests::broker::Broker;
+use ottla_tests::cluster::wait_for;
+use serde_json::{Value, json};
+
+use super::audit::{TOPIC, connector, verify};
+use super::identity::{
+    broker, commit, committed, create, eventually, hook, indexed, numbers, produce, start,
+    wait_for_commit,
+};
+use super::opensearch::{OpenSearch, installed};
+use super::receiver::Receiver;
+use super::rest::{self, call};
+use super::search;
+use super::seaweed::Seaweed;
+use super::worker::Worker;
+
+const ARCHIVES: [&str; 2] = ["plain", "audited"];
+const SINKS: [&str; 3] = ["plain", "audited", "hook"];
+
+pub fn back_up(broker: &Broker) {
+    broker.snapshot(&broker.data().with_file_name("backup"));
+}
+
+pub async fn restore(broker: &mut Broker) {
+    broker.kill9();
+    broker.restore(&broker.data().with_file_name("backup"));
+    broker.recover("survivor", &[]);
+    broker.restart().await;
+}
+
+async fn shows(worker: &Worker, path: &str, text: &str) {
+    wait_for(text, async || {
+        let body = call(worker, "GET", path, &Value::Null).1.to_string();
+        body.contains(text).then_some(()).ok_or(body)
+    })
+    .await;
+}
+
+struct Scene {
+    worker: Worker,
+    broker: Broker,
+    seaweed: Seaweed,
+    receiver: Receiver,
+}
+
+impl Scene {
+    /// Has delivered the records 0 to 3. Each object has four records.
+    async fn start(seaweed: Seaweed) -> Scene {
+        let (broker, receiver) = (broker().await, Receiver::start(&[]));
+        create(&broker, TOPIC, 0..4).await;
+        let [plain, audited] = ARCHIVES.map(|name| {
+            connector(&seaweed, name, name, "")
+                .replace(
+                    "FieldPartitioner\npartition.field.name=country",
+                    "DefaultPartitioner",
+                )
+                .replace("ottla.rotate.idle.ms=300\n", "")
+                .replace("enable=true", &format!("enable={}", name == "audited"))
+        });
+        let worker = start(
+            &broker,
+            &[plain, audited, hook("hook", TOPIC, &receiver, "")],
+        );
+        let scene = Scene {
+            worker,
+            broker,
+            seaweed,
+            receiver,
+        };
+        scene.commits(4).await;
+        scene
+    }
+
+    async fn produce(&self, numbers: Range<i64>) {
+        produce(&self.broker, TOPIC, 0, numbers).await;
+    }
+
+    async fn commits(&self, offset: i64) -> Vec<(i64, i32, String)> {
+        let mut all = Vec::new();
+        for name in SINKS {
+            all.push(wait_for_commit(&self.broker, name, offset).await);
+        }
+        all
+    }
+
+    /// Both archives have exactly these records, and the audit passes. Returns its report.
+    fn check(&self, ranges: &[Range<i64>]) -> String {
+        let mut expected = Vec::from_iter(ranges.iter().cloned().flatten());
+        expected.sort_unstable();
+        for name in ARCHIVES {
+            let mut found = Vec::new();
+            for key in self
+                .seaweed
+                .list()
+                .iter()
+                .filter(|key| key.starts_with(&format!("{name}/{TOPIC}/")))
+            {
+                let text = String::from_utf8(self.seaweed.read(key)).unwrap();
+                found.extend(
+                    text.lines()
+                        .filter_map(|line| line.parse::<Value>().unwrap()["n"].as_i64()),
+                );
+            }
+            found.sort_unstable();
+            assert_eq!(found, expected, "{name}");
+        }
+        let taken = self.receiver.taken();
+        let ids = taken.iter().map(|request| request["id"].to_string());
+        let deduplicated =
+            BTreeSet::from_iter(BTreeMap::from_iter(ids.zip(numbers(&taken))).into_values());
+        assert!(
+            expected.iter().all(|n| deduplicated.contains(n)),
+            "{deduplicated:?}"
+        );
+        let verified = verify(&self.seaweed.target("audited"), &self.seaweed, &[]);
+        assert_eq!(verified.code, 0, "{verified}");
+        verified.text
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_sinks_deliver_the_records_at_reused_offsets() {
+    let mut scene = Scene::start(Seaweed::start()).await;
+    scene.produce(4..6).await;
+    back_up(&scene.broker);
+    scene.produce(6..12).await;
+    scene.commits(12).await;
+    scene.worker.signal(Signal::SIGSTOP);
+    restore(&mut scene.broker).await;
+    scene.produce(106..116).await;
+    scene.worker.signal(Signal::SIGCONT);
+    scene.commits(16).await;
+    let report = scene.check(&[0..12, 4..6, 106..116]);
+    assert!(
+        report.contains("manifest 3 goes back to offset 4"),
+        "{report}"
+    );
+    let worker = &scene.worker;
+    shows(worker, "/connectors/plain/status", "recovered-").await;
+    shows(
+        worker,
+        "/connectors/audited/status",
+        "offsets 4 to 11 a second time",
+    )
+    .await;
+    for (offset, manifest) in [(3, "000.json"), (6, "003.json"), (11, "004.json")] {
+        let path =
+            format!("/connectors/audited/audit/record?topic={TOPIC}&partition=0&offset={offset}");
+        let (_, finding) = call(worker, "GET", &path, &Value::Null);
+        assert!(
+            finding["manifest"].to_string().contains(manifest),
+            "{finding}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarted_sinks_continue_from_older_and_from_newer_offsets() {
+    let mut scene = Scene::start(Seaweed::start()).await;
+    assert_eq!(scene.worker.stop(), 0);
+    scene.produce(4..8).await;
+    back_up(&scene.broker);
+    scene.worker.start();
+    scene.produce(8..12).await;
+    let newer = scene.commits(12).await;
+    assert_eq!(scene.worker.stop(), 0);
+
+    restore(&mut scene.broker).await;
+    scene.produce(108..116).await;
+    scene.worker.start();
+    scene.commits(16).await;
+    assert_eq!(scene.worker.stop(), 0);
+    scene.check(&[0..12, 108..116]);
+
+    restore(&mut scene.broker).await;
+    scene.produce(208..220).await;
+    for (name, (offset, epoch, metadata)) in SINKS.into_iter().zip(newer) {
+        commit(&scene.broker, name, TOPIC, (offset, epoch, &metadata)).await;
+    }
+    scene.worker.start();
+    scene.commits(20).await;
+    scene.check(&[0..12, 108..116, 208..220]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_of_lost_records_is_superseded() {
+    let mut scene = Scene::start(Seaweed::start_private()).await;
+    assert_eq!(scene.worker.stop(), 0);
+    back_up(&scene.broker);
+    scene.worker.start();
+    scene.produce(4..8).await;
+    scene.commits(8).await;
+    scene.seaweed.kill9();
+    scene.produce(8..12).await;
+    let mut plans = Vec::new();
+    for name in ARCHIVES {
+        let plan = async || {
+            committed(&scene.broker, name)
+                .await
+                .filter(|c| c.2.starts_with("ottla2:"))
+        };
+        plans.push((name, eventually("a plan", plan).await));
+    }
+    scene.worker.kill9();
+    scene.seaweed.restart();
+    restore(&mut scene.broker).await;
+    scene.produce(104..116).await;
+    for (name, (offset, epoch, metadata)) in plans {
+        // As brokers report the offset with and without a correction.
+        let (offset, epoch) = if name == "audited" {
+            (4, -1)
+        } else {
+            (offset, epoch)
+        };
+        commit(&scene.broker, name, TOPIC, (offset, epoch, &metadata)).await;
+    }
+    scene.worker.start();
+    scene.commits(16).await;
+    scene.check(&[0..8, 104..116]);
+    shows(
+        &scene.worker,
+        "/connectors/audited/status",
+        "offsets 8 to 11, which is abandoned",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opensearch_indexes_the_records_at_reused_offsets() {
+    installed();
+    let (mut broker, search) = (broker().await, OpenSearch::start());
+    let names = ["restored-keys", "restored-offsets"];
+    let files = names.map(|name| {
+        let more = format!("index.name={name}\nkey.ignore={}\n", name == names[1]);
+        search::connector(name, "t", &search.url(), &more)
+    });
+    create(&broker, "t", 0..5).await;
+    let deliver = async |broker: &Broker, end| {
+        let mut worker = start(broker, &files);
+        for name in names {
+            wait_for_commit(broker, name, end).await;
+        }
+        assert_eq!(worker.stop(), 0);
+    };
+    deliver(&broker, 5).await;
+    back_up(&broker);
+    produce(&broker, "t", 0, 5..20).await;
+    deliver(&broker, 20).await;
+    restore(&mut broker).await;
+    produce(&broker, "t", 0, 105..110).await;
+    deliver(&broker, 10).await;
+    assert_eq!(indexed(&search, names[0]), Vec::from_iter(105..110));
+    assert_eq!(
+        indexed(&search, names[1]),
+        Vec::from_iter((0..20).chain(105..110))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_worker_reloads_its_topics() {
+    let (mut broker, receiver) = (broker().await, Receiver::start(&[]));
+    create(&broker, "t", 0..1).await;
+    let mut worker = Worker::distributed(broker.address, &[]);
+    worker.start();
+    let config =
+        json!({"connector.class": "WebhookSink", "topics": "t", "http.url": receiver.url()});
+    let add = async |name: &str| {
+        let path = format!("/connectors/{name}/config");
+        eventually(&path, async || {
+            (call(&worker, "PUT", &path, &config).0 < 300).then_some(())
+        })
+        .await;
+        rest::wait_for(&worker, name, "RUNNING", &["RUNNING"]);
+    };
+    add("kept").await;
+    back_up(&broker);
+    add("lost").await;
+    call(&worker, "PUT", "/connectors/kept/pause", &Value::Null);
+    rest::wait_for(&worker, "kept", "PAUSED", &["PAUSED"]);
+    restore(&mut broker).await;
+    shows(&worker, "/connectors", r#"["kept"]"#).await;
+    rest::wait_for(&worker, "kept", "RUNNING", &["RUNNING"]);
+    shows(
+        &worker,
+        "/connectors/kept/status",
+        "has lost the latest changes",
+    )
+    .await;
+    add("new").await;
+}
