@@ -35,7 +35,7 @@ pub enum Table {
     Aborted = 16,
     /// Idle transactional ids, owned by the broker's coordinator runtime.
     TransactionalIds = 3,
-    /// The store's own rows that release 0.1.0 must not see.
+    /// Rows of the store and the scrubber that release 0.1.0 must not see.
     Maintenance = 255,
 }
 

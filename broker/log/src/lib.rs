@@ -30,6 +30,7 @@ mod open;
 mod options;
 mod orphans;
 mod placement;
+mod probe;
 mod read;
 mod reclaim;
 mod rocks;

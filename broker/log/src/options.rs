@@ -22,6 +22,8 @@ const MB: usize = 1 << 20;
 const MANIFEST_BYTES: usize = 4 * MB;
 /// RocksDB's default for how far the manifest may outgrow its live contents.
 const MANIFEST_GROWTH_PERCENT: usize = 500;
+/// RocksDB's diagnostic log, `LOG`, is rotated at this size.
+const INFO_LOG_BYTES: usize = 4 * MB;
 /// Slightly more than the largest memtable, so that a flush usually writes one file.
 const BLOB_FILE_BYTES: u64 = 80 << 20;
 /// Smaller batches are stored in SST files.
@@ -120,6 +122,7 @@ pub(crate) fn database(options: &StoreOptions) -> Options {
     db.set_max_background_jobs(8);
     db.set_max_open_files(1024);
     db.set_keep_log_file_num(3);
+    db.set_max_log_file_size(INFO_LOG_BYTES);
     db.set_max_manifest_file_size(MANIFEST_BYTES);
     // Start-up after a crash replays the WAL into memtables and serves; flushing comes later.
     db.set_avoid_flush_during_recovery(true);
@@ -209,5 +212,34 @@ impl Families {
         block.set_top_level_index_pinning_tier(BlockBasedPinningTier::All);
         family.set_block_based_table_factory(&block);
         family
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_proto::memory::MIN_MEMORY_BYTES;
+
+    use super::*;
+
+    #[test]
+    fn the_diagnostic_log_is_rotated_and_old_ones_are_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = database(&StoreOptions::new(MemoryShares::of(MIN_MEMORY_BYTES)));
+        let db = Db::open(&options, directory.path()).unwrap();
+        // RocksDB logs the options that it refuses.
+        let line = "x".repeat(16 << 10);
+        for _ in 0..5 * INFO_LOG_BYTES / line.len() {
+            db.set_options(&[("unknown", &line)]).unwrap_err();
+        }
+        let files = std::fs::read_dir(directory.path()).unwrap().flatten();
+        let logs = files.filter(|file| file.file_name().to_string_lossy().starts_with("LOG"));
+        let sizes: Vec<_> = logs
+            .map(|file| file.metadata().unwrap().len() as usize)
+            .collect();
+        assert_eq!(sizes.len(), 3);
+        assert!(
+            sizes.iter().all(|size| *size < INFO_LOG_BYTES + MB),
+            "{sizes:?}"
+        );
     }
 }

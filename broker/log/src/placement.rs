@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use ottla_proto::ids::PartitionId;
 use ottla_proto::limits::RECLAIM_LOOK_MS;
 
-use crate::keys;
 use crate::lifetime::{Class, Forecast, Lifetime};
+use crate::probe::has_batch;
 use crate::reclaim::retry;
 use crate::rocks::Database;
-use crate::routes::{self, Segment, keys_only};
+use crate::routes::{self, Segment};
 use crate::store::Op;
 
 /// Whether the data directory's format allows additional column families and direct write. It never changes back to false.
@@ -127,13 +127,10 @@ impl Switch {
         let old = db.routes.read().of(self.partition).to_vec();
         let mut starts = Vec::new();
         for segment in old {
-            let mut rows = keys_only(&db.inner, segment.class, segment.bounds(self.partition));
-            rows.seek_to_last();
-            rows.status().ok()?;
-            if let Some(key) = rows.key() {
-                if keys::batch_offset(key)?.1 >= self.offset {
-                    return None;
-                }
+            if has_batch(db, self.partition, segment, self.offset)? {
+                return None;
+            }
+            if has_batch(db, self.partition, segment, segment.from)? {
                 starts.push((segment.from, segment.class));
             }
         }

@@ -29,6 +29,7 @@ use crate::lifetime::{Class, Lifetime};
 use crate::listener::{count_rewritten, is_no_space, kind};
 use crate::memtables::Memtables;
 use crate::placement::{Permission, Placement};
+use crate::probe::probe;
 use crate::rocks::{Database, index_row};
 use crate::routes::{self, Segment};
 use crate::store::{Done, Op, StoreError, Write};
@@ -242,12 +243,10 @@ impl Writer {
                 ..
             } if from < to => {
                 let (from, to) = (keys::aborted(partition, from), keys::aborted(partition, to));
-                let (mut options, tables) = (rocksdb::ReadOptions::default(), self.db.tables());
-                options.set_iterate_upper_bound(to.clone());
-                let mut rows = self.db.inner.raw_iterator_cf_opt(&tables, options);
+                let mut rows = probe(&self.db, keys::TABLES, &from[..]..&to[..]);
                 rows.seek(&from);
                 if self.aborting.contains(&partition) || rows.valid() || rows.status().is_err() {
-                    delete_range(&mut self.batch, &tables, &from, &to);
+                    delete_range(&mut self.batch, &self.db.tables(), &from, &to);
                 }
             }
             _ => {}
@@ -392,11 +391,11 @@ fn delete_batches(
     }
 }
 
-/// Estimates the size of a partition from `from` on, for callers that discard a replica without knowing it.
+/// Estimates the size of a partition from `from` on, for callers that discard a replica without knowing it. Batches
+/// that were deleted recently may count again.
 fn indexed_bytes(db: &Database, partition: PartitionId, from: i64) -> u64 {
-    let mut options = rocksdb::ReadOptions::default();
-    options.set_iterate_range(keys::batch(partition, from)..keys::batch(partition, i64::MAX));
-    let mut rows = db.inner.raw_iterator_cf_opt(&db.index(), options);
+    let range = keys::batch(partition, from)..keys::batch(partition, i64::MAX);
+    let mut rows = probe(db, keys::INDEX, range);
     let position = |row: Option<(&[u8], &[u8])>| {
         let (key, value) = row?;
         Some(index_row(key, value).ok()?.position_bytes)
