@@ -38,6 +38,7 @@ mod memory_log;
 mod partition_moves;
 mod placement;
 pub mod producer_ids;
+mod quorum;
 mod racks;
 pub mod reassignments;
 mod refusal_log;

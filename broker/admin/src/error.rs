@@ -146,10 +146,13 @@ pub fn check(action: &str, code: i16, message: Option<StrBytes>) -> Result<()> {
 fn kind_of(code: ResponseError) -> ErrorKind {
     use ResponseError::*;
     match code {
-        UnknownTopicOrPartition | UnknownTopicId | GroupIdNotFound | ResourceNotFound => {
-            ErrorKind::NotFound
-        }
+        UnknownTopicOrPartition
+        | UnknownTopicId
+        | GroupIdNotFound
+        | ResourceNotFound
+        | VoterNotFound => ErrorKind::NotFound,
         TopicAlreadyExists
+        | DuplicateVoter
         | NonEmptyGroup
         | GroupSubscribedToTopic
         | RebalanceInProgress

@@ -2,6 +2,7 @@
 
 pub mod acls;
 mod cluster;
+pub mod controllers;
 mod error;
 pub mod groups;
 pub mod health;

@@ -310,7 +310,8 @@ fn forget(client: &AdminClient, brokers: &[NodeId]) -> Result<ExitCode> {
     for broker in brokers {
         if let Some(Share { partitions, .. }) = shares.get(broker) {
             eprintln!(
-                "ottla: broker {broker} has {partitions} partitions: start it again, and drain it first"
+                "ottla: broker {broker} has {partitions} partitions: run `ottla broker drain {broker}` first. It can stay \
+                 stopped if they have a majority without it"
             );
             return Ok(ExitCode::FAILURE);
         }

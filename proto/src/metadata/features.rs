@@ -23,7 +23,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// | --- | --- |
 /// | 0 | The formats of release 0.1.0, to which the cluster can be rolled back. |
 /// | 1 | Data directory format 3. Every node speaks peer version 2, and reads the configs that `config/stored.rs` gates. Producers have rows, batches are stored by lifetime, and empty groups are removed. Transactions, share groups, group configs, ACLs, SCRAM credentials and client quotas are available. |
-/// | 2 | Data directory format 4. SQL rules write state format 2. |
+/// | 2 | Data directory format 4. SQL rules write state format 2. The metadata can hold the voters. |
 pub const OTTLA_VERSION: &str = "ottla.version";
 
 /// KIP-890. Clients use the transaction protocol v2 from level 2 on. The classic protocol works at every level.
@@ -77,6 +77,12 @@ pub fn required_level(record: &MetadataRecord) -> i16 {
         // Release 0.1.0 replays this record, but keeps the group running and its rows on disk.
         Group(group) if group.removed => 1,
         Config(config) if config.resource_type() == ConfigResource::Group => 1,
+        Config(config)
+            if config.resource_type() == ConfigResource::Broker
+                && config.resource_name == super::QUORUM_RESOURCE =>
+        {
+            2
+        }
         Acl(_) | ScramCredential(_) | ScramDecoyKey(_) | ClientQuota(_) => 1,
         Cluster(_) | RegisterBroker(_) | BrokerChange(_) | UnregisterBroker(_) | Group(_)
         | LeaderChange(_) | Topic(_) | Partition(_) | PartitionChange(_) | RemoveTopic(_)

@@ -205,6 +205,9 @@ impl Default for Image {
     }
 }
 
+/// The name of the broker config resource that holds the voters of the metadata quorum. Clients cannot name it.
+pub const QUORUM_RESOURCE: &str = "quorum";
+
 static NO_CONFIGS: ConfigMap = ConfigMap::new();
 
 impl Image {
@@ -359,6 +362,13 @@ impl Image {
     pub fn broker_configs(&self, id: Option<NodeId>) -> &ConfigMap {
         let name = id.map(|id| id.to_string()).unwrap_or_default();
         self.broker_configs.get(&*name).map_or(&NO_CONFIGS, |c| c)
+    }
+
+    /// The entries of [`QUORUM_RESOURCE`].
+    pub fn quorum_configs(&self) -> &ConfigMap {
+        self.broker_configs
+            .get(QUORUM_RESOURCE)
+            .map_or(&NO_CONFIGS, |c| c)
     }
 
     /// The finalized level of a feature; 0 if it is off.

@@ -27,7 +27,7 @@ pub use features::{
 pub use follower::{Content, Follower, Part, content, snapshot_key};
 pub use image::{
     AUDIT_TOPIC, Broker, CLUSTER_METADATA_TOPIC, ConfigMap, Group, Image, Listener, Partition,
-    PartitionHome, Topic, is_internal_topic,
+    PartitionHome, QUORUM_RESOURCE, Topic, is_internal_topic,
 };
 pub use record::{DecodeError, MetadataRecord, decode, encode, encoded_len, records};
 pub use replay::{ReplayError, replay_all};

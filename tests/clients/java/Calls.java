@@ -28,6 +28,7 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.ElectionType;
 import org.apache.kafka.common.KafkaFuture;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.BrokerIdNotRegisteredException;
 import org.apache.kafka.common.errors.GroupIdNotFoundException;
@@ -150,6 +151,8 @@ public final class Calls {
             case "DescribeConfigs" -> admin.describeConfigs(List.of(new ConfigResource(ConfigResource.Type.TOPIC, topic))).all();
             case "DescribeTopicPartitions" -> admin.describeTopics(List.of(topic)).allTopicNames();
             case "DescribeQuorum" -> admin.describeMetadataQuorum().quorumInfo();
+            case "AddRaftVoter" -> admin.addRaftVoter(99, Uuid.randomUuid(), Set.of()).all();
+            case "RemoveRaftVoter" -> admin.removeRaftVoter(99, Uuid.randomUuid()).all();
             case "UnregisterBroker" -> admin.unregisterBroker(99).all();
             case "UpdateFeatures" -> admin.updateFeatures(
                     Map.of("ottla.version", new FeatureUpdate((short) 2, FeatureUpdate.UpgradeType.UPGRADE)),

@@ -119,6 +119,8 @@ pub const TRANSIENT: &[Row] = &[
     row(ApiKey::DescribeQuorum, &[NotLeaderOrFollower, RequestTimedOut], Recovers, NotSent),
     row(ApiKey::UnregisterBroker, CONTROLLER, Reports, NotSent),
     row(ApiKey::UnregisterBroker, TIMEOUT, Recovers, NotSent),
+    row(ApiKey::AddRaftVoter, &[NotLeaderOrFollower, RequestTimedOut], Reports, NotSent),
+    row(ApiKey::RemoveRaftVoter, &[NotLeaderOrFollower, RequestTimedOut], Reports, NotSent),
     row(ApiKey::UpdateFeatures, CONTROLLER, Recovers, NotSent),
     row(ApiKey::UpdateFeatures, TIMEOUT, Reports, NotSent),
     row(ApiKey::AlterPartitionReassignments, CONTROLLER, Recovers, NotSent),
@@ -272,6 +274,8 @@ error_codes! {
     DescribeConfigs, DescribeConfigsResponse: r => each!(r.results);
     DescribeTopicPartitions, DescribeTopicPartitionsResponse: r => each!(r.topics);
     DescribeQuorum, DescribeQuorumResponse: r => [&mut r.error_code];
+    AddRaftVoter, AddRaftVoterResponse: r => [&mut r.error_code];
+    RemoveRaftVoter, RemoveRaftVoterResponse: r => [&mut r.error_code];
     UnregisterBroker, UnregisterBrokerResponse: r => [&mut r.error_code];
     UpdateFeatures, UpdateFeaturesResponse: r => [&mut r.error_code];
     ElectLeaders, ElectLeadersResponse: r => [&mut r.error_code];

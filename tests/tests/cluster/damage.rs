@@ -209,6 +209,18 @@ async fn a_damaged_blob_heals() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scrubber_finds_corruption_that_no_client_reads() {
+    alone(400, "the scrubber", async |_| {
+        let mut damaged = Damaged::with_records(LARGE).await;
+        damaged.cluster.node(3).terminate().await;
+        damaged.damage(3, RECORDS / 2, ".blob");
+        damaged.cluster.node(3).restart().await;
+        damaged.wait_until_healed(3, 1.0).await;
+    })
+    .await;
+}
+
 /// For a while one disk gives nothing back of its blob files.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_one_disk_does_not_read_is_had_from_others() {

@@ -380,6 +380,8 @@ async fn probe_admin(prober: &mut Prober) {
     prober.probe(|_| DescribeClusterRequest::default()).await;
     prober.probe(|_| DescribeQuorumRequest::default()).await;
     prober.probe(|_| ElectLeadersRequest::default()).await;
+    prober.probe(|_| AddRaftVoterRequest::default()).await;
+    prober.probe(|_| RemoveRaftVoterRequest::default()).await;
     prober.probe(|_| UpdateFeaturesRequest::default()).await;
     prober
         .probe(|_| UnregisterBrokerRequest::default().with_broker_id(BrokerId(99)))

@@ -5,6 +5,7 @@ mod controllers;
 mod copies;
 mod survivors;
 mod volumes;
+mod voters;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -45,6 +45,8 @@ fn reencode_key(key: i16, version: i16, bytes: &[u8]) -> Result<Vec<u8>, ErrorKi
         ApiKey::SaslAuthenticate => reencode::<SaslAuthenticateRequest>,
         ApiKey::IncrementalAlterConfigs => reencode::<IncrementalAlterConfigsRequest>,
         ApiKey::ListPartitionReassignments => reencode::<ListPartitionReassignmentsRequest>,
+        ApiKey::AddRaftVoter => reencode::<AddRaftVoterRequest>,
+        ApiKey::RemoveRaftVoter => reencode::<RemoveRaftVoterRequest>,
         ApiKey::UnregisterBroker => reencode::<UnregisterBrokerRequest>,
         ApiKey::Produce => reencode::<ProduceRequest>,
         ApiKey::CreateTopics => reencode::<CreateTopicsRequest>,

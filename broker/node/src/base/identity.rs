@@ -7,6 +7,7 @@
 //! quorum began with, `ottla.voters` its voters (`id@host:port`) where the configuration has only their
 //! addresses, `ottla.losses` how often data had been lost and that accepted when the folder got its `directory.id`.
 //! `ottla.relocated` and `ottla.recovering` are present only while they are true, and `ottla.origin` if it is set.
+//! `ottla.quorum` and `ottla.quorum.setting` hold [`LearnedVoters`].
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,10 +15,13 @@ use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use ottla_proto::config::{QuorumVoter, properties};
 use ottla_proto::ids::replica_id;
 use ottla_proto::limits::CLUSTER_ID_BYTES;
 use uuid::Uuid;
+
+use crate::base::voter_list::{LEVEL, VoterList};
 
 const FILE: &str = "meta.properties";
 /// What [`FILE`] is written to at first.
@@ -43,6 +47,7 @@ pub struct Identity {
     pub founders: Vec<u64>,
     /// The voters, as they were when this node joined the cluster or last learned them.
     pub voters: Vec<QuorumVoter>,
+    pub learned: Option<LearnedVoters>,
     /// The cluster was once started with other voter addresses or another cluster id. It may be a copy.
     pub relocated: bool,
     /// Random if the cluster id was configured, otherwise empty. Nodes that start without their volumes create a second
@@ -50,6 +55,14 @@ pub struct Identity {
     pub origin: String,
     /// `ottla recover` has begun to change the database and has not finished.
     pub recovering: bool,
+}
+
+/// The voters of a cluster in which AddRaftVoter or RemoveRaftVoter was used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LearnedVoters {
+    pub list: VoterList,
+    /// The node's configured voters at the time, by which an edit is recognised.
+    pub setting: String,
 }
 
 /// A data folder that is this node's, and belongs to a cluster or not yet.
@@ -132,6 +145,7 @@ impl Prepared {
             losses: 0,
             founders,
             voters: voters.to_vec(),
+            learned: None,
             relocated,
             origin,
             recovering: false,
@@ -148,6 +162,14 @@ fn write(
     (node_id, directory_id): (i32, Uuid),
     more: &str,
 ) -> Result<(), IdentityError> {
+    // Kafka's tools read only base64, and earlier releases only the hexadecimal form, which log lines quote.
+    let directory_id = match format >= format_at(LEVEL) {
+        true => format!(
+            "{}\nottla.directory.hex={directory_id}",
+            directory_text(directory_id)
+        ),
+        false => directory_id.to_string(),
+    };
     let text = format!(
         "version=1\nottla.format={format}\nnode.id={node_id}\ndirectory.id={directory_id}\n{more}"
     );
@@ -168,6 +190,16 @@ fn write(
         path: file.clone(),
         source,
     })
+}
+
+/// A directory id as Kafka writes it.
+pub fn directory_text(id: Uuid) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(id)
+}
+
+fn parse_directory(text: &str) -> Option<Uuid> {
+    let base64 = || Uuid::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(text).ok()?).ok();
+    text.parse().ok().or_else(base64)
 }
 
 /// The data directory format of a cluster at this level of the `ottla.version` feature. A release that does not
@@ -226,17 +258,17 @@ impl Identity {
         Ok(())
     }
 
-    /// Records a newer format. Never lowers it: a node that starts sees old metadata first.
-    pub fn raise_format(&mut self, folder: &Path, format: u32) -> Result<(), IdentityError> {
-        if format > self.format {
-            let raised = Identity {
-                format,
-                ..self.clone()
-            };
-            raised.write(folder)?;
-            *self = raised;
+    /// The learned voters, or else the configured ones.
+    pub fn voter_list(&self, configured: &[QuorumVoter]) -> VoterList {
+        match &self.learned {
+            Some(learned) => learned.list.clone(),
+            None => VoterList::new(configured, (self.format >= format_at(LEVEL)).then_some(0)),
         }
-        Ok(())
+    }
+
+    /// Never lowers the format: a node that starts sees old metadata first.
+    pub fn raise_format(&mut self, format: u32) {
+        self.format = self.format.max(format);
     }
 
     /// Data was lost that others count on: the replicas in this folder are new ones from now on.
@@ -260,6 +292,10 @@ impl Identity {
             list(&self.voters),
             self.losses
         );
+        if let Some(LearnedVoters { list, setting }) = &self.learned {
+            let list = list.entries().join(",");
+            more += &format!("ottla.quorum={list}\nottla.quorum.setting={setting}\n");
+        }
         if self.relocated {
             more += "ottla.relocated=true\n";
         }
@@ -321,9 +357,8 @@ impl Folder {
                 expected,
             });
         }
-        let directory_id = get("directory.id")?
-            .parse()
-            .map_err(|_| malformed("directory.id is not a UUID".into()))?;
+        let directory_id = parse_directory(&get("directory.id")?)
+            .ok_or_else(|| malformed("directory.id is not a UUID".into()))?;
         let Some(cluster_id) = values.get("cluster.id").cloned() else {
             return Ok(Folder::Prepared(Prepared {
                 folder: folder.to_owned(),
@@ -345,8 +380,17 @@ impl Folder {
         let losses = values
             .get("ottla.losses")
             .map_or(Ok(0), |n| n.parse::<u64>());
+        let learned = match values.get("ottla.quorum") {
+            None => None,
+            Some(list) => Some(LearnedVoters {
+                list: VoterList::parse(items(list))
+                    .ok_or_else(|| malformed("ottla.quorum is not a voter list".into()))?,
+                setting: get("ottla.quorum.setting")?,
+            }),
+        };
         let is_set = |key: &str| values.get(key).is_some_and(|value| value == "true");
         Ok(Folder::Formed(Identity {
+            learned,
             relocated: is_set("ottla.relocated"),
             origin: values.get("ottla.origin").cloned().unwrap_or_default(),
             recovering: is_set("ottla.recovering"),
@@ -465,11 +509,13 @@ mod tests {
             .unwrap();
         assert_eq!(Identity::read(path).unwrap().format, format_at(0));
         for level in [2, 1, 0] {
-            identity.raise_format(path, format_at(level)).unwrap();
+            identity.raise_format(format_at(level));
             identity.go_on_after(path, 1).unwrap();
-            assert_eq!(Identity::read(path).unwrap().format, *FORMATS.end());
+            assert_eq!(Identity::read(path).unwrap(), identity);
+            assert_eq!(identity.format, *FORMATS.end());
         }
-        identity.raise_format(path, FORMATS.end() + 1).unwrap();
+        identity.raise_format(FORMATS.end() + 1);
+        identity.write(path).unwrap();
         let error = Identity::read(path).unwrap_err().to_string();
         assert!(
             error.contains("format 5") && error.contains("2 to 4"),

@@ -6,3 +6,4 @@ pub mod identity;
 pub mod memory_limit;
 pub mod memory_quota;
 pub(crate) mod quantiles;
+pub mod voter_list;

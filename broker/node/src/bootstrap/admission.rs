@@ -84,8 +84,7 @@ pub async fn check_not_stale(
     is_only_voter: impl Fn() -> bool,
 ) -> Result<(), AdmissionError> {
     let me = identity.node_id;
-    let mut informed: BTreeSet<NodeId> = BTreeSet::new();
-    informed.extend(identity.voters.iter().map(|v| v.id).filter(|id| *id == me));
+    let mut informed: BTreeSet<NodeId> = BTreeSet::from([me]);
     let mut first_contact = None;
     let mut backoff = Backoff::new(Duration::from_millis(FORMATION_PAUSE_MS / 4), PAUSE_MAX);
     let mut log_at = Instant::now() + LOG_AFTER;
@@ -101,9 +100,10 @@ pub async fn check_not_stale(
             }
             informed.extend((!reply.starting).then_some(reply.node_id));
         }
-        let missing = identity.voters.iter().filter(|v| !informed.contains(&v.id));
+        let current = voters.current();
+        let missing = current.iter().filter(|v| !informed.contains(&v.id));
         let missing: Vec<_> = missing.collect();
-        if informed.len() * 2 > identity.voters.len()
+        if missing.len() * 2 < current.len()
             || missing.is_empty()
             || is_only_voter()
             || first_contact.is_some_and(|at: Instant| at.elapsed() > MAJORITY_WAIT)

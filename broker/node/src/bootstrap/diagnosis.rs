@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::base::identity::{Identity, cluster_name, list};
 use crate::bootstrap::formation::{Ask, ask_within};
+use crate::bootstrap::voters::Voters;
 use crate::metadata::Metadata;
 
 const LOOK: Duration = Duration::from_secs(5);
@@ -30,7 +31,7 @@ enum Finding {
 }
 
 /// Runs for ever. It asks the voters only while the quorum has no leader, or while this node leads and a voter is silent.
-pub async fn run(identity: Identity, groups: Arc<Groups>, ask: Arc<Ask<'static>>) {
+pub async fn run(identity: Identity, groups: Arc<Groups>, voters: Voters, ask: Arc<Ask<'static>>) {
     let name = cluster_name(&identity.cluster_id, &identity.origin);
     let (mut logged, mut logged_at) = (Vec::new(), Instant::now());
     loop {
@@ -47,12 +48,15 @@ pub async fn run(identity: Identity, groups: Arc<Groups>, ask: Arc<Ask<'static>>
             continue;
         }
         let expected = quorum.members().0;
-        let others = identity.voters.iter().filter(|v| v.id != identity.node_id);
+        let voters = voters.current();
+        let others = voters.iter().filter(|v| v.id != identity.node_id);
         let asked = others.map(|voter| async {
             let reply = ask_within(&*ask, &voter.address()).await;
             judge(&name, &expected, voter.id, reply)
         });
         let mut findings: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        // A controller that has not been added hears of no leader.
+        let is_led = is_led || (expected.is_empty() && findings.len() * 2 < voters.len());
         // With a leader, a voter that is down or has a new disk is routine.
         findings.retain(|finding| !is_led || matches!(finding, Finding::OtherCluster(..)));
         if findings != logged || logged_at.elapsed() > REPEAT {

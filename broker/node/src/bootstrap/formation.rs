@@ -18,6 +18,7 @@ use ottla_proto::limits::{
 use ottla_proto::peer::IntroduceReply;
 
 use crate::base::identity::{Identity, IdentityError, Prepared, random_cluster_id};
+use crate::base::voter_list::ENTRIES_MAX;
 
 /// How often a node that waits for others says so in the log, counted in rounds.
 pub const ROUNDS_PER_LINE: u32 = 50;
@@ -41,8 +42,6 @@ pub enum FormationError {
         "controller.quorum.bootstrap.servers: {0} and {1} are both node {2}; name each controller once"
     )]
     SameNode(String, String, NodeId),
-    #[error("controller.quorum.bootstrap.servers does not name this controller, node {0}: {1}")]
-    NotListed(NodeId, String),
     #[error(
         "controller.quorum.bootstrap.servers names this process, node {0}, which does not have the \
          controller role"
@@ -69,7 +68,7 @@ fn is_sound(reply: &IntroduceReply) -> bool {
         && reply.origin.len() <= CLUSTER_ID_BYTES
         && reply.origin.bytes().all(|byte| byte.is_ascii_graphic())
         && reply.founders.len() <= GROUP_MEMBERS
-        && reply.voters.len() <= GROUP_MEMBERS
+        && reply.voters.len() <= ENTRIES_MAX
 }
 
 /// What a round of questions leads to.

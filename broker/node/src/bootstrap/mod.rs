@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod diagnosis;
 pub mod formation;
+pub mod learned_voters;
 pub mod registrations;
 pub mod rejoin;
 pub mod relocation;

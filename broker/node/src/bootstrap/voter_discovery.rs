@@ -5,18 +5,25 @@
 //! A node that belongs to a cluster says who votes there, and that is taken. Where there is no cluster
 //! yet, the addresses are the quorum: each is asked who it is until all have said so. What was found is
 //! written down with the node's identity, so that the next start needs nobody; other addresses are
-//! asked again.
+//! asked again, and name the voters if a different controller answers at each.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_proto::config::{HostPort, QuorumVoter, ServerConfig};
 use ottla_proto::ids::NodeId;
+use ottla_proto::limits::GROUP_MEMBERS;
 use ottla_proto::peer::IntroduceReply;
+use tokio::time::Instant;
 
 use crate::base::identity::list;
+use crate::base::voter_list::VoterList;
 use crate::bootstrap::formation::{Ask, FormationError, ROUNDS_PER_LINE, ask_within, pause_after};
 use crate::bootstrap::relocation::RELOCATED;
+
+/// How long a node waits for all addresses of a changed list before it goes on with the present voters.
+const CHANGED_LIST_WAIT: Duration = Duration::from_secs(3);
 
 /// Whether a node has to find its quorum. A process that is broker and controller and names no address
 /// but one is its own.
@@ -36,11 +43,19 @@ pub async fn find(
     if !known.is_empty() && same_addresses(known, addresses) {
         return Ok(known.to_vec());
     }
+    let began = Instant::now();
     for round in 0.. {
         let asked = addresses.iter().map(|address| ask_within(ask, address));
         let answers = join_all(asked).await;
         let found = match decide(addresses, &answers)? {
-            Next::Voters(voters) if known.is_empty() => voters,
+            Next::Voters(voters) if known.is_empty() && !config.roles.controller => voters,
+            // One address is how a new controller finds a sole voter, or a load balancer.
+            Next::Voters(voters) if known.is_empty() && addresses.len() == 1 => voters,
+            Next::Voters(voters) if same_addresses(&voters, addresses) => voters,
+            Next::Voters(_) if answers.contains(&None) && began.elapsed() < CHANGED_LIST_WAIT => {
+                tokio::time::sleep(pause_after(round)).await;
+                continue;
+            }
             Next::Voters(voters) => readdressed(voters, addresses, &answers),
             Next::Wait(missing) => {
                 if round % ROUNDS_PER_LINE == ROUNDS_PER_LINE - 1 {
@@ -53,7 +68,13 @@ pub async fn find(
         };
         let votes = found.iter().any(|voter| voter.id == config.node_id);
         return match (config.roles.controller, votes) {
-            (true, false) => Err(FormationError::NotListed(config.node_id, list(&found))),
+            (true, false) => {
+                tracing::info!(
+                    voters = list(&found),
+                    "this controller is not a voter yet; add it with `ottla cluster add-controller`"
+                );
+                Ok(found)
+            }
             (false, true) => Err(FormationError::NotAController(config.node_id)),
             _ => {
                 tracing::info!(voters = list(&found), "discovered the controllers");
@@ -64,26 +85,27 @@ pub async fn find(
     unreachable!("rounds go on")
 }
 
-/// Gives the voters the configured addresses, if each of them answers at exactly one. In a rolling change of addresses, the
-/// running nodes still name the former ones. Any other list may contain a load balancer, which is no voter's address.
+/// The nodes at the configured addresses, if a different one answers at each and they are no fewer than the voters. In a
+/// rolling change, the running nodes still name the former list. Any other list may name only some of the voters, or a
+/// load balancer.
 fn readdressed(
     voters: Vec<QuorumVoter>,
     addresses: &[HostPort],
     answers: &[Option<IntroduceReply>],
 ) -> Vec<QuorumVoter> {
-    let configured = |voter: &QuorumVoter| {
-        let is_voter =
-            |a: &Option<IntroduceReply>| a.as_ref().is_some_and(|a| a.node_id == voter.id);
-        let HostPort { host, port } = addresses[answers.iter().position(is_voter)?].clone();
-        Some(QuorumVoter {
-            id: voter.id,
-            host,
-            port,
-        })
-    };
-    let all: Option<Vec<_>> = voters.iter().map(configured).collect();
-    all.filter(|all| all.len() == addresses.len())
-        .unwrap_or(voters)
+    let answered = addresses
+        .iter()
+        .zip(answers)
+        .filter_map(|(address, answer)| {
+            let (id, HostPort { host, port }) = (answer.as_ref()?.node_id, address.clone());
+            Some(QuorumVoter { id, host, port })
+        });
+    let found = VoterList::new(&Vec::from_iter(answered), None);
+    let count = found.ids().len();
+    match count == addresses.len() && (voters.len()..=GROUP_MEMBERS).contains(&count) {
+        true => found.voters,
+        false => voters,
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -134,8 +156,7 @@ fn decide(
 
 /// None if one of them cannot be read.
 fn voters_of(answer: &IntroduceReply) -> Vec<QuorumVoter> {
-    let voters: Result<Vec<QuorumVoter>, ()> = answer.voters.iter().map(|v| v.parse()).collect();
-    voters.unwrap_or_default()
+    VoterList::parse(&answer.voters).unwrap_or_default().voters
 }
 
 fn same_addresses(voters: &[QuorumVoter], addresses: &[HostPort]) -> bool {
@@ -230,6 +251,13 @@ mod tests {
         };
         let new = voters(&["1@b:2", "2@a:1", "3@[::1]:3"]);
         assert_eq!(found([Some(2), Some(1), Some(3)]), new);
+        let replaced = voters(&["1@a:1", "2@b:2", "4@[::1]:3"]);
+        assert_eq!(found([Some(1), Some(2), Some(4)]), replaced);
+        let some = [says(1, "c", &[]), says(2, "c", &[])];
+        assert_eq!(
+            readdressed(former.clone(), &addresses()[..2], &some),
+            former
+        );
         assert_eq!(found([Some(2), Some(1), None]), former);
         assert_eq!(found([Some(2), Some(1), Some(1)]), former);
     }

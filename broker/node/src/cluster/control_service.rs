@@ -220,6 +220,7 @@ impl ControlService {
         }
         if let Some(Kind::Voters(asked)) = &request.kind {
             self.note_leaving(caller, asked.leaves);
+            self.refuse_if_alone(caller)?;
         }
         // Before its first records the cluster is not there.
         if !self.metadata.is_leader() || self.metadata.current().cluster_id().is_none() {
@@ -285,11 +286,16 @@ impl ControlService {
         }
     }
 
-    async fn register(&self, caller: NodeId, registration: Registration) -> Reply {
+    fn refuse_if_alone(&self, caller: NodeId) -> Result<(), Refused> {
         if !self.groups.is_clustered() && caller != self.metadata.node_id() {
             self.refused_others.send_modify(|n| *n += 1);
             return Err(refused(ALONE));
         }
+        Ok(())
+    }
+
+    async fn register(&self, caller: NodeId, registration: Registration) -> Reply {
+        self.refuse_if_alone(caller)?;
         let request = registration_of(caller, &self.cluster_id, registration).map_err(refused)?;
         let epoch = self
             .controller

@@ -8,20 +8,18 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use ottla_client::Backoff;
-use ottla_proto::config::QuorumVoter;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId};
 use ottla_proto::limits::{
-    FORMATION_CALL_WAIT_MS, GROUP_MEMBERS, LEADER_HANDOVER_WAIT_MS, MEMBERSHIP_LOOK_MS,
-    MEMBERSHIP_STEP_WAIT_MS, PREFERRED_LAG_MS,
+    GROUP_MEMBERS, LEADER_HANDOVER_WAIT_MS, MEMBERSHIP_LOOK_MS, MEMBERSHIP_STEP_WAIT_MS,
+    PREFERRED_LAG_MS,
 };
 use ottla_proto::metadata::Image;
 use ottla_raft::{Group, Groups, MembershipError, node_of};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use crate::controller_client::rpc::Calls;
+use crate::cluster::quorum_members::QuorumMembers;
 use crate::metadata::Metadata;
 
 const RETRY_MAX: Duration = Duration::from_secs(4);
@@ -29,8 +27,7 @@ const RETRY_MAX: Duration = Duration::from_secs(4);
 pub struct Membership {
     pub metadata: Arc<Metadata>,
     pub groups: Arc<Groups>,
-    pub calls: Arc<dyn Calls>,
-    pub voters: Vec<QuorumVoter>,
+    pub quorum: Arc<QuorumMembers>,
     pub steps: Arc<Steps>,
 }
 
@@ -190,8 +187,9 @@ impl Membership {
                     self.bring(running, target, Some(group.members.clone()));
                 }
             }
-            if let Some(quorum) = led(METADATA_GROUP) {
-                let target = self.quorum_target(&image, &quorum).await;
+            if let Some(quorum) = led(METADATA_GROUP)
+                && let Some(target) = self.quorum_target(&quorum).await
+            {
                 self.bring(quorum, target, None);
             }
         }
@@ -228,71 +226,23 @@ impl Membership {
         });
     }
 
-    /// Voters are the nodes of `controller.quorum.voters`; every other broker follows.
-    async fn quorum_target(&self, image: &Image, quorum: &Group) -> Target {
+    /// Every broker that does not vote follows, and so does a controller that is being added.
+    async fn quorum_target(&self, quorum: &Group) -> Option<Target> {
         let voters = quorum.members().0;
-        let mut known = by_node(&voters);
-        let ids = self.agreed(&known, image).await;
-        // A controller that is no broker says itself who it is, unless the replica that is known of it follows: it may
-        // have come late, or with a new disk.
-        let max_lag = Duration::from_millis(PREFERRED_LAG_MS);
-        let follows = self.metadata.following(max_lag).unwrap_or_default();
-        let is_silent = |id: NodeId| {
-            let replica = known.get(&id);
-            image.broker(id).is_none() && replica.is_none_or(|replica| !follows.contains(replica))
-        };
-        let wait = Duration::from_millis(FORMATION_CALL_WAIT_MS);
-        let mut asked = Vec::new();
-        let wanted = self.voters.iter().filter(|voter| ids.contains(&voter.id));
-        for voter in wanted.filter(|voter| is_silent(voter.id)) {
-            asked.push(timeout(wait, self.calls.introduce(voter)));
-        }
-        let told = join_all(asked).await.into_iter().flatten().flatten();
-        let told = told.filter(|reply| Some(&*reply.cluster_id) == image.cluster_id());
-        known.extend(told.map(|reply| (node_of(reply.replica), reply.replica)));
-        let mut target = target_of(image, &ids, &known);
+        let (ids, known) = self.quorum.wanted(&voters).await?;
+        let image = self.metadata.current();
+        let mut target = target_of(&image, &ids, &known);
+        let candidate = self.metadata.known_voters().candidate();
         let brokers = image.brokers().map(|broker| broker.replica_id());
-        target.learners = brokers.filter(|r| !ids.contains(&node_of(*r))).collect();
-        // Somebody has not said yet who it is.
+        let others = brokers.chain(candidate.map(|candidate| candidate.replica));
+        target.learners = others.filter(|r| !ids.contains(&node_of(*r))).collect();
+        // Somebody has not said yet who it is. The other new voters need the metadata meanwhile.
         if target.voters.len() != ids.len() {
+            target.learners.extend(&target.voters - &voters);
             target.voters = voters;
         }
-        target
+        Some(target)
     }
-
-    /// The nodes that are to vote. `controller.quorum.voters` changes in one file after another, and leaders with
-    /// different ones would take back each other's changes: a leader goes by its own once a majority of those that
-    /// vote now has the same.
-    async fn agreed(&self, present: &BTreeMap<NodeId, u64>, image: &Image) -> Vec<NodeId> {
-        let own: Vec<NodeId> = self.voters.iter().map(|voter| voter.id).collect();
-        // A node that is its own quorum needs no voter list, also after other brokers have joined it.
-        if own.is_empty() {
-            return present.keys().copied().collect();
-        }
-        if present.len() == own.len() && own.iter().all(|id| present.contains_key(id)) {
-            return own;
-        }
-        let me = self.metadata.node_id();
-        let others = self.voters.iter().filter(|voter| voter.id != me);
-        let others = others.filter(|voter| present.contains_key(&voter.id));
-        let wait = Duration::from_millis(FORMATION_CALL_WAIT_MS);
-        let asked = others.map(|voter| timeout(wait, self.calls.introduce(voter)));
-        let told = join_all(asked).await.into_iter().flatten().flatten();
-        let told = told.filter(|reply| Some(&*reply.cluster_id) == image.cluster_id());
-        let same = told.filter(|reply| names_same(&own, &reply.voters)).count();
-        let agree = same + usize::from(present.contains_key(&me));
-        match agree * 2 > present.len() {
-            true => own,
-            false => present.keys().copied().collect(),
-        }
-    }
-}
-
-/// `told`: each `id@host:port`.
-fn names_same(own: &[NodeId], told: &[String]) -> bool {
-    let voter = |text: &String| text.parse().ok().map(|voter: QuorumVoter| voter.id);
-    let told: Option<BTreeSet<NodeId>> = told.iter().map(voter).collect();
-    told == Some(own.iter().copied().collect())
 }
 
 fn by_node(replicas: &BTreeSet<u64>) -> BTreeMap<NodeId, u64> {
@@ -428,18 +378,6 @@ mod tests {
         assert!((15..=22).contains(&attempts), "{attempts}");
         steps.end(group, false);
         assert!(steps.begin(group));
-    }
-
-    #[test]
-    fn the_same_voters_in_any_order_and_anywhere() {
-        let named = |told: &[&str]| {
-            let told: Vec<String> = told.iter().map(|voter| voter.to_string()).collect();
-            names_same(&[1, 2, 3], &told)
-        };
-        assert!(named(&["3@c:1", "1@a:1", "2@other:9"]));
-        assert!(!named(&["1@a:1", "2@b:1"]) && !named(&["1@a:1", "2@b:1", "4@d:1"]));
-        assert!(!named(&["1@a:1", "2@b:1", "3@c:1", "4@d:1"]) && !named(&[]));
-        assert!(!named(&["1@a:1", "2@b:1", "3@c:1", "nonsense"]));
     }
 
     #[test]

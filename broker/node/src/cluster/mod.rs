@@ -10,6 +10,8 @@ pub mod leader_monitor;
 pub mod membership;
 pub mod partition_migration;
 pub mod preferred_leader;
+pub mod quorum_members;
 pub mod quorum_readiness;
 pub mod reconcile;
 pub mod storage_failure;
+pub mod voter_changes;

@@ -13,39 +13,40 @@ use ottla_raft::node_of;
 
 use crate::cluster::control_service::ControlService;
 use crate::controller_client::Controllers;
+use crate::metadata::Metadata;
 
 pub struct Voting {
     controllers: Arc<Controllers>,
     control: Arc<ControlService>,
     replica: u64,
-    /// The other voters. Nobody is asked where there are none, or where this node does not vote.
-    others: Vec<NodeId>,
+    metadata: Arc<Metadata>,
     behind: AtomicBool,
     leaves: AtomicBool,
 }
 
 impl Voting {
-    /// `voters`: nodes of `controller.quorum.voters`.
     pub fn new(
         controllers: Arc<Controllers>,
         control: Arc<ControlService>,
         replica: u64,
-        voters: &[NodeId],
+        metadata: Arc<Metadata>,
     ) -> Voting {
-        let me = node_of(replica);
-        let others = voters.iter().copied().filter(|id| *id != me);
-        let others: Vec<_> = match voters.contains(&me) {
-            true => others.collect(),
-            false => Vec::new(),
-        };
+        let voters = metadata.known_voters().ids();
         Voting {
             controllers,
             control,
             replica,
-            behind: AtomicBool::new(!others.is_empty()),
-            others,
+            behind: AtomicBool::new(voters.len() > 1 && voters.contains(&node_of(replica))),
+            metadata,
             leaves: AtomicBool::new(false),
         }
+    }
+
+    /// The other voters; none if this node does not vote.
+    fn others(&self) -> Vec<NodeId> {
+        let mut voters = self.metadata.known_voters().list().ids();
+        let votes = voters.remove(&node_of(self.replica));
+        voters.into_iter().filter(|_| votes).collect()
     }
 
     /// Whether the quorum counts on this node in vain. What its leader said last holds while there is none: a quorum
@@ -56,7 +57,7 @@ impl Voting {
 
     /// Asks for ever.
     pub async fn run(self: Arc<Self>) {
-        while !self.others.is_empty() {
+        while self.metadata.config().roles.controller {
             if let Some(voters) = self.ask().await {
                 let behind = is_behind(&voters, self.replica);
                 self.behind.store(behind, Ordering::Release);
@@ -75,10 +76,10 @@ impl Voting {
     pub async fn wait_for_others(&self) {
         self.leaves.store(true, Ordering::Release);
         let mut is_told = false;
-        while !self.others.is_empty() {
+        while !self.others().is_empty() {
             let voters = self.ask().await;
             let is_whole = voters.is_some_and(|voters| !misses_somebody(&voters, self.replica));
-            if is_whole || self.control.all_leave(&self.others) {
+            if is_whole || self.control.all_leave(&self.others()) {
                 return;
             }
             if !is_told {

@@ -26,5 +26,5 @@ pub async fn wait(groups: &Groups) -> StoreError {
 pub fn has_successor(metadata: &Metadata) -> bool {
     let (config, image, me) = (metadata.config(), metadata.current(), metadata.node_id());
     (config.roles.broker && image.brokers().any(|broker| broker.id != me))
-        || (config.roles.controller && config.quorum_voters.iter().any(|voter| voter.id != me))
+        || (config.roles.controller && metadata.known_voters().ids().iter().any(|id| *id != me))
 }

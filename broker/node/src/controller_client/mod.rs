@@ -72,7 +72,6 @@ pub struct Controllers {
     metadata: Arc<Metadata>,
     /// `None` where there are no other nodes.
     calls: Option<Arc<dyn Calls>>,
-    voters: Vec<NodeId>,
     registrations: FailureBackoff,
     leader_reports: FailureBackoff,
 }
@@ -83,7 +82,6 @@ impl Controllers {
         here: Arc<dyn LocalController>,
         metadata: Arc<Metadata>,
         calls: Option<Arc<dyn Calls>>,
-        voters: Vec<NodeId>,
     ) -> Controllers {
         Controllers {
             cluster_id,
@@ -91,7 +89,6 @@ impl Controllers {
             here,
             metadata,
             calls,
-            voters,
             registrations: FailureBackoff::default(),
             leader_reports: FailureBackoff::default(),
         }
@@ -277,7 +274,8 @@ impl Controllers {
     /// The voters of the metadata quorum, as its leader sees them. All are asked, and told whether this node is about to
     /// stop. `None`: nobody could say.
     pub async fn voters(&self, leaves: bool) -> Option<Vec<Voter>> {
-        let asked = self.voters.iter().map(|node| {
+        let voters = self.metadata.known_voters().ids();
+        let asked = voters.iter().map(|node| {
             let kind = control_request::Kind::Voters(VotersRequest { leaves });
             self.ask_node(*node, kind, VOTERS_CALL_WAIT_MS)
         });
@@ -294,7 +292,7 @@ impl Controllers {
     pub async fn node_features(&self) -> NodeFeatures {
         let image = self.metadata.current();
         let brokers = image.brokers().map(|broker| broker.id);
-        let nodes: BTreeSet<NodeId> = brokers.chain(self.voters.iter().copied()).collect();
+        let nodes: BTreeSet<NodeId> = brokers.chain(self.metadata.known_voters().ids()).collect();
         let ask = async |node: NodeId| {
             let kind = control_request::Kind::Features(peer::Done {});
             match self.ask_node(node, kind, FEATURES_CALL_WAIT_MS).await {
@@ -459,9 +457,9 @@ impl Controllers {
         if let Some(leader) = leader.filter(|_| round.is_multiple_of(2)) {
             return Some(leader);
         }
-        let others = self.voters.len();
-        self.voters
-            .get(round / 2 % others.max(1))
+        let voters = self.metadata.known_voters().ids();
+        voters
+            .get(round / 2 % voters.len().max(1))
             .copied()
             .or(leader)
     }

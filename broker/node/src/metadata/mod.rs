@@ -3,6 +3,7 @@
 
 pub mod replicas;
 pub(crate) mod snapshot;
+pub mod voters;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, RwLock};
@@ -23,6 +24,7 @@ use ottla_wire::batch::{self, BatchBuilder, BatchHeader};
 use tokio::sync::watch;
 
 use crate::base::append::append_command;
+use crate::metadata::voters::KnownVoters;
 
 /// Cheap to clone: all clones are one.
 #[derive(Clone)]
@@ -39,6 +41,7 @@ struct Inner {
     config: RwLock<Arc<ServerConfig>>,
     clock: ottla_raft::Clock,
     unsaved: Mutex<Unsaved>,
+    voters: KnownVoters,
 }
 
 /// What the log holds behind the last snapshot.
@@ -63,12 +66,14 @@ impl Metadata {
         config: Arc<ServerConfig>,
         clock: ottla_raft::Clock,
         cluster_id: &str,
+        voters: KnownVoters,
     ) -> Metadata {
         let partition = group.partition(METADATA_PARTITION);
         let (image, _) = watch::channel(Arc::new(Image::default()));
         let dynamic = RwLock::new(config.clone());
         Metadata(Arc::new(Inner {
             cluster_id: cluster_id.to_owned(),
+            voters,
             group,
             partition,
             image,
@@ -77,6 +82,10 @@ impl Metadata {
             clock,
             unsaved: Mutex::default(),
         }))
+    }
+
+    pub fn known_voters(&self) -> &KnownVoters {
+        &self.0.voters
     }
 
     pub fn unsaved(&self) -> Unsaved {
@@ -271,7 +280,10 @@ impl Metadata {
             cluster.cluster_id.clone_from(&self.0.cluster_id);
         }
         self.note_unsaved(&content, batch.len() as u64, header.max_timestamp);
-        let configures = |r: &MetadataRecord| matches!(r, MetadataRecord::Config(r) if r.resource_type() == ConfigResource::Broker);
+        let configures = |record: &MetadataRecord| match record {
+            MetadataRecord::Config(r) => r.resource_type() == ConfigResource::Broker,
+            other => matches!(other, MetadataRecord::Feature(_)),
+        };
         let is_config = match &content {
             Content::Changes(records) => records.iter().any(configures),
             // It may have brought a whole image.
@@ -283,6 +295,7 @@ impl Metadata {
         if let Some(image) = follower.image() {
             if is_config {
                 self.apply_dynamic(image);
+                self.0.voters.follow(image);
             }
             self.0.image.send_replace(image.clone());
         }
@@ -454,7 +467,13 @@ mod tests {
         let groups = Groups::new(store, clock.clone(), &MemoryShares::of(MIN_MEMORY_BYTES));
         let group = groups.start_alone(METADATA_GROUP, 1).await.unwrap();
         let config = Arc::new(ServerConfig::load(None, [], &[]).unwrap().0);
-        let metadata = Metadata::new(group, config, clock, "cluster");
+        let metadata = Metadata::new(
+            group,
+            config,
+            clock,
+            "cluster",
+            KnownVoters::new(Default::default(), false),
+        );
 
         // A runtime that has shut down cancels all blocking work.
         let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -48,6 +48,7 @@ const COUNTERS: &[&str] = &[
     "ottla_raft_catchup_latency_misses_total",
     "ottla_raft_elections_total",
     "ottla_raft_leader_changes_total",
+    "ottla_scrub_passes_total",
     "ottla_raft_log_reversions_total",
     "ottla_raft_snapshots_installed_total",
     "ottla_raft_snapshots_sent_total",

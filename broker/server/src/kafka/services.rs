@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ottla_controller::Controller;
 use ottla_node::base::memory_quota::{FetchRoom, RequestRoom};
+use ottla_node::cluster::voter_changes::VoterChanges;
 use ottla_node::controller_client::Controllers;
 use ottla_node::coordinator::Coordinators;
 use ottla_node::metadata::Metadata;
@@ -37,6 +38,7 @@ pub struct Services {
     pub controller: Arc<Controller<Metadata>>,
     /// The way to the active controller.
     pub controllers: Arc<Controllers>,
+    pub voter_changes: VoterChanges,
     /// Topics and partitions served here: append, read.
     pub topics: Arc<Topics>,
     /// Consumer groups whose coordinator is here.

@@ -1,54 +1,58 @@
-//! Keeps the data directory's format marker in step with the cluster's `ottla.version` feature level.
+//! Keeps `meta.properties` in step with the cluster: its format with the `ottla.version` feature level, and its voters.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_base::Backoff;
-use ottla_node::base::identity::{FORMATS, Identity, format_at};
-use ottla_proto::metadata::{Image, OTTLA_VERSION};
-use tokio::sync::watch;
+use ottla_node::base::identity::{Identity, format_at};
+use ottla_node::bootstrap::learned_voters;
+use ottla_node::metadata::Metadata;
+use ottla_proto::metadata::OTTLA_VERSION;
+use tokio::sync::Mutex;
 
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-pub struct FormatMarker {
-    pub identity: Identity,
-    pub directory: PathBuf,
-    pub images: watch::Receiver<Arc<Image>>,
+pub struct IdentityFile {
+    stored: Mutex<Identity>,
+    metadata: Arc<Metadata>,
 }
 
-impl FormatMarker {
-    /// Updates the marker now, and then in the background whenever the level rises.
-    pub async fn start(mut self, mut stopping: watch::Receiver<bool>) {
-        self.update().await;
-        tokio::spawn(async move {
-            tokio::select! {
-                () = self.follow() => {}
-                _ = stopping.wait_for(|stopping| *stopping) => {}
-            }
-        });
+impl IdentityFile {
+    /// Updates the file in the background from now on.
+    pub fn start(identity: Identity, metadata: Arc<Metadata>) -> Arc<IdentityFile> {
+        let stored = Mutex::new(identity);
+        let file = Arc::new(IdentityFile { stored, metadata });
+        tokio::spawn(file.clone().follow());
+        file
     }
 
-    async fn follow(mut self) {
-        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
-        while self.identity.format < *FORMATS.end() {
-            if !self.update().await {
+    async fn follow(self: Arc<Self>) {
+        let (mut images, mut voters) =
+            (self.metadata.watch(), self.metadata.known_voters().watch());
+        loop {
+            let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+            while !self.update().await {
                 tokio::time::sleep(backoff.next_exact_delay()).await;
-            } else if self.images.changed().await.is_err() {
-                return;
+            }
+            tokio::select! {
+                _ = images.changed() => {}
+                _ = voters.changed() => {}
             }
         }
     }
 
-    /// False if the marker could not be written, for example on a full disk.
-    async fn update(&mut self) -> bool {
-        let format = format_at(self.images.borrow_and_update().feature(OTTLA_VERSION));
-        if format <= self.identity.format {
+    /// False if the file could not be written, for example on a full disk.
+    pub async fn update(&self) -> bool {
+        let mut stored = self.stored.lock().await;
+        let (config, voters) = (self.metadata.config(), self.metadata.known_voters().list());
+        let mut next = learned_voters::with_list(&stored, &config, voters);
+        next.raise_format(format_at(self.metadata.current().feature(OTTLA_VERSION)));
+        if next == *stored {
             return true;
         }
-        let (mut identity, directory) = (self.identity.clone(), self.directory.clone());
-        let write = move || identity.raise_format(&directory, format).map(|()| identity);
+        let format = next.format;
+        let write = move || next.write(&config.log_dir).map(|()| next);
         let written = match tokio::task::spawn_blocking(write).await {
             // The process is shutting down. The next start records the format.
             Err(error) if error.is_cancelled() => return false,
@@ -56,15 +60,17 @@ impl FormatMarker {
         };
         match written {
             Ok(identity) => {
-                tracing::info!(
-                    format,
-                    "raised the data directory format; older releases cannot open it"
-                );
-                self.identity = identity;
+                if format > stored.format {
+                    tracing::info!(
+                        format,
+                        "raised the data directory format; older releases cannot open it"
+                    );
+                }
+                *stored = identity;
                 true
             }
             Err(error) => {
-                tracing::warn!(format, %error, "failed to record the data directory format; retrying");
+                tracing::warn!(format, %error, "failed to record the data directory format and the voters; retrying");
                 false
             }
         }

@@ -18,9 +18,10 @@ use ottla_node::base::memory_limit;
 use ottla_node::bootstrap::registrations::Registrations;
 use ottla_node::bootstrap::relocation::Trust;
 use ottla_node::bootstrap::voters::Voters;
-use ottla_node::bootstrap::{admission, diagnosis, rejoin};
+use ottla_node::bootstrap::{admission, diagnosis, learned_voters, rejoin};
 use ottla_node::cleanup::cleaner::Cleaner;
 use ottla_node::cleanup::retention::Retention;
+use ottla_node::cleanup::scrub;
 use ottla_node::cluster::storage_failure;
 use ottla_node::controller_client::LateMetadata;
 use ottla_node::controller_client::rpc::{Calls, GrpcCalls};
@@ -40,7 +41,7 @@ use crate::http::metrics::Board;
 use crate::http::telemetry::{self, Sources, Telemetry};
 use crate::kafka::net::{Bound, Network};
 use crate::server::error::StartError;
-use crate::server::format::FormatMarker;
+use crate::server::format::IdentityFile;
 use crate::server::node::{Node, Quorum, is_clustered};
 use crate::server::peering::Gate;
 use crate::server::security::Security;
@@ -92,6 +93,7 @@ impl Server {
         let endpoint = Endpoint::new(&config, &security.node.audit)?;
         security::warn_of_open_listeners(&config, &ports.listeners);
         let mut folder = Folder::open(&config.log_dir, config.node_id)?;
+        learned_voters::resume(&folder, &mut config);
         raise_open_files();
         let memory = memory_limit::shares(config.memory_bytes);
         let store = storage::open(&mut folder, &config, memory).await?;
@@ -116,6 +118,8 @@ impl Server {
         let ask = peering::ask(security.dialer.clone(), config.node_id);
         let was_member = matches!(folder, Folder::Formed(_));
         let mut identity = peering::join_cluster(folder, &mut config, &peers, ask.clone()).await?;
+        let is_new_replica = !was_member || store.losses() > identity.losses;
+        learned_voters::settle(&mut identity, &mut config, is_new_replica.then_some(&*ask)).await?;
         let config_now = Arc::new(config.clone());
 
         let clock: ottla_raft::Clock = Arc::new(now_ms);
@@ -151,9 +155,11 @@ impl Server {
         late_groups.get_or_init(|| groups.clone());
         let _ = created.send(groups.clone());
 
+        let voters = Voters::new(&identity, late_metadata.clone(), addresses, ask.clone());
         tokio::spawn(diagnosis::run(
             identity.clone(),
             groups.clone(),
+            voters.clone(),
             ask.clone(),
         ));
 
@@ -161,7 +167,6 @@ impl Server {
             let quorum = groups.get(METADATA_GROUP);
             quorum.is_some_and(|q| q.members().0 == [q.replica].into())
         };
-        let voters = Voters::new(&identity, addresses, ask);
         let mut registrations = Registrations::read(&*store)?;
         let load = async {
             let quorum = Quorum::start(config_now, &identity, &groups, clock).await?;
@@ -171,6 +176,15 @@ impl Server {
             tokio::spawn(exit_on_divergence(groups.diverged()));
             let first = late_metadata.set(quorum.metadata.clone());
             assert!(first.is_ok(), "metadata starts once");
+            tokio::spawn(peering::follow_voters(
+                identity.clone(),
+                quorum.metadata.clone(),
+                peers.clone(),
+                security.peer_access.clone(),
+            ));
+            if transport.is_some() {
+                tokio::spawn(voters.clone().search(quorum.metadata.clone()));
+            }
             security.attach(&quorum.metadata, &peers);
             peers.know_registrations(peering::registrations(quorum.metadata.clone()));
             Ok::<_, StartError>(quorum)
@@ -186,7 +200,8 @@ impl Server {
             Ok(())
         };
         let (quorum, ()) = tokio::try_join!(load, admit)?;
-        tokio::spawn(trust.clone().run(quorum.metadata.clone(), voters));
+        tokio::spawn(trust.clone().run(quorum.metadata.clone(), voters.clone()));
+        let identity_file = IdentityFile::start(identity.clone(), quorum.metadata.clone());
         tokio::spawn(diagnosis::watch_majorities(
             groups.clone(),
             quorum.metadata.clone(),
@@ -210,17 +225,13 @@ impl Server {
             &registered,
         )
         .await?;
+        voters.set_started();
         security.set_current(node.services.metadata.clone()).await?;
         let services = node.services.clone();
         services.coordinators.evict_to(store.clone()).await;
         services.transactions.evict_to(store.clone()).await;
         let (topics, metadata) = (services.topics.clone(), services.metadata.clone());
-        let marker = FormatMarker {
-            identity,
-            directory: config.log_dir.clone(),
-            images: metadata.watch(),
-        };
-        marker.start(node.stopping.subscribe()).await;
+        identity_file.update().await;
         let lags = Arc::new(Lags::default());
         telemetry.set_board(Board {
             topics: topics.clone(),
@@ -232,6 +243,11 @@ impl Server {
         });
         let retention = Retention::new(store.clone(), topics.clone(), metadata);
         tokio::spawn(retention.run(node.stopping.subscribe()));
+        tokio::spawn(scrub::run(
+            groups.clone(),
+            store.clone(),
+            node.stopping.subscribe(),
+        ));
         let coordinators = services.coordinators.clone();
         tokio::spawn(lags.run(coordinators, topics.clone(), node.stopping.subscribe()));
         let cleaner = Cleaner::start(

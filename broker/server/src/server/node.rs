@@ -7,7 +7,6 @@ use std::time::Duration;
 use ottla_controller::Controller;
 use ottla_node::base::identity::Identity;
 use ottla_node::base::memory_quota::{FetchRoom, RequestRoom};
-use ottla_node::cleanup::scrub;
 use ottla_node::cluster::control_service::ControlService;
 use ottla_node::cluster::controlled_shutdown;
 use ottla_node::cluster::controller_tasks;
@@ -17,14 +16,17 @@ use ottla_node::cluster::leader_monitor::{self, Leaderships};
 use ottla_node::cluster::membership::{Membership, Steps};
 use ottla_node::cluster::partition_migration::Moves;
 use ottla_node::cluster::preferred_leader::Preferred;
+use ottla_node::cluster::quorum_members::QuorumMembers;
 use ottla_node::cluster::quorum_readiness::Voting;
 use ottla_node::cluster::reconcile::Reconciler;
+use ottla_node::cluster::voter_changes::VoterChanges;
 use ottla_node::controller_client::producer_ids::ProducerIds;
 use ottla_node::controller_client::registration::Registration;
 use ottla_node::controller_client::rpc::Calls;
 use ottla_node::controller_client::{ControlError, Controllers};
 use ottla_node::coordinator::Coordinators;
 use ottla_node::metadata::Metadata;
+use ottla_node::metadata::voters::KnownVoters;
 use ottla_node::partitions::max_timestamp_cache::Newest;
 use ottla_node::partitions::topics::Topics;
 use ottla_node::security::audit::{Audit, AuditLog};
@@ -137,19 +139,17 @@ impl Node {
             clock,
             mut tasks,
         } = quorum;
-        let voters: Vec<_> = config.quorum_voters.iter().map(|voter| voter.id).collect();
         let controllers = Arc::new(Controllers::new(
             identity.cluster_id.clone(),
             control.clone(),
             metadata.clone(),
             calls.clone(),
-            voters.clone(),
         ));
         let voting = Voting::new(
             controllers.clone(),
             control.clone(),
             identity.replica_id(),
-            &voters,
+            metadata.clone(),
         );
         let voting = Arc::new(voting);
         tasks.spawn(voting.clone().run());
@@ -159,12 +159,16 @@ impl Node {
             identity.cluster_id.clone(),
         ));
         let steps = Arc::new(Steps::default());
-        if let Some(calls) = calls {
+        let members = Arc::new(QuorumMembers {
+            metadata: metadata.clone(),
+            controller: controller.clone(),
+            calls,
+        });
+        if members.calls.is_some() {
             let membership = Membership {
                 metadata: metadata.clone(),
                 groups: groups.clone(),
-                calls,
-                voters: config.quorum_voters.clone(),
+                quorum: members.clone(),
                 steps: steps.clone(),
             };
             tasks.spawn(membership.run());
@@ -224,7 +228,6 @@ impl Node {
         );
         control.serve_audit(Arc::downgrade(&audit_log));
         tasks.spawn(audit_log.clone().run());
-        tasks.spawn(scrub::run(groups.clone(), clock.clone()));
         let coordinators = Coordinators::new(
             topics.clone(),
             metadata.clone(),
@@ -310,6 +313,7 @@ impl Node {
             },
             metadata,
             controller,
+            voter_changes: VoterChanges::new(members, controllers.clone()),
             controllers,
             topics,
             coordinators,
@@ -390,7 +394,12 @@ async fn start_metadata(
         let leads = group.wait_for_leadership(wait).await;
         leads.ok_or(StartError::NoLeader)?;
     }
-    let metadata = Arc::new(Metadata::new(group, config, clock, &identity.cluster_id));
+    let voters = KnownVoters::new(
+        identity.voter_list(&config.quorum_voters),
+        identity.relocated,
+    );
+    let metadata = Metadata::new(group, config, clock, &identity.cluster_id, voters);
+    let metadata = Arc::new(metadata);
     let (caught_up, reached) = oneshot::channel();
     let follower = metadata.clone();
     tasks.spawn(async move {

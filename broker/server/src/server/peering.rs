@@ -10,6 +10,7 @@ use ottla_node::bootstrap::relocation::Trust;
 use ottla_node::bootstrap::{admission, voter_discovery};
 use ottla_node::controller_client::LateMetadata;
 use ottla_node::metadata::Metadata;
+use ottla_node::security::listeners::PeerAccess;
 use ottla_peer::{Addresses, Dial, PeerServer, Registrations};
 use ottla_proto::config::{HostPort, QuorumVoter, ServerConfig};
 use ottla_proto::ids::NodeId;
@@ -47,10 +48,30 @@ pub fn introduction(identity: &Identity) -> IntroduceReply {
         replica: identity.replica_id(),
         cluster_id: identity.cluster_id.clone(),
         founders: identity.founders.clone(),
-        voters: identity.voters.iter().map(QuorumVoter::to_string).collect(),
+        voters: identity.voter_list(&identity.voters).entries(),
         relocated: identity.relocated,
         origin: identity.origin.clone(),
         ..IntroduceReply::default()
+    }
+}
+
+/// Keeps the introduction, and the controllers that may vouch for a peer, in step with the voters. Runs for ever.
+pub async fn follow_voters(
+    identity: Identity,
+    metadata: Arc<Metadata>,
+    peers: PeerServer,
+    access: Arc<PeerAccess>,
+) {
+    let mut lists = metadata.known_voters().watch();
+    lists.mark_changed();
+    while lists.changed().await.is_ok() {
+        let list = lists.borrow_and_update().clone();
+        peers.introduce_as(IntroduceReply {
+            voters: list.entries(),
+            ..introduction(&identity)
+        });
+        let others = list.contacts().filter(|voter| voter.id != identity.node_id);
+        access.set_controllers(others.map(QuorumVoter::address).collect());
     }
 }
 
@@ -73,7 +94,7 @@ pub fn first_introduction(folder: &Folder, config: &ServerConfig) -> IntroduceRe
     let mut reply = introduction(identity);
     // The other nodes of a copy would adopt the original cluster's voters.
     if !identity.voters.iter().any(is_configured) {
-        reply.relocated |= !reply.voters.is_empty();
+        reply.relocated |= !identity.voters.is_empty();
         reply.voters.clear();
     }
     reply
@@ -138,7 +159,7 @@ pub fn registrations(metadata: Arc<Metadata>) -> Registrations {
     })
 }
 
-/// Where a node listens for its peers: at its registered address, and at its configured one if it is a voter.
+/// Where a node listens for its peers: at its registered address, and at the one in the voter list.
 pub fn addresses(config: &ServerConfig, metadata: LateMetadata, trust: Trust) -> Addresses {
     let voters = config.quorum_voters.clone();
     let listener = config.listeners.inter_broker_name.clone();
@@ -152,8 +173,11 @@ pub fn addresses(config: &ServerConfig, metadata: LateMetadata, trust: Trust) ->
             l.name.eq_ignore_ascii_case(&listener) || (tries_first && *index == 0)
         });
         let told = of_broker.map(|(_, l)| (l.host.clone(), l.port));
-        let of_voter = voters.iter().filter(|voter| voter.id == node);
-        let known = of_voter.map(|voter| (voter.host.clone(), voter.port));
+        let of_voter = match metadata.get() {
+            Some(metadata) => metadata.known_voters().find(node),
+            None => voters.iter().find(|voter| voter.id == node).cloned(),
+        };
+        let known = of_voter.map(|voter| (voter.host, voter.port));
         told.chain(known)
             .map(|(host, port)| HostPort { host, port })
             .collect()

@@ -290,6 +290,7 @@ impl World {
             losses: 0,
             founders: founders.filter(|_| is_founder).collect(),
             voters: Vec::new(),
+            learned: None,
             relocated: false,
             origin: String::new(),
             recovering: false,

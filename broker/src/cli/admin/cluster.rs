@@ -3,8 +3,10 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use ottla_admin::Result;
 use ottla_admin::health::{self, BrokerState, Health};
+use ottla_admin::{Result, controllers};
+use ottla_proto::config::QuorumVoter;
+use serde_json::json;
 
 use super::Context;
 use super::output::{self, Table, count, list, optional, size};
@@ -17,19 +19,54 @@ pub enum Command {
     Health,
     /// Show the cluster's id, controllers and brokers.
     Info,
+    /// Make a running controller a voter of the metadata quorum.
+    AddController {
+        /// Its node id, and the address of its controller listener.
+        #[arg(value_name = "ID@HOST:PORT", value_parser = voter)]
+        controller: QuorumVoter,
+    },
+    /// Remove a voter from the metadata quorum. Refused if the others would have no majority.
+    RemoveController {
+        /// Its node id.
+        id: i32,
+    },
+}
+
+fn voter(text: &str) -> std::result::Result<QuorumVoter, &'static str> {
+    text.parse()
+        .map_err(|()| "expected a value such as 4@host4:9093")
 }
 
 pub async fn run(command: Command, context: &Context) -> Result<ExitCode> {
+    match command {
+        Command::Health => {
+            if !show(context, report).await?.healthy {
+                return Ok(ExitCode::FAILURE);
+            }
+        }
+        Command::Info => drop(show(context, info).await?),
+        Command::AddController { controller } => {
+            controllers::add(&context.cluster, &controller).await?;
+            let id = controller.id;
+            context.show(&json!({ "added": id }), || {
+                format!("Added controller {id}.")
+            })?;
+        }
+        Command::RemoveController { id } => {
+            controllers::remove(&context.cluster, id).await?;
+            context.show(&json!({ "removed": id }), || {
+                format!("Removed controller {id}.")
+            })?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn show(context: &Context, text: fn(&Health) -> String) -> Result<Health> {
     let health = health::check(&context.cluster).await?;
     output::warn(&health.warnings);
-    context.show(&health, || match command {
-        Command::Health => report(&health),
-        Command::Info => info(&health),
-    })?;
-    Ok(match command {
-        Command::Health if !health.healthy => ExitCode::FAILURE,
-        _ => ExitCode::SUCCESS,
-    })
+    context.show(&health, || text(&health))?;
+    Ok(health)
 }
 
 fn report(health: &Health) -> String {

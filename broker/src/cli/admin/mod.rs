@@ -28,7 +28,7 @@ pub enum Command {
     Topic(Noun<topic::Command>),
     /// Show consumer groups and their lag, reset offsets, and delete groups.
     Group(Noun<group::Command>),
-    /// Show the state of a cluster.
+    /// Show the state of a cluster, and add or remove controllers.
     Cluster(Noun<cluster::Command>),
     /// Manage SCRAM users.
     User(Noun<user::Command>),

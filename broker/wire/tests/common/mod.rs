@@ -116,6 +116,8 @@ requests! {
     ApiVersions: ApiVersionsRequest,
     DescribeCluster: DescribeClusterRequest,
     DescribeQuorum: DescribeQuorumRequest,
+    AddRaftVoter: AddRaftVoterRequest,
+    RemoveRaftVoter: RemoveRaftVoterRequest,
     UnregisterBroker: UnregisterBrokerRequest,
     UpdateFeatures: UpdateFeaturesRequest,
     DescribeLogDirs: DescribeLogDirsRequest,

@@ -110,5 +110,5 @@ decoders! {
     OffsetForLeaderEpochRequest ProduceRequest SaslAuthenticateRequest SaslHandshakeRequest
     ShareAcknowledgeRequest ShareFetchRequest ShareGroupDescribeRequest ShareGroupHeartbeatRequest
     SyncGroupRequest TxnOffsetCommitRequest UnregisterBrokerRequest UpdateFeaturesRequest
-    WriteTxnMarkersRequest
+    WriteTxnMarkersRequest AddRaftVoterRequest RemoveRaftVoterRequest
 }

@@ -2,7 +2,7 @@
 //!
 //! The active controller pushes the metadata to a node, so a starting node must accept it before it has the current
 //! ACLs. Until then it accepts super users, principals that the ACLs on its own disk allow, and principals that the
-//! active controller vouches for. The node asks for that on a connection that it opens to a configured address.
+//! active controller vouches for. The node asks for that on a connection that it opens to a voter's address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ use crate::security::authorizer::{Access, Authorizer};
 pub struct PeerAccess {
     authorizer: Authorizer,
     dialer: Arc<Dialer>,
-    controllers: Vec<HostPort>,
+    controllers: Mutex<Vec<HostPort>>,
     /// The authorizer has the cluster's current ACLs.
     is_current: AtomicBool,
     vouched: Mutex<BTreeSet<(Principal, IpAddr)>>,
@@ -46,11 +46,16 @@ impl PeerAccess {
         PeerAccess {
             authorizer,
             dialer,
-            controllers,
+            controllers: Mutex::new(controllers),
             is_current: AtomicBool::new(false),
             vouched: Mutex::default(),
             asking: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Replaces the configured addresses with those of the other voters.
+    pub fn set_controllers(&self, controllers: Vec<HostPort>) {
+        *self.controllers.lock().expect("never poisoned") = controllers;
     }
 
     /// From now on, only this node's authorizer decides.
@@ -124,8 +129,9 @@ impl PeerAccess {
                 address: address.to_string(),
             }),
         };
+        let controllers = self.controllers.lock().expect("never poisoned").clone();
         let mut replies = FuturesUnordered::new();
-        for controller in &self.controllers {
+        for controller in &controllers {
             replies.push(ottla_peer::introduce_via(
                 &*self.dialer,
                 controller,

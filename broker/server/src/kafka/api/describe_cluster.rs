@@ -20,7 +20,6 @@ pub(super) async fn handle(
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let config = services.metadata.config();
     let listener = &*context.peer.listener;
     let is_controllers = is_controller_listener(services, context);
     if let Err(refusal) = check(request.endpoint_type, is_controllers) {
@@ -30,7 +29,8 @@ pub(super) async fn handle(
     let (told, controller_id) = match request.endpoint_type {
         CONTROLLERS => {
             let leader = services.metadata.leader_node();
-            let voters = config.quorum_voters.iter().map(voter);
+            let list = services.metadata.known_voters().list();
+            let voters = list.voters.iter().map(voter);
             (voters.collect(), BrokerId(leader.unwrap_or(NOBODY)))
         }
         _ => (

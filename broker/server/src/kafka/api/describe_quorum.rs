@@ -16,6 +16,7 @@ use kafka_protocol::messages::{
     BrokerId, DescribeQuorumRequest, DescribeQuorumResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_node::metadata::voters::KnownVoters;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::metadata::{CLUSTER_METADATA_TOPIC, Image};
 use ottla_raft::{GroupStatus, MemberProgress};
@@ -47,7 +48,7 @@ pub(super) async fn handle(
         let indexes = topic.partitions.into_iter().map(|p| p.partition_index);
         (topic.topic_name.0, indexes.collect())
     });
-    let nodes = endpoints(&config, &quorum.status);
+    let nodes = endpoints(&config, services.metadata.known_voters(), &quorum.status);
     response(
         context.version,
         once(asked),
@@ -168,7 +169,7 @@ fn directory(image: &Image, replica: u64) -> Uuid {
 }
 
 /// Where the voters listen as controllers.
-fn endpoints(config: &ServerConfig, status: &GroupStatus) -> Vec<Node> {
+fn endpoints(config: &ServerConfig, known: &KnownVoters, status: &GroupStatus) -> Vec<Node> {
     let name = config.listeners.controller_names.first();
     let name = name.map_or("CONTROLLER", |name| name);
     let listener = |name: &str, host: &str, port| {
@@ -178,7 +179,7 @@ fn endpoints(config: &ServerConfig, status: &GroupStatus) -> Vec<Node> {
             .with_port(port)
     };
     let of = |id: i32| -> Vec<Listener> {
-        if let Some(voter) = config.quorum_voters.iter().find(|voter| voter.id == id) {
+        if let Some(voter) = known.find(id) {
             return vec![listener(name, &voter.host, voter.port)];
         }
         let own = config.listeners.controller.iter();

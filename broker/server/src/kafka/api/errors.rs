@@ -13,6 +13,7 @@ use ottla_controller::{ControllerError, PlacementError};
 use ottla_coordinator::GroupError;
 use ottla_coordinator::share::{AcknowledgeError, Failure};
 use ottla_log::StoreError;
+use ottla_node::cluster::voter_changes::VoterError;
 use ottla_node::coordinator::CoordinatorError;
 use ottla_node::partitions::append;
 use ottla_node::partitions::topics::Unavailable;
@@ -309,6 +310,24 @@ impl From<&ControllerError> for Refusal {
             ControllerError::Append(AppendError::Timeout) => ResponseError::RequestTimedOut,
             ControllerError::Append(AppendError::Storage(_)) => ResponseError::KafkaStorageError,
             ControllerError::TooLarge(_) => ResponseError::PolicyViolation,
+        };
+        Refusal::new(code, error.to_string())
+    }
+}
+
+impl From<&VoterError> for Refusal {
+    fn from(error: &VoterError) -> Refusal {
+        let code = match error {
+            VoterError::Controller(ControllerError::Append(
+                ottla_controller::AppendError::NotController,
+            )) => ResponseError::NotLeaderOrFollower,
+            VoterError::Controller(error) => return error.into(),
+            VoterError::Level => ResponseError::UnsupportedVersion,
+            VoterError::OtherCluster(_) => ResponseError::InconsistentClusterId,
+            VoterError::Duplicate(_) => ResponseError::DuplicateVoter,
+            VoterError::NotFound(_) => ResponseError::VoterNotFound,
+            VoterError::Invalid(_) => ResponseError::InvalidRequest,
+            VoterError::TimedOut(_) => ResponseError::RequestTimedOut,
         };
         Refusal::new(code, error.to_string())
     }

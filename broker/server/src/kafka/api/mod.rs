@@ -236,6 +236,8 @@ apis! {
     UpdateFeatures = update_features, UpdateFeaturesRequest, 0..=2;
     DescribeQuorum = describe_quorum, DescribeQuorumRequest, 0..=2;
     DescribeCluster = describe_cluster, DescribeClusterRequest, 0..=2;
+    AddRaftVoter = add_raft_voter, AddRaftVoterRequest, 0..=0;
+    RemoveRaftVoter = remove_raft_voter, RemoveRaftVoterRequest, 0..=0;
     UnregisterBroker = unregister_broker, UnregisterBrokerRequest, 0..=0;
     DescribeProducers = describe_producers, DescribeProducersRequest, 0..=0;
     DescribeTransactions = describe_transactions, DescribeTransactionsRequest, 0..=0;

@@ -112,7 +112,7 @@ fn throttled<Q: Row>(
 /// What only the active controller decides or knows. Clients may send it to any broker (KIP-590).
 pub(super) const fn is_for_controller(key: i16) -> bool {
     use ApiKey::*;
-    const KEYS: [ApiKey; 13] = [
+    const KEYS: [ApiKey; 15] = [
         CreateTopics,
         DeleteTopics,
         CreatePartitions,
@@ -122,6 +122,8 @@ pub(super) const fn is_for_controller(key: i16) -> bool {
         ElectLeaders,
         AlterPartitionReassignments,
         ListPartitionReassignments,
+        AddRaftVoter,
+        RemoveRaftVoter,
         UnregisterBroker,
         UpdateFeatures,
         AlterUserScramCredentials,

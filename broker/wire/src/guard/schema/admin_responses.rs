@@ -293,6 +293,22 @@ pub(super) const APIS: &[Api] = &[
             ]),
             int32("ClusterAuthorizedOperations"),
         ]),
+    api(80, "AddRaftVoter")
+        .version_range(0, 0)
+        .flexible_since(0)
+        .of(&[
+            int32("ThrottleTimeMs"),
+            int16("ErrorCode"),
+            string("ErrorMessage").nullable(),
+        ]),
+    api(81, "RemoveRaftVoter")
+        .version_range(0, 0)
+        .flexible_since(0)
+        .of(&[
+            int32("ThrottleTimeMs"),
+            int16("ErrorCode"),
+            string("ErrorMessage").nullable(),
+        ]),
     api(64, "UnregisterBroker")
         .version_range(0, 0)
         .flexible_since(0)

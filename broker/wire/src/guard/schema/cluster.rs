@@ -1,6 +1,6 @@
 //! Requests about the cluster and its brokers, and client telemetry (KIP-714).
 
-use super::{Api, api, array, boolean, bytes, int8, int16, int32, int32s, string, uuid};
+use super::{Api, api, array, boolean, bytes, int8, int16, int32, int32s, string, uint16, uuid};
 
 pub(super) const APIS: &[Api] = &[
     api(18, "ApiVersions")
@@ -25,6 +25,24 @@ pub(super) const APIS: &[Api] = &[
             string("TopicName"),
             array("Partitions").of(&[int32("PartitionIndex")]),
         ])]),
+    api(80, "AddRaftVoter")
+        .version_range(0, 0)
+        .flexible_since(0)
+        .of(&[
+            string("ClusterId").nullable(),
+            int32("TimeoutMs"),
+            int32("VoterId"),
+            uuid("VoterDirectoryId"),
+            array("Listeners").of(&[string("Name"), string("Host"), uint16("Port")]),
+        ]),
+    api(81, "RemoveRaftVoter")
+        .version_range(0, 0)
+        .flexible_since(0)
+        .of(&[
+            string("ClusterId").nullable(),
+            int32("VoterId"),
+            uuid("VoterDirectoryId"),
+        ]),
     api(64, "UnregisterBroker")
         .version_range(0, 0)
         .flexible_since(0)

@@ -33,7 +33,8 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "controller.quorum.voters",
         "",
         "The voters of the metadata quorum, as `id@host:port`, comma separated. All of them must be running \
-         when the cluster first starts.",
+         when the cluster first starts. After `add-controller` or `remove-controller`, a node uses the new voters \
+         until this setting is edited.",
     )
     .high(),
     list(
@@ -50,7 +51,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Whether a new controller adds itself to the voters.",
     )
     .low()
-    .no_effect("the voters are those of controller.quorum.voters"),
+    .no_effect("add a controller with `ottla cluster add-controller`"),
     int(
         "controller.quorum.election.timeout.ms",
         "1000",

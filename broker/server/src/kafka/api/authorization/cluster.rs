@@ -30,6 +30,8 @@ needs! {
     DescribeQuorumRequest: Describe;
     DescribeUserScramCredentialsRequest: Describe;
     ListPartitionReassignmentsRequest: Describe;
+    AddRaftVoterRequest: Alter;
+    RemoveRaftVoterRequest: Alter;
     UnregisterBrokerRequest: Alter;
     UpdateFeaturesRequest: Alter;
 }

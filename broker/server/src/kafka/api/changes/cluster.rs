@@ -112,6 +112,32 @@ impl Audited for UpdateFeaturesRequest {
     }
 }
 
+impl Audited for AddRaftVoterRequest {
+    fn changes(&self, _: &Image) -> Vec<Change> {
+        let addresses = self
+            .listeners
+            .iter()
+            .map(|l| format!("{}:{}", l.host, l.port));
+        let detail = format!("add voter {} at {}", self.voter_id, list(addresses));
+        vec![Change::new(CLUSTER, &CLUSTER_NAME.into(), detail)]
+    }
+
+    fn outcomes(changes: &mut Vec<Change>, response: &AddRaftVoterResponse) {
+        set_codes(changes, response.error_code, []);
+    }
+}
+
+impl Audited for RemoveRaftVoterRequest {
+    fn changes(&self, _: &Image) -> Vec<Change> {
+        let detail = format!("remove voter {}", self.voter_id);
+        vec![Change::new(CLUSTER, &CLUSTER_NAME.into(), detail)]
+    }
+
+    fn outcomes(changes: &mut Vec<Change>, response: &RemoveRaftVoterResponse) {
+        set_codes(changes, response.error_code, []);
+    }
+}
+
 impl Audited for UnregisterBrokerRequest {
     fn changes(&self, _: &Image) -> Vec<Change> {
         vec![Change::new(
