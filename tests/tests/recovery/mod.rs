@@ -7,6 +7,7 @@ pub mod positions;
 mod snapshots;
 mod survivors;
 mod volumes;
+mod voters;
 
 use std::net::SocketAddr;
 use std::path::Path;

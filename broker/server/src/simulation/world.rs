@@ -94,6 +94,7 @@ fn new_identity(voters: NodeId, node: NodeId, folder: u32) -> Identity {
         losses: 0,
         founders: founders.filter(|_| is_founder).collect(),
         voters: Vec::new(),
+        learned: None,
         relocated: false,
         origin: String::new(),
         recovering: false,
