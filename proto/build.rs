@@ -13,6 +13,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             ".ottla.metadata.v1.ScramKeys",
             ".ottla.metadata.v1.ScramDecoyKey",
         ])
+        .enum_attribute("Extension.kind", "#[non_exhaustive]")
         .compile_fds(files)?;
     Ok(())
 }

@@ -273,11 +273,9 @@ impl<'a> Balancer<'a> {
     }
 
     fn record(&mut self, group: &Group, members: &[NodeId]) {
-        let mut record = reassignments::record(group, members, group.home(), group.by_hand);
-        if let MetadataRecord::Group(record) = &mut record {
-            record.replaced = self.replaced_replicas(group, members);
-        }
+        let record = reassignments::record(group, members, group.home(), group.by_hand);
         self.records.push(record);
+        self.records.extend(self.replacement_record(group, members));
         self.changed.insert(group.id);
     }
 

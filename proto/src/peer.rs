@@ -1,5 +1,6 @@
 //! The service that brokers and controllers of one cluster call on each other (`proto/peer.proto`),
 //! and the one rule that both its sides apply: [`answer_hello`] and [`check_reply`].
+use prost::Message;
 use tonic::Status;
 
 #[allow(clippy::all, missing_docs)]
@@ -25,12 +26,48 @@ impl control_request::Kind {
     pub fn since_version(&self) -> u32 {
         use control_request::Kind::*;
         match self {
-            Recoveries(_) | FindTransactions(_) => 3,
+            Forwarded(request) if request.listener.is_empty() => 3,
             Register(_) | Heartbeat(_) | Leaders(_) | ProducerIds(_) | Forwarded(_)
             | CreateTopics(_) | HandOvers(_) | Pull(_) | Copied(_) | Voters(_) => 1,
             Features(_) | VerifyTransaction(_) | WriteMarkers(_) | MetadataOffset(_) | Share(_)
             | Audit(_) => 2,
-            DiskUsage(_) => 3,
+        }
+    }
+
+    /// The [`Extension`] that this request carries. Its kind is `None` if this release does not know it.
+    pub fn extension(&self) -> Option<Extension> {
+        match self {
+            Self::Forwarded(request) if request.listener.is_empty() => {
+                Some(Extension::decode(request.frame.clone()).unwrap_or_default())
+            }
+            _ => None,
+        }
+    }
+}
+
+impl From<extension::Kind> for control_request::Kind {
+    fn from(kind: extension::Kind) -> Self {
+        Self::Forwarded(ForwardedRequest {
+            frame: Extension { kind: Some(kind) }.encode_to_vec().into(),
+            ..ForwardedRequest::default()
+        })
+    }
+}
+
+impl control_reply::Kind {
+    /// The reply to an [`Extension`].
+    pub fn carrying(message: &impl Message) -> Self {
+        Self::Forwarded(ForwardedReply {
+            frame: message.encode_to_vec().into(),
+            metadata_offset: 0,
+        })
+    }
+
+    /// The message of [`Self::carrying`].
+    pub fn carried<M: Message + Default>(&self) -> Option<M> {
+        match self {
+            Self::Forwarded(reply) => M::decode(reply.frame.clone()).ok(),
+            _ => None,
         }
     }
 }

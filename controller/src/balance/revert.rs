@@ -1,14 +1,25 @@
 //! Undoes moves that are filling a disk, and replacements of brokers that have returned.
 use ottla_proto::ids::NodeId;
-use ottla_proto::metadata::Group;
+use ottla_proto::metadata::records::{Replacement, extension};
+use ottla_proto::metadata::{Group, MetadataRecord, OTTLA_VERSION};
 
 use super::{Balancer, waits_for_room};
 use crate::partition_moves;
 use crate::space::Reverted;
 
 impl Balancer<'_> {
+    pub(super) fn replacement_record(
+        &self,
+        group: &Group,
+        members: &[NodeId],
+    ) -> Option<MetadataRecord> {
+        let (group_id, replicas) = (group.id.0, self.replaced_replicas(group, members));
+        (!replicas.is_empty() && self.image.feature(OTTLA_VERSION) >= 2)
+            .then(|| extension::Kind::Replacement(Replacement { group_id, replicas }).into())
+    }
+
     /// The replicas that `members` leave out because their brokers were offline.
-    pub(super) fn replaced_replicas(&self, group: &Group, members: &[NodeId]) -> Vec<u64> {
+    fn replaced_replicas(&self, group: &Group, members: &[NodeId]) -> Vec<u64> {
         // An operator's reassignment is not undone by a broker's return.
         let earlier = self.image.replaced_replicas(group.id);
         if group.by_hand && !group.former.is_empty() && earlier.is_empty() {

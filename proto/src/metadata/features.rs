@@ -77,7 +77,7 @@ pub fn required_level(record: &MetadataRecord) -> i16 {
         // Release 0.1.0 replays this record, but keeps the group running and its rows on disk.
         Group(group) if group.removed => 1,
         Config(config) if config.resource_type() == ConfigResource::Group => 1,
-        Recovery(_) => 2,
+        Config(config) if config.resource_type == super::extension::RESOURCE_TYPE => 2,
         Config(config)
             if config.resource_type() == ConfigResource::Broker
                 && config.resource_name == super::QUORUM_RESOURCE =>

@@ -8,10 +8,12 @@
 //! - `image.rs`: the image and its look-ups; `replay.rs`: what each record does to it.
 //! - `snapshot.rs`: the records that rebuild an image without its history.
 //! - `follower.rs`: the log from where it begins, snapshots among its records.
+//! - `extension.rs`: how the records from `ottla.version` 2 on are stored.
 //! - `recoveries.rs`: where the logs of recovered partitions ended.
 //! - `security.rs`: ACLs, SCRAM credentials and client quotas.
 //! - `shared_map.rs`: the map that makes an image cheap to derive from its predecessor.
 //! - `features.rs`: the feature levels that this build knows.
+mod extension;
 mod features;
 mod follower;
 mod image;

@@ -87,13 +87,20 @@ mod tests {
                 group_id,
                 ..Default::default()
             }),
-            MetadataRecord::Recovery(recovery(0, 5)),
-            MetadataRecord::Recovery(recovery(0, 9)),
+            records::extension::Kind::Recovery(recovery(0, 5)).into(),
+            records::extension::Kind::Recovery(recovery(0, 9)).into(),
         ];
         let image = restore(4, &log).unwrap();
         assert_eq!(image.recoveries(id, 0), [recovery(0, 5), recovery(0, 9)]);
         assert_eq!(restore(4, &snapshot(&image)).unwrap(), image);
-        assert!(replay_all(&image, 5, &[MetadataRecord::Recovery(recovery(1, 5))]).is_err());
+        assert!(
+            replay_all(
+                &image,
+                5,
+                &[records::extension::Kind::Recovery(recovery(1, 5)).into()]
+            )
+            .is_err()
+        );
         let removal = MetadataRecord::RemoveTopic(records::RemoveTopic { topic_id });
         assert!(!replay_all(&image, 5, &[removal]).unwrap().has_recoveries());
     }

@@ -61,12 +61,14 @@ impl Image {
             MetadataRecord::Partition(r) => self.replay_partition(r),
             MetadataRecord::PartitionChange(r) => self.replay_partition_change(r),
             MetadataRecord::RemoveTopic(r) => self.replay_remove_topic(r),
+            MetadataRecord::Config(r) if r.resource_type == super::extension::RESOURCE_TYPE => {
+                self.replay_extension(r)
+            }
             MetadataRecord::Config(r) => self.replay_config(r),
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),
             MetadataRecord::Feature(r) => self.replay_feature(r),
             MetadataRecord::Counters(r) => self.replay_counters(r),
             MetadataRecord::PartitionMove(r) => self.replay_partition_move(r),
-            MetadataRecord::Recovery(r) => self.replay_recovery(r),
             MetadataRecord::Acl(r) => self.replay_acl(r),
             MetadataRecord::ScramCredential(r) => self.replay_scram_credential(r),
             MetadataRecord::ScramDecoyKey(r) => self.replay_scram_decoy_key(r),
@@ -196,9 +198,6 @@ impl Image {
         };
         self.groups.insert(id, group);
         self.replaced.remove(&id);
-        if !r.replaced.is_empty() {
-            self.replaced.insert(id, r.replaced.as_slice().into());
-        }
         self.next_group_id = self.next_group_id.max(after);
         Ok(())
     }

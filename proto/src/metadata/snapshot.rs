@@ -1,4 +1,5 @@
 //! The records that rebuild an image without its history: [`restore`] of [`snapshot`] is the image.
+use super::records::extension::Kind;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -21,7 +22,7 @@ pub fn snapshot(image: &Image) -> Vec<MetadataRecord> {
     brokers.sort_unstable_by_key(|broker| broker.epoch);
     out.extend(brokers.into_iter().map(|broker| register_broker(broker)));
     for group in image.groups() {
-        push_group(&mut out, image, group);
+        push_group(&mut out, group);
     }
     for topic in image.topics() {
         push_topic(&mut out, topic);
@@ -33,9 +34,12 @@ pub fn snapshot(image: &Image) -> Vec<MetadataRecord> {
     out.extend(
         image
             .all_recoveries()
-            .copied()
-            .map(MetadataRecord::Recovery),
+            .map(|recovery| Kind::Recovery(*recovery).into()),
     );
+    out.extend(image.replaced.iter().map(|(id, replicas)| {
+        let (group_id, replicas) = (id.0, replicas.to_vec());
+        Kind::Replacement(records::Replacement { group_id, replicas }).into()
+    }));
     for (name, configs) in image.topic_configs.iter() {
         push_configs(&mut out, ConfigResource::Topic, name, configs);
     }
@@ -101,7 +105,7 @@ fn register_broker(broker: &Broker) -> MetadataRecord {
     })
 }
 
-fn push_group(out: &mut Vec<MetadataRecord>, image: &Image, group: &Group) {
+fn push_group(out: &mut Vec<MetadataRecord>, group: &Group) {
     out.push(MetadataRecord::Group(records::Group {
         group_id: group.id.0,
         members: group.members.to_vec(),
@@ -112,7 +116,6 @@ fn push_group(out: &mut Vec<MetadataRecord>, image: &Image, group: &Group) {
         by_hand: group.by_hand,
         settled_term: group.settled.term,
         settled_index: group.settled.index,
-        replaced: image.replaced_replicas(group.id).to_vec(),
     }));
     let is_new = group.leader.is_none() && group.leader_epoch == 0 && group.in_sync.is_empty();
     if !is_new {

@@ -193,8 +193,8 @@ impl ControlService {
             let transactions = self.transactions()?;
             return Ok(error_codes(transactions.answer_verification(asked).await));
         }
-        if let Some(Kind::FindTransactions(asked)) = request.kind {
-            return Ok(error_codes(self.transactions()?.find_open(asked).await));
+        if let Some(extension) = request.kind.as_ref().and_then(Kind::extension) {
+            return self.extension(caller, extension).await;
         }
         if let Some(Kind::WriteMarkers(asked)) = request.kind {
             let transactions = self.transactions()?;
@@ -225,10 +225,7 @@ impl ControlService {
             self.note_leaving(caller, asked.leaves);
             self.refuse_if_alone(caller)?;
         }
-        // Before its first records the cluster is not there.
-        if !self.metadata.is_leader() || self.metadata.current().cluster_id().is_none() {
-            return Err(Refused::NotController);
-        }
+        self.require_active()?;
         match request.kind {
             Some(Kind::Register(registration)) => self.register(caller, registration).await,
             Some(Kind::Heartbeat(beat)) => {
@@ -251,10 +248,6 @@ impl ControlService {
                 }))
             }
             Some(Kind::Leaders(reports)) => self.leaders(caller, reports).await,
-            Some(Kind::DiskUsage(usage)) => {
-                let reserved = self.controller.report_usage(caller, usage, Instant::now());
-                Ok(control_reply::Kind::Reservations(reserved.await?))
-            }
             Some(Kind::ProducerIds(asked)) => {
                 let controller = &self.controller;
                 let block = controller.allocate_producer_ids(caller, asked.broker_epoch);
@@ -263,13 +256,6 @@ impl ControlService {
                     first: block.first,
                     len: block.len,
                 }))
-            }
-            Some(Kind::Recoveries(reported)) => {
-                self.controller
-                    .record_recoveries(&reported.partitions)
-                    .await?;
-                let offset = self.controller.committed_offset().await?;
-                Ok(control_reply::Kind::MetadataOffset(offset))
             }
             Some(Kind::CreateTopics(topics)) => self.create_topics(topics).await,
             Some(Kind::Forwarded(request)) => self.forwarded(request).await,
@@ -292,13 +278,42 @@ impl ControlService {
                 | Kind::Pull(_)
                 | Kind::Features(_)
                 | Kind::VerifyTransaction(_)
-                | Kind::FindTransactions(_)
                 | Kind::WriteMarkers(_)
                 | Kind::Share(_)
                 | Kind::Audit(_),
             )
             | None => Err(refused("this release does not support the request type")),
         }
+    }
+
+    async fn extension(&self, caller: NodeId, request: peer::Extension) -> Reply {
+        use peer::extension::Kind;
+        if let Some(Kind::FindTransactions(asked)) = request.kind {
+            return Ok(error_codes(self.transactions()?.find_open(asked).await));
+        }
+        self.require_active()?;
+        match request.kind {
+            Some(Kind::DiskUsage(usage)) => {
+                let reserved = self.controller.report_usage(caller, usage, Instant::now());
+                Ok(control_reply::Kind::carrying(&reserved.await?))
+            }
+            Some(Kind::Recoveries(reported)) => {
+                self.controller
+                    .record_recoveries(&reported.partitions)
+                    .await?;
+                let offset = self.controller.committed_offset().await?;
+                Ok(control_reply::Kind::MetadataOffset(offset))
+            }
+            _ => Err(refused("this release does not support the request type")),
+        }
+    }
+
+    fn require_active(&self) -> Result<(), Refused> {
+        // Before its first records the cluster is not there.
+        if !self.metadata.is_leader() || self.metadata.current().cluster_id().is_none() {
+            return Err(Refused::NotController);
+        }
+        Ok(())
     }
 
     fn refuse_if_alone(&self, caller: NodeId) -> Result<(), Refused> {

@@ -134,11 +134,9 @@ impl Controllers {
         usage: peer::DiskUsage,
         wait: Duration,
     ) -> Result<peer::Reservations, ControlError> {
-        let kind = control_request::Kind::DiskUsage(usage);
-        match self.ask(kind, wait.as_millis() as u64).await? {
-            control_reply::Kind::Reservations(reservations) => Ok(reservations),
-            other => Err(unexpected(&other)),
-        }
+        let kind = peer::extension::Kind::DiskUsage(usage).into();
+        let reply = self.ask(kind, wait.as_millis() as u64).await?;
+        reply.carried().ok_or_else(|| unexpected(&reply))
     }
 
     pub async fn report_leaders(
@@ -184,7 +182,7 @@ impl Controllers {
         &self,
         partitions: Vec<records::Recovery>,
     ) -> Result<i64, ControlError> {
-        let kind = control_request::Kind::Recoveries(peer::Recoveries { partitions });
+        let kind = peer::extension::Kind::Recoveries(peer::Recoveries { partitions }).into();
         match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
             control_reply::Kind::MetadataOffset(offset) => Ok(offset),
             other => Err(unexpected(&other)),

@@ -10,7 +10,7 @@ use ottla_coordinator::transactions::{Command, Filter, Reply, State};
 use ottla_proto::limits::{CONTROL_CALL_WAIT_MS, RECOVERY_GRACE_MS, RECOVERY_ITEMS_PER_CALL};
 use ottla_proto::metadata::Topic;
 use ottla_proto::metadata::records::Recovery;
-use ottla_proto::peer::{FindTransactions, control_request};
+use ottla_proto::peer::{FindTransactions, extension};
 use ottla_raft::{OpenTransaction, ProducerState};
 
 use super::{TRANSACTION_STATE_TOPIC, Target, Transactions};
@@ -104,12 +104,12 @@ impl Transactions {
         let image = self.node.metadata.current();
         for (index, partition) in (0..).zip(&image.topic(TRANSACTION_STATE_TOPIC)?.partitions) {
             let (leader, _) = self.leader_of(&image, partition)?;
-            let request = control_request::Kind::FindTransactions(FindTransactions {
+            let request = extension::Kind::FindTransactions(FindTransactions {
                 partition: index,
                 producer_ids: ids.iter().copied().collect(),
             });
             let mut codes = self
-                .call(leader, request, ids.len(), CONTROL_CALL_WAIT_MS)
+                .call(leader, request.into(), ids.len(), CONTROL_CALL_WAIT_MS)
                 .await?
                 .into_iter();
             ids.retain(|_| codes.next() == Some(NOT_FOUND.code()));
