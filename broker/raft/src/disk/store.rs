@@ -101,6 +101,10 @@ impl Store for MonitoredStore {
         self.inner.admit(bytes)
     }
 
+    fn room_bytes(&self) -> Option<u64> {
+        self.inner.room_bytes()
+    }
+
     fn losses(&self) -> u64 {
         self.inner.losses()
     }
