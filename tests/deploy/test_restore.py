@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 
+import kubernetes_validate
 import pytest
 
 from harness import FULL, chart
@@ -14,13 +15,15 @@ from harness.ports import wait_for
 
 def maintenance_pods(objects):
     """By the claim that each mounts."""
-    pods = [found for found in objects.values() if found["metadata"]["labels"].get("app.kubernetes.io/component") == "maintenance"]
+    label = ("app.kubernetes.io/component", "maintenance")
+    pods = [found for found in objects.values() if label in found["metadata"]["labels"].items()]
     return {pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"]: pod for pod in pods}
 
 
 def test_maintenance_stops_the_nodes_and_keeps_their_volumes():
     controllers = {"separate": True, "nodeSelector": {"pool": "small"}, "podSecurityContext": {"runAsUser": 7}}
-    values = {"replicas": 4, "controllers": controllers, "nodeSelector": {"pool": "large"}, "persistence": {"whenScaled": "Delete"}}
+    values = {"replicas": 4, "controllers": controllers, "nodeSelector": {"pool": "large"}}
+    values["persistence"] = {"whenScaled": "Delete"}
     running, stopped = chart.render(values), chart.render(values | {"maintenance": True})
     pods = maintenance_pods(stopped)
     assert len(pods) == 7 and not maintenance_pods(running)
@@ -30,6 +33,7 @@ def test_maintenance_stops_the_nodes_and_keeps_their_volumes():
         assert after["template"] == before["template"]
         for index in range(before["replicas"]):
             pod = pods[f"data-{name}-{index}"]
+            kubernetes_validate.validate(pod, "1.37", strict=True)
             assert not before["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
             for key in ("securityContext", "nodeSelector"):
                 assert pod["spec"][key] == before["template"]["spec"][key]
@@ -48,7 +52,7 @@ def test_a_release_is_restored_from_snapshots_of_different_times(tmp_path):
         spec = manifests[f"data-{node.name}"]["spec"]
         spec["containers"][0]["command"] = ["/usr/bin/ottla", "recover", *words.split()]
         pod = Pod("maintenance", spec, node.folder, config_maps={}, network=node.network, data=node.data)
-        return subprocess.run(pod.isolated_command(), input=data, stdout=subprocess.PIPE, check=True, timeout=120).stdout
+        return subprocess.check_output(pod.isolated_command(), input=data, timeout=120)
 
     try:
         cluster.start()

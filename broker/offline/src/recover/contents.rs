@@ -88,7 +88,7 @@ impl Rows {
         match key.tag {
             Tag::Identity | Tag::Synced | Tag::Freed => {}
             Tag::Losses => self.losses = number(),
-            Tag::Mended => {
+            Tag::Mended if key.id == 0 => {
                 self.mended.insert(key.group, number());
             }
             _ => {

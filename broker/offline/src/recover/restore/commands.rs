@@ -166,8 +166,8 @@ pub(in crate::recover) fn restore(args: &RestoreArgs) -> Result<&'static str, Re
 fn describe(plan: &Plan, node: NodeId) -> Result<(), RecoverError> {
     let own = plan.node(node)?;
     say(&format!(
-        "Node {node} gets directory.id {} from plan {}.\n",
-        own.directory_id.0, plan.origin
+        "Node {node} gets a new directory.id from plan {}.\n",
+        plan.origin
     ));
     say(&match plan.quorum.node {
         controller if controller == node => {

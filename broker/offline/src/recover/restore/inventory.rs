@@ -46,6 +46,8 @@ pub struct Replica {
     pub diverged: bool,
     /// The log start and end offset by partition id.
     pub partitions: BTreeMap<u64, (i64, i64)>,
+    /// The producer id and first offset of each open transaction, by partition id.
+    pub transactions: BTreeMap<u64, Vec<(i64, i64)>>,
     /// Removed partition ids, as sorted half-open ranges.
     pub removed: Vec<(u64, u64)>,
 }
@@ -114,12 +116,20 @@ impl Inventory {
                 damaged: has_lost || is_mixed || !end.is_certain,
                 diverged: rows.diverged.contains(&id),
                 partitions: BTreeMap::new(),
+                transactions: BTreeMap::new(),
                 removed,
             };
             let mut removed_later = Vec::new();
             for (id, partition) in end.partitions {
                 if replica.has_removed(id) {
                     continue;
+                }
+                for (producer, open) in partition.transactions.iter() {
+                    replica
+                        .transactions
+                        .entry(id.0)
+                        .or_default()
+                        .push((producer, open.first_offset));
                 }
                 if partition.removed {
                     removed_later.push((id.0, id.0.saturating_add(1)));

@@ -16,6 +16,7 @@ struct Source {
     place: Partition,
     node: NodeId,
     offsets: (i64, i64),
+    transactions: Vec<(i64, i64)>,
     /// The replica's group does not continue from it.
     is_discarded: bool,
 }
@@ -111,8 +112,16 @@ impl Placement {
         let empty = newest
             .filter(|_| was_never_written)
             .map(|(node, _)| (*node, (0, 0)));
-        let source = best.map(|best| (best.node, best.offsets)).or(empty);
-        Ok(Row { source, note })
+        let source = best
+            .as_ref()
+            .map(|best| (best.node, best.offsets))
+            .or(empty);
+        let transactions = best.map(|best| best.transactions).unwrap_or_default();
+        Ok(Row {
+            source,
+            note,
+            transactions,
+        })
     }
 
     fn split(&mut self, volumes: &Volumes, source: &Source, home: GroupId) -> GroupId {
@@ -136,6 +145,11 @@ fn source(volumes: &Volumes, place: Partition) -> Option<Source> {
         place,
         node: *node,
         offsets: *replica.partitions.get(&place.id.0)?,
+        transactions: replica
+            .transactions
+            .get(&place.id.0)
+            .cloned()
+            .unwrap_or_default(),
         is_discarded: rank > 0 || volumes.image.group(place.group).is_none(),
     })
 }

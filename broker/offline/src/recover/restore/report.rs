@@ -20,6 +20,8 @@ pub struct Row {
     /// The node that the partition continues from, and its log start and end offset there.
     pub source: Option<(NodeId, (i64, i64))>,
     pub note: &'static str,
+    /// The producer id and first offset of each open transaction.
+    pub transactions: Vec<(i64, i64)>,
 }
 
 impl Report {
@@ -132,13 +134,18 @@ impl fmt::Display for Report {
         writeln!(f, "{:width$}  PARTITION  NODE  OUTCOME", "TOPIC")?;
         for (name, rows) in &self.topics {
             for (index, row) in rows.iter().enumerate() {
-                let (node, outcome) = match row.source {
+                let (node, mut outcome) = match row.source {
                     Some((node, (start, end))) => (node.to_string(), kept_offsets(start, end)),
                     None => (
                         "-".to_owned(),
                         "no snapshot has it: it starts empty".to_owned(),
                     ),
                 };
+                for (producer, first) in &row.transactions {
+                    outcome += &format!(
+                        "; producer {producer} has an open transaction from offset {first}"
+                    );
+                }
                 writeln!(
                     f,
                     "{name:width$}  {index:9}  {node:>4}  {outcome}{}",

@@ -150,6 +150,18 @@ async fn an_open_transaction_in_an_unfinished_copy_is_not_taken_for_committed() 
 }
 
 #[tokio::test]
+async fn the_report_names_open_transactions() {
+    let open = append(ORIGINAL, record().producer(9, 0, 0).transactional());
+    let mut volumes = moved_away().await;
+    volumes[0] = volume(1, Move::None, vec![(1, [writes(2), vec![open]].concat())]).await;
+    let report = restore(&mut volumes).await.report;
+    assert!(
+        report.contains("producer 9 has an open transaction from offset 2"),
+        "{report}"
+    );
+}
+
+#[tokio::test]
 async fn a_takeover_counts_the_batches_after_a_move_once() {
     let mut volumes = moved_away().await;
     let log = [adopted(5), vec![append(COPY.id, &record())]].concat();
