@@ -185,6 +185,7 @@ async fn five_brokers_are_restored_although_topics_changed_and_moved_between_the
         assert_eq!(listing(&node.data()), before);
         backups.apply(node, &[]).unwrap();
         assert_ne!(property(&node.data(), "directory.id")[..8], identity[..8]);
+        backups.doctor(node);
         node.spawn();
     }
     let forgotten = cluster.node(2);

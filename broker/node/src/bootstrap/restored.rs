@@ -26,7 +26,7 @@ pub fn next_origin(origin: &str, plan: Uuid) -> String {
 }
 
 /// How often the cluster has been restored.
-fn generation(origin: &str) -> u32 {
+pub fn generation(origin: &str) -> u32 {
     let parts = origin.strip_prefix(PREFIX).and_then(|s| s.split_once('-'));
     parts
         .and_then(|(number, _)| number.parse().ok())

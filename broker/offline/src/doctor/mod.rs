@@ -28,7 +28,7 @@ use std::time::Instant;
 use ottla_base::progress::Progress;
 use ottla_log::verify::{self, LockError, Offline};
 use ottla_node::base::identity::{Identity, IdentityError};
-use ottla_node::bootstrap::volume;
+use ottla_node::bootstrap::{restored, volume};
 use ottla_proto::limits::DOCTOR_THREADS;
 use ottla_proto::metadata::Image;
 
@@ -159,7 +159,16 @@ fn identity(
 fn inspect(store: &Offline, identity: Option<&Identity>, report: &mut Report, progress: &Progress) {
     progress.expect(store.table_bytes() + store.payload_bytes());
     let mut stored = Stored::read(store, report);
-    let catalog = Catalog::read(store, report);
+    let mut catalog = Catalog::read(store, report);
+    // `ottla recover restore` leaves the metadata on one controller only. Lost batches of it are still found below.
+    let is_restored = identity.is_some_and(|identity| restored::generation(&identity.origin) > 0);
+    if is_restored && catalog.is_complete && catalog.image.cluster_id().is_none() {
+        catalog.is_complete = false;
+        report.note(
+            "this restored node has no metadata yet: partitions are not checked for offset gaps"
+                .into(),
+        );
+    }
     stored.check_against(&catalog, identity, report);
     let partitions = stored.partitions(store, &catalog, report);
     let (next, shared) = (AtomicUsize::new(0), Mutex::new(report));
