@@ -51,11 +51,11 @@ struct Scene {
 
 impl Scene {
     /// Has delivered the records 0 to 3. Each object has four records.
-    async fn start(seaweed: Seaweed) -> Scene {
+    async fn start(seaweed: Seaweed, keys: &str) -> Scene {
         let (broker, receiver) = (broker().await, Receiver::start(&[]));
         create(&broker, TOPIC, 0..4).await;
         let [plain, audited] = ARCHIVES.map(|name| {
-            connector(&seaweed, name, name, "")
+            connector(&seaweed, name, name, keys)
                 .replace(
                     "FieldPartitioner\npartition.field.name=country",
                     "DefaultPartitioner",
@@ -126,7 +126,9 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_sinks_deliver_the_records_at_reused_offsets() {
-    let mut scene = Scene::start(Seaweed::start()).await;
+    // The tasks keep their partitions.
+    let keys = "consumer.override.session.timeout.ms=120000\n";
+    let mut scene = Scene::start(Seaweed::start(), keys).await;
     scene.produce(4..6).await;
     back_up(&scene.broker);
     scene.produce(6..12).await;
@@ -142,6 +144,7 @@ async fn running_sinks_deliver_the_records_at_reused_offsets() {
         "{report}"
     );
     let worker = &scene.worker;
+    shows(worker, "/connectors/plain/status", "from offset 6 on").await;
     shows(worker, "/connectors/plain/status", "recovered-").await;
     shows(
         worker,
@@ -162,7 +165,7 @@ async fn running_sinks_deliver_the_records_at_reused_offsets() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_sinks_continue_from_older_and_from_newer_offsets() {
-    let mut scene = Scene::start(Seaweed::start()).await;
+    let mut scene = Scene::start(Seaweed::start(), "").await;
     assert_eq!(scene.worker.stop(), 0);
     scene.produce(4..8).await;
     back_up(&scene.broker);
@@ -188,16 +191,20 @@ async fn restarted_sinks_continue_from_older_and_from_newer_offsets() {
     scene.check(&[0..12, 108..116, 208..220]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_plan_of_lost_records_is_superseded() {
-    let mut scene = Scene::start(Seaweed::start_private()).await;
+/// The log is truncated at `end` while the offsets 8 to 11 are planned.
+async fn supersede_plan(end: i64) {
+    let mut scene = Scene::start(Seaweed::start_private(), "").await;
     assert_eq!(scene.worker.stop(), 0);
+    scene.produce(4..end).await;
     back_up(&scene.broker);
     scene.worker.start();
-    scene.produce(4..8).await;
-    scene.commits(8).await;
+    scene.produce(end..11).await;
+    for name in ARCHIVES {
+        wait_for_commit(&scene.broker, name, 8).await;
+    }
+    scene.receiver.wait_for(11).await;
     scene.seaweed.kill9();
-    scene.produce(8..12).await;
+    scene.produce(11..12).await;
     let mut plans = Vec::new();
     for name in ARCHIVES {
         let plan = async || {
@@ -210,25 +217,36 @@ async fn a_plan_of_lost_records_is_superseded() {
     scene.worker.kill9();
     scene.seaweed.restart();
     restore(&mut scene.broker).await;
-    scene.produce(104..116).await;
+    let last = end.min(8) + 8;
+    scene.produce(100 + end..100 + last).await;
     for (name, (offset, epoch, metadata)) in plans {
         // As brokers report the offset with and without a correction.
-        let (offset, epoch) = if name == "audited" {
-            (4, -1)
+        let (offset, epoch) = if name == "audited" && end < offset {
+            (end, -1)
         } else {
             (offset, epoch)
         };
         commit(&scene.broker, name, TOPIC, (offset, epoch, &metadata)).await;
     }
     scene.worker.start();
-    scene.commits(16).await;
-    scene.check(&[0..8, 104..116]);
+    scene.commits(last).await;
+    scene.check(&[0..end.max(8), 100 + end..100 + last]);
     shows(
         &scene.worker,
         "/connectors/audited/status",
         "offsets 8 to 11, which is abandoned",
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_beyond_the_truncation_is_superseded() {
+    supersede_plan(6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_across_the_truncation_is_superseded() {
+    supersede_plan(10).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
