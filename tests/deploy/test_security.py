@@ -268,6 +268,31 @@ def test_workers_have_the_acls_of_sql_rules(given):
     assert {"topic": "connect-", "prefixed": True, "operations": ["Delete", "Alter"]} in acls
 
 
+@pytest.mark.parametrize(
+    ("before", "given", "expected"),
+    [
+        (None, {}, True),
+        (None, {"existingSecret": "mine"}, False),
+        (False, {}, False),
+        (False, {"serviceAcls": True}, True),
+        (True, {}, True),
+        (True, {"serviceAcls": False}, False),
+    ],
+)
+def test_service_acls_are_on_for_new_releases_and_kept_by_upgrades(tmp_path, before, given, expected):
+    acls = [{kind: "shop", "operations": ["Read"]} for kind in ("connector", "subject", "secret")]
+    security = {"enabled": True, "users": {"shop": {"acls": acls}}} | given
+    values = {"security": security, "connect": {"enabled": True, "mode": "distributed"}, "registry": {"enabled": True}}
+    installed = chart.installed(3) | {"security": "installed", "serviceAcls": before}
+    objects = chart.render(values) if before is None else chart.render_upgrade(tmp_path, installed, values)
+    assert str(objects).count("ottla.rest.acls.enable=true") == 2 * expected
+    access = objects["ConfigMap", "ottla-access"]["data"]
+    users = json.loads(access["users.json"])["users"]
+    assert ("service-acls" in access) == expected
+    assert ({"cluster": True, "operations": ["Describe"]} in users["ottla-connect"]["acls"]) == expected
+    assert users["shop"]["acls"] == acls
+
+
 def test_own_settings_do_not_lock_the_nodes_out():
     objects = chart.render({"security": SECURITY, "config": {"sasl.enabled.mechanisms": "OAUTHBEARER, SCRAM-SHA-512"}})
     assert chart.properties(objects)["sasl.enabled.mechanisms"] == "SCRAM-SHA-512,OAUTHBEARER"

@@ -20,6 +20,8 @@ pub mod http;
 mod partitioner;
 mod pool;
 pub mod rest_client;
+#[doc(hidden)]
+pub mod rights;
 mod router;
 mod sasl;
 mod security;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_client::Security;
 use ottla_security::Lookup;
+use ottla_security::acl::rights::ENABLE;
 
 use crate::compatibility::Level;
 
@@ -12,7 +13,8 @@ pub struct Settings {
     /// `HOST:PORT` of at least one broker.
     pub servers: Vec<String>,
     pub(crate) security: Security,
-    pub(crate) topic: String,
+    pub topic: String,
+    pub(crate) applies_acls: bool,
     pub(crate) replication_factor: i16,
     pub(crate) timeout: Duration,
     pub(crate) level: Level,
@@ -61,6 +63,7 @@ impl Settings {
             servers,
             security,
             topic,
+            applies_acls: flag(&[ENABLE])?.unwrap_or(false),
             replication_factor: factor
                 .map_or(-1, |factor: std::num::NonZeroU8| factor.get().into()),
             timeout: Duration::from_millis(

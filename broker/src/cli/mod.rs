@@ -250,10 +250,14 @@ fn start_anew() -> ExitCode {
     fail(&format!("failed to restart the process: {error}"))
 }
 
-async fn run_server(config: ServerConfig, settings: &Settings) -> Result<Next, String> {
+async fn run_server(mut config: ServerConfig, settings: &Settings) -> Result<Next, String> {
     let connect = config.roles.connect.then(|| Role::of(&config));
     let connect = connect.transpose()?;
     let registry = registry::Role::of(&config)?;
+    let storage = connect.iter().flat_map(Role::storage_topics);
+    for topic in storage.chain(registry.as_ref().map(registry::Role::topic)) {
+        config.protect_topic(topic);
+    }
     let signals =
         signal(SignalKind::terminate()).and_then(|t| Ok((t, signal(SignalKind::interrupt())?)));
     let (mut terminate, mut interrupt) =

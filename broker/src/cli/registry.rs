@@ -101,6 +101,10 @@ impl Role {
         })
     }
 
+    pub fn topic(&self) -> &str {
+        &self.settings.topic
+    }
+
     pub fn urls(&self) -> String {
         let url = |listener: &Endpoint| {
             let scheme = if listener.tls.is_some() {

@@ -106,8 +106,12 @@ security:
   #       acls:
   #         - { topic: payments, operations: [Read, Write] }
   #         - { group: payments-, prefixed: true, operations: [Read] }
+  #         - { connector: payments-, prefixed: true, operations: [Alter] }
   #     former: { deleted: true }
   users: {}
+  # Applies ACLs to connectors and subjects (docs/security-teams.md). If null, it is on for a new release without
+  # existingSecret, and an upgrade keeps the previous choice.
+  serviceAcls: null
   # The topics that connectors may use. Workers also get their own topics, groups and transactional ids.
   connectAcls:
     - { topic: "*", operations: [Read, Write, Create, DescribeConfigs] }

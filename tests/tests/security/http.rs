@@ -1,6 +1,7 @@
 //! HTTPS, logins and permissions of Connect's REST API and of the metrics listeners.
 
 mod secrets;
+mod teams;
 mod workers;
 
 use std::net::SocketAddr;

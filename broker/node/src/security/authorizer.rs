@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, RwLock};
 
-use ottla_proto::metadata::{Acl, Acls, Image};
+use ottla_proto::metadata::{AUDIT_TOPIC, Acl, Acls, Image};
+use ottla_security::acl::owner::Owner;
 use ottla_security::acl::{
     CLUSTER_NAME, Index, Operation, Operations, ResourceType, Rule, Settings,
 };
@@ -12,12 +13,26 @@ use tokio::sync::watch;
 
 use super::audit::{Audit, Event};
 
+/// The default topics of the roles and of the Helm chart. A node without the role serves them too.
+const OWN_TOPICS: [&str; 8] = [
+    AUDIT_TOPIC,
+    "_schemas",
+    "connect-configs",
+    "connect-offsets",
+    "connect-status",
+    "ottla-connect-config",
+    "ottla-connect-offset",
+    "ottla-connect-status",
+];
+
 /// Cheap to clone. The default is "no authorizer": it allows everything.
 #[derive(Clone, Default)]
 pub struct Authorizer(Option<Arc<Enabled>>);
 
 struct Enabled {
     settings: Settings,
+    /// `allow.everyone.if.no.acl.found` does not open these.
+    protected_topics: Vec<String>,
     audit: Audit,
     /// Unset until the node has loaded the ACLs.
     images: OnceLock<watch::Receiver<Arc<Image>>>,
@@ -33,12 +48,15 @@ impl Authorizer {
     /// Reads `authorizer.class.name`, `super.users` and `allow.everyone.if.no.acl.found`. Until [`Authorizer::load`],
     /// only super users are allowed anything.
     pub fn new(lookup: Lookup, audit: Audit) -> Result<Authorizer, SettingsError> {
+        let listed = lookup("ottla.protected.topics").unwrap_or_default();
+        let protected = listed.split(',').map(str::trim).chain(OWN_TOPICS);
         let enabled = Settings::new(lookup)?.map(|settings| Enabled {
             indexed: RwLock::new(Indexed {
                 acls: Acls::default(),
                 index: Index::new(settings.allow_if_no_acl),
             }),
             settings,
+            protected_topics: protected.map(str::to_owned).collect(),
             audit,
             images: OnceLock::new(),
         });
@@ -52,13 +70,27 @@ impl Authorizer {
             && enabled.images.set(images).is_ok()
         {
             // Builds the index now, so that no request waits for it.
-            enabled.with_index(|_| ());
+            let is_open =
+                enabled.with_index(|index| index.is_open(ResourceType::Cluster, CLUSTER_NAME));
+            if is_open == Some(true) {
+                tracing::warn!(
+                    "allow.everyone.if.no.acl.found is set and the cluster resource has no ACL: every user can change \
+                     ACLs and use the topics of Connect, the schema registry and the audit log"
+                );
+            }
         }
+    }
+
+    pub fn is_super_user(&self, principal: &Principal) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|enabled| enabled.settings.is_super_user(principal))
     }
 
     /// The rights of one caller. `api` names the request in the audit log.
     pub fn access(&self, principal: &Principal, address: IpAddr, api: &'static str) -> Access {
         Access(self.0.as_ref().map(|authorizer| Caller {
+            owner: None,
             is_super_user: authorizer.settings.is_super_user(principal),
             authorizer: authorizer.clone(),
             principal: principal.clone(),
@@ -69,6 +101,31 @@ impl Authorizer {
 }
 
 impl Enabled {
+    /// What the ACLs grant to a principal that is not a super user.
+    fn granted(
+        &self,
+        principal: &Principal,
+        address: IpAddr,
+        kind: ResourceType,
+        name: &str,
+    ) -> Operations {
+        let check = |index: &Index| {
+            if kind == ResourceType::Topic
+                && index.is_open(kind, name)
+                && self.protected_topics.iter().any(|topic| topic == name)
+            {
+                // A node can read all data anyway, and its roles use its login.
+                let on_cluster =
+                    index.granted(principal, address, ResourceType::Cluster, CLUSTER_NAME);
+                if !on_cluster.contains(Operation::ClusterAction) {
+                    return Operations::NONE;
+                }
+            }
+            index.granted(principal, address, kind, name)
+        };
+        self.with_index(check).unwrap_or(Operations::NONE)
+    }
+
     /// Reads the index of the newest ACLs. `None` while they are not loaded.
     fn with_index<R>(&self, read: impl FnOnce(&Index) -> R) -> Option<R> {
         let images = self.images.get()?;
@@ -122,9 +179,21 @@ struct Caller {
     address: IpAddr,
     api: &'static str,
     is_super_user: bool,
+    /// Restricts the caller further. Never a super user.
+    owner: Option<Owner>,
 }
 
 impl Access {
+    /// Restricts the caller to the rights of the connector's owner, if the client id names one.
+    pub fn for_client(mut self, client_id: Option<&str>) -> Access {
+        if let Some(caller) = &mut self.0 {
+            let owner = client_id.and_then(Owner::of_client_id);
+            caller.owner =
+                owner.filter(|owner| !caller.authorizer.settings.is_super_user(&owner.principal));
+        }
+        self
+    }
+
     /// True if no authorizer is configured.
     pub fn is_open(&self) -> bool {
         self.0.is_none()
@@ -181,19 +250,39 @@ impl Access {
     }
 
     fn granted(&self, resource_type: ResourceType, name: &str) -> Operations {
-        let Some(caller) = self.restricted() else {
+        let Some(caller) = &self.0 else {
             return Operations::EVERY;
         };
-        let check =
-            |index: &Index| index.granted(&caller.principal, caller.address, resource_type, name);
-        let granted = caller.authorizer.with_index(check);
-        granted.unwrap_or(Operations::NONE)
+        let of = |principal| {
+            caller
+                .authorizer
+                .granted(principal, caller.address, resource_type, name)
+        };
+        let own = match caller.is_super_user {
+            true => Operations::EVERY,
+            false => of(&caller.principal),
+        };
+        match &caller.owner {
+            Some(owner) => {
+                own.intersection(of(&owner.principal).union(owner.implied(resource_type, name)))
+            }
+            None => own,
+        }
     }
 
     fn record_denial(&self, operation: Operation, resource_type: ResourceType, name: &str) {
         let Some(caller) = &self.0 else { return };
+        // Any client can name an owner, so the record keeps the login.
+        let principal = match &caller.owner {
+            Some(owner) => Principal::user(&format!(
+                "{} for {:.256}",
+                caller.principal.name(),
+                owner.principal.as_str()
+            )),
+            None => caller.principal.clone(),
+        };
         caller.authorizer.audit.record(Event::Denied {
-            principal: caller.principal.clone(),
+            principal,
             address: caller.address,
             api: caller.api,
             operation: operation.name(),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use ottla_schema::limits::{MAX_BYTES, MAX_DEPENDENCIES};
 use ottla_schema::{Format, Schema};
+use ottla_security::acl::Operation;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -84,6 +85,10 @@ impl<'a> Candidate<'a> {
             return Err(invalid_schema(format!(
                 "it has more than {MAX_DEPENDENCIES} references"
             )));
+        }
+        for reference in &content.references {
+            let name = subject::qualify(subject::context(&subject), &reference.subject);
+            request.require(Operation::Read, &name)?;
         }
         for reference in content
             .references

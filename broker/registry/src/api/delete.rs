@@ -1,5 +1,6 @@
 //! Soft and permanent deletion of subjects and versions.
 
+use ottla_security::acl::Operation;
 use serde_json::json;
 
 use super::Change;
@@ -10,7 +11,10 @@ use crate::model::record::{Key, KeyType, Record, SchemaValue};
 use crate::model::state::State;
 
 pub fn subject(state: &State, request: &Request) -> Result<Change> {
-    let (name, is_permanent) = (request.subject(state), request.flag("permanent"));
+    let (name, is_permanent) = (
+        request.subject(state, Operation::Delete)?,
+        request.flag("permanent"),
+    );
     let last = latest(state, &name, true)?.number;
     require_writable(state, &name)?;
     let numbers: Vec<i32> = state
@@ -42,7 +46,10 @@ pub fn subject(state: &State, request: &Request) -> Result<Change> {
 }
 
 pub fn version(state: &State, request: &Request) -> Result<Change> {
-    let (name, is_permanent) = (request.subject(state), request.flag("permanent"));
+    let (name, is_permanent) = (
+        request.subject(state, Operation::Delete)?,
+        request.flag("permanent"),
+    );
     let version = request.version(
         state,
         &name,

@@ -6,6 +6,7 @@ mod contracts;
 mod delete;
 mod register;
 pub mod request;
+mod rights;
 mod schemas;
 mod subjects;
 

@@ -1,6 +1,7 @@
 //! Requests that carry a schema: registration, lookup and the compatibility check.
 
 use ottla_schema::Schema;
+use ottla_security::acl::Operation;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -17,7 +18,10 @@ use crate::model::state::{State, Stored};
 use crate::model::subject;
 
 pub fn look_up(state: &State, request: &Request) -> Result<Value> {
-    let (name, with_deleted) = (request.subject(state), request.flag("deleted"));
+    let (name, with_deleted) = (
+        request.subject(state, Operation::Read)?,
+        request.flag("deleted"),
+    );
     let find = |name: &str| {
         latest(state, name, with_deleted)?;
         let found = Candidate::new(state, request, name.to_owned())?
@@ -27,15 +31,15 @@ pub fn look_up(state: &State, request: &Request) -> Result<Value> {
     };
     find(&name).or_else(|error| {
         // An unqualified subject also stands for its namesakes in other contexts.
-        let mut others = state
-            .subjects()
-            .filter(|(other, _)| *other != name && subject::split(other).1 == name);
+        let mut others = state.subjects().filter(|(other, _)| {
+            *other != name && subject::split(other).1 == name && request.sees(other)
+        });
         others.find_map(|(other, _)| find(other).ok()).ok_or(error)
     })
 }
 
 pub fn check(state: &State, request: &Request) -> Result<Value> {
-    let candidate = Candidate::new(state, request, request.subject(state))?;
+    let candidate = Candidate::new(state, request, request.subject(state, Operation::Read)?)?;
     let mut versions = state.versions(&candidate.subject, false);
     let reasons = if !request.has_version() {
         candidate.incompatibilities(versions)?
@@ -55,7 +59,7 @@ pub fn check(state: &State, request: &Request) -> Result<Value> {
 
 /// The response to a registration that changes nothing.
 pub fn existing(state: &State, request: &Request) -> Result<Value> {
-    let candidate = Candidate::new(state, request, request.subject(state))?;
+    let candidate = Candidate::new(state, request, request.subject(state, Operation::Read)?)?;
     registered(request, &candidate)?.ok_or_else(|| Code::SchemaNotFound.with("Schema not found"))
 }
 
@@ -85,7 +89,7 @@ fn response(request: &Request, (id, guid, version): (i32, Uuid, i32), content: &
 }
 
 pub fn register(state: &State, request: &Request) -> Result<Change> {
-    let candidate = Candidate::new(state, request, request.subject(state))?;
+    let candidate = Candidate::new(state, request, request.subject(state, Operation::Write)?)?;
     if let Some(response) = registered(request, &candidate)? {
         return Ok((Vec::new(), response));
     }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_security::acl::Operation;
+use ottla_security::acl::rights::Rights;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -24,6 +26,8 @@ pub struct Request {
     /// The qualifier of that context.
     context: String,
     query: Vec<(String, String)>,
+    /// `None` if the registry does not apply ACLs.
+    pub rights: Option<Rights>,
     pub body: Bytes,
     /// Old clients reject a registration's response if it has more than the id.
     pub accepts_unknown_fields: bool,
@@ -52,6 +56,7 @@ impl Request {
             path,
             context,
             query,
+            rights: None,
             body: Bytes::new(),
             accepts_unknown_fields: false,
         })
@@ -127,17 +132,18 @@ impl Request {
         )
     }
 
-    /// The subject in the path, or the one for which it is an alias.
-    pub fn subject(&self, state: &State) -> String {
+    /// The subject in the path, or the one for which it is an alias, if the caller has this right on it.
+    pub fn subject(&self, state: &State, operation: Operation) -> Result<String> {
         let name = self.scope();
         let alias = state
             .configs
             .get(&name)
             .and_then(|config| config.get("alias")?.as_str());
-        match alias.filter(|alias| !alias.is_empty()) {
+        let name = match alias.filter(|alias| !alias.is_empty()) {
             Some(alias) => subject::qualify(subject::context(&name), alias),
             None => name,
-        }
+        };
+        self.require(operation, &name).map(|()| name)
     }
 
     pub fn has_version(&self) -> bool {

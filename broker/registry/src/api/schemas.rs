@@ -6,6 +6,7 @@ use ottla_schema::{Format, Schema};
 use serde_json::{Value, json};
 
 use super::request::Request;
+use super::rights::hidden_schema;
 use crate::error::{Code, Error, Result, invalid_schema};
 use crate::model::state::{State, Stored, Version};
 use crate::model::subject;
@@ -67,7 +68,7 @@ pub fn list(state: &State, request: &Request) -> Result<Value> {
     let prefix = request.qualified("subjectPrefix", "");
     let subjects = state
         .subjects()
-        .filter(|(name, _)| subject::has_prefix(name, &prefix));
+        .filter(|(name, _)| subject::has_prefix(name, &prefix) && request.sees(name));
     let versions = subjects.flat_map(|(name, _)| {
         let mut versions = state.versions(name, request.flag("deleted"));
         let latest = versions.next_back();
@@ -118,7 +119,11 @@ fn find<'a>(state: &'a State, request: &Request) -> Result<(&'a str, &'a Stored)
     let of_subject = candidates().find(|(context, _)| has_id(context));
     let found = of_subject
         .or_else(|| candidates().find(|(context, _)| hint.is_empty() || *context == wanted));
-    found.ok_or_else(|| not_found(request))
+    let found = found.ok_or_else(|| not_found(request))?;
+    request
+        .sees_schema(state, found.1)
+        .then_some(found)
+        .ok_or_else(|| hidden_schema(&request.path[2]))
 }
 
 pub fn by_id(state: &State, request: &Request) -> Result<Value> {
@@ -136,8 +141,10 @@ fn uses<'a>(
 ) -> Result<impl Iterator<Item = (&'a str, &'a Version)>> {
     let (_, stored) = find(state, request)?;
     let versions = state.all_versions();
-    Ok(versions.filter(move |(_, version)| {
-        std::ptr::eq(&*version.schema, stored) && request.lists(version.is_deleted)
+    Ok(versions.filter(move |(name, version)| {
+        std::ptr::eq(&*version.schema, stored)
+            && request.lists(version.is_deleted)
+            && request.sees(name)
     }))
 }
 
@@ -162,9 +169,13 @@ fn with_guid<'a>(state: &'a State, request: &Request) -> Result<Vec<(&'a str, &'
         .parse()
         .ok()
         .map(|guid| state.with_guid(guid).collect::<Vec<_>>());
-    found
+    let mut found = found
         .filter(|found| !found.is_empty())
-        .ok_or_else(|| not_found(request))
+        .ok_or_else(|| not_found(request))?;
+    found.retain(|(_, stored)| request.sees_schema(state, stored));
+    (!found.is_empty())
+        .then_some(found)
+        .ok_or_else(|| hidden_schema(&request.path[2]))
 }
 
 pub fn by_guid(state: &State, request: &Request) -> Result<Value> {

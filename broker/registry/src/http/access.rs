@@ -7,13 +7,18 @@ use std::sync::Arc;
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
+use ottla_client::rights::RightsClient;
 use ottla_security::Principal;
+use ottla_security::acl::rights::{ENABLE, Rights};
 use ottla_security::http::{Client, Outcome, Permission, Policy};
 
+use crate::api::request::Request;
 use crate::error::{Code, Result};
+use crate::settings::Settings;
 
 pub(super) struct Access {
-    pub(super) policy: Arc<Policy>,
+    policy: Arc<Policy>,
+    rights: Option<RightsClient>,
 }
 
 pub(super) struct Caller {
@@ -25,6 +30,59 @@ pub(super) struct Caller {
 }
 
 impl Access {
+    pub(super) fn new(policy: Arc<Policy>, settings: &Settings) -> Access {
+        if policy.requires_login() && !settings.applies_acls {
+            tracing::warn!(
+                "ACLs do not apply to the schema registry, so its users reach every subject. Set {ENABLE}=true in the \
+                 file of ottla.registry.config; see docs/security-teams.md"
+            );
+        }
+        let client = || RightsClient::new(settings.servers.clone(), settings.security.clone());
+        Access {
+            policy,
+            rights: settings.applies_acls.then(client),
+        }
+    }
+
+    /// `None` if the registry does not apply ACLs.
+    pub(super) async fn rights(&self, caller: &Caller) -> Result<Option<Rights>> {
+        let Some(client) = &self.rights else {
+            return Ok(None);
+        };
+        let user = caller
+            .principal
+            .clone()
+            .unwrap_or_else(Principal::anonymous);
+        let rights = client.of(&user, caller.address).await;
+        rights.map(Some).map_err(|why| Code::NotReady.with(why))
+    }
+
+    /// Requires the permission, and the matching right on what the path names.
+    pub(super) fn authorize(
+        &self,
+        caller: &Caller,
+        method: &str,
+        request: &Request,
+        permission: Permission,
+    ) -> Result<()> {
+        self.require(caller, permission)?;
+        request
+            .authorize(method, permission == Permission::Administer)
+            .inspect_err(|_| {
+                let principal = caller
+                    .principal
+                    .clone()
+                    .unwrap_or_else(Principal::anonymous);
+                self.report(
+                    caller,
+                    Outcome::Denied {
+                        principal,
+                        permission,
+                    },
+                );
+            })
+    }
+
     /// Admits a caller who may read.
     pub(super) async fn log_in(&self, head: &Parts) -> Result<Caller> {
         let client: &Client = head.extensions.get().expect("the listener adds it");
@@ -58,7 +116,7 @@ impl Access {
         Ok(caller)
     }
 
-    pub(super) fn require(&self, caller: &Caller, permission: Permission) -> Result<()> {
+    fn require(&self, caller: &Caller, permission: Permission) -> Result<()> {
         let Some(principal) = caller.principal.clone() else {
             return Ok(());
         };

@@ -51,10 +51,8 @@ pub fn service(store: Arc<Store>, policy: Policy) -> Service {
     let policy = Arc::new(policy);
     let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
     let server = Server {
+        access: Access::new(policy.clone(), &store.settings),
         store,
-        access: Access {
-            policy: policy.clone(),
-        },
         body_memory: Semaphore::new(BODIES_BYTES_MAX),
         requests,
     };
@@ -161,8 +159,15 @@ impl Server {
         request.accepts_unknown_fields = head
             .headers
             .contains_key("confluent-accept-unknown-properties");
+        request.rights = self.access.rights(&caller).await?;
         let request = Arc::new(request);
-        let command = match api::route(head.method.as_str(), &request)? {
+        let method = head.method.as_str();
+        let route = api::route(method, &request)?;
+        if !matches!(route, Route::Write(_)) {
+            self.access
+                .authorize(&caller, method, &request, Permission::Read)?;
+        }
+        let command = match route {
             Route::Constant(value) => return Ok(value),
             Route::ClusterId => {
                 let id = store.cluster_id().await?;
@@ -183,7 +188,8 @@ impl Server {
             }
             Route::Write(command) => command,
         };
-        self.access.require(&caller, Permission::Administer)?;
+        self.access
+            .authorize(&caller, method, &request, Permission::Administer)?;
         let result = store.write(move |state| command(state, &request)).await;
         self.access.report_change(&caller, status(&result));
         result

@@ -115,13 +115,16 @@ impl Index {
                 found.deny |= permissions.deny;
             }
         }
-        let is_unprotected = self.allow_if_no_acl
-            && found == Permissions::default()
-            && of_type.protected.matching(name).all(|count| count == 0);
-        match is_unprotected {
+        match found == Permissions::default() && self.is_open(resource_type, name) {
             true => Operations::EVERY,
             false => found.granted(),
         }
+    }
+
+    /// Whether the resource is open to everyone because no ACL matches it.
+    pub fn is_open(&self, resource_type: ResourceType, name: &str) -> bool {
+        let protected = &self.types[resource_type as usize].protected;
+        self.allow_if_no_acl && protected.matching(name).all(|count| count == 0)
     }
 
     /// Whether the principal may apply the operation to some resource of the type (KIP-679). As in Kafka, implied

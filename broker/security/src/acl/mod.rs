@@ -1,6 +1,10 @@
 //! ACL matching with the semantics of Kafka's `StandardAuthorizer`.
 
 mod index;
+#[doc(hidden)]
+pub mod owner;
+#[doc(hidden)]
+pub mod rights;
 mod settings;
 
 pub use index::{Index, Rule};
@@ -111,6 +115,14 @@ impl Operations {
 
     fn of(operations: &[Operation]) -> Operations {
         Operations(operations.iter().fold(0, |bits, op| bits | 1 << *op as u16))
+    }
+
+    pub fn union(self, other: Operations) -> Operations {
+        Operations(self.0 | other.0)
+    }
+
+    pub fn intersection(self, other: Operations) -> Operations {
+        Operations(self.0 & other.0)
     }
 
     pub fn contains(self, operation: Operation) -> bool {

@@ -17,4 +17,4 @@ pub use listener::{Bounds, Client, Listener};
 pub use passwords::ReadProperties;
 pub use policy::{Failure, Permission, Policy};
 pub use report::{AuditQueues, Observer, Outcome, Report};
-pub use routes::{Routes, Service, error};
+pub use routes::{Routes, Service, User, error};

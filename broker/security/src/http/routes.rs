@@ -1,5 +1,6 @@
 //! A route table in which every route names the permission that it requires.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use serde_json::json;
 use super::listener::Client;
 use super::policy::{Permission, Policy};
 use super::report::Outcome;
+use crate::Principal;
 
 /// The delay before a refusal, as `connection.failed.authentication.delay.ms` has by default.
 pub(super) const FAILURE_DELAY: Duration = Duration::from_millis(100);
@@ -23,6 +25,16 @@ pub(super) const FAILURE_DELAY: Duration = Duration::from_millis(100);
 const DISCARDED_BYTES: usize = 64 << 10;
 /// A longer path is truncated in reports.
 const REPORTED_PATH_CHARS: usize = 512;
+
+/// Who sent a request. It is among the request's extensions, unless the route is open.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct User {
+    pub principal: Principal,
+    pub address: IpAddr,
+    /// The login is in the `Authorization` header, so another server can repeat it.
+    pub has_credentials: bool,
+}
 
 /// Routes with handlers that share the state `S`. Paths have axum's syntax.
 pub struct Routes<S>(Vec<(&'static str, Permission, MethodRouter<S>)>);
@@ -115,6 +127,11 @@ async fn check(
     // A client certificate can be the only login, and its requests are reported like any other user's.
     if !policy.requires_login() && client.certificate.is_none() {
         client.admit();
+        request.extensions_mut().insert(User {
+            principal: Principal::anonymous(),
+            address: client.address,
+            has_credentials: false,
+        });
         return next.run(request).await;
     }
     if permission == Permission::Open {
@@ -151,6 +168,11 @@ async fn check(
         return refuse(request, StatusCode::FORBIDDEN, &message).await;
     }
     client.admit();
+    request.extensions_mut().insert(User {
+        principal: principal.clone(),
+        address: client.address,
+        has_credentials: mechanism != "SSL",
+    });
     if permission != Permission::Administer {
         return next.run(request).await;
     }

@@ -5,11 +5,12 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use ottla_admin::acls::{Acl, CLUSTER_NAME, ResourceType, Rule};
+use ottla_admin::acls::{Acl, CLUSTER_NAME, Operation, PatternType, ResourceType, Rule};
 use ottla_admin::users;
 use ottla_proto::config::properties;
 use ottla_proto::limits::ADMIN_ANSWER_BYTES;
 use ottla_security::Principal;
+use ottla_security::acl::rights::Kind;
 use serde::Deserialize;
 
 /// What the file asks for.
@@ -43,6 +44,9 @@ struct Entry {
     group: Option<String>,
     transactional_id: Option<String>,
     cluster: bool,
+    connector: Option<String>,
+    subject: Option<String>,
+    secret: Option<String>,
     prefixed: bool,
     deny: bool,
     host: Option<String>,
@@ -118,12 +122,21 @@ impl Entry {
                 self.cluster.then(|| CLUSTER_NAME.to_owned()),
             ),
         ];
+        let tagged = [
+            (Kind::Connector, self.connector),
+            (Kind::Subject, self.subject),
+            (Kind::Secret, self.secret),
+        ];
+        let tagged = tagged
+            .into_iter()
+            .filter_map(|(tag, name)| Some((ResourceType::Topic, Some(tag), name?)));
         let mut named = resources
             .into_iter()
-            .filter_map(|(kind, name)| Some((kind, name?)));
-        let (Some((kind, name)), None) = (named.next(), named.next()) else {
+            .filter_map(|(kind, name)| Some((kind, None, name?)))
+            .chain(tagged);
+        let (Some((kind, tag, name)), None) = (named.next(), named.next()) else {
             return Err(
-                "an ACL needs exactly one of topic, group, transactionalId and cluster".into(),
+                "an ACL needs exactly one of topic, group, transactionalId, cluster, connector, subject and secret".into(),
             );
         };
         let rule = Rule {
@@ -135,8 +148,29 @@ impl Entry {
             host: self.host.unwrap_or_else(|| "*".into()),
             operations: self.operations,
         };
-        rule.acls().map_err(|error| error.message)
+        let acls = rule.acls().map_err(|error| error.message)?;
+        match tag {
+            Some(kind) => acls.into_iter().map(|acl| with_tag(kind, acl)).collect(),
+            None => Ok(acls),
+        }
     }
+}
+
+/// The topic ACL that stands for an ACL on a connector, subject or secret.
+fn with_tag(kind: Kind, mut acl: Acl) -> Result<Acl, String> {
+    if acl.operation != Operation::All && !kind.operations().contains(&acl.operation) {
+        let valid = Vec::from_iter(kind.operations().iter().map(|op| op.name())).join(", ");
+        let (given, kind) = (acl.operation.name(), kind.tag().trim_end_matches(':'));
+        return Err(format!(
+            "{given} is not an operation on a {kind}; use one of ALL, {valid}"
+        ));
+    }
+    if acl.name == "*" {
+        acl.name.clear();
+        acl.pattern_type = PatternType::Prefixed;
+    }
+    acl.name.insert_str(0, kind.tag());
+    Ok(acl)
 }
 
 #[cfg(test)]

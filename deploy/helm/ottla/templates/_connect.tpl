@@ -60,6 +60,9 @@ config.providers.{{ . }}.param.allowed.paths: /etc/ottla-connect/secrets
 {{- /* Workers forward requests to pod addresses, which no certificate lists. */}}
 listeners.https.ssl.endpoint.identification.algorithm: ""
 ottla.rest.password.file: /etc/ottla-rest/users
+{{- if include "ottla.security.serviceAcls" . }}
+ottla.rest.acls.enable: true
+{{- end }}
 {{- end -}}
 
 {{/* The volume with the users of the REST API, as JSON. */}}

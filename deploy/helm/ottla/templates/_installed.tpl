@@ -26,6 +26,7 @@ sets: {{ toJson $sets }}
 security: {{ regexFind "ottla.security.migration=.*" $file | splitList "=" | last | default $secured | quote }}
 {{- if (.Values.security).enabled }}
 users: {{ lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-access" $full) | dig "data" "users.json" "{}" | fromJson | dig "users" dict | toJson }}
+serviceAcls: {{ lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-access" $full) | dig "data" "service-acls" "false" }}
 {{- $names := list (printf "%s-passwords" $full) (printf "%s-ca" $full) (printf "%s-tls" $full) (printf "%s-connect-tls" $full) }}
 {{- range $name, $_ := .Values.security.users }}{{ $names = append $names (include "ottla.security.userSecret" (list $ $name)) }}{{ end }}
 {{- $secrets := dict }}

@@ -24,6 +24,9 @@
 {{- if include "ottla.registry.secured" . }}
 {{ include "ottla.security.stores" "" }}
 ottla.rest.password.file: /etc/ottla-registry/users
+{{- if include "ottla.security.serviceAcls" . }}
+ottla.rest.acls.enable: true
+{{- end }}
 {{- else if ne $stage "off" }}
 ottla.rest.allow.unauthenticated: true
 {{- end }}

@@ -22,6 +22,18 @@
 {{- with include "ottla.security" . | fromJson }}{{ .migration | default "installed" }}{{ else }}off{{ end -}}
 {{- end -}}
 
+{{/* Not empty if ACLs apply to connectors and subjects. With existingSecret, the release may be rendered without a cluster,
+where an upgrade looks like an install. */}}
+{{- define "ottla.security.serviceAcls" -}}
+{{- $given := .Values.security -}}
+{{- $on := $given.serviceAcls -}}
+{{- if not (kindIs "bool" $on) -}}
+{{- $installed := include "ottla.installed" . | fromYaml -}}
+{{- $on = or $installed.serviceAcls (not (or .Release.IsUpgrade $installed.voters $installed.secrets $given.existingSecret $given.migration)) -}}
+{{- end -}}
+{{- if $on }}true{{ end -}}
+{{- end -}}
+
 {{/* The name of the client listener. It cannot change: brokers look up each other's addresses by it. */}}
 {{- define "ottla.clientListener" -}}
 {{- ternary "CLIENT" "PLAINTEXT" (eq (include "ottla.security.stage" .) "installed") -}}
@@ -123,6 +135,7 @@ ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- $acls = append $acls (dict "transactionalId" "connect-" "prefixed" true "operations" (list "Write")) -}}
 {{- $acls = append $acls (dict "group" "connect-" "prefixed" true "operations" (list "Read" "Delete")) -}}
 {{- $acls = append $acls (dict "group" (get $worker "group.id") "operations" (list "Read")) -}}
+{{- if include "ottla.security.serviceAcls" . }}{{ $acls = append $acls (dict "cluster" true "operations" (list "Describe")) }}{{ end -}}
 {{- range list "config" "offset" "status" -}}
 {{- $acls = append $acls (dict "topic" (get $worker (printf "%s.storage.topic" .)) "operations" $data) -}}
 {{- end -}}

@@ -14,6 +14,9 @@ apiVersion: v1
 kind: ConfigMap
 {{ include "ottla.metadata" (dict "root" . "part" "" "suffix" "-access") }}
 data:
+  {{- if include "ottla.security.serviceAcls" . }}
+  service-acls: "true"
+  {{- end }}
   users.json: |
     {{- dict "users" $file | toPrettyJson | nindent 4 }}
   node.properties: |

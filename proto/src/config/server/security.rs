@@ -2,6 +2,7 @@
 
 use super::listeners::{INTER_BROKER, INTER_BROKER_PROTOCOL, PROTOCOL_MAP};
 use super::{Problems, SecurityProtocol, ServerConfig};
+use crate::config::Origin;
 use crate::config::definitions::broker;
 
 const MIGRATION: &str = "ottla.security.migration";
@@ -20,6 +21,14 @@ pub enum Migration {
 impl ServerConfig {
     pub fn has_authorizer(&self) -> bool {
         self.values.is_set("authorizer.class.name")
+    }
+
+    /// Adds a topic of one of this node's roles to `ottla.protected.topics`.
+    pub fn protect_topic(&mut self, topic: &str) {
+        const KEY: &str = "ottla.protected.topics";
+        let list = format!("{},{topic}", self.values.get(KEY).unwrap_or_default());
+        let origin = self.values.origin(KEY).cloned().unwrap_or(Origin::Embedded);
+        self.values.set(KEY, list.trim_start_matches(','), origin);
     }
 
     /// Whether there is an authorizer, or a listener with TLS or SASL.

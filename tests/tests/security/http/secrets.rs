@@ -44,7 +44,7 @@ async fn secrets_are_masked_kept_and_not_redirected() {
         worker.start();
         let (root, viewer) = (user(&security, "root"), user(&security, "viewer"));
         let receiver = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let config = json!({"connector.class": "WebhookSink", "topics": name, "max.retries": "0",
+        let config = json!({"connector.class": "WebhookSink", "topics": name, "max.retries": "0", "errors.log.include.messages": "true",
             "http.url": format!("http://{}/{URL_KEY}", receiver.local_addr().unwrap()),
             "http.authorization.type": "static", "http.headers.authorization": format!("Bearer {TOKEN}")});
         let mut answers = vec![until(201, &root, rest, PUT, &config.to_string()).await];

@@ -15,13 +15,13 @@ use super::{Settings, TEST_SECONDS, borrowed, rest_settings, settings, status, u
 use crate::connect::worker::Worker;
 use crate::security::audit::{CHANGES, LOGINS, REFUSALS, recorded, recorded_in};
 
-fn jaas(user: &str, password: &str) -> String {
+pub fn jaas(user: &str, password: &str) -> String {
     format!(
         "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"{user}\" password=\"{password}\";"
     )
 }
 
-fn login_settings(security: &Security, password: &str) -> Settings {
+pub fn login_settings(security: &Security, password: &str) -> Settings {
     settings(&[
         ("security.protocol", "SASL_SSL"),
         ("sasl.mechanism", "PLAIN"),

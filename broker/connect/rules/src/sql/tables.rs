@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use ottla_connect::data::RawRecord;
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::base::job::{Counts, ROUND};
+use ottla_connect_sdk::base::record_errors::WITHHELD;
 use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::base::system::now_ms;
 use ottla_connect_sdk::clients::client::KafkaConfig;
@@ -49,6 +50,8 @@ struct Table {
     is_input: bool,
     /// `errors.tolerance=all`
     tolerates: bool,
+    /// `errors.log.include.messages`
+    shows_causes: bool,
     /// The errors of the keys whose latest record is bad. A later record can still correct one.
     bad: BTreeMap<Vec<u8>, String>,
     /// The warning about the first bad record that was tolerated.
@@ -95,6 +98,7 @@ impl Tables {
                     is_awaited: true,
                     is_input: topic.name == rule.settings().topic,
                     tolerates: context.handler.policy.tolerate,
+                    shows_causes: context.handler.policy.log_records,
                     bad: BTreeMap::new(),
                     skipped: None,
                 });
@@ -256,10 +260,13 @@ impl Table {
         let place = format!("lookup record {topic}-{partition} at offset {offset}");
         counts.errors += 1;
         counts.last_error_ms = now_ms() as u64;
+        let error = match self.shows_causes {
+            true => error.to_string(),
+            false => WITHHELD.to_owned(),
+        };
         if self.tolerates {
             counts.skipped += 1;
             self.skipped.get_or_insert_with(|| {
-                let error = error.to_string();
                 format!(
                     "skipped {place}: {}. Further bad lookup records are only counted",
                     secrets::hide(&error)

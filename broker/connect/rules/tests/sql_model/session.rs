@@ -27,7 +27,8 @@ pub struct Version {
 
 impl Version {
     pub fn new(props: Props) -> Version {
-        let policy = ErrorPolicy::of(&Settings::parse(CONNECTOR, &props).unwrap());
+        let mut policy = ErrorPolicy::of(&Settings::parse(CONNECTOR, &props).unwrap());
+        policy.log_records = true;
         Version {
             config: Config::of(&props).unwrap(),
             handler: ErrorHandler {

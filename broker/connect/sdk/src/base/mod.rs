@@ -4,6 +4,7 @@ pub mod arguments;
 pub mod error;
 pub mod job;
 pub mod masking;
+pub mod record_errors;
 pub mod secrets;
 pub mod spool;
 pub mod system;

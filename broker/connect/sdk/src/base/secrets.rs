@@ -28,6 +28,30 @@ const SECRETS_MAX: usize = 10_000;
 /// Keys that say where something is, which messages must be free to say.
 const PLACES: &[&str] = &["bootstrap.servers", "listeners", "rest.advertised"];
 
+/// The endings of keys that name something. Other connectors and the broker use the same words.
+const NAMES: &[&str] = &[
+    "topic",
+    "topics",
+    "topic.name",
+    "topics.regex",
+    "topics.dir",
+    "bucket.name",
+    "region",
+    "index",
+    "group.id",
+    "override.client.id",
+    "class",
+    "converter",
+    "field",
+    "fields",
+    "field.name",
+    "type",
+    "format",
+    "mechanism",
+    "protocol",
+    "username",
+];
+
 static KNOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 static PATTERN: RwLock<Option<(Regex, BytesRegex)>> = RwLock::new(None);
 
@@ -35,6 +59,7 @@ static PATTERN: RwLock<Option<(Regex, BytesRegex)>> = RwLock::new(None);
 pub fn remember(resolved: &Resolved) {
     let given = resolved.given();
     let given = given.filter(|(key, _)| !PLACES.iter().any(|place| key.contains(place)));
+    let given = given.filter(|(key, _)| !is_name(key));
     remember_parts(given.flat_map(|(_, value)| parts(value)));
 }
 
@@ -106,6 +131,20 @@ pub fn hide(text: &str) -> Cow<'_, str> {
     }
 }
 
+/// For a message about this configuration: also hides the names that its providers gave, which may be misplaced secrets.
+pub fn hide_resolved(resolved: &Resolved, text: &str) -> String {
+    let names = resolved.given().filter(|(key, _)| is_name(key));
+    names
+        .flat_map(|(_, value)| parts(value))
+        .fold(hide(text).into_owned(), |text, part| {
+            text.replace(&part, HIDDEN)
+        })
+}
+
+fn is_name(key: &str) -> bool {
+    NAMES.iter().any(|name| key.ends_with(name))
+}
+
 /// The error and its causes without secrets.
 pub fn hide_error(mut error: ConnectError) -> ConnectError {
     error.message = hide(&error.message).into_owned();
@@ -167,6 +206,8 @@ mod tests {
         );
         given("c", "http://s3.example.com:8333");
         given("d", "true");
+        given("topics", "payments");
+        assert_eq!(hide("b.payments"), "b.payments");
         given("bootstrap.servers", "kafka-0.kafka:9092");
         for (text, expected) in [
             ("no host wjalrxutnfemi: gone", "no host [hidden]: gone"),

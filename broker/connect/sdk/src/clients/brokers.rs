@@ -63,7 +63,7 @@ impl Brokers {
     /// Uses the addresses and credentials of this client. Connects on the first request.
     pub fn new(client: &KafkaConfig, runtime: Handle) -> Result<Brokers, String> {
         let config = Config {
-            client_id: client.get("client.id").unwrap_or("connect").to_owned(),
+            client_id: client.client_id(),
             security: client.security()?,
             max_response_bytes: RESPONSE_BYTES_MAX,
         };

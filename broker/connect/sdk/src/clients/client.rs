@@ -31,6 +31,8 @@ pub type Producer = Client<FutureProducer<Reporter>>;
 #[derive(Clone, Default)]
 pub struct KafkaConfig {
     config: ClientConfig,
+    /// Names the connector's owner to the brokers, whatever `client.id` is set to later.
+    id_prefix: Option<String>,
     /// `None` for plaintext.
     login: Option<Arc<Login>>,
     trouble: Arc<Mutex<Trouble>>,
@@ -47,9 +49,14 @@ struct Trouble {
 }
 
 impl KafkaConfig {
-    pub(super) fn new(config: ClientConfig, login: Option<Arc<Login>>) -> KafkaConfig {
+    pub(super) fn new(
+        config: ClientConfig,
+        login: Option<Arc<Login>>,
+        id_prefix: Option<String>,
+    ) -> KafkaConfig {
         KafkaConfig {
             config,
+            id_prefix,
             login,
             trouble: Arc::default(),
         }
@@ -57,6 +64,12 @@ impl KafkaConfig {
 
     pub fn get(&self, key: &str) -> Option<&str> {
         self.config.get(key)
+    }
+
+    /// The client id to send. A client with another one would not be restricted to the owner's rights.
+    pub fn client_id(&self) -> String {
+        let prefix = self.id_prefix.as_deref().unwrap_or_default();
+        format!("{prefix}{}", self.get("client.id").unwrap_or("connect"))
     }
 
     /// Sets a key under librdkafka's name.
@@ -89,6 +102,9 @@ impl KafkaConfig {
     {
         self.security().map_err(KafkaError::ClientCreation)?;
         let (mut config, login) = (self.config.clone(), self.login.clone());
+        if self.id_prefix.is_some() {
+            config.set("client.id", self.client_id());
+        }
         let version = login.as_ref().map_or(0, |l| l.apply_stores(&mut config));
         let inner = Arc::new(config.create_with_context::<C, T>(context)?);
         if let Some(tokens) = login.as_ref().and_then(|login| login.tokens.as_ref()) {

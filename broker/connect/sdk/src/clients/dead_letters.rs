@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use crate::clients::client::{KafkaConfig, Producer};
 use crate::clients::kafka::idempotent;
 
+const LOOKUP_WAIT: Duration = Duration::from_secs(10);
 /// A dead letter that is not acknowledged by then has failed.
 const SEND_WAIT: Duration = Duration::from_secs(120);
 /// The client library's own bound is 1,000,000 bytes, which is less than a record of Kafka's default size with the
@@ -59,9 +60,15 @@ impl DeadLetters {
         let new = new.set("max.message.bytes", LETTER_BYTES_MAX);
         let new = configs.iter().fold(new, |new, (k, v)| new.set(k, v));
         let made = runtime.block_on(admin.create_topics([&new], &AdminOptions::new()));
+        let exists = || {
+            let metadata = admin.inner().fetch_metadata(Some(topic), LOOKUP_WAIT);
+            metadata.is_ok_and(|found| found.topics().iter().any(|t| t.error().is_none()))
+        };
         for result in made.map_err(wrong)? {
             match result {
                 Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
+                // A topic that exists needs no right to create it.
+                Err((_, RDKafkaErrorCode::TopicAuthorizationFailed)) if exists() => {}
                 Err((topic, code)) => {
                     return Err(ConnectError::config(format!(
                         "dead letter topic {topic}: {code}"

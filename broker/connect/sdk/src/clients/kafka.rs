@@ -12,6 +12,7 @@ use super::certificates::Keys;
 use super::client::KafkaConfig;
 use super::login::{CIPHER_SUITES, Login};
 use super::overrides::{self, TOKEN_URL};
+use super::owner;
 
 /// Keys that go to every client as they are.
 const COMMON: &[&str] = &[
@@ -221,17 +222,17 @@ fn shared_keys(worker: &Props) -> Props {
     keys
 }
 
-/// The keys of a client for the worker's own topics. They are merged key by key, so that a worker with the broker's
-/// login keeps it when the role's prefix gives connectors a JAAS entry.
+/// The keys of a client for the worker's own topics. A login under the role's prefix is for connectors.
 pub fn worker_keys(role: Role, worker: &Props) -> Props {
-    let mut keys = shared_keys(worker);
-    keys.extend(with_prefix(worker, role.prefix()));
+    let (mut keys, mut specific) = (shared_keys(worker), with_prefix(worker, role.prefix()));
+    overrides::keep_login(&keys, &mut specific);
+    keys.extend(specific);
     keys
 }
 
 /// The keys of a connector's client: the worker's, then those under the role's prefix, then the connector's.
 pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Props, ConnectError> {
-    let own = with_prefix(connector, role.overrides());
+    let own = overrides::of(role, connector);
     for (key, value) in &own {
         check_policy(worker, key)?;
         if key == TOKEN_URL {
@@ -246,11 +247,8 @@ pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Prop
     if keys.contains_key(TOKEN_URL) && !overrides::is_oauth(&keys) {
         keys.retain(|key, _| own.contains_key(key) || !is_oauth_key(key));
     }
+    owner::restrict(&mut keys, connector)?;
     Ok(keys)
-}
-
-pub fn has_own_login(role: Role, connector: &Props) -> bool {
-    overrides::has_login(&with_prefix(connector, role.overrides()))
 }
 
 /// Keys of a client that mean nothing here, with their prefix, and why.
@@ -376,7 +374,8 @@ pub fn client_config(role: Role, keys: &Props) -> Result<KafkaConfig, ConnectErr
         )));
     }
     let is_secured = config.get("security.protocol") != Some("PLAINTEXT");
-    Ok(KafkaConfig::new(config, is_secured.then_some(login)))
+    let id = keys.get(owner::CLIENT_ID_PREFIX).cloned();
+    Ok(KafkaConfig::new(config, is_secured.then_some(login), id))
 }
 
 /// Keys whose name or value differs.

@@ -16,6 +16,7 @@ pub mod login;
 pub mod mark;
 pub mod native;
 mod overrides;
+pub mod owner;
 pub mod schemas;
 pub mod start;
 pub mod storage_topics;

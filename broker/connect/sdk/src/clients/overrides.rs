@@ -3,11 +3,14 @@
 //! A login has several spellings, and a client prefers some to others. Merged key by key, an inherited login could
 //! therefore win over a more specific one.
 
-use ottla_connect::config::Props;
+use ottla_connect::config::{Props, with_prefix};
 use ottla_connect::error::ConnectError;
 use ottla_security::jaas::{self, CONFIG_KEY as JAAS};
 use ottla_security::tls::KEY_LOCATION;
 
+use super::kafka::Role;
+
+const SERVERS: &str = "bootstrap.servers";
 pub const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const PROTOCOL: &str = "security.protocol";
 const KEY_STORES: &[&str] = &["ssl.keystore.location", "ssl.keystore.certificate.chain"];
@@ -61,8 +64,39 @@ pub fn is_oauth(keys: &Props) -> bool {
     text(keys, "sasl.mechanism").eq_ignore_ascii_case("OAUTHBEARER")
 }
 
-pub fn has_login(keys: &Props) -> bool {
+fn has_login(keys: &Props) -> bool {
     USER.is_in(keys) || CLIENT_ID.is_in(keys) || has_any(keys, KEY_STORES)
+}
+
+fn is_security(key: &str) -> bool {
+    key.starts_with("sasl.") || key.starts_with("ssl.") || [PROTOCOL, KEY_LOCATION].contains(&key)
+}
+
+/// A connector's overrides for one client. Without a login, it gets that of another client for the same servers.
+pub fn of(role: Role, connector: &Props) -> Props {
+    let own = with_prefix(connector, role.overrides());
+    if has_login(&own) {
+        return own;
+    }
+    let mut keys = [Role::Producer, Role::Consumer, Role::Admin]
+        .into_iter()
+        .map(|other| with_prefix(connector, other.overrides()))
+        .find(|other| has_login(other) && other.get(SERVERS) == own.get(SERVERS))
+        .unwrap_or_default();
+    keys.retain(|key, _| is_security(key));
+    keys.extend(own);
+    keys
+}
+
+/// Removes the login from `specific`, if `keys` have one for the same servers.
+pub fn keep_login(keys: &Props, specific: &mut Props) {
+    let has_same_servers = specific
+        .get(SERVERS)
+        .is_none_or(|own| Some(own) == keys.get(SERVERS));
+    let logs_in = keys.contains_key(PROTOCOL) && (has_login(keys) || is_oauth(keys));
+    if logs_in && has_login(specific) && has_same_servers {
+        specific.retain(|key, _| !is_security(key));
+    }
 }
 
 /// `sasl.username` takes precedence over every other spelling, so alone it can use the inherited password.
@@ -210,9 +244,16 @@ mod tests {
                 let worker = props("", &format!("{SASL}\n{inherited}"));
                 assert_user(role, &worker, &Props::new(), "worker");
                 for own in logins("alice") {
-                    assert_user(role, &worker, &props(role.overrides(), &own), "alice");
+                    for other in ROLES {
+                        assert_user(other, &worker, &props(role.overrides(), &own), "alice");
+                    }
+                    let for_storage = crate::clients::kafka::worker_keys(role, &worker);
                     let mut worker = worker.clone();
                     worker.extend(props(role.prefix(), &own));
+                    assert_eq!(
+                        crate::clients::kafka::worker_keys(role, &worker),
+                        for_storage
+                    );
                     for other in ROLES {
                         let user = if other == role { "alice" } else { "worker" };
                         assert_user(other, &worker, &Props::new(), user);

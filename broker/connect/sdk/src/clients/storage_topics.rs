@@ -2,13 +2,22 @@
 
 use ottla_connect::config::Props;
 
-const KEYS: [&str; 3] = [
+pub const PROTECTED: &str = "ottla.protected.topics";
+const KEYS: [&str; 4] = [
+    PROTECTED,
     "config.storage.topic",
     "offset.storage.topic",
     "status.storage.topic",
 ];
-/// The configuration topics of the `connect` role and of the Helm chart, which may share a cluster with this worker.
-const DEFAULT_NAMES: [&str; 2] = ["connect-configs", "ottla-connect-config"];
+/// The topics of the `connect` role and of the Helm chart, which may share a cluster with this worker.
+const DEFAULT_NAMES: [&str; 6] = [
+    "connect-configs",
+    "connect-offsets",
+    "connect-status",
+    "ottla-connect-config",
+    "ottla-connect-offset",
+    "ottla-connect-status",
+];
 
 #[derive(Clone, Debug, Default)]
 pub struct StorageTopics(Vec<String>);
@@ -16,8 +25,14 @@ pub struct StorageTopics(Vec<String>);
 impl StorageTopics {
     pub fn of(worker: &Props) -> StorageTopics {
         let names = KEYS.iter().filter_map(|key| worker.get(*key));
-        let names = names.map(|name| trim(name).to_owned());
+        let names = names
+            .flat_map(|list| list.split(','))
+            .map(|name| trim(name).to_owned());
         StorageTopics(names.filter(|name| !name.is_empty()).collect())
+    }
+
+    pub fn configured(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
     }
 
     pub fn contains(&self, topic: &str) -> bool {

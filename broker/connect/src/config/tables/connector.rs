@@ -63,7 +63,7 @@ pub const CONNECTOR: &[Definition] = &[
         .shown(ERRORS, Short, "Error Tolerance"),
     medium("errors.log.enable", Kind::Boolean, text("false"), "Whether each error is logged, with what failed and for which record.")
         .shown(ERRORS, Short, "Log Errors"),
-    medium("errors.log.include.messages", Kind::Boolean, text("false"), "Whether a logged error names topic, partition, offset and time of the record.")
+    medium("errors.log.include.messages", Kind::Boolean, text("false"), "Whether statuses and logs show why a record failed, which can quote its values. If not set, only an unsecured worker shows that.")
         .shown(ERRORS, Short, "Log Error Details"),
     high("topics", Kind::List, text(""), "Topics to consume, separated by commas.")
         .shown(COMMON, Long, "Topics"),

@@ -107,6 +107,18 @@ pub const REST: &[Definition] = &[
         "The users who may also change things, separated by semicolons.",
     ),
     medium(
+        "ottla.rest.acls.enable",
+        Kind::Boolean,
+        text("false"),
+        "Applies the cluster's ACLs to connectors, and runs each with its owner's rights.",
+    ),
+    medium(
+        "ottla.protected.topics",
+        Kind::List,
+        text(""),
+        "Further topics that no connector may use, such as the storage topics of other workers.",
+    ),
+    medium(
         AUDIT_TOPIC,
         Kind::String,
         NULL,

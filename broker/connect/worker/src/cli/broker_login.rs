@@ -6,6 +6,8 @@ use ottla_proto::config::{SecurityProtocol, ServerConfig};
 use ottla_security::SettingsError;
 use ottla_security::sasl::Client;
 
+use crate::runtime::owners;
+
 const POLICY: &str = "connector.client.config.override.policy";
 /// Overrides that cannot send the broker's credentials to another server.
 const SAFE_OVERRIDES: &str = "auto.offset.reset,client.id,fetch.max.bytes,fetch.max.wait.ms,fetch.min.bytes,\
@@ -79,10 +81,12 @@ pub fn inherit_login(
 /// Inherits the login, and keeps connectors from sending the broker's credentials elsewhere.
 pub fn add_defaults(props: &mut Props, broker: &ServerConfig) -> Result<(), SettingsError> {
     if inherit_login(props, broker, "connect", "")? {
-        tracing::warn!(
-            "connectors use the broker's own login, so administrators of the REST API can read every topic. Give the \
+        if !owners::are_enabled(props) {
+            tracing::warn!(
+                "connectors use the broker's own login, so administrators of the REST API can read every topic. Give the \
              worker its own user in the file of ottla.connect.config"
-        );
+            );
+        }
         if !props.contains_key(POLICY) {
             props.insert(POLICY.into(), "Allowlist".into());
             let allowlist = props.entry("connector.client.config.override.allowlist".into());

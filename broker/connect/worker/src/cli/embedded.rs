@@ -19,6 +19,7 @@ use super::broker_login;
 pub use super::broker_login::inherit_login;
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::base::system::read_text;
+use ottla_connect_sdk::clients::storage_topics::{PROTECTED, StorageTopics};
 
 use crate::modes::distributed::Distributed;
 use crate::rest::listener::{Listening, Serving};
@@ -54,6 +55,7 @@ const STOP_WAIT: Duration = Duration::from_secs(30);
 /// A worker's keys that are found good.
 pub struct Role {
     props: Props,
+    storage: StorageTopics,
     observer: Option<Observer>,
 }
 
@@ -72,7 +74,22 @@ impl Role {
     /// The worker of this broker. Beside a secured broker it can log in, and its REST API must require a login.
     pub fn of(broker: &ServerConfig) -> Result<Role, String> {
         let secured = broker.is_secured().then_some(broker);
-        Role::read_beside(broker.connect_config.as_deref(), secured)
+        let mut role = Role::read_beside(broker.connect_config.as_deref(), secured)?;
+        if let Some(topics) = broker
+            .values()
+            .get(PROTECTED)
+            .filter(|list| !list.is_empty())
+        {
+            role.props
+                .entry(PROTECTED.into())
+                .or_insert_with(|| topics.to_owned());
+        }
+        Ok(role)
+    }
+
+    /// The topics that no connector may use.
+    pub fn storage_topics(&self) -> impl Iterator<Item = &str> {
+        self.storage.configured()
     }
 
     /// Passes on the logins, denials and administrative requests of the REST API.
@@ -102,6 +119,7 @@ impl Role {
         }
         Ok(Role {
             props,
+            storage: StorageTopics::of(&resolved),
             observer: None,
         })
     }
@@ -111,6 +129,7 @@ impl Role {
         let Role {
             mut props,
             observer,
+            ..
         } = self;
         let servers = props.entry("bootstrap.servers".into());
         servers.or_insert_with(|| broker.to_owned());

@@ -11,6 +11,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use ottla_connect::config::tables::rest::HTTPS;
 use ottla_connect_sdk::clients::http;
+use ottla_security::http::User;
 use ottla_security::tls::configure_http;
 use percent_encoding::percent_decode_str;
 
@@ -33,12 +34,32 @@ pub async fn to_whom_it_concerns(Held(api): Held<Api>, request: Request, next: N
         .place(task.as_ref().map(|(c, t)| (c.as_str(), *t)));
     let sent_on = request.uri().query().unwrap_or_default();
     let sent_on = sent_on.split('&').any(|p| p == "forward=false");
+    // The other worker would see this worker's certificate, and apply its rights instead of the caller's.
+    let loses_caller = api.herder.worker().rights.is_some()
+        && !request
+            .extensions()
+            .get::<User>()
+            .is_some_and(|user| user.has_credentials);
     match place {
         Place::Here => next.run(request).await,
         Place::Nowhere(why) => RestError::new(StatusCode::CONFLICT, why).into_response(),
         Place::There(_) if sent_on => {
             let why = "Cannot complete request because of a conflicting operation (e.g. worker rebalance)";
             RestError::new(StatusCode::CONFLICT, why).into_response()
+        }
+        Place::There(url) if loses_caller => {
+            let path = request
+                .uri()
+                .path_and_query()
+                .map_or("", |path| path.as_str());
+            let target = format!("{}{path}", url.trim_end_matches('/'));
+            let why =
+                format!("A login by certificate cannot be forwarded. Send this request to {url}");
+            (
+                [(header::LOCATION, target)],
+                RestError::new(StatusCode::TEMPORARY_REDIRECT, why),
+            )
+                .into_response()
         }
         Place::There(url) => match forward(&api, &url, request).await {
             Ok(response) => response,

@@ -8,13 +8,14 @@ use ottla_connect::config::Props;
 use ottla_connect::config::tables::rest::{INGEST_LISTENERS, INGEST_MEMORY};
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::sinks::context::KafkaClients;
+use ottla_security::acl::rights::ENABLE;
 use ottla_security::http::common::{BOUNDS, METRICS_BOUNDS};
 use ottla_security::http::{Bounds, Listener, Observer, Policy, Service};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
 use super::settings::{Endpoint, HttpSettings};
-use super::{Api, not_found, routes};
+use super::{Api, not_found, rights, routes};
 use crate::ingest;
 use crate::runtime::herder::Herder;
 use crate::runtime::worker::{Mode, Worker};
@@ -75,6 +76,12 @@ impl Listening {
             bound.collect()
         };
         let is_secured = settings.is_secured();
+        if is_secured && worker.rights.is_none() {
+            tracing::warn!(
+                "ACLs do not apply to the REST API, so its administrators reach every connector and every topic of the \
+                 worker. Set {ENABLE}=true; see docs/security-teams.md"
+            );
+        }
         let admin = settings.admin.map(|all| bind_all("admin.listeners", all));
         let metrics = settings.metrics.map(|(endpoint, policy)| {
             bind("ottla.metrics.listener", METRICS_BOUNDS, endpoint).map(|bound| (bound, policy))
@@ -146,11 +153,16 @@ impl Listening {
         match self.admin {
             None => main = main.merge(routes::admin()),
             Some(admin) => {
-                let service = routes::admin().into_service(policy.clone(), api.clone(), not_found);
+                let service = rights::guard(routes::admin(), &api, &policy).into_service(
+                    policy.clone(),
+                    api.clone(),
+                    not_found,
+                );
                 serve("admin REST API", admin, service);
             }
         }
-        let service = main.into_service(policy, api.clone(), not_found);
+        let service =
+            rights::guard(main, &api, &policy).into_service(policy, api.clone(), not_found);
         serve("REST API", self.listeners, service);
         if let Some((listener, policy)) = self.metrics {
             let service = routes::telemetry().into_service(Arc::new(policy), api, not_found);

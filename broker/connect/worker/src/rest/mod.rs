@@ -9,16 +9,17 @@ mod loggers;
 mod offsets;
 mod replay;
 mod review;
+mod rights;
 mod routes;
 pub mod settings;
 mod topics;
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::{Path, Query, State as Held};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::classes::PluginKind;
 use ottla_connect::config::files::{self, InitialState};
@@ -33,6 +34,7 @@ use crate::registry::Class;
 use crate::runtime::herder::{Herder, Info, Restart, TaskInfo};
 use crate::runtime::metrics;
 use crate::runtime::replay::Replays;
+use rights::Caller;
 
 /// Longest body of a request.
 const BODY_BYTES_MAX: usize = files::MAX_FILE_BYTES;
@@ -172,10 +174,12 @@ async fn exposition(Held(api): Held<Api>) -> Answer {
 
 async fn list(
     Held(api): Held<Api>,
+    Extension(caller): Extension<Caller>,
     Query(query): Arguments,
     raw: axum::extract::RawQuery,
 ) -> Answer {
-    let names = api.herder.names();
+    let mut names = api.herder.names();
+    names.retain(|name| caller.sees(name));
     if !query.contains_key("expand") {
         return Ok(Json(names).into_response());
     }
@@ -272,12 +276,17 @@ fn flat(body: &[u8]) -> Result<Value, RestError> {
     serde_json::from_str(&decoded(body)?).map_err(|e| RestError::bad(format!("not JSON: {e}")))
 }
 
-async fn create(Held(api): Held<Api>, body: axum::body::Bytes) -> Answer {
+async fn create(
+    Held(api): Held<Api>,
+    Extension(caller): Extension<Caller>,
+    body: axum::body::Bytes,
+) -> Answer {
     blocking(move || {
         let text = decoded(&body)?;
         let file = files::parse("request", &text).map_err(|e| RestError::bad(e.to_string()))?;
         let (name, state) = (file.name.clone(), Some(file.initial_state));
-        let config = api.unmasked(&name, file.config)?;
+        caller.may_alter(&name)?;
+        let config = caller.admit(&api, &name, api.unmasked(&name, file.config)?)?;
         api.herder.put(&name, config, state, false)?;
         let info = api.shown(&name)?;
         let place = [(header::LOCATION, format!("/connectors/{name}"))];
@@ -303,11 +312,13 @@ fn props(name: &str, body: &[u8]) -> Result<Props, RestError> {
 
 async fn put_config(
     Held(api): Held<Api>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: axum::body::Bytes,
 ) -> Answer {
     blocking(move || {
         let config = api.unmasked(&name, props(&name, &body)?)?;
+        let config = caller.admit(&api, &name, config)?;
         let new = api.herder.put(&name, config, None::<InitialState>, true)?;
         let status = if new {
             StatusCode::CREATED
@@ -322,6 +333,7 @@ async fn put_config(
 /// KIP-477: what is null goes, the rest is put over what is there.
 async fn patch_config(
     Held(api): Held<Api>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: axum::body::Bytes,
 ) -> Answer {
@@ -338,8 +350,8 @@ async fn patch_config(
         }
         let patch = props(&name, &body)?;
         config.extend(patch);
-        api.herder
-            .put(&name, api.unmasked(&name, config)?, None, true)?;
+        let config = caller.admit(&api, &name, api.unmasked(&name, config)?)?;
+        api.herder.put(&name, config, None, true)?;
         Ok(Json(info_json(&api.shown(&name)?)).into_response())
     })
     .await
@@ -468,6 +480,7 @@ async fn keys(Held(api): Held<Api>, Path(class): Path<String>) -> Answer {
 
 async fn validate(
     Held(api): Held<Api>,
+    Extension(caller): Extension<Caller>,
     Path(class): Path<String>,
     body: axum::body::Bytes,
 ) -> Answer {
@@ -485,7 +498,10 @@ async fn validate(
                 "Included connector type {given} does not match request type {class}"
             )));
         }
-        let props = api.unmasked(&name, props)?;
+        if props.values().any(|value| value.trim() == HIDDEN) {
+            caller.may_alter(&name)?;
+        }
+        let props = caller.admit(&api, &name, api.unmasked(&name, props)?)?;
         let mut infos = api.herder.worker().validate(&props)?;
         let values = infos.configs.iter_mut().map(|config| &mut config.value);
         for value in values.filter(|_| api.is_secured) {

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
+use axum::{Extension, Json};
 use ottla_connect::config::{Problem, Props};
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::base::{masking, secrets};
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Api, RestError, blocking, props};
+use super::{Answer, Api, Caller, RestError, blocking, props};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Review {
@@ -47,16 +47,17 @@ pub(super) fn changed_keys(old: &Props, new: &Props) -> BTreeSet<String> {
 
 pub(super) async fn handle(
     State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: Bytes,
 ) -> Answer {
-    let review = blocking(move || review(&api, &name, props(&name, &body)?)).await?;
+    let review = blocking(move || review(&api, &caller, &name, props(&name, &body)?)).await?;
     Ok(Json(review).into_response())
 }
 
-fn review(api: &Api, name: &str, given: Props) -> Result<Review, RestError> {
+fn review(api: &Api, caller: &Caller, name: &str, given: Props) -> Result<Review, RestError> {
     let config = match api.unmasked(name, given) {
-        Ok(config) => config,
+        Ok(config) => caller.admit(api, name, config)?,
         Err(error) => return Ok(Review::unrestorable(error.message)),
     };
     let (errors, warnings) = match api.herder.worker().review(&config) {

@@ -8,11 +8,14 @@ use ottla_connect::config::{self, Definition, Kind, Problem, Props};
 use ottla_connect_rules::sql;
 use ottla_connect_sdk::clients::converters::{self, Context};
 use ottla_connect_sdk::clients::kafka::{self, Role};
+use ottla_connect_sdk::clients::owner::OWNER;
 use ottla_connect_sdk::clients::storage_topics::StorageTopics;
 use ottla_connect_sdk::sinks::context::{NULL, key};
+use ottla_security::acl::rights::ENABLE;
 
 use crate::ingest;
 use crate::registry::{self, Class, any_class};
+use crate::runtime::owners;
 
 const NO_LICENSE: &str = "there is no license to check";
 /// Keys of licenses, which files for Confluent's connectors have. [`LICENSE_TOPIC`] stands before more of them.
@@ -20,6 +23,12 @@ const LICENSE: &[Definition] = &[
     key("confluent.license", Kind::Password, NULL, "License.").without_effect(NO_LICENSE),
     key("confluent.topic", Kind::String, NULL, "Topic of licenses.").without_effect(NO_LICENSE),
 ];
+const OWNERSHIP: &[Definition] = &[key(
+    OWNER,
+    Kind::String,
+    NULL,
+    "The user whose ACLs limit the connector.",
+)];
 const LICENSE_TOPIC: &str = "confluent.topic.";
 const WORKERS_CONVERTER: &str =
     "the connector sets no converter class, so the worker's converter and its keys apply";
@@ -58,20 +67,6 @@ pub fn check_topics(props: &Props, worker: &Props) -> Result<(), Problem> {
             .try_for_each(|topic| check("sql", topic)),
         _ => Ok(()),
     }
-}
-
-/// A warning for a connector that reads with its own login but writes with the worker's.
-pub fn mixed_logins(props: &Props) -> Option<Problem> {
-    let has_login = |role: Role| kafka::has_own_login(role, props);
-    let value = |key: &str| props.get(key).map_or("", |value| value.trim());
-    let writes = !matches!(any_class(props), Ok(Class::Sink(_)))
-        || !value("errors.deadletterqueue.topic.name").is_empty()
-        || value("ottla.audit.enable").eq_ignore_ascii_case("true");
-    (writes && has_login(Role::Consumer) && !has_login(Role::Producer)).then(|| Problem {
-        key: "producer.override.sasl.jaas.config".to_owned(),
-        message: "the connector's login applies only to its consumer, so it writes to Kafka as the worker. \
-                  Set the login under producer.override. and admin.override. too".to_owned(),
-    })
 }
 
 /// The tables of a class's own keys.
@@ -164,6 +159,7 @@ pub fn validate<'a>(
         v.table("", table, None);
     }
     v.given("", LICENSE);
+    v.given("", OWNERSHIP);
     for (prefix, _) in ignored_prefixes(class) {
         v.pass(prefix);
     }
@@ -173,6 +169,9 @@ pub fn validate<'a>(
     // What only several keys together get wrong, unless one of them has an error of its own.
     if v.errors("").count() > common_errors {
         return v;
+    }
+    if props.contains_key(OWNER) && !owners::are_enabled(worker) {
+        v.error(OWNER, format!("{OWNER} needs a worker with {ENABLE}=true"));
     }
     if let Err(problem) = check_topics(props, worker) {
         v.error(&problem.key, problem.message);
@@ -196,23 +195,4 @@ pub fn validate<'a>(
         v.error("connector.class", error.to_string());
     }
     v
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn writing_as_the_worker_beside_an_own_login_is_reported() {
-        let mut props = Props::new();
-        for (key, value, warns) in [
-            ("connector.class", "WebhookSink", false),
-            ("consumer.override.sasl.username", "alice", false),
-            ("errors.deadletterqueue.topic.name", "bad", true),
-            ("producer.override.sasl.username", "alice", false),
-        ] {
-            props.insert(key.into(), value.into());
-            assert_eq!(mixed_logins(&props).is_some(), warns, "{key}");
-        }
-    }
 }

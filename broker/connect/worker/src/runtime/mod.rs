@@ -4,6 +4,7 @@ pub mod classes;
 pub mod flow;
 pub mod herder;
 pub mod metrics;
+pub mod owners;
 pub mod replay;
 pub mod task;
 pub mod worker;

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ottla_client::rights::RightsClient;
 use ottla_connect::config::providers::{Providers, Resolved};
 use ottla_connect::config::tables::{DISTRIBUTED, STANDALONE, WORKER};
 use ottla_connect::config::validate::ConfigInfos;
@@ -33,9 +34,9 @@ use tokio::runtime::Handle;
 
 use crate::ingest;
 use crate::registry::{Class, any_class};
-use crate::runtime::classes;
 use crate::runtime::flow::Flow;
 use crate::runtime::task::{LastSubscription, Spec, Work};
+use crate::runtime::{classes, owners};
 
 pub use ottla_connect_sdk::base::error::WorkerError;
 
@@ -62,6 +63,8 @@ impl Mode {
 pub struct Worker {
     props: Props,
     settings: Settings,
+    /// With `ottla.rest.acls.enable`.
+    pub(crate) rights: Option<Arc<RightsClient>>,
     /// For connectors whose files are on the command line.
     providers: Providers,
     /// For all others.
@@ -211,6 +214,7 @@ impl Worker {
         });
         Ok(Worker {
             _clients: clients.collect(),
+            rights: owners::client(&settings, &props)?,
             props,
             settings,
             providers,
@@ -329,11 +333,8 @@ impl Worker {
         let class = shown.get("connector.class").map_or("", String::as_str);
         let mut infos = validation.finish_with(class, findings.errors);
         for error in infos.configs.iter_mut().flat_map(|c| &mut c.value.errors) {
-            *error = masking::scrub(shown, &secrets::hide(error));
+            *error = masking::scrub(shown, &secrets::hide_resolved(&resolved, error));
         }
-        findings
-            .warnings
-            .extend(classes::mixed_logins(resolved.reveal()));
         Ok((infos, findings.warnings))
     }
 
@@ -445,7 +446,10 @@ impl Worker {
             consumer.set("session.timeout.ms", ms.to_string());
         }
         let common = Settings::parse(ottla_connect::config::tables::CONNECTOR, &props);
-        let policy = ErrorPolicy::of(&common.map_err(WorkerError::Config)?);
+        let mut policy = ErrorPolicy::of(&common.map_err(WorkerError::Config)?);
+        if !props.contains_key("errors.log.include.messages") {
+            policy.log_records = !owners::is_secured(&self.props);
+        }
         let letters = (
             policy.dead_letter_topic.clone(),
             policy.dead_letter_replication_factor,
@@ -498,7 +502,7 @@ impl Worker {
             retries: around.retries.clone(),
             replayed: None,
             pipeline: Box::new(move || pipeline(&with_converters, &context)),
-            work: work(class, job, around),
+            work: owners::guard(work(class, job.clone(), around), self.rights.clone(), &job),
             dead_letters: Box::new(move || {
                 let (Some(topic), factor) = &letters else {
                     return Ok(None);

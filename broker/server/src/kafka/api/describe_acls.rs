@@ -5,7 +5,11 @@ use std::sync::Arc;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use ottla_controller::acls::{Binding, pattern_type, permission_type};
-use ottla_proto::metadata::Acl;
+use kafka_protocol::error::ResponseError;
+use ottla_proto::metadata::{Acl, OTTLA_VERSION};
+use ottla_security::Principal;
+use ottla_security::acl::rights::EFFECTIVE;
+use ottla_security::acl::{CLUSTER_NAME, Operation, ResourceType};
 
 use super::RequestContext;
 use super::errors::{Refusal, no_authorizer};
@@ -29,8 +33,37 @@ pub(super) async fn handle(
         permission_type: request.permission_type,
     };
     context.wait_for_place(services).await;
+if let Some(user) = filter.principal.as_deref().and_then(|name| name.strip_prefix(EFFECTIVE)) {
+return effective(services, &Principal::user(user));
+}
     let selected = filter.select(services.metadata.current().acls());
     response(selected.map_err(Refusal::from))
+}
+
+/// The ACLs from which workers and registries derive a user's rights. The message tells this response from the empty
+/// list of a broker that does not know the request.
+fn effective(services: &Services, user: &Principal) -> DescribeAclsResponse {
+    let image = services.metadata.current();
+    if image.feature(OTTLA_VERSION) < 2 {
+        let why = "raise ottla.version to 2, because older brokers ignore a connector's owner";
+        return response(Err(Refusal::new(ResponseError::UnsupportedVersion, why)));
+    }
+    let acls = match services.security.authorizer.is_super_user(user) {
+        true => vec![Arc::new(Acl {
+            resource_type: ResourceType::Cluster as i8,
+            resource_name: CLUSTER_NAME.into(),
+            prefixed: false,
+            principal: user.to_string(),
+            host: "*".into(),
+            operation: Operation::All as i8,
+            allow: true,
+        })],
+        false => {
+            let applies = |acl: &&Arc<Acl>| acl.principal == user.as_str() || acl.principal == "User:*";
+            image.acls().iter().filter(applies).cloned().collect()
+        }
+    };
+    response(Ok(acls)).with_error_message(Some(EFFECTIVE.into()))
 }
 
 /// The ACLs are in the image's order, in which those of one resource pattern are adjacent.

@@ -81,7 +81,9 @@ impl RequestContext {
     /// What this request's principal may do.
     pub fn access(&self, services: &Services) -> Access {
         let authorizer = &services.security.authorizer;
-        authorizer.access(&self.peer.principal, self.peer.address, self.api.name)
+        authorizer
+            .access(&self.peer.principal, self.peer.address, self.api.name)
+            .for_client(self.client_id.as_deref())
     }
 
     /// Waits until few enough large answers are being made. To be called before the first part of a

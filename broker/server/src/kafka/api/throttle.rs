@@ -18,7 +18,10 @@ pub(super) fn client<'a>(
     let (peer, quotas) = (&context.peer, &services.security.quotas);
     quotas.of(
         &peer.principal,
-        context.client_id.as_deref(),
+        context
+            .client_id
+            .as_deref()
+            .map(ottla_security::acl::owner::Owner::strip),
         &peer.throttle,
     )
 }

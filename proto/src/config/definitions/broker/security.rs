@@ -37,6 +37,12 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Whether a resource without ACLs is open to everybody.",
     )
     .low(),
+    list(
+        "ottla.protected.topics",
+        "",
+        "Further topics that allow.everyone.if.no.acl.found does not open, such as the storage topics of separate Connect workers.",
+    )
+    .low(),
     class(
         "principal.builder.class",
         PRINCIPAL_BUILDER,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_connect::data::{RawHeader, RawRecord, TimestampType};
 use ottla_connect::errors::{Attempts, Decision, Failure};
-use ottla_connect_sdk::base::secrets;
+use ottla_connect_sdk::base::{record_errors, secrets};
 use ottla_sql::engine::Origin;
 use ottla_sql::value::DataError;
 
@@ -103,11 +103,9 @@ impl Processor<'_> {
         self.counts.errors += 1;
         self.counts.last_error_ms = self.now as u64;
         let mut attempts = Attempts::start(self.now);
-        let (letter, log) = match self
-            .setup
-            .handler
-            .decide(&failure, &mut attempts, self.now, 0.0)
-        {
+        let handler = &self.setup.handler;
+        let decision = handler.decide(&failure, &mut attempts, self.now, 0.0);
+        let (letter, log) = match record_errors::conceal(handler, &failure, decision) {
             Decision::Skip { dead_letter, log } => (dead_letter, log),
             Decision::Retry { .. } => return Err(Fault::Retry(failure.error.to_string()).into()),
             Decision::Fail { mut error, log } => {

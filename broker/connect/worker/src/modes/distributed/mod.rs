@@ -184,9 +184,9 @@ impl Distributed {
                 image.read.send_replace(next);
                 let _ = tell.send(Order::Look);
             },
-            move || {
+            move |outcome| {
                 caught_up.store(true, Ordering::Relaxed);
-                let _ = ready_one.send(());
+                let _ = ready_one.send(outcome);
             },
         );
         let image = shared.clone();
@@ -200,8 +200,8 @@ impl Distributed {
                     tracing::warn!("skipping an invalid record of the status topic: {error}");
                 }
             },
-            move || {
-                let _ = ready.send(());
+            move |outcome| {
+                let _ = ready.send(outcome);
             },
         );
         let mut threads = vec![
@@ -209,10 +209,13 @@ impl Distributed {
             states_reader.map_err(WorkerError::Client)?,
         ];
         for _ in 0..2 {
-            if is_ready.recv_timeout(READ_WAIT).is_err() {
+            let late = |_| {
+                Err(format!(
+                    "timed out after {READ_WAIT:?} reading the worker's internal topics"
+                ))
+            };
+            if let Err(why) = is_ready.recv_timeout(READ_WAIT).unwrap_or_else(late) {
                 stop_reading.store(true, Ordering::Relaxed);
-                let why =
-                    format!("timed out after {READ_WAIT:?} reading the worker's internal topics");
                 return Err(WorkerError::Client(why));
             }
         }

@@ -225,14 +225,15 @@ fn reader(config: &KafkaConfig, topic: &str, offsets: &[Offset]) -> KafkaResult<
 
 /// Reads a topic from its beginning, in a thread of its own, until told to stop.
 ///
-/// `each` gets offset, key and value; `caught_up` is called once, when all that was there has been read.
+/// `each` gets offset, key and value; `caught_up` is called once, when all that was there has been read or the
+/// brokers deny that.
 pub fn follow(
     mut config: KafkaConfig,
     topic: &str,
     partitions: i32,
     stop: Arc<AtomicBool>,
     mut each: impl FnMut(i64, &str, Option<&[u8]>) + Send + 'static,
-    caught_up: impl FnOnce() + Send + 'static,
+    caught_up: impl FnOnce(Result<(), String>) + Send + 'static,
 ) -> Result<JoinHandle<()>, String> {
     config
         .set("auto.offset.reset", "earliest")
@@ -268,11 +269,19 @@ pub fn follow(
                     if ended.len() == partitions as usize
                         && let Some(caught_up) = caught_up.take()
                     {
-                        caught_up();
+                        caught_up(Ok(()));
                     }
                 }
                 Some(Err(error)) => {
                     tracing::warn!("{name}: {error}");
+                    if error.rdkafka_error_code()
+                        == Some(RDKafkaErrorCode::TopicAuthorizationFailed)
+                        && let Some(caught_up) = caught_up.take()
+                    {
+                        caught_up(Err(format!(
+                            "The worker is not authorized to read topic '{name}'. Check the brokers' ACLs"
+                        )));
+                    }
                     std::thread::sleep(LOOK_AGAIN);
                 }
             }

@@ -10,6 +10,7 @@ use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{Attempts, Decision, Failure, Pipeline, SINK_TASK_CLASS, Stage};
 use ottla_connect::sink::{Passed, Report, TopicPartition};
+use ottla_connect_sdk::base::record_errors::conceal;
 use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::base::system::now_ms;
 
@@ -148,7 +149,7 @@ impl Running<'_> {
         if !matches!(decision, Decision::Retry { .. }) {
             self.counts.errors += 1;
         }
-        match decision {
+        match conceal(&self.handler, failure, decision) {
             Decision::Retry { after_ms } => {
                 self.retries.fetch_add(1, Ordering::Relaxed);
                 std::thread::sleep(Duration::from_millis(after_ms.max(0) as u64));

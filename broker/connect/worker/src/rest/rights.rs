@@ -1,0 +1,218 @@
+//! With `ottla.rest.acls.enable`: who may see and change which connector, and what its configuration may use.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use ottla_connect::config::Props;
+use ottla_connect_sdk::base::masking;
+use ottla_connect_sdk::clients::converters;
+use ottla_connect_sdk::clients::owner::OWNER;
+use ottla_security::acl::Operation::{Alter, Describe, Read};
+use ottla_security::acl::rights::{Kind, Rights};
+use ottla_security::http::{Outcome, Permission, Policy, Routes, User};
+use percent_encoding::percent_decode_str;
+
+use super::{Api, RestError};
+use crate::registry::{Class, any_class};
+
+/// Among the extensions of each request. `None` if the worker does not apply ACLs.
+#[derive(Clone)]
+pub struct Caller(Option<Rights>);
+
+pub fn guard(routes: Routes<Api>, api: &Api, policy: &Arc<Policy>) -> Routes<Api> {
+    let layer = from_fn_with_state((api.clone(), policy.clone()), check);
+    routes.wrap(|route| route.route_layer(layer.clone()))
+}
+
+fn forbidden(why: String) -> RestError {
+    RestError::new(StatusCode::FORBIDDEN, why)
+}
+
+async fn check(
+    State((api, policy)): State<(Api, Arc<Policy>)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let client = api.herder.worker().rights.clone();
+    let mut caller = Caller(None);
+    if let Some(client) = client.filter(|_| request.uri().path() != "/health") {
+        let user = request.extensions().get::<User>().cloned();
+        let user = user.expect("only /health is open");
+        let rights = match client.of(&user.principal, user.address).await {
+            Ok(rights) => rights,
+            Err(why) => {
+                return RestError::new(StatusCode::SERVICE_UNAVAILABLE, why).into_response();
+            }
+        };
+        let (method, path) = (request.method(), request.uri().path());
+        if let Err(why) = check_path(&rights, method.is_safe(), path) {
+            let permission = if method.is_safe() {
+                Permission::Read
+            } else {
+                Permission::Administer
+            };
+            let denied = Outcome::Denied {
+                principal: user.principal,
+                permission,
+            };
+            policy.report(user.address, &format!("{method} {path:.512}"), denied);
+            return forbidden(why).into_response();
+        }
+        caller = Caller(Some(rights));
+    }
+    request.extensions_mut().insert(caller);
+    next.run(request).await
+}
+
+fn check_path(rights: &Rights, only_reads: bool, path: &str) -> Result<(), String> {
+    match Vec::from_iter(path.split('/').skip(1))[..] {
+        // Their handlers filter listings and check bodies.
+        ["" | "connectors"] | ["connector-plugins", ..] => Ok(()),
+        ["connectors", name, ..] => {
+            let name = percent_decode_str(name).decode_utf8_lossy();
+            rights.require(
+                if only_reads { Read } else { Alter },
+                Kind::Connector,
+                &name,
+            )
+        }
+        _ => rights.require_cluster(if only_reads { Describe } else { Alter }),
+    }
+}
+
+impl Caller {
+    pub fn sees(&self, name: &str) -> bool {
+        self.0
+            .as_ref()
+            .is_none_or(|rights| rights.allows(Read, Kind::Connector, name))
+    }
+
+    pub fn may_alter(&self, name: &str) -> Result<(), RestError> {
+        let Some(rights) = &self.0 else { return Ok(()) };
+        rights
+            .require(Alter, Kind::Connector, name)
+            .map_err(forbidden)
+    }
+
+    /// Checks a configuration before any of its references is resolved, and sets its owner.
+    pub fn admit(&self, api: &Api, name: &str, mut config: Props) -> Result<Props, RestError> {
+        let Some(rights) = &self.0 else {
+            return Ok(config);
+        };
+        let mut owner = None;
+        if rights.is_administrator() {
+            let stored = || api.herder.configured(name)?.0.shift_remove(OWNER);
+            owner = config.get(OWNER).cloned().or_else(stored);
+        } else {
+            if inherits_login(api.herder.worker().props(), &config) {
+                let advice = |why| {
+                    forbidden(format!(
+                        "{why}, the login of the worker's converters. Set key.converter and value.converter"
+                    ))
+                };
+                rights
+                    .require(Read, Kind::Secret, "worker:registry")
+                    .map_err(advice)?;
+            }
+            for (key, value) in &config {
+                check_value(rights, key, value)
+                    .map_err(|why| forbidden(format!("{key}: {why}")))?;
+            }
+        }
+        let owner = owner.unwrap_or_else(|| rights.principal().name().to_owned());
+        if owner.contains("${") || name.contains("${") {
+            return Err(RestError::bad(format!(
+                "name and {OWNER} cannot contain a reference"
+            )));
+        }
+        let group = format!("connect-{name}");
+        if api
+            .herder
+            .worker()
+            .props()
+            .get("group.id")
+            .is_some_and(|own| own.trim() == group)
+        {
+            return Err(RestError::bad(format!(
+                "the connector's group {group} is the workers' own; choose another name"
+            )));
+        }
+        config.insert(OWNER.into(), owner);
+        Ok(config)
+    }
+}
+
+/// Whether the connector would read schemas as the worker.
+fn inherits_login(worker: &Props, config: &Props) -> bool {
+    !matches!(any_class(config), Ok(Class::Sql | Class::HttpSource))
+        && converters::inherit(worker, config)
+            .iter()
+            .any(|(key, value)| {
+                config.get(key) != Some(value)
+                    && (masking::is_secret(key, value) || key.ends_with("keystore.location"))
+            })
+}
+
+fn check_value(rights: &Rights, key: &str, value: &str) -> Result<(), String> {
+    // Another server would receive the worker's login, and need not apply the owner's ACLs.
+    if key.ends_with(".override.bootstrap.servers") {
+        return rights.require_cluster(Alter);
+    }
+    let require = |secret: &str| match secret.split(['/', ':']).any(|part| part == "..") {
+        true => Err("a path cannot contain ..".to_owned()),
+        false => rights.require(Read, Kind::Secret, secret),
+    };
+    if (key.ends_with("keystore.location") || key.ends_with("key.location"))
+        && !value.trim().is_empty()
+    {
+        require(&format!("file:{}", value.trim()))?;
+    }
+    references(value).try_for_each(require)
+}
+
+/// The contents of each `${PROVIDER:..}`, delimited as config providers do.
+fn references(value: &str) -> impl Iterator<Item = &str> {
+    let closed = value
+        .split_inclusive('}')
+        .filter_map(|part| part.strip_suffix('}'));
+    closed
+        .filter_map(|part| Some(part.split_once("${")?.1))
+        .filter(|inner| inner.contains(':'))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_connect::config::providers::{Lookup, Providers};
+
+    use super::*;
+
+    /// Fails for a variable that was not found in the text.
+    struct Found<'a>(&'a str);
+
+    impl Lookup for Found<'_> {
+        fn environment(&self, name: &str) -> Option<String> {
+            let mut found = references(self.0).filter_map(|inner| inner.strip_prefix("env:"));
+            found
+                .any(|found| found.trim_start_matches(':') == name)
+                .then(String::new)
+        }
+
+        fn file(&self, path: &str) -> Result<String, String> {
+            Err(path.into())
+        }
+    }
+
+    #[test]
+    fn every_reference_that_a_provider_resolves_is_found() {
+        const PARTS: [&str; 6] = ["${env:", "$", "{", "}", ":", "é"];
+        let providers = Providers::default();
+        for number in 0..6usize.pow(6) {
+            let text = String::from_iter((0..6).map(|place| PARTS[number / 6usize.pow(place) % 6]));
+            let props = Props::from_iter([("key".to_owned(), text.clone())]);
+            assert!(providers.resolve(&props, &Found(&text)).is_ok(), "{text}");
+        }
+    }
+}

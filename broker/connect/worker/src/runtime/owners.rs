@@ -1,0 +1,72 @@
+//! What a worker does to run connectors with their owners' rights.
+
+use std::sync::Arc;
+
+use ottla_client::rights::RightsClient;
+use ottla_connect::config::{Props, Settings};
+use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::clients::kafka::{Role, client_config, worker_keys};
+use ottla_connect_sdk::clients::owner::OWNER;
+use ottla_connect_sdk::sinks::context::JobContext;
+use ottla_security::Principal;
+use ottla_security::acl::rights::ENABLE;
+
+use crate::runtime::task::Work;
+
+pub fn are_enabled(worker: &Props) -> bool {
+    worker
+        .get(ENABLE)
+        .is_some_and(|on| on.trim().eq_ignore_ascii_case("true"))
+}
+
+/// `None` if the worker does not apply ACLs.
+pub fn client(
+    settings: &Settings,
+    worker: &Props,
+) -> Result<Option<Arc<RightsClient>>, ConnectError> {
+    if !are_enabled(worker) {
+        return Ok(None);
+    }
+    let config = client_config(Role::Admin, &worker_keys(Role::Admin, worker))?;
+    let security = config.security().map_err(ConnectError::config)?;
+    let servers = Some(config.servers()).filter(|servers| !servers.is_empty());
+    let servers = servers.unwrap_or_else(|| settings.list("bootstrap.servers").to_vec());
+    Ok(Some(Arc::new(RightsClient::new(servers, security))))
+}
+
+/// Makes a task fail to start on brokers that would ignore its owner.
+pub fn guard(work: Work, rights: Option<Arc<RightsClient>>, job: &JobContext) -> Work {
+    let Some(rights) = rights else { return work };
+    let Some(owner) = job.props.get(OWNER) else {
+        tracing::warn!(
+            "connector {} has no {OWNER}, so it has all the rights of its login. Store its configuration again to give it one",
+            job.connector
+        );
+        return work;
+    };
+    let (owner, runtime) = (Principal::user(owner), job.runtime.clone());
+    let check = move || {
+        runtime
+            .block_on(rights.grants(&owner))
+            .map_err(ConnectError::retriable)
+    };
+    match work {
+        Work::Sink(build) => Work::Sink(Box::new(move || check().and_then(|_| build()))),
+        Work::Job(build) => Work::Job(Box::new(move || check().and_then(|_| build()))),
+    }
+}
+
+/// Whether the worker uses TLS or SASL for Kafka, or a login for REST. Records are then not everybody's to see.
+pub fn is_secured(worker: &Props) -> bool {
+    worker.iter().any(|(key, value)| {
+        let is_not = |open: &str| !value.trim().eq_ignore_ascii_case(open);
+        match key.as_str() {
+            "ottla.rest.password"
+            | "ottla.rest.password.file"
+            | "ottla.rest.oauth.jwks.url"
+            | "rest.extension.classes" => is_not(""),
+            key if key.ends_with("ssl.client.auth") => is_not("none"),
+            key => key.ends_with("security.protocol") && is_not("PLAINTEXT"),
+        }
+    })
+}
