@@ -6,7 +6,7 @@ use std::io::Read;
 use std::path::Path;
 
 use ottla_admin::acls::{Acl, CLUSTER_NAME, Operation, PatternType, ResourceType, Rule};
-use ottla_admin::users;
+use ottla_admin::{Named, users};
 use ottla_proto::config::properties;
 use ottla_proto::limits::ADMIN_ANSWER_BYTES;
 use ottla_security::Principal;
@@ -139,6 +139,11 @@ impl Entry {
                 "an ACL needs exactly one of topic, group, transactionalId, cluster, connector, subject and secret".into(),
             );
         };
+        if let Some(tag) = tag {
+            self.operations
+                .iter()
+                .try_for_each(|word| check_operation(tag, word))?;
+        }
         let rule = Rule {
             principal: principal.to_owned(),
             resource_type: kind,
@@ -149,28 +154,34 @@ impl Entry {
             operations: self.operations,
         };
         let acls = rule.acls().map_err(|error| error.message)?;
-        match tag {
+        Ok(match tag {
             Some(kind) => acls.into_iter().map(|acl| with_tag(kind, acl)).collect(),
-            None => Ok(acls),
-        }
+            None => acls,
+        })
     }
 }
 
-/// The topic ACL that stands for an ACL on a connector, subject or secret.
-fn with_tag(kind: Kind, mut acl: Acl) -> Result<Acl, String> {
-    if acl.operation != Operation::All && !kind.operations().contains(&acl.operation) {
-        let valid = Vec::from_iter(kind.operations().iter().map(|op| op.name())).join(", ");
-        let (given, kind) = (acl.operation.name(), kind.tag().trim_end_matches(':'));
-        return Err(format!(
-            "{given} is not an operation on a {kind}; use one of ALL, {valid}"
-        ));
+fn check_operation(kind: Kind, word: &str) -> Result<(), String> {
+    if Operation::parse(word)
+        .is_ok_and(|op| op == Operation::All || kind.operations().contains(&op))
+    {
+        return Ok(());
     }
+    let valid = Vec::from_iter(kind.operations().iter().map(|op| op.name())).join(", ");
+    let kind = kind.tag().trim_end_matches(':');
+    Err(format!(
+        "{word:?} is not an operation on a {kind}; use one of ALL, {valid}"
+    ))
+}
+
+/// The topic ACL that stands for an ACL on a connector, subject or secret.
+fn with_tag(kind: Kind, mut acl: Acl) -> Acl {
     if acl.name == "*" {
         acl.name.clear();
         acl.pattern_type = PatternType::Prefixed;
     }
     acl.name.insert_str(0, kind.tag());
-    Ok(acl)
+    acl
 }
 
 #[cfg(test)]
