@@ -5,11 +5,12 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use ottla_admin::acls::{Acl, CLUSTER_NAME, ResourceType, Rule};
-use ottla_admin::users;
+use ottla_admin::acls::{Acl, CLUSTER_NAME, Operation, PatternType, ResourceType, Rule};
+use ottla_admin::{Named, users};
 use ottla_proto::config::properties;
 use ottla_proto::limits::ADMIN_ANSWER_BYTES;
 use ottla_security::Principal;
+use ottla_security::acl::rights::Kind;
 use serde::Deserialize;
 
 /// What the file asks for.
@@ -43,6 +44,9 @@ struct Entry {
     group: Option<String>,
     transactional_id: Option<String>,
     cluster: bool,
+    connector: Option<String>,
+    subject: Option<String>,
+    secret: Option<String>,
     prefixed: bool,
     deny: bool,
     host: Option<String>,
@@ -118,14 +122,28 @@ impl Entry {
                 self.cluster.then(|| CLUSTER_NAME.to_owned()),
             ),
         ];
+        let tagged = [
+            (Kind::Connector, self.connector),
+            (Kind::Subject, self.subject),
+            (Kind::Secret, self.secret),
+        ];
+        let tagged = tagged
+            .into_iter()
+            .filter_map(|(tag, name)| Some((ResourceType::Topic, Some(tag), name?)));
         let mut named = resources
             .into_iter()
-            .filter_map(|(kind, name)| Some((kind, name?)));
-        let (Some((kind, name)), None) = (named.next(), named.next()) else {
+            .filter_map(|(kind, name)| Some((kind, None, name?)))
+            .chain(tagged);
+        let (Some((kind, tag, name)), None) = (named.next(), named.next()) else {
             return Err(
-                "an ACL needs exactly one of topic, group, transactionalId and cluster".into(),
+                "an ACL needs exactly one of topic, group, transactionalId, cluster, connector, subject and secret".into(),
             );
         };
+        if let Some(tag) = tag {
+            self.operations
+                .iter()
+                .try_for_each(|word| check_operation(tag, word))?;
+        }
         let rule = Rule {
             principal: principal.to_owned(),
             resource_type: kind,
@@ -135,8 +153,35 @@ impl Entry {
             host: self.host.unwrap_or_else(|| "*".into()),
             operations: self.operations,
         };
-        rule.acls().map_err(|error| error.message)
+        let acls = rule.acls().map_err(|error| error.message)?;
+        Ok(match tag {
+            Some(kind) => acls.into_iter().map(|acl| with_tag(kind, acl)).collect(),
+            None => acls,
+        })
     }
+}
+
+fn check_operation(kind: Kind, word: &str) -> Result<(), String> {
+    if Operation::parse(word)
+        .is_ok_and(|op| op == Operation::All || kind.operations().contains(&op))
+    {
+        return Ok(());
+    }
+    let valid = Vec::from_iter(kind.operations().iter().map(|op| op.name())).join(", ");
+    let kind = kind.tag().trim_end_matches(':');
+    Err(format!(
+        "{word:?} is not an operation on a {kind}; use one of ALL, {valid}"
+    ))
+}
+
+/// The topic ACL that stands for an ACL on a connector, subject or secret.
+fn with_tag(kind: Kind, mut acl: Acl) -> Acl {
+    if acl.name == "*" {
+        acl.name.clear();
+        acl.pattern_type = PatternType::Prefixed;
+    }
+    acl.name.insert_str(0, kind.tag());
+    acl
 }
 
 #[cfg(test)]

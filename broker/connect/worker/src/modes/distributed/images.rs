@@ -14,7 +14,7 @@ use super::topics::Followed;
 pub fn configs(
     shared: Arc<Shared>,
     orders: Sender<Order>,
-    ready: Sender<()>,
+    ready: Sender<Result<(), String>>,
 ) -> impl FnMut(Followed<'_>) {
     let (mut loading, mut ready) = (Some(Configs::default()), Some(ready));
     move |followed| {
@@ -36,11 +36,12 @@ pub fn configs(
                     }
                 }
             }
+            Followed::Denied(why) => _ = ready.as_ref().map(|ready| ready.send(Err(why))),
             Followed::Truncated => loading = Some(Configs::default()),
             Followed::CaughtUp => {
                 let old = std::mem::replace(&mut *configs, loading.take().unwrap_or_default());
                 match ready.take() {
-                    Some(ready) => _ = ready.send(()),
+                    Some(ready) => _ = ready.send(Ok(())),
                     None => _ = orders.send(Order::Reverted(changed(&old, &configs))),
                 }
             }
@@ -76,7 +77,7 @@ fn changed(old: &Configs, new: &Configs) -> Vec<String> {
 pub fn statuses(
     shared: Arc<Shared>,
     orders: Sender<Order>,
-    ready: Sender<()>,
+    ready: Sender<Result<(), String>>,
 ) -> impl FnMut(Followed<'_>) {
     let (mut loading, mut ready) = (Some(Statuses::default()), Some(ready));
     move |followed| match followed {
@@ -89,11 +90,12 @@ pub fn statuses(
                 tracing::warn!("skipping an invalid record of the status topic: {error}");
             }
         }
+        Followed::Denied(why) => _ = ready.as_ref().map(|ready| ready.send(Err(why))),
         Followed::Truncated => loading = Some(Statuses::default()),
         Followed::CaughtUp => {
             *shared.statuses() = loading.take().unwrap_or_default();
             match ready.take() {
-                Some(ready) => _ = ready.send(()),
+                Some(ready) => _ = ready.send(Ok(())),
                 None => _ = orders.send(Order::RewriteStatuses),
             }
         }

@@ -179,10 +179,13 @@ impl Distributed {
             states_reader.map_err(WorkerError::Client)?,
         ];
         for _ in 0..2 {
-            if is_ready.recv_timeout(READ_WAIT).is_err() {
+            let late = |_| {
+                Err(format!(
+                    "timed out after {READ_WAIT:?} reading the worker's internal topics"
+                ))
+            };
+            if let Err(why) = is_ready.recv_timeout(READ_WAIT).unwrap_or_else(late) {
                 stop_reading.store(true, Ordering::Relaxed);
-                let why =
-                    format!("timed out after {READ_WAIT:?} reading the worker's internal topics");
                 return Err(WorkerError::Client(why));
             }
         }

@@ -235,6 +235,8 @@ pub enum Followed<'a> {
     CaughtUp,
     /// The topic has lost records that were read, and is read again from its beginning.
     Truncated,
+    /// The brokers do not allow reading the topic.
+    Denied(String),
 }
 
 /// Reads a topic from its beginning, in a thread of its own, until told to stop.
@@ -299,6 +301,13 @@ pub fn follow(
                 }
                 Some(Err(error)) => {
                     tracing::warn!("{name}: {error}");
+                    if error.rdkafka_error_code()
+                        == Some(RDKafkaErrorCode::TopicAuthorizationFailed)
+                    {
+                        each(Followed::Denied(format!(
+                            "The worker is not authorized to read topic '{name}'. Check the brokers' ACLs"
+                        )));
+                    }
                     std::thread::sleep(LOOK_AGAIN);
                 }
             }
