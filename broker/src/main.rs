@@ -1,12 +1,13 @@
 //! `ottla`: one binary. See `ottla help`.
 
+mod allocator;
 mod cli;
 mod logs;
 
-/// Request buffers of a megabyte come and go; glibc would give each back to the system.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 fn main() -> std::process::ExitCode {
+    ottla_budget::install(ottla_budget::Host {
+        available_bytes: ottla_node::base::memory_limit::available,
+        release_freed_memory: allocator::release_freed_memory,
+    });
     cli::run()
 }

@@ -34,10 +34,14 @@ const ARROWS: &[(&str, &str)] = &[
         "base proto wire security coordinator log raft peer controller node simulation tests",
     ),
     ("broker/offline", "base proto wire log raft node"),
-    ("broker/schema", ""),
-    ("broker/registry", "client proto schema security wire"),
-    ("broker/connect", "base schema"),
-    ("broker/sql", "base connect"),
+    ("broker/budget", "base"),
+    ("broker/schema", "budget"),
+    (
+        "broker/registry",
+        "budget client proto schema security wire",
+    ),
+    ("broker/connect", "base budget schema"),
+    ("broker/sql", "base budget connect"),
     ("broker/connect/sdk", "base client connect schema security"),
     (
         "broker/connect/s3",
@@ -46,11 +50,11 @@ const ARROWS: &[(&str, &str)] = &[
     ("broker/connect/sinks", "connect connect-sdk"),
     (
         "broker/connect/rules",
-        "base client connect connect-sdk sql tests",
+        "base budget client connect connect-sdk sql tests",
     ),
     (
         "broker/connect/worker",
-        "base proto client security connect connect-sdk connect-s3 connect-sinks connect-rules",
+        "base budget proto client security connect connect-sdk connect-s3 connect-sinks connect-rules",
     ),
     (
         "broker/admin",
@@ -62,7 +66,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "broker",
-        "base proto client security node server offline connect connect-worker registry admin console",
+        "base budget proto client security node server offline connect connect-worker registry admin console",
     ),
     ("loadtest", "client security"),
     ("tests/harness", ""),

@@ -58,6 +58,15 @@ pub struct Error {
     pub message: String,
 }
 
+impl From<ottla_budget::Refusal> for Error {
+    fn from(refusal: ottla_budget::Refusal) -> Error {
+        match refusal.is_transient() {
+            true => Code::NotReady.with(refusal),
+            false => Code::SchemaTooLarge.with(refusal),
+        }
+    }
+}
+
 pub type Result<T> = std::result::Result<T, Error>;
 
 pub fn invalid_schema(cause: impl Display) -> Error {

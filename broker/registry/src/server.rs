@@ -15,8 +15,8 @@ use crate::settings::Settings;
 use crate::store::Store;
 use crate::{http, telemetry};
 
-/// These threads parse schemas, so their number also limits the memory for that.
-const QUERY_THREADS: usize = 8;
+/// More than can run or wait as expensive work of the service budget, so that cheap queries find a thread.
+const QUERY_THREADS: usize = 32;
 /// Per listener. Half of them can be kept alive.
 const CONNECTIONS_MAX: usize = 2048;
 /// Parsing and comparing schemas is recursive.
@@ -34,6 +34,7 @@ impl Registry {
         policy: Policy,
     ) -> io::Result<Registry> {
         telemetry::register();
+        ottla_budget::set_bytes(settings.memory_bytes);
         let runtime = Builder::new_multi_thread()
             .thread_name("registry")
             .worker_threads(2)
@@ -41,7 +42,7 @@ impl Registry {
             .thread_stack_size(STACK_BYTES)
             .enable_all()
             .build()?;
-        let store = Arc::new(Store::new(settings, QUERY_THREADS / 2));
+        let store = Arc::new(Store::new(settings));
         let bounds = Bounds {
             connections: CONNECTIONS_MAX,
             on_full: || {

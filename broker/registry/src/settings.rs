@@ -3,6 +3,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use ottla_budget::{KEY, MIN_BYTES};
 use ottla_client::Security;
 use ottla_security::Lookup;
 
@@ -16,6 +17,7 @@ pub struct Settings {
     pub(crate) replication_factor: i16,
     pub(crate) timeout: Duration,
     pub(crate) level: Level,
+    pub(crate) memory_bytes: Option<usize>,
     pub(crate) is_mode_mutable: bool,
     pub(crate) is_read_only: bool,
     pub(crate) validates_defaults: bool,
@@ -57,7 +59,13 @@ impl Settings {
                 "kafkastore.topic: a topic name cannot contain {illegal:?}"
             ));
         }
+        let memory_bytes: Option<usize> =
+            value(lookup, &[KEY], str::to_owned, "a number of bytes")?;
+        if memory_bytes.is_some_and(|bytes| bytes < MIN_BYTES) {
+            return Err(format!("{KEY} must be at least {MIN_BYTES}"));
+        }
         Ok(Settings {
+            memory_bytes,
             servers,
             security,
             topic,

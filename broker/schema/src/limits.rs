@@ -19,6 +19,7 @@ pub const MAX_VALIDATION_STEPS: usize = 2_000_000;
 pub(crate) const MAX_ERROR_CHARS: usize = 2000;
 
 pub(crate) fn check(what: &str, found: usize, limit: usize) -> Result<(), SchemaError> {
+    ottla_budget::check();
     if found > limit {
         return Err(SchemaError::new(format!(
             "{what} exceeds the limit of {limit}"
@@ -59,7 +60,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), SchemaError> {
 pub(crate) struct Budget {
     what: &'static str,
     limit: usize,
-    used: usize,
+    pub(crate) used: usize,
 }
 
 impl Budget {

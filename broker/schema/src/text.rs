@@ -10,6 +10,8 @@ use crate::{
 /// Parses JSON that may have a byte order mark and, as Java Avro allows, comments.
 pub(crate) fn parse_json(text: &str) -> Result<Value, SchemaError> {
     let text = scan(text, Language::Json)?;
+    // Printing makes a second tree.
+    ottla_budget::expect(2 * ottla_budget::json_tree_bytes(text.as_bytes()));
     serde_json::from_str(&text).map_err(|error| SchemaError::new(format!("invalid JSON: {error}")))
 }
 

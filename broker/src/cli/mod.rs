@@ -254,6 +254,7 @@ async fn run_server(config: ServerConfig, settings: &Settings) -> Result<Next, S
     let connect = config.roles.connect.then(|| Role::of(&config));
     let connect = connect.transpose()?;
     let registry = registry::Role::of(&config)?;
+    ottla_budget::add_broker(ottla_node::base::memory_limit::budget(config.memory_bytes) as usize);
     let signals =
         signal(SignalKind::terminate()).and_then(|t| Ok((t, signal(SignalKind::interrupt())?)));
     let (mut terminate, mut interrupt) =

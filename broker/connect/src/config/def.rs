@@ -139,7 +139,7 @@ impl Check {
             Check::Name => text.chars().any(char::is_control).then(|| {
                 "String may not contain control sequences but had the following ASCII chars".into()
             }),
-            Check::Regex => Regex::new(text)
+            Check::Regex => ottla_budget::compile_regex(text, || Regex::new(text))
                 .err()
                 .map(|e| format!("Invalid regex: {e}").replace('\n', " ")),
             Check::Aliases => {

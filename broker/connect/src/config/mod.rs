@@ -48,6 +48,6 @@ pub fn whole_match(pattern: &str, text: &str) -> bool {
 
 /// The pattern, bound to match whole texts.
 pub fn whole_regex(pattern: &str) -> Result<regex::Regex, regex::Error> {
-    regex::Regex::new(pattern)?;
+    ottla_budget::compile_regex(pattern, || regex::Regex::new(pattern))?;
     regex::Regex::new(&format!("^(?:{pattern})$"))
 }

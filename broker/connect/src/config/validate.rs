@@ -135,6 +135,7 @@ impl<'a> Validation<'a> {
 
     /// Adds an error to a key, unless it has one already that says the same.
     pub fn error(&mut self, key: &str, message: impl Into<String>) {
+        ottla_budget::check();
         let message = message.into();
         let info = self.infos.iter_mut().find(|i| i.value.name == key);
         let errors = match info {
@@ -177,6 +178,7 @@ impl<'a> Validation<'a> {
 
     /// Explains a key that would have an effect with another prefix, or if its alias were listed.
     fn misplaced(&self, key: &str) -> Option<String> {
+        ottla_budget::check();
         let (first, rest) = key
             .split_once('.')
             .filter(|_| !key.contains(char::is_control))?;
@@ -229,6 +231,7 @@ impl<'a> Validation<'a> {
     }
 
     fn info(&mut self, def: &Definition, key: &str, group: Option<&str>) -> ConfigInfo {
+        ottla_budget::check();
         let order = group.map_or(-1, |group| {
             if !self.groups.iter().any(|g| g == group) {
                 self.groups.push(group.to_owned());

@@ -368,9 +368,11 @@ impl Parser<'_> {
         let pattern = &self.rest[..end];
         let after = &self.rest[end + 1..];
         let ignore_case = after.starts_with('i');
-        let regex = RegexBuilder::new(pattern)
-            .case_insensitive(ignore_case)
-            .build();
+        let regex = ottla_budget::compile_regex(pattern, || {
+            RegexBuilder::new(pattern)
+                .case_insensitive(ignore_case)
+                .build()
+        });
         let regex = regex.map_err(|_| "a regular expression")?;
         self.rest = after.strip_prefix('i').unwrap_or(after);
         Ok(regex)

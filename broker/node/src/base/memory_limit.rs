@@ -7,8 +7,8 @@ use ottla_proto::memory::MemoryShares;
 
 /// The shares of the configured budget, or of the default for where the process runs.
 pub fn shares(configured_bytes: Option<u64>) -> MemoryShares {
-    let available_bytes = available_bytes(Path::new("/"));
-    let budget = configured_bytes.unwrap_or(MemoryShares::default_budget(available_bytes));
+    let available_bytes = available();
+    let budget = budget(configured_bytes);
     if budget > available_bytes {
         tracing::warn!(
             budget,
@@ -18,6 +18,14 @@ pub fn shares(configured_bytes: Option<u64>) -> MemoryShares {
         );
     }
     MemoryShares::of(budget)
+}
+
+pub fn budget(configured_bytes: Option<u64>) -> u64 {
+    configured_bytes.unwrap_or_else(|| MemoryShares::default_budget(available()))
+}
+
+pub fn available() -> u64 {
+    available_bytes(Path::new("/"))
 }
 
 /// `root` is `/`, except in tests.

@@ -62,6 +62,7 @@ pub fn get(state: &State, request: &Request) -> Result<Value> {
 
 /// Fields that the request omits keep their values.
 pub fn put(state: &State, request: &Request) -> Result<Change> {
+    super::require_room(ottla_budget::json_tree_bytes(&request.body))?;
     let (scope, body) = (request.scope(), request.json()?);
     let mut config = state.configs.get(&scope).cloned().unwrap_or_default();
     let mut response = Object::new();

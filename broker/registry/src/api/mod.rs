@@ -35,6 +35,16 @@ pub enum Route {
     Ensure(Query, Command),
 }
 
+/// Refuses to store what the node could not load again.
+fn require_room(bytes: usize) -> Result<()> {
+    let full = |refusal| {
+        Code::SchemaTooLarge.with(format!(
+            "the registry is full: {refusal}, or delete schemas permanently"
+        ))
+    };
+    ottla_budget::SCHEMAS.reserve(bytes).map(drop).map_err(full)
+}
+
 pub fn route(method: &str, request: &Request) -> Result<Route> {
     let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
     find(if method == "HEAD" { "GET" } else { method }, &path).ok_or_else(|| {

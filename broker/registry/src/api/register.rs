@@ -125,7 +125,10 @@ pub fn register(state: &State, request: &Request) -> Result<Change> {
     // Every record of an id has the same text.
     let (guid, is_foreign, content) = match state.schema(candidate.context(), id) {
         Some(known) => (known.guid, known.is_foreign, known.content.clone()),
-        None => (content.guid(), is_import, content),
+        None => {
+            super::require_room(content.stored_bytes())?;
+            (content.guid(), is_import, content)
+        }
     };
     let response = response(request, (id, guid, number), &content);
     let value = SchemaValue {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_budget::json_tree_bytes;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::error::{Code, Result};
+use crate::model::content::ANNOTATION_COPIES;
 use crate::model::state::{State, Version};
 use crate::model::{Object, subject};
 use crate::settings::Settings;
@@ -187,13 +189,15 @@ impl Request {
             .body
             .strip_prefix("\u{feff}".as_bytes())
             .unwrap_or(&self.body);
-        if bytes.len() > FIELDS_BYTES_MAX {
+        let mut fields = json_tree_bytes(bytes);
+        if bytes.len() > FIELDS_BYTES_MAX || fields > FIELDS_BYTES_MAX {
             let schema = serde_json::from_slice::<Body>(bytes)
                 .map_err(invalid)?
                 .schema;
             let schema = schema
                 .map(RawValue::get)
                 .filter(|text| text.starts_with('"'));
+            fields -= schema.map_or(0, |text| json_tree_bytes(text.as_bytes()));
             if bytes.len() - schema.map_or(0, str::len) > FIELDS_BYTES_MAX {
                 let message = format!(
                     "the body has more than {FIELDS_BYTES_MAX} bytes besides the schema string"
@@ -201,6 +205,7 @@ impl Request {
                 return Err(Code::RequestTooLarge.with(message));
             }
         }
+        ottla_budget::expect(2 * bytes.len() + ANNOTATION_COPIES * fields);
         serde_json::from_slice::<Object>(bytes)
             .map(Value::Object)
             .map_err(invalid)

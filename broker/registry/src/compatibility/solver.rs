@@ -109,6 +109,7 @@ pub fn cost(names: impl IntoIterator<Item = impl AsRef<str>>) -> usize {
 
 impl Solver<'_> {
     pub fn charge(&mut self, steps: usize) -> Step {
+        ottla_budget::check();
         self.steps = self.steps.saturating_add(steps);
         if self.steps > MAX_STEPS {
             Err(Stop)

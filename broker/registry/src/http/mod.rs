@@ -1,20 +1,20 @@
 //! Serves the REST API: logs the caller in, reads the body, and runs the route against the store.
 
 mod access;
+mod bodies;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, HttpBody, to_bytes};
+use axum::body::{Body, to_bytes};
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use ottla_security::http::{Client, Permission, Policy, Service};
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use crate::api::request::Request;
@@ -23,6 +23,7 @@ use crate::error::{Code, Result};
 use crate::store::Store;
 use crate::telemetry::REQUESTS;
 use access::{Access, Caller};
+use bodies::SMALL_BODY_BYTES;
 
 const MEDIA_TYPES: [&str; 3] = [
     "application/vnd.schemaregistry.v1+json",
@@ -30,11 +31,7 @@ const MEDIA_TYPES: [&str; 3] = [
     "application/json",
 ];
 const CHALLENGE: &str = r#"Basic realm="ottla", charset="UTF-8""#;
-const BODY_BYTES_MAX: usize = 16 << 20;
 const BODY_WAIT: Duration = Duration::from_secs(30);
-/// Bodies share this much memory. Small ones do not count, so that large ones cannot hold them up.
-const BODIES_BYTES_MAX: usize = 8 * BODY_BYTES_MAX;
-const SMALL_BODY_BYTES: usize = 64 << 10;
 /// Slows down the guessing of passwords.
 const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 /// Requests in progress, including those whose caller has disconnected.
@@ -43,7 +40,6 @@ const REQUESTS_MAX: usize = 1024;
 struct Server {
     store: Arc<Store>,
     access: Access,
-    body_memory: Semaphore,
     requests: Arc<Semaphore>,
 }
 
@@ -55,7 +51,6 @@ pub fn service(store: Arc<Store>, policy: Policy) -> Service {
         access: Access {
             policy: policy.clone(),
         },
-        body_memory: Semaphore::new(BODIES_BYTES_MAX),
         requests,
     };
     Service::unguarded(
@@ -79,15 +74,15 @@ async fn handle(State(server): State<Arc<Server>>, head: Parts, body: Body) -> R
         .get::<Client>()
         .is_some_and(|client| client.is_surplus);
     let result = admit(server, head, body).await;
-    let status = status(&result);
-    metrics::counter!(REQUESTS, "status" => status.as_str().to_owned()).increment(1);
-    let text = match result {
-        Ok(Value::String(text)) => text,
-        Ok(value) => value.to_string(),
-        Err(error) => {
-            json!({"error_code": error.code as u16, "message": error.message}).to_string()
+    let (status, text) = render(result);
+    let (status, text) = match bodies::hold(text) {
+        Ok(text) => (status, text),
+        Err(refusal) => {
+            let (status, text) = render(Err(refusal));
+            (status, text.into())
         }
     };
+    metrics::counter!(REQUESTS, "status" => status.as_str().to_owned()).increment(1);
     let mut response = (status, [(header::CONTENT_TYPE, media_type)], text).into_response();
     let headers = response.headers_mut();
     if status == StatusCode::UNAUTHORIZED {
@@ -101,6 +96,18 @@ async fn handle(State(server): State<Arc<Server>>, head: Parts, body: Body) -> R
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+fn render(result: Result<Value>) -> (StatusCode, String) {
+    let status = status(&result);
+    let text = match result {
+        Ok(Value::String(text)) => text,
+        Ok(value) => value.to_string(),
+        Err(error) => {
+            json!({"error_code": error.code as u16, "message": error.message}).to_string()
+        }
+    };
+    (status, text)
 }
 
 fn status(result: &Result<Value>) -> StatusCode {
@@ -144,7 +151,7 @@ impl Server {
         let late = |_| {
             Code::RequestTimeout.with(format!("the body was not received within {BODY_WAIT:?}"))
         };
-        let (body, _memory) = timeout(BODY_WAIT, self.receive(body))
+        let body = timeout(BODY_WAIT, bodies::receive(body))
             .await
             .map_err(late)??;
         // A browser lets any page send a POST, even to a loopback address.
@@ -187,27 +194,5 @@ impl Server {
         let result = store.write(move |state| command(state, &request)).await;
         self.access.report_change(&caller, status(&result));
         result
-    }
-
-    async fn receive(&self, body: Body) -> Result<(Bytes, Option<SemaphorePermit<'_>>)> {
-        let too_large = || {
-            Code::RequestTooLarge.with(format!(
-                "the body is incomplete or larger than {BODY_BYTES_MAX} bytes"
-            ))
-        };
-        let size = body
-            .size_hint()
-            .upper()
-            .unwrap_or(u64::MAX)
-            .min(BODY_BYTES_MAX as u64) as usize;
-        let mut memory = None;
-        if size > SMALL_BODY_BYTES {
-            memory = self.body_memory.acquire_many(size as u32).await.ok();
-        }
-        let bytes = to_bytes(body, BODY_BYTES_MAX)
-            .await
-            .map_err(|_| too_large())?;
-        let memory = memory.filter(|_| bytes.len() > SMALL_BODY_BYTES);
-        Ok((bytes, memory))
     }
 }

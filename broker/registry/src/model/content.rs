@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+/// Checking and merging metadata or rules makes this many trees of them.
+pub const ANNOTATION_COPIES: usize = 4;
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 pub struct Reference {
     pub name: String,
@@ -51,8 +54,22 @@ impl Content {
                 object[name] = annotation.value();
             }
         }
+        ottla_budget::expect(self.text.len());
         object["schema"] = json!(self.text);
         object
+    }
+
+    /// The memory that it takes in the state.
+    pub fn stored_bytes(&self) -> usize {
+        let references = self
+            .references
+            .iter()
+            .map(|r| size_of::<Reference>() + r.name.len() + r.subject.len());
+        size_of::<Content>()
+            + self.text.len()
+            + self.metadata.0.len()
+            + self.rules.0.len()
+            + references.sum::<usize>()
     }
 
     pub fn has_references_of(&self, other: &Content) -> bool {
@@ -80,6 +97,7 @@ impl Annotation {
 
     /// Null if there is none.
     pub fn value(&self) -> Value {
+        ottla_budget::expect(ANNOTATION_COPIES * ottla_budget::json_tree_bytes(self.0.as_bytes()));
         serde_json::from_str(&self.0).unwrap_or_default()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
+use ottla_budget::{Lease, SCHEMAS, json_tree_bytes};
 use uuid::Uuid;
 
 use super::content::{Content, Fingerprint};
@@ -20,6 +21,7 @@ pub struct Stored {
     pub is_foreign: bool,
     pub content: Content,
     pub(super) fingerprint: OnceLock<Fingerprint>,
+    _memory: Lease,
 }
 
 #[derive(Clone)]
@@ -43,6 +45,7 @@ pub struct State {
     other_encodings: HashMap<Key, Vec<Box<[u8]>>>,
     last_sequence: Option<Sequence>,
     pub configs: HashMap<String, Object>,
+    config_memory: HashMap<String, Arc<Lease>>,
     pub modes: HashMap<String, Mode>,
     /// The names in CONTEXT records.
     pub contexts: BTreeSet<String>,
@@ -93,9 +96,15 @@ impl State {
                 config.retain(|name, value| {
                     !value.is_null() && !["subject", "offset", "ts"].contains(&name.as_str())
                 });
+                let memory = SCHEMAS.overdraw(json_tree_bytes(value));
+                self.config_memory
+                    .insert(key.subject.clone(), Arc::new(memory));
                 self.configs.insert(key.subject, config);
             }
-            (KeyType::Config, None) => _ = self.configs.remove(&key.subject),
+            (KeyType::Config, None) => {
+                self.configs.remove(&key.subject);
+                self.config_memory.remove(&key.subject);
+            }
             (KeyType::Mode, Some(value)) => {
                 _ = self
                     .modes
@@ -141,9 +150,14 @@ impl State {
         // Compaction removes the key's previous record even if this one is skipped.
         self.remove(key);
         let (id, context) = (value.id, subject::context(&key.subject));
-        if self
-            .schema(context, id)
-            .is_some_and(|known| !self.is_equivalent(context, known, &value.content))
+        if let Some(known) = self.schema(context, id)
+            && known.content != value.content
+            && !ottla_budget::run_with_retries(|| {
+                self.is_equivalent(context, known, &value.content)
+            })
+            .map_err(|refusal| {
+                format!("id {id} has two texts that cannot be compared: {refusal}")
+            })?
         {
             return Err(format!("id {id} already belongs to another schema"));
         }
@@ -156,6 +170,7 @@ impl State {
                     id,
                     guid,
                     is_foreign,
+                    _memory: SCHEMAS.overdraw(content.stored_bytes()),
                     content,
                     fingerprint: OnceLock::new(),
                 }),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::sync::{Mutex, Notify, RwLock, Semaphore, watch};
+use tokio::sync::{Mutex, Notify, RwLock, watch};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
@@ -55,17 +55,15 @@ pub struct Store {
     status: watch::Sender<Status>,
     wanted: Notify,
     writer: Mutex<Topic>,
-    checks: Semaphore,
 }
 
 impl Store {
-    pub fn new(settings: Settings, concurrent_checks: usize) -> Store {
+    pub fn new(settings: Settings) -> Store {
         let settings = Arc::new(settings);
         Store {
             replica: Arc::default(),
             status: watch::Sender::default(),
             wanted: Notify::new(),
-            checks: Semaphore::new(concurrent_checks),
             writer: Mutex::new(Topic::new(settings.clone())),
             settings,
         }
@@ -108,7 +106,7 @@ impl Store {
         let replica = self.replica.clone();
         let result = tokio::task::spawn_blocking(move || {
             let snapshot = replica.blocking_read().clone();
-            query(&snapshot)
+            ottla_budget::run(|| query(&snapshot))?
         })
         .await;
         result.map_err(|error| Code::Internal.with(error))?
@@ -136,13 +134,12 @@ impl Store {
         self.query(move |replica| query(&replica.state)).await
     }
 
-    /// Runs a query that needs the current state and may be slow, and leaves threads for other requests.
+    /// Runs a query that needs the current state.
     pub async fn check<T: Send + 'static>(
         &self,
         query: impl FnOnce(&State) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         self.catch_up(self.settings.timeout).await?;
-        let _permit = self.checks.acquire().await;
         self.query(move |replica| query(&replica.state)).await
     }
 }

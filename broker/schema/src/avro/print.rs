@@ -49,6 +49,7 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     fn usage(&mut self, id: TypeId, namespace: &str, depth: usize) -> Result<Value, SchemaError> {
+        ottla_budget::check();
         let used = &self.schema[id];
         match used.kind.name() {
             Some(name) if id < self.first_defined || !self.defined.insert(id) => {

@@ -38,7 +38,12 @@ pub(super) fn check_schema(subschemas: &[&Value]) -> Result<(), SchemaError> {
             )?;
             // These classes are ASCII in JSON Schema, and far larger in `regex`.
             let ascii = pattern.replace("\\w", "\\s").replace("\\d", "\\s");
-            let fits = |size: &usize| RegexBuilder::new(&ascii).size_limit(*size).build().is_ok();
+            let fits = |size: &usize| {
+                ottla_budget::compile_regex(&ascii, || {
+                    RegexBuilder::new(&ascii).size_limit(*size).build()
+                })
+                .is_ok()
+            };
             memory.spend(
                 [16 << 10, 128 << 10, 1 << 20]
                     .into_iter()
@@ -47,6 +52,7 @@ pub(super) fn check_schema(subschemas: &[&Value]) -> Result<(), SchemaError> {
             )?;
         }
     }
+    ottla_budget::expect(memory.used);
     Ok(())
 }
 

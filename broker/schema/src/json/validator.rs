@@ -114,6 +114,7 @@ impl Validator {
             compiler.register_format(format);
         }
         for node in &nodes {
+            ottla_budget::check();
             compiler
                 .add_resource(&urls[&address(node)], resource(documents, node, &urls))
                 .map_err(compile_error)?;
@@ -122,6 +123,7 @@ impl Validator {
         let mut root = SchemaIndex::default();
         // Leaves first keeps the compiler's queue short, which it searches linearly. The root comes last.
         for node in nodes.iter().rev() {
+            ottla_budget::check();
             root = compiler
                 .compile(&urls[&address(node)], &mut schemas)
                 .map_err(compile_error)?;

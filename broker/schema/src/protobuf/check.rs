@@ -18,8 +18,24 @@ use crate::{
 /// Reserved and extension ranges in one type. Linking compares each with every field.
 const MAX_RANGES: usize = 2000;
 
+/// What protox and prost-reflect allocate for a declaration or an option, for a word, and for each byte of text.
+const ELEMENT_BYTES: usize = 1000;
+const WORD_BYTES: usize = 150;
+const COPIES: usize = 6;
+
+/// An estimate of the memory for parsing or linking source without comments.
+pub(super) fn text_memory(text: &str) -> usize {
+    let words = text
+        .split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|word| !word.is_empty());
+    // A map also declares a message with two fields.
+    let elements = text.matches([';', ',', '{', '[']).count() + 3 * text.matches('<').count();
+    ELEMENT_BYTES * elements + WORD_BYTES * words.count() + COPIES * text.len()
+}
+
 /// Counts the messages in a descriptor before it is decoded: two bytes can expand to hundreds.
-pub(super) fn encoded(bytes: &[u8]) -> Result<(), SchemaError> {
+/// Returns an estimate of the memory for linking it.
+pub(super) fn encoded(bytes: &[u8]) -> Result<usize, SchemaError> {
     count_messages(
         bytes,
         &FileDescriptorProto::default().descriptor(),
@@ -34,8 +50,9 @@ fn count_messages(
     message: &MessageDescriptor,
     depth: usize,
     elements: &mut Budget,
-) -> Result<(), SchemaError> {
+) -> Result<usize, SchemaError> {
     elements.spend(1)?;
+    let mut memory = ELEMENT_BYTES;
     // The innermost message has two more levels: its fields and their options.
     limits::check(
         "the nesting depth",
@@ -47,14 +64,23 @@ fn count_messages(
         if skip_field(wire_type, number, &mut bytes, DecodeContext::default()).is_err() {
             break;
         }
+        let kind = message.get_field(number).map(|field| field.kind());
         if wire_type == WireType::LengthDelimited
-            && let Some(Kind::Message(child)) = message.get_field(number).map(|field| field.kind())
+            && let Some(Kind::Message(child)) = &kind
             && let Ok(length) = decode_varint(&mut value)
         {
-            count_messages(&value[..length as usize], &child, depth + 1, elements)?;
+            memory += count_messages(&value[..length as usize], child, depth + 1, elements)?;
+        } else {
+            // Each byte of a packed list or a custom option can become a value.
+            let factor = if kind == Some(Kind::String) {
+                COPIES
+            } else {
+                WORD_BYTES
+            };
+            memory += factor * (value.len() - bytes.len()) + WORD_BYTES / 2;
         }
     }
-    Ok(())
+    Ok(memory)
 }
 
 pub(super) fn syntax(syntax: &str) -> Result<(), SchemaError> {
@@ -64,15 +90,17 @@ pub(super) fn syntax(syntax: &str) -> Result<(), SchemaError> {
     Ok(())
 }
 
+/// Returns the memory that linking needs for full names.
 pub(super) fn file(
     name: &str,
     file: &FileDescriptorProto,
     elements: &mut Budget,
-) -> Result<(), SchemaError> {
+) -> Result<usize, SchemaError> {
     file.syntax.as_deref().map_or(Ok(()), syntax)?;
     elements.spend(file.dependency.len())?;
     let mut checker = Checker {
         elements,
+        name_bytes: 0,
         standalone: name == ROOT && file.dependency.is_empty(),
     };
     let package = file.package();
@@ -88,11 +116,13 @@ pub(super) fn file(
         }
     }
     checker.fields(package, &file.extension)?;
-    checker.types(package, &file.message_type, &file.enum_type)
+    checker.types(package, &file.message_type, &file.enum_type)?;
+    Ok(COPIES * checker.name_bytes)
 }
 
 struct Checker<'a> {
     elements: &'a mut Budget,
+    name_bytes: usize,
     /// Whether this is the only file of the schema.
     standalone: bool,
 }
@@ -110,6 +140,7 @@ impl Checker<'_> {
         }
         let full = join(scope, name);
         limits::check_name(&full)?;
+        self.name_bytes += full.len();
         Ok(full)
     }
 

@@ -110,6 +110,7 @@ impl Linker {
         }
         self.exports.insert(source.name.clone(), exports);
         let undeclared = options::resolve(&mut source.proto, &self.pool, &visible)?;
+        ottla_budget::expect(source.memory);
         let encoded = source
             .encoded
             .take()

@@ -44,7 +44,10 @@ impl ProtobufSchema {
             }
             Ok(schema)
         })
-        .unwrap_or_else(|_| bail!("the Protobuf compiler failed on this schema"))
+        .unwrap_or_else(|panic| {
+            ottla_budget::propagate(panic);
+            bail!("the Protobuf compiler failed on this schema")
+        })
     }
 
     /// Its pool holds the imports. Options such as `confluent.field_meta` are extensions in that pool.

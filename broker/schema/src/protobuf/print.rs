@@ -48,6 +48,7 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     fn line(&mut self, text: &str) {
+        ottla_budget::check();
         if std::mem::take(&mut self.new_section) && !self.out.ends_with("{\n") {
             self.out.push('\n');
         }

@@ -29,6 +29,8 @@ pub(super) struct Source {
     pub(super) proto: FileDescriptorProto,
     /// The descriptor as given. Unlike `proto`, it includes custom options.
     pub(super) encoded: Option<Vec<u8>>,
+    /// An estimate of what linking allocates.
+    pub(super) memory: usize,
 }
 
 impl Source {
@@ -48,6 +50,7 @@ impl Source {
             imports,
             proto,
             encoded: None,
+            memory: 0,
         }
     }
 
@@ -56,11 +59,11 @@ impl Source {
             .decode(text.trim_start_matches('\u{feff}').trim())
             .ok()
             .filter(|bytes| !bytes.is_empty());
-        let mut proto = match &encoded {
+        let (mut proto, memory) = match &encoded {
             Some(bytes) => decode(bytes)?,
             None => parse(name, text)?,
         };
-        check::file(name, &proto, elements)?;
+        let memory = memory + check::file(name, &proto, elements)?;
         let mut uses_meta = false;
         options::visit(&mut proto, &mut |_, _, options| {
             for option in options {
@@ -92,25 +95,31 @@ impl Source {
         }
         Ok(Self {
             encoded,
+            memory,
             ..Self::new(name, proto)
         })
     }
 }
 
-fn decode(bytes: &[u8]) -> Result<FileDescriptorProto, SchemaError> {
-    check::encoded(bytes)?;
-    FileDescriptorProto::decode(bytes).map_err(|error| {
-        SchemaError::new(format!(
-            "neither .proto text nor a base64 file descriptor: {error}"
-        ))
-    })
+fn decode(bytes: &[u8]) -> Result<(FileDescriptorProto, usize), SchemaError> {
+    let memory = check::encoded(bytes)?;
+    ottla_budget::expect(memory);
+    FileDescriptorProto::decode(bytes)
+        .map(|proto| (proto, memory))
+        .map_err(|error| {
+            SchemaError::new(format!(
+                "neither .proto text nor a base64 file descriptor: {error}"
+            ))
+        })
 }
 
-fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, SchemaError> {
+fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, usize), SchemaError> {
     let text = scan(text, Language::Protobuf)?;
     if text.trim_start().starts_with("edition") {
         check::syntax("editions")?;
     }
+    let memory = check::text_memory(&text);
+    ottla_budget::expect(memory);
     // Only the debug form has the line and the column.
     let file =
         File::from_source(name, &text).map_err(|error| SchemaError::new(format!("{error:?}")))?;
@@ -119,7 +128,7 @@ fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, SchemaError> {
         ..file.into()
     };
     proto.message_type.iter_mut().for_each(adjust_generated);
-    Ok(proto)
+    Ok((proto, memory))
 }
 
 /// Corrects the oneofs of optional fields and the map entries that the parser adds.

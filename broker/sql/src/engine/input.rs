@@ -80,6 +80,7 @@ impl Input {
         now: i64,
         lookups: &Lookups,
     ) -> Result<(i64, bool), DataError> {
+        ottla_budget::check();
         let plan = self.rule.plan();
         if row.len() != plan.input.width() {
             return Err(DataError::new("the row was decoded for another statement"));

@@ -99,7 +99,10 @@ impl Expr {
                 .drain(1..)
                 .filter_map(|item| item.as_literal().cloned())
                 .collect();
-            sorted.sort_by(Datum::total_cmp);
+            sorted.sort_by(|a, b| {
+                ottla_budget::check();
+                a.total_cmp(b)
+            });
             return Expr::node(Op::InSorted(sorted.into()), args, Type::Boolean);
         }
         Expr::node(Op::In, args, Type::Boolean)

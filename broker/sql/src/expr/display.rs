@@ -64,6 +64,7 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     fn expr(&mut self, expr: &Expr) -> fmt::Result {
+        ottla_budget::check();
         let args = expr.args.as_slice();
         match &expr.op {
             Op::Column(index, label) => match self.name {
@@ -178,6 +179,7 @@ impl Printer<'_> {
     }
 
     fn literal(&mut self, value: &Datum) -> fmt::Result {
+        ottla_budget::expect(2 * value.heap_size());
         match value {
             Datum::Text(text) => write!(self.out, "'{}'", text.replace('\'', "''")),
             Datum::Json(text) => write!(self.out, "JSON '{}'", text.replace('\'', "''")),

@@ -56,6 +56,7 @@ pub(super) fn matches(text: &str, pattern: &str, escape: Option<char>, ignore_ca
             if later_text.next().is_none() {
                 return false;
             }
+            ottla_budget::check();
             (text, pattern) = (later_text.clone(), later_pattern.clone());
         }
     }

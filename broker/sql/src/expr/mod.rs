@@ -197,6 +197,17 @@ impl Expr {
             node.push(arg)?;
         }
         if node.args.iter().all(|arg| arg.as_literal().is_some()) {
+            let bytes = node
+                .args
+                .iter()
+                .filter_map(Expr::as_literal)
+                .map(Datum::heap_size)
+                .max()
+                .unwrap_or(0);
+            if matches!(&node.op, Op::Call(_, prepared) if !prepared.may_fold(bytes)) {
+                return Ok(node);
+            }
+            ottla_budget::expect(bytes);
             let value = node
                 .eval(&[])
                 .map_err(|error| TypeError::new(error.to_string()))?;

@@ -68,6 +68,7 @@ pub fn put_signed(out: &mut Vec<u8>, value: i64) {
 
 /// Appends a length and the bytes.
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    ottla_budget::expect(bytes.len());
     put_unsigned(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }

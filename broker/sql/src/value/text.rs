@@ -44,6 +44,7 @@ impl Text {
 impl From<&str> for Text {
     fn from(text: &str) -> Text {
         if text.len() > INLINE {
+            ottla_budget::expect(text.len());
             return Text(Storage::Shared(text.into()));
         }
         let mut bytes = [0; INLINE];

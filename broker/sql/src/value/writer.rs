@@ -14,6 +14,7 @@ impl Datum {
     /// Appends the value as JSON. A decimal keeps all its digits, a timestamp is ISO 8601 text in UTC, and
     /// an interval is a number of milliseconds.
     pub fn write_json(&self, out: &mut Vec<u8>) {
+        ottla_budget::expect(self.heap_size());
         let _ = match self {
             Datum::Null => out.write_all(b"null"),
             Datum::Boolean(value) => write!(out, "{value}"),

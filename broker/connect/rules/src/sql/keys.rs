@@ -209,8 +209,11 @@ pub struct Statement {
 impl Statement {
     pub fn of(props: &Props) -> Result<Statement, Problem> {
         let settings = settings(props)?;
-        let plan = plan::compile(given(props, "sql").unwrap_or_default(), &catalog(props)?);
-        let plan = plan.map_err(|error| problem("sql", error))?;
+        let plan = ottla_budget::run_with_retries(|| {
+            let plan = plan::compile(given(props, "sql").unwrap_or_default(), &catalog(props)?);
+            plan.map_err(|error| problem("sql", error))
+        });
+        let plan = plan.map_err(|refusal| problem("sql", refusal))??;
         let tables = plan.lookups.iter().map(|table| Lookup {
             name: table.source.name.clone(),
             topic: topic_of(props, &table.source.name),

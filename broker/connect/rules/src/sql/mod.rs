@@ -7,11 +7,13 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`keys`] | the configuration |
+//! | `budget` | the memory that a task leases |
 //! | `fault`, `topics`, `consumers`, `group`, `kafka`, `writer` | errors and Kafka clients |
 //! | `decode`, `converted`, `tables` | records to rows, and lookup tables |
 //! | `restore`, `session` | reading the changelog; the loop |
 //! | [`task`] | what happens to the partitions of an assignment |
 
+mod budget;
 mod consumers;
 mod converted;
 mod decode;
@@ -68,7 +70,7 @@ pub fn start(
     pipeline: Pipeline,
     converters: converters::Context,
 ) -> Result<Box<dyn Job>, ConnectError> {
-    let config = Config::of(&context.props).map_err(|p| ConnectError::config(p.message))?;
+    let (config, memory) = budget::Memory::admit(&context.props)?;
     Ok(Box::new(SqlJob {
         decoder: RecordDecoder::new(config.rule.plan(), &context.props, pipeline),
         context,
@@ -80,6 +82,7 @@ pub fn start(
         backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(2)),
         retry_at: Instant::now(),
         blocked: None,
+        memory,
     }))
 }
 
@@ -97,9 +100,24 @@ struct SqlJob {
     retry_at: Instant,
     /// Since when sessions have failed, and the last cause that was logged.
     blocked: Option<(Instant, String)>,
+    /// Declared last, so that it outlives what it counts.
+    memory: budget::Memory,
 }
 
 impl SqlJob {
+    /// Past the service budget the task fails, and its uncommitted work is discarded.
+    fn metered(&mut self, step: impl FnOnce(&mut Self) -> Result<(), Fault>) -> Result<(), Fault> {
+        let outcome = ottla_budget::run_round(self.memory.state_bytes(), || step(self));
+        let outcome = outcome.and_then(|outcome| {
+            let bytes = self.session.as_ref().map_or(0, Session::state_bytes);
+            self.memory.set_state_bytes(bytes).map(|()| outcome)
+        });
+        outcome.unwrap_or_else(|refusal| {
+            self.session = None;
+            Err(Fault::Fail(budget::failure(refusal)))
+        })
+    }
+
     fn work(&mut self, paused: bool, counts: &mut Counts) -> Result<(), Fault> {
         let Some(session) = &mut self.session else {
             match self.retry_at.checked_duration_since(Instant::now()) {
@@ -148,9 +166,10 @@ impl SqlJob {
 
 impl Job for SqlJob {
     fn round(&mut self, paused: bool, counts: &mut Counts) -> Result<(), ConnectError> {
-        counts.sql.get_or_insert_default().state_max_bytes = self.config.state_max_bytes as u64;
+        counts.sql.get_or_insert_default().state_max_bytes =
+            self.config.state_max_bytes.min(ottla_budget::STATE.limit()) as u64;
         counts.retries = self.converters.retries.load(Ordering::Relaxed);
-        match self.work(paused, counts) {
+        match self.metered(|job| job.work(paused, counts)) {
             Ok(()) => Ok(()),
             Err(Fault::Retry(cause)) => self.retry_later(cause, counts),
             Err(Fault::Repartition(cause)) => {
@@ -188,7 +207,7 @@ impl Job for SqlJob {
         match self
             .session
             .take()
-            .map(|mut session| session.commit(&mut self.decoder, counts))
+            .map(|mut session| self.metered(|job| session.commit(&mut job.decoder, counts)))
         {
             Some(Err(Fault::Fail(error))) => Err(error),
             Some(Err(Fault::Retry(cause) | Fault::Repartition(cause))) => {

@@ -206,6 +206,18 @@ impl Session {
         })
     }
 
+    /// The memory of the state and the lookup tables.
+    pub fn state_bytes(&self) -> usize {
+        let current = match &self.phase {
+            Phase::Unassigned => 0,
+            Phase::Loading(loading) => loading.restorer.as_ref().map_or(0, Restorer::bytes),
+            Phase::Active(task) => task.state_bytes(),
+        };
+        current
+            + self.tables.lookups.bytes()
+            + self.stored.values().map(Stored::bytes).sum::<usize>()
+    }
+
     pub fn has_worked_for(&self, time: Duration) -> bool {
         self.working_since
             .is_some_and(|since| since.elapsed() >= time)

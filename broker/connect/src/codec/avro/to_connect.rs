@@ -42,6 +42,7 @@ struct Compiler<'a> {
 
 impl Compiler<'_> {
     fn schema(&mut self, id: TypeId, field: Option<&avro::Field>, depth: Depth) -> Result<Schema> {
+        ottla_budget::check();
         let depth = depth.descend()?;
         let of = &self.avro[id];
         let mut schema = match &of.kind {

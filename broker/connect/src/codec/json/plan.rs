@@ -53,6 +53,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn schema(&mut self, schemas: &[&'a Json], depth: Depth) -> Result<Compiled> {
+        ottla_budget::check();
         let keywords = self.keywords(schemas)?;
         let identity = keywords.identity();
         let (mut schema, node) = if !identity.is_empty() && self.enclosing.contains(&identity) {

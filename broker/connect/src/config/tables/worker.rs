@@ -285,6 +285,9 @@ pub const WORKER: &[Definition] = &[
         "Memory in bytes for the requests in flight of all HTTP source connectors, besides ottla.connect.memory.bytes.",
     )
     .check(Check::AtLeast(32 << 20)),
+medium(ottla_budget::KEY, Kind::Long, NULL,
+"Memory in bytes that the rules, schemas and HTTP sources of the process share. If not set, it follows from the available memory.",
+).check(Check::AtLeast(ottla_budget::MIN_BYTES as i64)),
     medium(
         "ottla.connect.memory.bytes",
         Kind::Long,

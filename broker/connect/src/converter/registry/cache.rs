@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
+use ottla_budget::{Lease, Refusal, Retry, SCHEMAS};
 use ottla_schema::{Dependency, Schema};
 
 use super::source::{Registered, SchemaId, SchemaSource};
@@ -26,6 +27,13 @@ pub(super) struct Entry {
     pub decoders: BTreeMap<Option<String>, Result<Decoder, ConnectError>>,
     bytes: usize,
     last_use: u64,
+    pub memory: Lease,
+}
+
+/// The record is not bad, so the task waits and shows the cause in its status.
+fn refused(refusal: Refusal) -> ConnectError {
+    ConnectError::retriable("Cannot load a schema")
+        .because(ConnectError::retriable(refusal.to_string()))
 }
 
 impl Entry {
@@ -34,7 +42,9 @@ impl Entry {
         let dependencies: Vec<_> = dependencies
             .map(|(name, text)| Dependency { name, text })
             .collect();
-        let schema = Schema::parse(registered.format, &registered.text, &dependencies);
+        let lease = SCHEMAS.lease();
+        let schema =
+            lease.keep(|| Schema::parse(registered.format, &registered.text, &dependencies));
         let text = registered.text.len() + dependencies.iter().map(|d| d.text.len()).sum::<usize>();
         // Each Protobuf schema has its own copy of the built-in files that it imports.
         let compiled = match &schema {
@@ -51,6 +61,7 @@ impl Entry {
             registered: Arc::new(registered),
             decoders: BTreeMap::new(),
             last_use: 0,
+            memory: lease,
         }
     }
 }
@@ -60,6 +71,7 @@ pub(super) struct Cache {
     entries: IndexMap<Key, Entry, RandomState>,
     bytes: usize,
     uses: u64,
+    retry: Retry,
 }
 
 impl Cache {
@@ -72,7 +84,10 @@ impl Cache {
         let index = match self.entries.get_index_of(&key) {
             Some(index) => index,
             None => {
-                let entry = Entry::parse(source.schema(key.1, subject().as_deref())?);
+                self.retry.wait().map_err(refused)?;
+                let registered = source.schema(key.1, subject().as_deref())?;
+                let entry = ottla_budget::run(|| Entry::parse(registered));
+                let entry = entry.map_err(|refusal| self.back_off(refusal, source))?;
                 self.bytes += entry.bytes;
                 while (self.entries.len() >= CACHE_ENTRIES || self.bytes > CACHE_BYTES)
                     && self.evict().is_some()
@@ -86,6 +101,14 @@ impl Cache {
         let entry = &mut self.entries[index];
         entry.last_use = self.uses;
         Ok(entry)
+    }
+
+    /// Makes room in the service budget, and delays the next fetch.
+    pub fn back_off(&mut self, refusal: Refusal, source: &mut dyn SchemaSource) -> ConnectError {
+        self.entries.drain(..).for_each(|_| source.evicted());
+        self.bytes = 0;
+        self.retry.delay(&refusal);
+        refused(refusal)
     }
 
     fn evict(&mut self) -> Option<()> {

@@ -135,7 +135,19 @@ impl RegistryConverter {
                     (None, Some(subject)) => self.source.version(&subject, &entry.registered)?,
                     (version, _) => version,
                 };
-                slot.insert(Decoder::new(schema, version, &self.options))
+                let build = || {
+                    if self.validates_json
+                        && let Schema::Json(schema) = schema
+                    {
+                        // The first validation compiles the schema.
+                        let _ = schema.validate(&serde_json::Value::Null);
+                    }
+                    Decoder::new(schema, version, &self.options)
+                };
+                match ottla_budget::run(|| entry.memory.keep(build)) {
+                    Ok(decoder) => slot.insert(decoder),
+                    Err(refusal) => return Err(self.cache.back_off(refusal, &mut *self.source)),
+                }
             }
         };
         let data = decoder.as_ref().map_err(Clone::clone)?.decode(payload)?;

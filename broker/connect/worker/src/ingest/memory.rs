@@ -50,6 +50,7 @@ impl Budget {
         Lease {
             budget: self.clone(),
             bytes: 0,
+            shared: ottla_budget::WORK.lease(),
         }
     }
 
@@ -78,6 +79,8 @@ impl Budget {
 pub struct Lease {
     budget: Arc<Budget>,
     bytes: usize,
+    /// The same bytes in the service budget.
+    shared: ottla_budget::Lease,
 }
 
 impl Lease {
@@ -97,12 +100,16 @@ impl Lease {
             MEMORY.reached(message);
             return Err(Reason::Unavailable.because(message));
         }
+        self.shared
+            .resize(self.bytes + bytes)
+            .inspect_err(|_| self.budget.give(bytes))?;
         self.bytes += bytes;
         Ok(())
     }
 
     pub fn shrink(&mut self, bytes: usize) {
         self.bytes -= bytes;
+        self.shared.shrink_to(self.bytes);
         self.budget.give(bytes);
     }
 

@@ -97,7 +97,17 @@ impl Format {
         Ok(first)
     }
 
+    /// Each window waits for a CPU slot, so that a large request takes turns with others.
     pub fn window(
+        &self,
+        entries: &[Entry],
+        start: usize,
+        lease: &mut Lease,
+    ) -> Result<Window, Refusal> {
+        ottla_budget::run(|| self.fill_window(entries, start, lease))?
+    }
+
+    fn fill_window(
         &self,
         entries: &[Entry],
         start: usize,

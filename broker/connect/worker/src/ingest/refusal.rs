@@ -70,6 +70,15 @@ pub struct Refusal {
     pub message: String,
 }
 
+impl From<ottla_budget::Refusal> for Refusal {
+    fn from(refusal: ottla_budget::Refusal) -> Refusal {
+        match refusal.is_transient() {
+            true => Reason::Unavailable.because(refusal),
+            false => Reason::TooLarge.because(refusal),
+        }
+    }
+}
+
 impl Refusal {
     /// Names the part of the request that caused it.
     pub fn at(mut self, place: impl Display) -> Refusal {

@@ -250,10 +250,12 @@ impl Checked {
     ) -> Result<Checked, Refusal> {
         if is_gzip {
             let compressed = body.len();
-            body = body::gunzip(&body, protocol.body_bytes(), &mut lease)?;
+            body = ottla_budget::run(|| body::gunzip(&body, protocol.body_bytes(), &mut lease))??;
             lease.shrink(compressed);
         }
-        let parsed = protocol.parse(Bytes::from(body), &source.config.topic, &mut lease)?;
+        let parsed = ottla_budget::run(|| {
+            protocol.parse(Bytes::from(body), &source.config.topic, &mut lease)
+        })??;
         let window = source.config.format.check(&parsed.entries, &mut lease)?;
         if parsed.is_dry_run {
             return Err(

@@ -43,6 +43,7 @@ impl Listening {
     /// Not to be called by the runtime's own threads.
     pub fn begin(mode: Mode, props: Props, runtime: &Handle) -> Result<Listening, WorkerError> {
         let worker = Arc::new(Worker::new(mode, props, runtime.clone())?);
+        worker.size_budget();
         let settings = HttpSettings::read(worker.props())?;
         if let Some(address) = settings.cleartext_listener() {
             tracing::warn!("the REST API at {address} receives credentials without TLS");

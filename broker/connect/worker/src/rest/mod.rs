@@ -2,6 +2,7 @@
 
 mod archive;
 pub mod audit_topic;
+mod budget;
 pub mod client;
 mod forward;
 pub mod listener;

@@ -1,13 +1,13 @@
 //! The routes of the REST API, each with the permission that it requires.
 
-use axum::extract::{DefaultBodyLimit, Request};
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
 use ottla_security::http::Permission::{Administer, Open, Read};
 use ottla_security::http::{Routes, error};
 
-use super::{Api, BODY_BYTES_MAX, archive, forward, loggers, offsets, replay, review, topics};
+use super::{Api, archive, forward, loggers, offsets, replay, review, topics};
 
 /// Also served alone, on `ottla.metrics.listener`.
 pub fn telemetry() -> Routes<Api> {
@@ -86,8 +86,8 @@ pub fn admin() -> Routes<Api> {
 fn checked(routes: Routes<Api>) -> Routes<Api> {
     routes.wrap(|route| {
         route
+            .route_layer(from_fn(super::budget::admit))
             .route_layer(from_fn(same_origin))
-            .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
     })
 }
 

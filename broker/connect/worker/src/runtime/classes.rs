@@ -1,11 +1,13 @@
 //! Connector classes of every kind: their keys, their validation, and what their tasks run.
 
+use ottla_budget::{COMPILED, Refusal};
 use ottla_connect::config::classes;
 use ottla_connect::config::providers::Resolved;
 use ottla_connect::config::tables::CONNECTOR;
 use ottla_connect::config::validate::{self, Validation};
 use ottla_connect::config::{self, Definition, Kind, Problem, Props};
 use ottla_connect_rules::sql;
+use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::clients::converters::{self, Context};
 use ottla_connect_sdk::clients::kafka::{self, Role};
 use ottla_connect_sdk::clients::storage_topics::StorageTopics;
@@ -53,10 +55,32 @@ pub fn check_topics(props: &Props, worker: &Props) -> Result<(), Problem> {
             .try_for_each(|topic| check(key, topic))?;
     }
     match any_class(props) {
-        Ok(Class::Sql) => sql::topics(props)
+        // A refused statement must not pass as one without topics.
+        Ok(Class::Sql) => ottla_budget::run_with_retries(|| sql::topics(props))
+            .map_err(|refusal| over_budget(props, &refusal))?
             .iter()
             .try_for_each(|topic| check("sql", topic)),
         _ => Ok(()),
+    }
+}
+
+fn over_budget(props: &Props, refusal: &Refusal) -> Problem {
+    let key = if props.contains_key("sql") {
+        "sql"
+    } else {
+        "connector.class"
+    };
+    Problem {
+        key: key.to_owned(),
+        message: format!("{key}: {refusal}"),
+    }
+}
+
+/// The error for a validation that the service budget refused. Connect's clients retry status 409.
+pub fn refused(props: &Props, refusal: &Refusal) -> WorkerError {
+    match refusal.is_transient() {
+        true => WorkerError::Rebalancing(refusal.to_string()),
+        false => WorkerError::Config(vec![over_budget(props, refusal)]),
     }
 }
 
@@ -184,7 +208,7 @@ pub fn validate<'a>(
         }
         Class::HttpSource => ingest::check(props, worker),
         Class::Sql => {
-            if let Err(problem) = sql::keys::Config::of(props) {
+            if let Err(problem) = COMPILED.require_fit(|| sql::keys::Config::of(props)) {
                 v.error(&problem.key, problem.message);
             }
             Ok(())

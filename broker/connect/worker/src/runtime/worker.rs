@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ottla_connect::config::providers::{Providers, Resolved};
+use ottla_connect::config::tables::rest::INGEST_MEMORY;
 use ottla_connect::config::tables::{DISTRIBUTED, STANDALONE, WORKER};
 use ottla_connect::config::validate::ConfigInfos;
 use ottla_connect::config::worker::STRICT;
@@ -227,6 +228,22 @@ impl Worker {
         &self.settings
     }
 
+    /// Gives the service budget of the process this worker's settings.
+    pub(crate) fn size_budget(&self) {
+        let is_set = |key: &str| {
+            self.props
+                .get(key)
+                .is_some_and(|value| !value.trim().is_empty())
+        };
+        let bytes = |key: &str| self.settings.long(key) as usize;
+        ottla_budget::set_bytes(is_set(ottla_budget::KEY).then(|| bytes(ottla_budget::KEY)));
+        ottla_budget::add_worker(
+            self.around.memory_bytes,
+            bytes(INGEST_MEMORY),
+            is_set(INGEST_MEMORY),
+        );
+    }
+
     pub(crate) fn guard(&self) -> &Guard {
         &self.around.guard
     }
@@ -309,8 +326,12 @@ impl Worker {
     pub(crate) fn review(&self, shown: &Props) -> Result<(ConfigInfos, Vec<Problem>), WorkerError> {
         let resolved = self.resolve(shown)?;
         let context = converter_context("", &self.around);
-        let mut validation = classes::validate(shown, &resolved, &self.props, &context);
-        let mut findings = validation.unknown();
+        let validated = ottla_budget::run(|| {
+            let validation = classes::validate(shown, &resolved, &self.props, &context);
+            (validation.unknown(), validation)
+        });
+        let (mut findings, mut validation) =
+            validated.map_err(|refusal| classes::refused(shown, &refusal))?;
         // The clients' keys are known to the clients alone.
         unknown_client_keys(Role::overrides, shown, &mut findings);
         for role in [Role::Consumer, Role::Producer, Role::Admin] {
@@ -558,6 +579,8 @@ fn pipeline(connector: &Props, context: &Context) -> Result<Pipeline, ConnectErr
             value: converters::build("value.converter", connector, context)?,
             header: converter::build(header, &with_prefix(connector, "header.converter."), true)?,
         },
-        transforms: Chain::build(connector).map_err(problems)?,
+        transforms: ottla_budget::run_with_retries(|| Chain::build(connector))
+            .map_err(|refusal| ConnectError::config(format!("transforms: {refusal}")))?
+            .map_err(problems)?,
     })
 }

@@ -194,6 +194,7 @@ impl<'a> Builder<'a, '_> {
     }
 
     fn node(&mut self, value: &'a Value) -> Node<'a> {
+        ottla_budget::check();
         let mut parts = Vec::new();
         if let Some(target) = self.schema.resolve(value) {
             let reference = Node::Reference(self.id(target));
@@ -336,6 +337,7 @@ fn strings(list: &Value) -> BTreeSet<&str> {
 
 /// A text that does not depend on the order of keys, or on whether a whole number is written as `1` or `1.0`.
 fn comparable(value: &Value) -> String {
+    ottla_budget::check();
     if let Some(number) = value
         .as_f64()
         .filter(|number| value.is_f64() && number.fract() == 0.0 && number.abs() < 1e20)

@@ -29,7 +29,10 @@ impl Patterns {
             solver.charge((1 + name.len()).saturating_mul(cost([name, pattern])))?;
             if !compiled.contains_key(pattern) {
                 solver.charge(STEPS_PER_COMPILATION + pattern.len())?;
-                compiled.insert(pattern.to_owned(), compile(pattern));
+                compiled.insert(
+                    pattern.to_owned(),
+                    ottla_budget::compile_regex(pattern, || compile(pattern)),
+                );
             }
             // A pattern that cannot be evaluated counts as both matching and not matching.
             let matches = compiled[pattern]

@@ -9,7 +9,6 @@ mod unit;
 use std::sync::Arc;
 
 use ottla_connect::time::{Pattern, Zone};
-use regex::Regex;
 
 use super::arithmetic::Operator;
 use super::{Expr, Op, TypeError, typing};
@@ -100,11 +99,18 @@ pub(super) struct Function {
 /// The parsed constant arguments of a call.
 #[derive(Debug, Default)]
 pub(super) struct Prepared {
-    regex: Option<Regex>,
+    regex: Option<search::Regex>,
     path: Vec<search::Step>,
     format: Option<Pattern>,
     zones: Vec<Zone>,
     unit: Option<unit::Unit>,
+}
+
+impl Prepared {
+    /// A search cannot be interrupted, so one in a long constant is left to the task.
+    pub(super) fn may_fold(&self, constant_bytes: usize) -> bool {
+        self.regex.is_none() || constant_bytes <= 4096
+    }
 }
 
 /// The arguments of a body, converted as its parameters say.
@@ -192,6 +198,7 @@ impl Function {
         prepared: &Prepared,
         ty: Type,
     ) -> Result<Datum, DataError> {
+        ottla_budget::expect(values.first().map_or(0, Datum::heap_size));
         if !self.accepts_null && values.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
@@ -241,6 +248,10 @@ impl Param {
                 ))
             })
         };
+        if matches!(self, Param::Format) {
+            // Each character can become an item of the pattern.
+            ottla_budget::expect(64 * arg.as_literal().map_or(0, Datum::heap_size));
+        }
         match self {
             Param::Of(ty) => return arg.coerce(ty, name),
             Param::Number => return arg.numeric(name),

@@ -1,6 +1,7 @@
 //! Functions that search text: regular expressions and JSON paths.
 
-use regex::{Regex, RegexBuilder};
+use ottla_budget::{Lease, STATE};
+use regex::RegexBuilder;
 
 use super::text::check_length;
 use super::{Call, Function, INTEGER, Param, Prepared, TEXT, function};
@@ -15,7 +16,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         Ok(c.prepared
             .regex
             .as_ref()
-            .is_some_and(|regex| regex.is_match(c.text(0)))
+            .is_some_and(|regex| regex.search(|| regex.compiled.is_match(c.text(0))))
             .into())
     }),
     function(
@@ -71,10 +72,31 @@ pub(super) static FUNCTIONS: &[Function] = &[
     ),
 ];
 
+#[derive(Debug)]
+pub(super) struct Regex {
+    compiled: regex::Regex,
+    /// Searches fill caches of up to several megabytes.
+    caches: Lease,
+}
+
+impl Regex {
+    fn search<T>(&self, step: impl FnOnce() -> T) -> T {
+        ottla_budget::check();
+        self.caches.keep(step)
+    }
+}
+
 pub(super) fn compile(pattern: &str) -> Result<Regex, TypeError> {
-    RegexBuilder::new(pattern)
-        .size_limit(MAX_COMPILED_REGEX_BYTES)
-        .build()
+    let build = || {
+        RegexBuilder::new(pattern)
+            .size_limit(MAX_COMPILED_REGEX_BYTES)
+            .build()
+    };
+    ottla_budget::compile_regex(pattern, build)
+        .map(|compiled| Regex {
+            compiled,
+            caches: STATE.lease(),
+        })
         .map_err(|error| {
             // The last line names the cause; the lines before it repeat the pattern.
             let error = error.to_string();
@@ -94,7 +116,7 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, TypeError> {
 pub(super) fn check_group(args: &[Expr], prepared: &Prepared) -> Result<(), TypeError> {
     match (&prepared.regex, args.get(2).and_then(Expr::as_literal)) {
         (Some(regex), Some(Datum::Integer(group)))
-            if !(0..regex.captures_len() as i64).contains(group) =>
+            if !(0..regex.compiled.captures_len() as i64).contains(group) =>
         {
             Err(
                 TypeError::new(format!("the regular expression has no group {group}")).hint(
@@ -107,21 +129,19 @@ pub(super) fn check_group(args: &[Expr], prepared: &Prepared) -> Result<(), Type
 }
 
 fn matches<'a>(call: &'a Call<'_>) -> impl Iterator<Item = regex::Match<'a>> {
-    call.prepared
-        .regex
-        .iter()
-        .flat_map(|regex| regex.find_iter(call.text(0)))
+    call.prepared.regex.iter().flat_map(|regex| {
+        let mut found = regex.search(|| regex.compiled.find_iter(call.text(0)));
+        std::iter::from_fn(move || regex.search(|| found.next()))
+    })
 }
 
 fn extract<'a>(call: &'a Call<'_>) -> Option<&'a str> {
     let found = match usize::try_from(call.integer(2)).ok()? {
         0 => matches(call).next(),
-        group => call
-            .prepared
-            .regex
-            .as_ref()?
-            .captures(call.text(0))?
-            .get(group),
+        group => {
+            let regex = call.prepared.regex.as_ref()?;
+            regex.search(|| regex.compiled.captures(call.text(0))?.get(group))
+        }
     };
     found.map(|found| found.as_str())
 }

@@ -139,7 +139,10 @@ fn split(text: &str, count: i64) -> (&str, &str) {
 
 fn trimmed<'a>(call: &'a Call<'_>) -> impl Fn(char) -> bool + 'a {
     let characters = call.optional_text(1).unwrap_or(" ");
-    move |c| characters.contains(c)
+    move |c| {
+        ottla_budget::check();
+        characters.contains(c)
+    }
 }
 
 fn substring(call: &Call<'_>) -> Result<Datum, DataError> {

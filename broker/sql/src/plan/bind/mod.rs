@@ -229,6 +229,7 @@ impl<'a> Binder<'a> {
 
     /// Counts an expression of this size and depth at the current depth.
     fn charge(&mut self, terms: usize, depth: usize, at: Location) -> Result<()> {
+        ottla_budget::check();
         self.terms += terms;
         self.deepest = self.deepest.max(self.depth + depth);
         let message = if self.terms > MAX_TERMS {

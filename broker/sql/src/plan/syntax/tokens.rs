@@ -24,6 +24,12 @@ pub(super) fn tokenize(text: &str, dialect: &Flink) -> Result<Vec<TokenWithSpan>
         .trim_start_matches('\u{feff}')
         .replace("\r\n", "\n")
         .replace('\r', "\n");
+    // A token for each other character, and for the word before it.
+    let separators = text
+        .bytes()
+        .filter(|byte| !byte.is_ascii_alphanumeric())
+        .count();
+    ottla_budget::expect(text.len().min(2 * separators) * size_of::<TokenWithSpan>());
     let mut tokens = Vec::new();
     let outcome = Tokenizer::new(dialect, &text).tokenize_with_location_into_buf(&mut tokens);
     // A curly quote explains an unterminated string after it, so it is reported first.
@@ -38,6 +44,8 @@ pub(super) fn tokenize(text: &str, dialect: &Flink) -> Result<Vec<TokenWithSpan>
     let end = tokens.last().map_or(start, |token| token.span.end);
     tokens.push(TokenWithSpan::new(Token::EOF, Span::new(end, end)));
     check_neighbours(&tokens)?;
+    tokens.shrink_to_fit();
+    ottla_budget::expect(tokens.len() * size_of::<sqlparser::ast::Expr>());
     // Without these keywords sqlparser never starts a subquery inside an expression.
     for token in &mut tokens {
         if let Token::Word(word) = &mut token.token

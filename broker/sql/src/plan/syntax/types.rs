@@ -73,6 +73,7 @@ impl<'a, 'b> Reader<'a, 'b> {
     }
 
     fn field(&mut self, parent: &[String]) -> Result<()> {
+        ottla_budget::check();
         let at = self.cursor.at();
         let hint = match (self.cursor.word(0).as_str(), self.cursor.word(1).as_str()) {
             ("WATERMARK", "FOR") => Some(("WATERMARK", "set sql.time.field and sql.lateness.ms")),

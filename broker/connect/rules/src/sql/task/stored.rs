@@ -21,6 +21,10 @@ impl Stored {
         }
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.state.bytes()
+    }
+
     /// Identifies the commit that wrote it.
     pub fn stamp(&self) -> Option<u64> {
         Some(self.checkpoint.as_ref()?.stamp)

@@ -67,12 +67,16 @@ impl Protocol {
 
     /// The lease already covers the body, and afterwards covers the entries.
     pub fn parse(&self, body: Bytes, topic: &str, lease: &mut Lease) -> Result<Parsed, Refusal> {
+        // The parser copies strings that have escapes.
+        let has_escapes = !matches!(self, Protocol::Lines) && body.contains(&b'\\');
+        let copies = if has_escapes { body.len() } else { 0 };
+        lease.grow(copies)?;
         let parsed = match self {
             Protocol::Lines => return lines::parse(&body, lease),
             Protocol::Delivery(_) => delivery::parse(&body, lease),
             Protocol::Api(call) => call.parse(&body, topic, lease),
         };
-        lease.shrink(body.len());
+        lease.shrink(body.len() + copies);
         parsed
     }
 
