@@ -22,6 +22,7 @@ mod protocol;
 mod recovery;
 mod registry;
 mod security;
+mod service_budget;
 mod share;
 mod space;
 mod sql;

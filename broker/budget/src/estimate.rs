@@ -18,11 +18,9 @@ pub fn json_tree_bytes(text: &[u8]) -> usize {
 pub fn compile_regex<T>(pattern: &str, build: impl FnOnce() -> T) -> T {
     let count = |part: &str| pattern.matches(part).count();
     // A Unicode class has hundreds of ranges.
-    let classes: usize = ["\\w", "\\W", "\\p", "\\P", "["]
-        .into_iter()
-        .map(count)
-        .sum();
-    expect(STEP_BYTES + 300 * pattern.len() + (16 << 10) * classes);
+    let large: usize = ["\\w", "\\W", "\\p", "\\P", "["].map(count).iter().sum();
+    let small: usize = ["\\d", "\\D", "\\s", "\\S"].map(count).iter().sum();
+    expect(STEP_BYTES + 400 * pattern.len() + (24 << 10) * large + (4 << 10) * small);
     let (built, compiled) = measure(build);
     // A search can keep the position of every group for every state.
     let groups = count("(") - count("(?:");

@@ -18,7 +18,7 @@ mod tests;
 
 pub use estimate::{compile_regex, json_tree_bytes};
 pub use meter::{check, expect, propagate, run, run_round, run_with_retries};
-pub use pool::{BODIES, COMPILED, Lease, Pool, SCHEMAS, STATE, WORK};
+pub use pool::{BODIES, BUFFERS, COMPILED, Lease, Pool, SCHEMAS, STATE, WORK};
 pub use refusal::{Refusal, Retry};
 pub use sizes::{Host, KEY, MIN_BYTES, add_broker, add_worker, install, set_bytes};
 pub use system::{Counting, yield_to_broker};

@@ -29,28 +29,24 @@ thread_local! {
     static CREDIT: Cell<Option<(isize, usize)>> = const { Cell::new(None) };
 }
 
-#[derive(Clone, Copy)]
-pub(crate) enum Kind {
-    Short,
-    Long,
-    Round { bytes_max: usize },
-}
-
 pub(crate) struct Meter {
-    kind: Kind,
+    bytes_max: usize,
     lease: Lease,
     /// The most that was leased.
     peak: usize,
     slot: Option<Slot>,
+    /// Whether the slot is one of [`SHORT`].
+    is_short: bool,
     allocated_before: isize,
     cpu_before: Duration,
     cpu_max: Duration,
 }
 
 impl Meter {
-    pub fn new(kind: Kind, lease: Lease, slot: Option<Slot>, cpu_max: Duration) -> Meter {
+    pub fn new(lease: Lease, slot: Option<Slot>, bytes_max: usize, cpu_max: Duration) -> Meter {
         Meter {
-            kind,
+            bytes_max,
+            is_short: slot.is_some(),
             lease,
             peak: 0,
             slot,
@@ -87,23 +83,18 @@ impl Meter {
             self.used().saturating_add(expected),
             cpu_time() - self.cpu_before,
         );
-        match self.kind {
-            _ if cpu > self.cpu_max => return Err(Refusal::too_slow(self.cpu_max)),
-            Kind::Round { bytes_max } if needed > bytes_max => {
-                return Err(Refusal::too_large("one batch of a rule", bytes_max));
-            }
-            // What can never fit is refused without a wait.
-            Kind::Short
-                if (needed > SHORT_BYTES || cpu > SHORT_CPU)
-                    && needed.saturating_sub(FREE_BYTES) <= WORK.limit() =>
-            {
-                self.lease.resize(self.used())?;
-                (self.kind, self.slot) = (Kind::Long, None);
-                // Those who wait must leave memory for those who run.
-                let may_wait = WORK.used() < WORK.limit() / 2;
-                self.slot = Some(LONG.enter(if may_wait { SLOT_WAIT } else { Duration::ZERO })?);
-            }
-            _ => {}
+        if cpu > self.cpu_max {
+            return Err(Refusal::too_slow(self.cpu_max));
+        }
+        if needed > self.bytes_max {
+            return Err(Refusal::too_large("one request or batch", self.bytes_max));
+        }
+        if self.is_short && (needed > SHORT_BYTES || cpu > SHORT_CPU) {
+            self.lease.resize(self.used())?;
+            (self.is_short, self.slot) = (false, None);
+            // Those who wait must leave memory for those who run.
+            let may_wait = WORK.used() < WORK.limit() / 2;
+            self.slot = Some(LONG.enter(if may_wait { SLOT_WAIT } else { Duration::ZERO })?);
         }
         self.cover(needed)
     }
@@ -193,7 +184,9 @@ pub fn run<T>(work: impl FnOnce() -> T) -> Result<T, Refusal> {
         return Ok(work());
     }
     let slot = SHORT.enter(SLOT_WAIT)?;
-    Meter::new(Kind::Short, WORK.lease(), Some(slot), REQUEST_CPU).run(work)
+    // Below the limit of the pool, so that what is too large is told so, whatever little others hold.
+    let bytes_max = WORK.limit() / 4 * 3;
+    Meter::new(WORK.lease(), Some(slot), bytes_max, REQUEST_CPU).run(work)
 }
 
 /// Like [`run`], for work that no client would repeat.
@@ -214,5 +207,5 @@ pub fn run_with_retries<T>(mut work: impl FnMut() -> T) -> Result<T, Refusal> {
 pub fn run_round<T>(state_bytes: usize, work: impl FnOnce() -> T) -> Result<T, Refusal> {
     // When windows close, a round turns the whole state into rows.
     let bytes_max = (WORK.limit() / 2).saturating_add(8 * state_bytes);
-    Meter::new(Kind::Round { bytes_max }, STATE.lease(), None, ROUND_CPU).run(work)
+    Meter::new(STATE.lease(), None, bytes_max, ROUND_CPU).run(work)
 }

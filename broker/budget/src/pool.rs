@@ -10,6 +10,7 @@ pub static WORK: Pool = Pool::new("requests, parsing and compiling", Some(&TOTAL
 pub static BODIES: Pool = Pool::new("request and response bodies", Some(&WORK));
 pub static COMPILED: Pool = Pool::new("compiled rules", Some(&WORK)).with_priority();
 pub static STATE: Pool = Pool::new("running rules and schemas", Some(&TOTAL)).with_priority();
+pub static BUFFERS: Pool = Pool::new("buffered records of rules", Some(&TOTAL));
 pub static SCHEMAS: Pool = Pool::new("stored and cached schemas", Some(&STATE));
 
 #[derive(Debug)]
@@ -138,6 +139,12 @@ impl Lease {
         }
         self.shrink_to(bytes);
         Ok(())
+    }
+
+    /// For a buffer that can drain: counts its size, and returns whether the pool lets it grow.
+    pub fn report(&mut self, bytes: usize) -> bool {
+        self.add(bytes as isize - self.bytes() as isize);
+        self.pool.used() <= self.pool.limit()
     }
 
     pub fn shrink_to(&mut self, bytes: usize) {

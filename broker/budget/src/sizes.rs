@@ -3,7 +3,7 @@
 use std::sync::{Mutex, OnceLock};
 
 use crate::gate::{LONG, SHORT};
-use crate::pool::{BODIES, COMPILED, SCHEMAS, STATE, TOTAL, WORK};
+use crate::pool::{BODIES, BUFFERS, COMPILED, SCHEMAS, STATE, TOTAL, WORK};
 
 /// In the file of a worker or a registry.
 pub const KEY: &str = "ottla.services.memory.bytes";
@@ -86,6 +86,7 @@ fn change(edit: impl FnOnce(&mut Roles)) {
     BODIES.set_limit(work / 2);
     COMPILED.set_limit(work / 2);
     STATE.set_limit(total - work / 4);
+    BUFFERS.set_limit(total / 4);
     SCHEMAS.set_limit(total / 2);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let cores = if roles.broker.is_some() {

@@ -3,7 +3,7 @@ use std::panic::catch_unwind;
 use std::time::Duration;
 
 use crate::gate::Gate;
-use crate::meter::{Kind, Meter};
+use crate::meter::Meter;
 use crate::sizes::Roles;
 use crate::{Counting, Pool, check, expect, propagate};
 
@@ -18,7 +18,7 @@ fn limited(pool: Pool, limit: usize) -> &'static Pool {
 }
 
 fn meter(pool: &'static Pool) -> Meter {
-    Meter::new(Kind::Long, pool.lease(), None, Duration::MAX)
+    Meter::new(pool.lease(), None, usize::MAX, Duration::MAX)
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_computation_ends_at_what_others_leave() {
 #[test]
 fn an_endless_computation_ends() {
     let lease = limited(Pool::new("test", None), 0).lease();
-    let meter = Meter::new(Kind::Long, lease, None, Duration::from_millis(5));
+    let meter = Meter::new(lease, None, usize::MAX, Duration::from_millis(5));
     let outcome = meter.run(|| (0..u64::MAX).for_each(|_| check()));
     assert!(outcome.unwrap_err().to_string().contains("CPU time"));
 }

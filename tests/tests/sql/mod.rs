@@ -2,5 +2,5 @@
 
 mod backtest;
 mod duckdb;
-mod job;
+pub mod job;
 mod model;

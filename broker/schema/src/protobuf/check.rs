@@ -18,9 +18,9 @@ use crate::{
 /// Reserved and extension ranges in one type. Linking compares each with every field.
 const MAX_RANGES: usize = 2000;
 
-/// What protox and prost-reflect allocate for a declaration or an option, for a word, and for each byte of text.
-const ELEMENT_BYTES: usize = 1000;
-const WORD_BYTES: usize = 150;
+/// What protox and prost-reflect allocate for a declaration or an option, for a token, and for each byte of text.
+const ELEMENT_BYTES: usize = 2000;
+const TOKEN_BYTES: usize = 200;
 const COPIES: usize = 6;
 
 /// An estimate of the memory for parsing or linking source without comments.
@@ -28,9 +28,13 @@ pub(super) fn text_memory(text: &str) -> usize {
     let words = text
         .split(|c: char| !c.is_alphanumeric() && c != '_')
         .filter(|word| !word.is_empty());
-    // A map also declares a message with two fields.
+    // A map also declares a message with two fields, and an optional field a oneof.
     let elements = text.matches([';', ',', '{', '[']).count() + 3 * text.matches('<').count();
-    ELEMENT_BYTES * elements + WORD_BYTES * words.count() + COPIES * text.len()
+    let signs =
+        text.matches(|c: char| !c.is_ascii_alphanumeric() && !c.is_ascii_whitespace() && c != '_');
+    ELEMENT_BYTES * (elements + text.matches("optional").count() / 2)
+        + TOKEN_BYTES * (words.count() + signs.count())
+        + COPIES * text.len()
 }
 
 /// Counts the messages in a descriptor before it is decoded: two bytes can expand to hundreds.
@@ -75,9 +79,9 @@ fn count_messages(
             let factor = if kind == Some(Kind::String) {
                 COPIES
             } else {
-                WORD_BYTES
+                TOKEN_BYTES
             };
-            memory += factor * (value.len() - bytes.len()) + WORD_BYTES / 2;
+            memory += factor * (value.len() - bytes.len()) + TOKEN_BYTES / 2;
         }
     }
     Ok(memory)

@@ -99,6 +99,7 @@ impl Datum {
             return out.push(0);
         };
         let bytes = text.as_bytes();
+        ottla_budget::expect(bytes.len());
         binary::put_unsigned(out, bytes.len() as u64 + 1);
         out.extend_from_slice(bytes);
     }

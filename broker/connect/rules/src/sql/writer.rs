@@ -20,6 +20,8 @@ use super::topics::RECORD_BYTES_MAX;
 /// How long the transaction of a dead task can block readers if no other task takes over.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
 const ABORT_WAIT: Duration = Duration::from_secs(2);
+/// Unflushed records count against the service budget in these steps.
+const REPORT_BYTES: usize = 1 << 20;
 
 /// Defaults that `producer.override.*` can change.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -91,6 +93,9 @@ pub struct Writer {
     producer: Client<ThreadedProducer<Context>>,
     generation: ConsumerGroupMetadata,
     is_open: bool,
+    /// The bytes sent since the last flush, which the producer may still hold.
+    unflushed: usize,
+    memory: ottla_budget::Lease,
 }
 
 impl Writer {
@@ -131,6 +136,8 @@ impl Writer {
             producer,
             generation,
             is_open: false,
+            unflushed: 0,
+            memory: ottla_budget::BUFFERS.lease(),
         })
     }
 
@@ -151,8 +158,10 @@ impl Writer {
         Ok(())
     }
 
-    fn flush(&self) -> Result<(), Fault> {
+    fn flush(&mut self) -> Result<(), Fault> {
         if native::flush(self.producer.client(), TRANSACTION_TIMEOUT) {
+            self.unflushed = 0;
+            self.memory.shrink_to(0);
             return Ok(());
         }
         let timeout = KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut);
@@ -167,6 +176,13 @@ impl Sink for Writer {
             (outgoing.partition, outgoing.key, outgoing.value);
         record.headers = (!outgoing.headers.is_empty()).then(|| headers(outgoing.headers));
         self.begin()?;
+        if self.unflushed > self.memory.bytes() + REPORT_BYTES
+            && !self.memory.report(self.unflushed)
+        {
+            self.flush()?;
+        }
+        self.unflushed +=
+            outgoing.key.map_or(0, <[u8]>::len) + outgoing.value.map_or(0, <[u8]>::len);
         let sent = match self.producer.send(record) {
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), record)) => {
                 self.flush()?;

@@ -45,7 +45,12 @@ pub(super) fn tokenize(text: &str, dialect: &Flink) -> Result<Vec<TokenWithSpan>
     tokens.push(TokenWithSpan::new(Token::EOF, Span::new(end, end)));
     check_neighbours(&tokens)?;
     tokens.shrink_to_fit();
-    ottla_budget::expect(tokens.len() * size_of::<sqlparser::ast::Expr>());
+    // The argument list of a call has room for several large nodes.
+    let calls = tokens
+        .iter()
+        .filter(|token| token.token == Token::LParen)
+        .count();
+    ottla_budget::expect((tokens.len() + 10 * calls) * size_of::<sqlparser::ast::Expr>());
     // Without these keywords sqlparser never starts a subquery inside an expression.
     for token in &mut tokens {
         if let Token::Word(word) = &mut token.token

@@ -83,6 +83,9 @@ pub struct Feed {
     /// Records of the repartition topic.
     pub repartitioned: Vec<RawRecord>,
     bytes: usize,
+    /// [`BUFFER_BYTES`], or less while the buffers of all tasks are full.
+    bytes_max: usize,
+    memory: ottla_budget::Lease,
     /// The partition's time after each step of input that is still ahead of the slowest partition.
     lead: BinaryHeap<Reverse<i64>>,
     step_bytes: usize,
@@ -111,6 +114,8 @@ impl Feed {
             source: setup.cluster.read(&starts)?,
             repartitioned: Vec::new(),
             bytes: 0,
+            bytes_max: BUFFER_BYTES,
+            memory: ottla_budget::BUFFERS.lease(),
             lead: BinaryHeap::new(),
             step_bytes: setup.config.state_max_bytes / 8 / LEAD_STEPS,
             unmeasured: 0,
@@ -143,14 +148,19 @@ impl Feed {
                 self.bytes += size;
             }
         }
-        let (now, share) = (setup.cluster.now(), BUFFER_BYTES / partitions.len());
+        self.bytes_max = if self.memory.report(self.bytes) {
+            BUFFER_BYTES
+        } else {
+            4 * POLL_BYTES
+        };
+        let (now, share) = (setup.cluster.now(), self.bytes_max / partitions.len());
         for Partition { index, queue, .. } in partitions.values_mut() {
             queue.end = queue.end.max(self.source.fetched_end(input, *index));
             if !queue.is_starved() {
                 queue.served_at = now;
             }
             queue.stalled_ms = now - queue.served_at;
-            if queue.resume_at.is_none() && self.bytes > BUFFER_BYTES && queue.bytes > share {
+            if queue.resume_at.is_none() && self.bytes > self.bytes_max && queue.bytes > share {
                 queue.resume_at = Some(queue.bytes / 2);
                 self.source.set_paused(input, *index, true)?;
             } else if queue.resume_at.take_if(|at| queue.bytes <= *at).is_some() {
@@ -187,7 +197,7 @@ impl Feed {
             arriving: None,
             is_exact,
             // Waiting in a buffer is cheaper than waiting in the state.
-            waits_for_arrivals: is_exact || (setup.repartitions() && self.bytes < BUFFER_BYTES),
+            waits_for_arrivals: is_exact || (setup.repartitions() && self.bytes < self.bytes_max),
         };
         partitions
             .values_mut()
