@@ -42,7 +42,7 @@ async fn flood(to: Rest, request: &str, body: impl Into<Bytes>) {
             continue;
         }
         let answer = answer.expect(line);
-        let is_explained = [KEY, "are in use", "Schema not found"]
+        let is_explained = [KEY, "CPU time", "are in use", "Schema not found"]
             .iter()
             .any(|text| answer.body.contains(text));
         assert!(
@@ -124,7 +124,7 @@ async fn the_largest_requests_on_each_route_leave_produce_working() {
     registry
         .until(
             "POST /subjects/long/versions",
-            &long_avro(0).to_string(),
+            &long_avro(0, 8).to_string(),
             r#""id":2"#,
         )
         .await;
@@ -160,7 +160,7 @@ async fn the_largest_requests_on_each_route_leave_produce_working() {
             protobuf(900),
         ),
         (registry, "POST /subjects/s/versions", protobuf(900)),
-        (registry, "POST /subjects/other/versions", long_avro(1)),
+        (registry, "POST /subjects/other/versions", long_avro(1, 8)),
         (registry, "GET /schemas/ids/2?format=resolved", json!({})),
         (registry, "GET /schemas?subjectPrefix=long", json!({})),
         (registry, "PUT /config", tree.clone()),

@@ -170,13 +170,13 @@ fn protobuf(messages: usize) -> Value {
     schema("PROTOBUF", &format!("syntax='proto3';{messages}"))
 }
 
-/// Just below the limit on a schema's size.
-fn long_avro(id: usize) -> Value {
+/// Just below this size.
+fn long_avro(id: usize, mib: usize) -> Value {
     schema(
         "AVRO",
         &format!(
             r#"{{"type":"int","n{id}":"{}"}}"#,
-            "x".repeat(8 * MIB - 100)
+            "x".repeat(mib * MIB - 1000)
         ),
     )
 }

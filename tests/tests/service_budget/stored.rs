@@ -91,12 +91,12 @@ async fn state_of_all_rules_shares_one_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_stores_no_more_than_it_can_load() {
-    let mut node = Node::start(Some(96)).await;
+    let mut node = Node::start(Some(72)).await;
     let registry = node.registry;
     let register = async |n: usize| {
         let (request, body) = (
             format!("POST /subjects/s{n}/versions"),
-            long_avro(n).to_string(),
+            long_avro(n, 2).to_string(),
         );
         registry
             .send(&request, body.as_bytes())
@@ -105,22 +105,21 @@ async fn a_registry_stores_no_more_than_it_can_load() {
             .1
             .to_string()
     };
-    for n in 1..=5 {
+    for n in 1..=18 {
         assert_eq!(register(n).await, format!(r#"{{"id":{n}}}"#));
     }
-    register(6).await;
-    assert!(register(7).await.contains("the registry is full"));
+    assert!(register(19).await.contains("the registry is full"));
     registry
         .script("DELETE /subjects/s1 -> [1]\nDELETE /subjects/s1?permanent=true -> [1]")
         .await;
     wait_for("room", async || {
-        Some(register(7).await)
+        Some(register(19).await)
             .filter(|text| !text.contains("\"id\""))
             .map_or(Ok(()), Err)
     })
     .await;
     node.restart(Some(64)).await;
     registry
-        .until("GET /subjects/s7/versions/1", "", "n7")
+        .until("GET /subjects/s19/versions/1", "", "n19")
         .await;
 }

@@ -43,9 +43,7 @@ pub async fn receive(mut body: Body) -> Result<Bytes> {
             "the body is incomplete or larger than {BODY_BYTES_MAX} bytes"
         ))
     };
-    // Pages take memory only once they are written, and growing would leave copies behind.
-    let buffer = Vec::with_capacity(body.size_hint().lower().min(BODY_BYTES_MAX as u64) as usize);
-    let (mut received, mut size) = (Ok(Leased(buffer, BODIES.lease())), 0);
+    let (mut received, mut size) = (Ok(Leased(Vec::new(), BODIES.lease())), 0);
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         let chunk = frame
             .map_err(|_| too_large())?
