@@ -191,9 +191,10 @@ impl Request {
             .unwrap_or(&self.body);
         let mut fields = json_tree_bytes(bytes);
         if bytes.len() > FIELDS_BYTES_MAX || fields > FIELDS_BYTES_MAX {
-            let schema = serde_json::from_slice::<Body>(bytes)
-                .map_err(invalid)?
-                .schema;
+            let schema = match serde_json::from_slice::<Body>(bytes) {
+                Err(error) if bytes.len() > FIELDS_BYTES_MAX => return Err(invalid(error)),
+                body => body.ok().and_then(|body| body.schema),
+            };
             let schema = schema
                 .map(RawValue::get)
                 .filter(|text| text.starts_with('"'));
