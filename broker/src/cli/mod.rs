@@ -254,6 +254,7 @@ async fn run_server(mut config: ServerConfig, settings: &Settings) -> Result<Nex
     let connect = config.roles.connect.then(|| Role::of(&config));
     let connect = connect.transpose()?;
     let registry = registry::Role::of(&config)?;
+    ottla_budget::add_broker(ottla_node::base::memory_limit::budget(config.memory_bytes) as usize);
     let storage = connect.iter().flat_map(Role::storage_topics);
     for topic in storage.chain(registry.as_ref().map(registry::Role::topic)) {
         config.protect_topic(topic);
