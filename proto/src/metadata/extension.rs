@@ -1,0 +1,46 @@
+//! The records from `ottla.version` 2 on. [`MetadataRecord`] is a released Rust interface that cannot grow, so each is
+//! stored in a config record with a reserved resource type, whose value is the encoded [`Extension`] in base64.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use prost::Message;
+
+use super::image::Image;
+use super::record::MetadataRecord;
+use super::records::extension::Kind;
+use super::records::{Config, Extension};
+use super::replay::{Replayed, impossible};
+use crate::ids::GroupId;
+
+pub(super) const RESOURCE_TYPE: i32 = 100;
+
+impl From<Kind> for MetadataRecord {
+    fn from(kind: Kind) -> MetadataRecord {
+        let bytes = Extension { kind: Some(kind) }.encode_to_vec();
+        MetadataRecord::Config(Config {
+            resource_type: RESOURCE_TYPE,
+            value: Some(BASE64_STANDARD.encode(bytes)),
+            ..Config::default()
+        })
+    }
+}
+
+fn decode(config: &Config) -> Option<Kind> {
+    let bytes = BASE64_STANDARD.decode(config.value()).ok()?;
+    Extension::decode(&*bytes).ok()?.kind
+}
+
+impl Image {
+    pub(super) fn replay_extension(&mut self, config: &Config) -> Replayed {
+        match decode(config).ok_or_else(|| impossible("extension record", config.value()))? {
+            Kind::Recovery(recovery) => self.replay_recovery(&recovery),
+            Kind::Replacement(replacement) => {
+                let id = GroupId(replacement.group_id);
+                // A recovery can have ended the move or removed the group.
+                if self.group(id).is_some_and(|group| group.is_moving()) {
+                    self.replaced.insert(id, replacement.replicas.into());
+                }
+                Ok(())
+            }
+        }
+    }
+}
