@@ -7,11 +7,11 @@ pub mod verdict;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use ottla_proto::limits::DISK_SAMPLE_MS;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::disk::report::DiskState;
 use crate::disk::stalls::{Sample, Stalls};
@@ -36,6 +36,7 @@ pub struct DiskHealth {
     unwritten_bytes: AtomicUsize,
     max_unwritten_bytes: usize,
     room: Notify,
+    snapshot_room: OnceLock<Arc<Semaphore>>,
 }
 
 impl DiskHealth {
@@ -96,6 +97,16 @@ impl DiskHealth {
         if self.is_backlogged() {
             ended.await;
         }
+    }
+
+    /// Waits until `bytes` of snapshot data may be submitted. All transfers to this node share one limit.
+    pub(crate) async fn reserve_snapshot(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let limit = self.max_unwritten_bytes;
+        let room = self
+            .snapshot_room
+            .get_or_init(|| Arc::new(Semaphore::new(limit)));
+        let permit = room.clone().acquire_many_owned(bytes.min(limit) as u32);
+        permit.await.expect("the semaphore is never closed")
     }
 
     /// Blocks the thread until the disk has made no progress for `limit`. Needs no async runtime.

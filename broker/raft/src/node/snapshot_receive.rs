@@ -245,12 +245,13 @@ async fn receive_data(
         let permits = bytes.clamp(1, SNAPSHOT_WRITE_BYTES) as u32;
         let permit = room.clone().acquire_many_owned(permits).await;
         let permit = permit.expect("the semaphore is never closed");
+        let shared = group.peers.disk.reserve_snapshot(bytes).await;
         let failure = failed.clone();
         let done = Box::new(move |result: Result<(), StoreError>| {
             if let Err(error) = result {
                 failure.send_replace(Some(error));
             }
-            drop(permit);
+            drop((permit, shared));
         });
         group.log.stage_data(data, done)?;
     }

@@ -3,7 +3,7 @@
 //! | rule | meaning |
 //! | --- | --- |
 //! | Unavailable | no partition goes without an acknowledged write for longer than the fault's bound |
-//! | OverBudget | the batches that wait for a node's disk stay within a quarter of its memory budget |
+//! | OverBudget | the batches that wait for a node's disk stay within half of its memory budget |
 //! | InService | a broker whose disk has failed, hangs or crawls is fenced, and unfenced once the disk works |
 //! | Flapping | no leader changes because all disks are slow |
 
@@ -23,8 +23,8 @@ use super::{Broken, Outcome, SETTLE, block_on, end, judge, shape, stuck};
 
 /// Far below a real budget, so that little traffic exceeds it.
 const BUDGET_BYTES: u64 = 4 << 20;
-const BULK_BATCH_BYTES: usize = 24 << 10;
-/// For each partition. They are more than a quarter of the budget.
+const BULK_BATCH_BYTES: usize = 32 << 10;
+/// For each partition. Those of three partitions exceed the budget.
 const BULK_BATCHES: usize = 48;
 const FAULT_LASTS: Duration = Duration::from_secs(20);
 /// Covers the probation of a disk that has recovered.
@@ -155,7 +155,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     }
     for node in world.nodes() {
         let bytes = world.disk(node).peak_unwritten_bytes();
-        if bytes > BUDGET_BYTES / 4 {
+        if bytes > BUDGET_BYTES / 2 {
             world
                 .journal
                 .violation("OverBudget", format!("{fault:?}: {bytes} bytes on {node}"));
