@@ -316,12 +316,13 @@ impl<L: MetadataLog> Controller<L> {
         Duration::from_millis(self.server.lifecycle.session_timeout_ms)
     }
 
-    /// Brokers that have been offline for `ottla.broker.replace.after.ms`.
+    /// Brokers that have been offline or degraded for `ottla.broker.replace.after.ms`.
     fn gone(&self, image: &Image, server: &ServerConfig, now: Instant) -> BTreeSet<NodeId> {
         let after = server.replication.replace_after_ms;
         // Asked in any case, so that it is known since when who is gone.
         let after = after.map_or(Duration::MAX, Duration::from_millis);
-        self.sessions().gone_for(after, image, now)
+        let failing = self.space().failing();
+        self.sessions().gone_for(after, image, &failing, now)
     }
 
     /// Removes groups that have been empty for a while, and answers which. To be called every second or so.

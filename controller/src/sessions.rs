@@ -51,12 +51,18 @@ impl Sessions {
         self.last.remove(&id);
     }
 
-    /// Brokers that have been fenced and without a session for so long.
-    pub fn gone_for(&mut self, after: Duration, image: &Image, now: Instant) -> BTreeSet<NodeId> {
+    /// Brokers that have been fenced and without a session, or `failing`, for so long.
+    pub fn gone_for(
+        &mut self,
+        after: Duration,
+        image: &Image,
+        failing: &BTreeSet<NodeId>,
+        now: Instant,
+    ) -> BTreeSet<NodeId> {
         let before = std::mem::take(&mut self.gone);
-        let gone = image
-            .brokers()
-            .filter(|b| b.fenced && !self.is_alive(b.id, b.epoch, now));
+        let gone = image.brokers().filter(|b| {
+            failing.contains(&b.id) || (b.fenced && !self.is_alive(b.id, b.epoch, now))
+        });
         let since = |id: NodeId| before.get(&id).copied().unwrap_or(now);
         self.gone = gone.map(|b| (b.id, since(b.id))).collect();
         let long = |since: &Instant| now.saturating_duration_since(*since) >= after;
@@ -113,20 +119,26 @@ mod tests {
         sessions.activate(1, &cluster.image(), start);
         let long = Duration::from_millis(1000);
         let none = BTreeSet::new();
-        assert_eq!(sessions.gone_for(long, &cluster.image(), after(500)), none);
+        assert_eq!(
+            sessions.gone_for(long, &cluster.image(), &none, after(500)),
+            none
+        );
         cluster.fence(2);
         let image = cluster.image();
-        assert_eq!(sessions.gone_for(long, &image, after(600)), none);
-        assert_eq!(sessions.gone_for(long, &image, after(1599)), none);
-        assert_eq!(sessions.gone_for(long, &image, after(1600)), [2].into());
+        assert_eq!(sessions.gone_for(long, &image, &none, after(600)), none);
+        assert_eq!(sessions.gone_for(long, &image, &none, after(1599)), none);
+        assert_eq!(
+            sessions.gone_for(long, &image, &none, after(1600)),
+            [2].into()
+        );
         // A new controller does not know since when.
         sessions.activate(2, &image, after(2000));
-        assert_eq!(sessions.gone_for(long, &image, after(2000)), none);
+        assert_eq!(sessions.gone_for(long, &image, &none, after(2000)), none);
         // Who comes back is not gone, fenced as it still is.
         let epoch = image.broker(2).unwrap().epoch;
         sessions.touch(2, epoch, after(3000));
-        assert_eq!(sessions.gone_for(long, &image, after(3010)), none);
-        assert_eq!(sessions.gone_for(long, &image, after(3200)), none);
+        assert_eq!(sessions.gone_for(long, &image, &none, after(3010)), none);
+        assert_eq!(sessions.gone_for(long, &image, &none, after(3200)), none);
     }
 
     #[test]

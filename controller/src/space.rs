@@ -211,6 +211,13 @@ impl Space {
         }
     }
 
+    /// Brokers that report a hung or very slow disk.
+    pub fn failing(&self) -> BTreeSet<NodeId> {
+        let ids = self.brokers.keys().copied();
+        ids.filter(|id| self.usage(*id).is_some_and(|usage| usage.is_failing))
+            .collect()
+    }
+
     fn usage(&self, id: NodeId) -> Option<&DiskUsage> {
         self.brokers.get(&id)?.usage.as_ref()
     }

@@ -273,7 +273,7 @@ impl Ledger {
             _ if self.paused.contains(&id) => {
                 "an earlier move was reverted because it was filling the disk".to_owned()
             }
-            _ => "its disk is full, or was within the last hour".to_owned(),
+            _ => "its disk is full or very slow, or was within the last hour".to_owned(),
         }
     }
 }

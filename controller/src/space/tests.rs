@@ -69,6 +69,7 @@ impl World {
             groups: groups.collect(),
             partitions: partitions.collect(),
             held: self.held.get(&id).cloned(),
+            is_failing: false,
         }
     }
 

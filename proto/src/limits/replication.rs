@@ -88,6 +88,8 @@ pub const HEARTBEAT_MS: u64 = 200;
 /// to vote for the longer one.
 pub const ELECTION_TIMEOUT_MIN_MS: u64 = 600;
 pub const ELECTION_TIMEOUT_MAX_MS: u64 = 1000;
+/// If every majority has a disk with stalls of this length, an election waits for the disks.
+pub const ELECTION_SLOW_SYNC_MS: u32 = 300;
 /// Once a leader's process is seen to be gone, its followers ask for votes one after another, this far
 /// apart; the first waits once, so that the others have seen it, too.
 pub const ELECTION_STAGGER_MS: u64 = 50;

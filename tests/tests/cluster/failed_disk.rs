@@ -306,3 +306,18 @@ async fn an_error_during_startup_ends_the_process() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_broker_is_fenced_before_its_session_expires() {
+    alone(300, "EIO with a long session", async |_| {
+        let mut cluster = Cluster::prepare(&[("broker.session.timeout.ms", "3600000")]);
+        let hosts = NODES.map(|id| Host::of(cluster.node(id)));
+        cluster.spawn_all();
+        cluster.wait_until_whole().await;
+        let victim = active_controller(&hosts).await;
+        hosts[victim as usize - 1].fail_syncs();
+        let others: Vec<_> = NODES.into_iter().filter(|id| *id != victim).collect();
+        cluster.wait_for_in_sync(&others).await;
+    })
+    .await;
+}

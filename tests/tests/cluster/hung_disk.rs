@@ -162,3 +162,32 @@ async fn a_single_broker_outlasts_a_hang_unless_it_is_stopped() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_disks_with_sole_replicas_are_replaced() {
+    alone(300, "a degraded broker", async |_| {
+        let mut cluster = Cluster::prepare(&[
+            ("default.replication.factor", "1"),
+            ("min.insync.replicas", "1"),
+            ("ottla.broker.replace.after.ms", "1000"),
+        ]);
+        let host = Host::of(cluster.node(3));
+        cluster.spawn_all();
+        cluster.wait_until_whole().await;
+        create(&mut cluster.connect(1).await, TOPIC).await;
+        for partition in 0..PARTITIONS {
+            send(&cluster.places(), partition, 100).await;
+        }
+        host.disk.slow_syncs(SLOW_SYNC_US);
+        wait_for_readiness(&host, 503, "degraded").await;
+        wait_for_readiness(&host, 503, OFFLINE).await;
+        for partition in 0..PARTITIONS {
+            let mut leader = cluster
+                .connect(cluster.leader(1, TOPIC, partition).await)
+                .await;
+            let read = leader.fetch(FetchAsk::of(TOPIC, partition, 0)).await;
+            assert!(!read.unwrap().records.unwrap().is_empty());
+        }
+    })
+    .await;
+}

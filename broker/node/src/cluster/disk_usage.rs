@@ -9,7 +9,7 @@ use ottla_proto::ids::{GroupId, METADATA_GROUP, PartitionId};
 use ottla_proto::limits::{FIRST_COPY_BYTES_PER_S, MOVE_REPORT_MS};
 use ottla_proto::metadata::Image;
 use ottla_proto::peer::{DataSize, DiskUsage, Reservations};
-use ottla_raft::{Groups, Usage};
+use ottla_raft::{DiskState, Groups, Usage};
 use tokio::time::{Instant, sleep};
 
 use crate::controller_client::{ControlError, Controllers};
@@ -133,6 +133,7 @@ impl UsageReporter {
         let mut usage = DiskUsage {
             room_bytes: self.groups.room_bytes(),
             copy_bytes_per_s: throttle.unwrap_or(FIRST_COPY_BYTES_PER_S),
+            is_failing: self.groups.disk().state() >= DiskState::Degraded,
             ..DiskUsage::default()
         };
         for group in self

@@ -110,7 +110,7 @@ impl Preferred {
         }
     }
 
-    /// Transfers the groups that can elect a leader without this node's vote, which would come too late.
+    /// Transfers the groups that can commit without this node. The others would be as slow under any leader.
     async fn leave_slow_disk(&self) {
         let mut groups = self.groups.all();
         groups.retain(|group| group.has_healthy_majority_elsewhere());

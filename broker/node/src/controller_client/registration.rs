@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use ottla_client::Backoff;
 use ottla_controller::brokers::{self, Heartbeat, HeartbeatReply, RegisterBroker};
 use ottla_log::Trouble;
 use ottla_proto::config::{SecurityProtocol, ServerConfig};
+use ottla_proto::limits::{CONTROL_CALL_WAIT_MS, CONTROL_PAUSE_MS};
 use ottla_proto::metadata::{Listener, records};
 use ottla_raft::{DiskState, Groups};
 use tokio::time::Instant;
@@ -144,6 +146,24 @@ impl Registration {
                 }
             }
             Err(error) => tracing::warn!(%error, "failed to send a heartbeat to the controller"),
+        }
+    }
+
+    /// Asks to be fenced after a storage failure, so that nothing is placed here while the session lasts.
+    pub async fn fence(self: Arc<Self>, controllers: Arc<Controllers>) {
+        self.ready.store(false, Ordering::Release);
+        let deadline = Instant::now() + Duration::from_millis(CONTROL_CALL_WAIT_MS);
+        let mut backoff = Backoff::new(
+            Duration::from_millis(CONTROL_PAUSE_MS),
+            Duration::from_secs(1),
+        );
+        // This node may have been the active controller.
+        while let Err(error) = self.heartbeat(&controllers, false, self.interval * 2).await {
+            if Instant::now() >= deadline {
+                tracing::warn!(%error, "failed to notify the controller of the storage failure");
+                break;
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

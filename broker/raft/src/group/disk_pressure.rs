@@ -9,6 +9,7 @@
 //! A spared follower does not hear of deletions, because they come behind records that it has no room for. So it asks
 //! what the group has deleted ([`forget_deleted`]), and frees that much.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,6 +97,21 @@ impl Group {
         };
         let sets = self.other_voters();
         sets.iter().all(|set| is_majority(set, is_healthy))
+    }
+
+    /// Leaves out the followers with degraded disks, if the rest are a majority.
+    pub(super) fn without_degraded(&self, mut replicas: Vec<u64>) -> Vec<u64> {
+        let stays = |id: &u64| {
+            *id == self.replica || self.peers.disk_state(node_of(*id)) != DiskState::Degraded
+        };
+        let can_commit = |set: &BTreeSet<u64>| {
+            let rest = replicas.iter().filter(|id| set.contains(id) && stays(id));
+            rest.count() * 2 > set.len()
+        };
+        if !replicas.iter().all(stays) && self.voter_sets().iter().all(can_commit) {
+            replicas.retain(stays);
+        }
+        replicas
     }
 
     /// The other nodes of each set of voters that includes this replica.

@@ -288,7 +288,7 @@ impl Group {
                 && m.caught_up.is_some_and(|ago| ago <= max_lag)
                 && there(m)
         });
-        within.map(|m| m.replica).collect()
+        self.without_degraded(within.map(|m| m.replica).collect())
     }
 
     /// Waits until this many voters have all that is applied here by now. False once fewer are in sync: they will not

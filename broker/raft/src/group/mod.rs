@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use crate::disk::report::DiskState;
 use crate::group::members::Followers;
 use crate::log::GroupLog;
+use crate::log::slow_election::SlowElection;
 use crate::model::command::{Command, Outcome};
 use crate::model::producers::ProducerPage;
 use crate::model::tuning::Tuning;
@@ -66,6 +67,7 @@ pub struct Group {
     pub(crate) tuning: Tuning,
     pub(crate) lease: Arc<Lease>,
     pub(crate) room: Arc<Room>,
+    pub(crate) slow_election: Arc<SlowElection>,
     /// Until then this replica votes for nobody, itself included: it may have promised so before it started again.
     pub(crate) votes_from: Instant,
     /// The last term whose leader has handed over: nothing is promised to it any more.

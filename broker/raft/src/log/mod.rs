@@ -13,6 +13,7 @@ pub mod queued;
 pub mod read;
 pub mod repairs;
 pub mod skip_corrupt;
+pub mod slow_election;
 pub mod snapshot_install;
 pub mod storage;
 pub mod truncate;

@@ -14,6 +14,7 @@ use ottla_proto::limits::{GROUP_ENTRY_BYTES, RAFT_READ_BYTES};
 use crate::format::rows::Checkpoint;
 use crate::log::GroupLog;
 use crate::log::checkpoint::PendingCheckpoint;
+use crate::log::slow_election::SlowElection;
 use crate::log::snapshot_install::Image;
 use crate::model::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 use crate::off_reactor;
@@ -22,6 +23,7 @@ use crate::off_reactor;
 #[derive(Clone)]
 pub(crate) struct LogStorage {
     pub log: Arc<GroupLog>,
+    pub slow_election: Arc<SlowElection>,
 }
 
 impl RaftLogReader<TypeConfig> for LogStorage {
@@ -90,7 +92,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        Ok(self.log.save_vote(vote).await?)
+        Ok(self.slow_election.save_vote(vote).await?)
     }
 
     async fn append<I>(

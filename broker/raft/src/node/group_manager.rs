@@ -20,6 +20,7 @@ use crate::group::directory::Directory;
 use crate::log::GroupLog;
 use crate::log::history;
 use crate::log::loss_recovery::{self, Remains};
+use crate::log::slow_election::SlowElection;
 use crate::log::storage::{LogStorage, StateMachine};
 use crate::log::truncate;
 use crate::model::tuning::{Clock, Tuning};
@@ -303,7 +304,11 @@ impl Groups {
             _ => self.peers.throttle.clone(),
         };
         let throttle = GroupThrottle::new(throttle, self.clock.clone());
-        let storage = LogStorage { log: log.clone() };
+        let slow_election = Arc::new(SlowElection::new(log.clone(), self.peers.clone()));
+        let storage = LogStorage {
+            log: log.clone(),
+            slow_election,
+        };
         let machine = StateMachine(log.clone());
         let lease = Arc::new(Lease::new(replica, self.tuning.lease));
         let room = Arc::new(Room::default());
@@ -316,9 +321,10 @@ impl Groups {
             throttle: throttle.clone(),
         };
         let seed = self.tuning.seed ^ replica ^ (id.0 as u64) << 48;
-        let raft = Raft::new(replica, config, network, storage, machine);
+        let raft = Raft::new(replica, config, network, storage.clone(), machine);
         let raft = types::seeded(seed, raft).await;
         let raft = raft.map_err(|e| fail(e.to_string()))?;
+        let _ = storage.slow_election.metrics.set(raft.server_metrics());
         let known = raft
             .is_initialized()
             .await
@@ -329,7 +335,7 @@ impl Groups {
             let began = raft.initialize(nodes).await;
             began.map_err(|e| fail(e.to_string()))?;
         }
-        let group = self.run(id, (lease, room, throttle), log, raft.clone(), known);
+        let group = self.run(id, (lease, room, throttle), storage, raft.clone(), known);
         let weak = Arc::downgrade(&group);
         // The metadata quorum has no preferred leader.
         let other_preferred = members
@@ -356,7 +362,7 @@ impl Groups {
         &self,
         id: GroupId,
         (lease, room, throttle): (Arc<Lease>, Arc<Room>, Arc<GroupThrottle>),
-        log: Arc<GroupLog>,
+        LogStorage { log, slow_election }: LogStorage,
         raft: Raft,
         known: bool,
     ) -> Arc<Group> {
@@ -384,6 +390,7 @@ impl Groups {
             tuning: self.tuning,
             lease,
             room,
+            slow_election,
             freed_term: AtomicU64::new(0),
             votes_from: match known {
                 // No lease is longer than the shortest silence after which somebody looks for another leader.

@@ -417,6 +417,9 @@ async fn vote(
         false => group.raft.vote(request).await,
     };
     let reply = reply.map_err(|e| e.to_string())?;
+    if pre_vote && reply.vote_granted && group.slow_election.is_in_progress() {
+        return Err("vote rejected: the last election is waiting for slow disks".to_owned());
+    }
     Ok(call_reply::Result::Vote(wire::put_vote_reply(&reply)))
 }
 

@@ -111,7 +111,8 @@ impl State {
         let (_, since) = *self
             .handing_over
             .insert(known.unwrap_or((term, Instant::now())));
-        if since.elapsed() > group.tuning.election_max * 2 {
+        let wait = group.slow_election.step_timeout();
+        if since.elapsed() > wait.unwrap_or(group.tuning.election_max * 2) {
             self.handing_over = None;
             tracing::info!(group = %group.id, term, "leadership transfer timed out; starting an election");
             group.stand_again(term).await;

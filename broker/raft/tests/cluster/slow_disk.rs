@@ -12,7 +12,11 @@ const SECOND: Duration = Duration::from_secs(1);
 const MIB: usize = 1 << 20;
 
 async fn monitored(size: NodeId) -> (Cluster, NodeId) {
-    let cluster = Cluster::start(1, size).await;
+    monitored_with_seed(1, size).await
+}
+
+async fn monitored_with_seed(seed: u64, size: NodeId) -> (Cluster, NodeId) {
+    let cluster = Cluster::start(seed, size).await;
     for node in 1..=size {
         let groups = cluster.groups(node);
         tokio::spawn(async move { groups.monitor_disk(|| Some(Vec::new())).await });
@@ -168,4 +172,72 @@ async fn a_pause_of_the_process_is_no_stall() {
         sleep(SECOND / 10).await;
         assert_eq!(state(&cluster, node), Healthy);
     }
+}
+
+/// Waits for a leader in a later epoch, which must then keep its place.
+async fn check_election(cluster: &Cluster, before: Option<i32>) {
+    let epoch = || cluster.group(cluster.leading()?).leader_epoch();
+    let began = Instant::now();
+    while epoch() <= before {
+        assert!(began.elapsed() < 2 * WAIT, "no leader");
+        sleep(SECOND / 10).await;
+    }
+    let elected = epoch();
+    println!("epoch {before:?} to {elected:?} in {:?}", began.elapsed());
+    for _ in 0..5 {
+        assert!(append(cluster, cluster.leader().await, 100).await);
+    }
+    assert_eq!(epoch(), elected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_disks_elect_a_leader() {
+    for (size, slow) in [(3, 3), (3, 1), (5, 5), (5, 2)] {
+        for ms in [500, 2000] {
+            println!("{slow} of {size} disks need {ms} ms");
+            let (mut cluster, leader) = monitored_with_seed(ms, size).await;
+            for place in 0..slow {
+                let disk = &cluster.nodes[&((leader + place) % size + 1)].disk;
+                disk.set_sync_delay(Duration::from_millis(ms));
+            }
+            sleep(15 * SECOND).await;
+            let epoch = cluster.group(leader).leader_epoch();
+            cluster.crash(leader).await;
+            check_election(&cluster, epoch).await;
+            for node in cluster.running() {
+                cluster.crash(node).await;
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_disks_complete_a_leadership_transfer() {
+    for (size, ms) in [(2, 2000), (3, 700), (3, 2000)] {
+        let (cluster, leader) = monitored(size).await;
+        for node in cluster.nodes.values() {
+            node.disk.set_sync_delay(Duration::from_millis(ms));
+        }
+        sleep(5 * SECOND).await;
+        let (group, next) = (cluster.group(leader), leader % size + 1);
+        let epoch = group.leader_epoch();
+        group.transfer_leader(replica(next), WAIT).await.unwrap();
+        check_election(&cluster, epoch).await;
+        assert_eq!(cluster.leader().await, next);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_degraded_follower_is_in_sync_only_while_the_majority_needs_it() {
+    let (mut cluster, leader) = monitored(3).await;
+    let (slow, group) = (leader % 3 + 1, cluster.group(leader));
+    let groups = cluster.groups(slow);
+    groups.start_alone(GroupId(2), replica(slow)).await.unwrap();
+    cluster.nodes[&slow].disk.set_sync_delay(2 * SECOND);
+    reaches(&cluster, slow, Degraded).await;
+    sleep(SECOND).await;
+    let is_in_sync = || group.in_sync(WAIT).contains(&replica(slow));
+    assert!(!is_in_sync());
+    cluster.crash(slow % 3 + 1).await;
+    cluster.until("a return to the ISR", is_in_sync).await;
 }

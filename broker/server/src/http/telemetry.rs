@@ -217,6 +217,10 @@ fn readiness(
             StatusCode::SERVICE_UNAVAILABLE,
             "the disk does not respond\n".to_owned(),
         ),
+        (None | Some(Trouble::DiskFull), _) if disk == DiskState::Degraded => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "degraded: the disk is much slower than the other nodes'\n".to_owned(),
+        ),
         (None, None) if disk != DiskState::Healthy => (
             StatusCode::OK,
             "ready, but the disk is very slow\n".to_owned(),

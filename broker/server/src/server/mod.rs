@@ -311,6 +311,7 @@ impl Server {
         self.gate.close();
         self.network.close();
         self.groups.shutdown().await;
+        self.node.request_fencing();
         self.stop_serving().await;
     }
 

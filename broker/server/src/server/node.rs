@@ -358,6 +358,14 @@ impl Node {
         self.tasks.abort_all();
     }
 
+    /// Asks the controller, in the background, to fence this broker.
+    pub fn request_fencing(&self) {
+        if self.services.metadata.config().roles.broker {
+            let controllers = self.services.controllers.clone();
+            tokio::spawn(self.registration.clone().fence(controllers));
+        }
+    }
+
     /// Tells the controller that this node is about to stop, waits for others if need be, and hands over what it leads.
     pub async fn leave(&self) {
         if self.groups.disk().is_offline() {
