@@ -156,6 +156,7 @@ async fn wrong_changes_are_refused_and_all_are_audited() {
             remove.clone().with_cluster_id(Some(text("other"))),
             InconsistentClusterId,
         ),
+        (remove.clone().with_voter_id(-1), InvalidRequest),
         (remove.with_voter_directory_id(Uuid::max()), VoterNotFound),
     ] {
         assert_eq!(

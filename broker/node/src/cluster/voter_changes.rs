@@ -146,6 +146,9 @@ impl VoterChanges {
     ) -> Result<()> {
         let deadline = Instant::now() + WAIT_MAX;
         let start = self.begin(cluster_id, id, deadline).await?;
+        if id < 0 {
+            return Err(VoterError::Invalid(format!("{id} is not a node id")));
+        }
         let refuse = |why: &str| Err(VoterError::NotFound(format!("node {id} {why}")));
         if start
             .replica
