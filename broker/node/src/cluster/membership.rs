@@ -196,7 +196,7 @@ impl Membership {
                 if target.voters.len() == group.members.len() {
                     let target = self
                         .until_reserved(&image, group, &running)
-                        .unwrap_or(target);
+                        .unwrap_or_else(|| while_regrowing(group, &running, target));
                     self.bring(running, target, Some(group.members.clone()));
                 }
             }
@@ -272,6 +272,28 @@ impl Membership {
             target.voters = voters;
         }
         Some(target)
+    }
+}
+
+/// A recovery leaves a group with one voter. Its members vote as soon as a majority of them has caught up, so that an absent
+/// or slow one does not keep the group below `min.insync.replicas`.
+fn while_regrowing(group: &metadata::Group, running: &Group, target: Target) -> Target {
+    let present = running.members().0;
+    if !group.former.is_empty() || present.len() >= target.voters.len() {
+        return target;
+    }
+    let lag = Duration::from_millis(PREFERRED_LAG_MS);
+    let mut ready = running.progress();
+    ready.retain(|m| m.voter || m.answered.is_some() && m.caught_up.is_some_and(|ago| ago <= lag));
+    let ready = &BTreeSet::from_iter(ready.iter().map(|m| m.replica)) & &target.voters;
+    let voters = match ready.len() * 2 > target.voters.len() {
+        true => ready,
+        false => present,
+    };
+    Target {
+        learners: &target.voters - &voters,
+        preferred: target.preferred.filter(|replica| voters.contains(replica)),
+        voters,
     }
 }
 
