@@ -15,16 +15,50 @@ impl<L: MetadataLog> Controller<L> {
 fn decide(image: &Image, reported: &[Recovery]) -> Decision<()> {
     let record = |recovery: &Recovery| {
         let known = image.recoveries(image.recovered_topic(recovery)?.id, recovery.index);
-        let identity = |r: &Recovery| (r.leader_epoch, r.end_offset);
-        let is_new = known.last().map(identity) != Some(identity(recovery));
         let record = extension::Kind::Recovery(Recovery {
             next_producer_id: image.next_producer_id(),
-            ..*recovery
+            ..merge(known.last(), *recovery)?
         });
-        is_new.then(|| MetadataRecord::from(record))
+        Some(MetadataRecord::from(record))
     };
     Decision {
         records: reported.iter().filter_map(record).collect(),
         reply: (),
+    }
+}
+
+/// What to record for a report, given the partition's last record.
+fn merge(last: Option<&Recovery>, mut report: Recovery) -> Option<Recovery> {
+    let Some(last) = last else {
+        return Some(report);
+    };
+    let is_same = (last.leader_epoch, last.end_offset) == (report.leader_epoch, report.end_offset);
+    match (last.reported_ms, is_same) {
+        (Some(_), true) => return None,
+        (_, false) => {}
+        // Coordinators have applied the plan's record from their start, so later commits refer to the new log.
+        (None, true) => report.time_ms = last.time_ms,
+    }
+    Some(report)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_completes_the_record_of_a_plan_once() {
+        let recovery = |end_offset, time_ms, reported_ms| Recovery {
+            end_offset,
+            time_ms,
+            reported_ms,
+            ..Recovery::default()
+        };
+        let (planned, report) = (recovery(5, 1, None), recovery(5, 2, Some(2)));
+        let merged = merge(Some(&planned), report);
+        assert_eq!(merged, Some(recovery(5, 1, Some(2))));
+        assert_eq!(merge(merged.as_ref(), report), None);
+        let shorter = recovery(0, 2, Some(2));
+        assert_eq!(merge(Some(&planned), shorter), Some(shorter));
     }
 }

@@ -8,6 +8,14 @@ use super::image::{Image, Topic};
 use super::records::Recovery;
 use super::replay::{ReplayError, Replayed};
 
+impl Recovery {
+    /// The end of a period that starts when the partition is served again.
+    pub fn period_end_ms(&self, length_ms: i64) -> i64 {
+        self.reported_ms
+            .map_or(i64::MAX, |ms| ms.saturating_add(length_ms))
+    }
+}
+
 impl Image {
     pub fn has_recoveries(&self) -> bool {
         !self.recoveries.is_empty()
@@ -49,7 +57,9 @@ impl Image {
             .clone();
         // A new version of the topic tells `Image::topics_differing_from` that it has changed.
         let topic_id = Arc::make_mut(self.topics.get_mut(&name).ok_or_else(missing)?).id;
-        let all = [self.recoveries(topic_id, recovery.index), &[*recovery]].concat();
+        let mut all = self.recoveries(topic_id, recovery.index).to_vec();
+        all.retain(|known| known.reported_ms.is_some());
+        all.push(*recovery);
         self.recoveries
             .insert((topic_id, recovery.index), all.into());
         Ok(())
@@ -69,6 +79,7 @@ mod tests {
             topic_id,
             index,
             leader_epoch,
+            reported_ms: (leader_epoch != 7).then_some(1),
             ..Default::default()
         };
         let log = [
@@ -88,6 +99,8 @@ mod tests {
                 ..Default::default()
             }),
             records::extension::Kind::Recovery(recovery(0, 5)).into(),
+            // A plan's record, which the next one replaces.
+            records::extension::Kind::Recovery(recovery(0, 7)).into(),
             records::extension::Kind::Recovery(recovery(0, 9)).into(),
         ];
         let image = restore(4, &log).unwrap();

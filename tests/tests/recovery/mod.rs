@@ -4,6 +4,7 @@ mod addresses;
 mod controllers;
 mod copies;
 pub mod positions;
+mod restored;
 mod snapshots;
 mod survivors;
 mod volumes;

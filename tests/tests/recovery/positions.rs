@@ -85,7 +85,7 @@ impl Unreplicated {
     }
 }
 
-async fn commit(coordinator: &mut Connection, group: &str, offset: i64, leader_epoch: i32) {
+pub async fn commit(coordinator: &mut Connection, group: &str, offset: i64, leader_epoch: i32) {
     let partition = OffsetCommitRequestPartition::default()
         .with_committed_offset(offset)
         .with_committed_leader_epoch(leader_epoch)
@@ -101,7 +101,7 @@ async fn commit(coordinator: &mut Connection, group: &str, offset: i64, leader_e
 }
 
 /// The offset and its leader epoch.
-async fn committed(coordinator: &mut Connection, group: &str) -> (i64, i32) {
+pub async fn committed(coordinator: &mut Connection, group: &str) -> (i64, i32) {
     let request = OffsetFetchRequest::default()
         .with_group_id(text(group).into())
         .with_topics(None);
@@ -149,6 +149,8 @@ async fn offsets_and_sequences_follow_a_restored_and_then_a_recreated_partition(
     commit(groups, "without", 20, -1).await;
 
     rig.rejoin(leader, &backup).await;
+    // Rules and the registry recognise a recovery by this gap.
+    assert!(position(&places, TOPIC, 0).await.0 >= epoch + (1 << 16));
     assert_eq!(produce(0).await, Some(0), "a retry");
     assert_eq!(produce(20).await, Some(10), "the gap of the lost batch");
     assert_eq!(produce(40).await, None, "another gap");

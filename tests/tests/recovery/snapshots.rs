@@ -14,18 +14,18 @@ use super::survivors::producer_id;
 use super::*;
 
 /// The snapshots, the inventories and the plan.
-struct Backups(tempfile::TempDir);
+pub struct Backups(tempfile::TempDir);
 
 impl Backups {
-    fn new() -> Backups {
+    pub fn new() -> Backups {
         Backups(tempfile::tempdir().unwrap())
     }
 
-    fn of(&self, node: &Broker) -> PathBuf {
+    pub fn of(&self, node: &Broker) -> PathBuf {
         self.0.path().join(property(&node.data(), "node.id"))
     }
 
-    fn take(&self, node: &Broker) {
+    pub fn take(&self, node: &Broker) {
         node.snapshot(&self.of(node));
     }
 
@@ -77,6 +77,21 @@ impl Backups {
             ]
             .concat(),
         )
+    }
+
+    /// Restores stopped nodes, without starting them.
+    pub fn restore(&self, cluster: &mut Cluster, others: &[&Broker], options: &[&str]) {
+        NODES
+            .into_iter()
+            .for_each(|id| self.put_back(cluster.node(id)));
+        others.iter().for_each(|node| self.put_back(node));
+        self.plan(options).unwrap();
+        for id in NODES {
+            self.apply(cluster.node(id), &[]).unwrap();
+        }
+        for node in others {
+            self.apply(node, &[]).unwrap();
+        }
     }
 
     fn doctor(&self, node: &Broker) {

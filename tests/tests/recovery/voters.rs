@@ -13,11 +13,11 @@ use uuid::Uuid;
 
 use super::*;
 
-const VOTERS: &str = "controller.quorum.voters";
+pub const VOTERS: &str = "controller.quorum.voters";
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
 
 /// Runs `ottla cluster VERB-controller`, and returns its error message.
-fn change(broker: SocketAddr, verb: &str, argument: impl ToString, exit_code: i32) -> String {
+pub fn change(broker: SocketAddr, verb: &str, argument: impl ToString, exit_code: i32) -> String {
     let output = Command::new(binary())
         .args([
             "cluster",
@@ -47,7 +47,7 @@ async fn quorum(broker: SocketAddr) -> (i32, Vec<i32>) {
     (log.leader_id.0, voters.collect())
 }
 
-async fn wait_for_voters(broker: SocketAddr, expected: &[i32]) {
+pub async fn wait_for_voters(broker: SocketAddr, expected: &[i32]) {
     wait_for("the voters", async || match quorum(broker).await.1 {
         voters if voters == expected => Ok(()),
         voters => Err(format!("{voters:?}")),
@@ -56,7 +56,7 @@ async fn wait_for_voters(broker: SocketAddr, expected: &[i32]) {
 }
 
 /// Starts a dedicated controller. In `value`, SELF stands for its address.
-async fn controller(id: i32, key: &str, value: &str) -> Broker {
+pub async fn controller(id: i32, key: &str, value: &str) -> Broker {
     let mut node = Broker::prepare(SETTINGS);
     node.set("node.id", &id.to_string());
     node.set("process.roles", "controller");

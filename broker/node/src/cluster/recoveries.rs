@@ -83,6 +83,7 @@ fn recoveries(image: &Image, group: &Group, term: i32, time_ms: i64) -> Vec<Reco
                 end_offset,
                 time_ms,
                 next_producer_id: 0,
+                reported_ms: Some(time_ms),
             }));
         }
     }

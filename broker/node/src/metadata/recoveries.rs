@@ -30,9 +30,8 @@ pub(crate) fn backoff() -> Backoff {
 /// keep committing an old one.
 fn precedes(leader_epoch: i32, commit_ms: Option<i64>, recovery: &Recovery) -> bool {
     let is_older = (0..recovery.leader_epoch).contains(&leader_epoch);
-    let grace_ms = if is_older { RECOVERY_GRACE_MS } else { 0 };
     commit_ms.map_or(is_older, |ms| {
-        ms <= recovery.time_ms.saturating_add(grace_ms)
+        ms <= recovery.time_ms || is_older && ms <= recovery.period_end_ms(RECOVERY_GRACE_MS)
     })
 }
 
@@ -132,6 +131,7 @@ mod tests {
         let recovery = Recovery {
             leader_epoch: 9,
             time_ms: 100,
+            reported_ms: Some(200),
             ..Recovery::default()
         };
         for (leader_epoch, commit_ms, expected) in [
@@ -139,7 +139,8 @@ mod tests {
             (-1, Some(101), false),
             (8, Some(101), true),
             (9, Some(101), false),
-            (0, Some(101 + RECOVERY_GRACE_MS), false),
+            (0, Some(200 + RECOVERY_GRACE_MS), true),
+            (0, Some(201 + RECOVERY_GRACE_MS), false),
             (8, None, true),
             (9, None, false),
         ] {

@@ -121,12 +121,9 @@ impl StateStore {
     /// The time of a recent recovery in which the group may have lost its state.
     pub fn recovered_ms(&self, group_id: &str) -> Option<i64> {
         let index = index_of(&*self.shards.topic.get()?, group_id).ok()?;
-        let time_ms = self
-            .metadata
-            .current()
-            .last_recovery(NAMES.topic, index)?
-            .time_ms;
-        (self.topics.now_ms().saturating_sub(time_ms) < RECOVERY_SHARE_STATE_MS).then_some(time_ms)
+        let recovery = *self.metadata.current().last_recovery(NAMES.topic, index)?;
+        (self.topics.now_ms() < recovery.period_end_ms(RECOVERY_SHARE_STATE_MS))
+            .then_some(recovery.time_ms)
     }
 
     /// Creates the state that a running member has lost in a recovery. Returns whether it did.

@@ -66,7 +66,7 @@ impl Transactions {
     }
 
     fn candidates(&self, recovery: &Recovery) -> Vec<Candidate> {
-        let until_ms = recovery.time_ms.saturating_add(RECOVERY_GRACE_MS);
+        let until_ms = recovery.period_end_ms(RECOVERY_GRACE_MS);
         let mut found = Vec::new();
         for served in self.node.topics.all() {
             for (index, replica) in served.replicas() {

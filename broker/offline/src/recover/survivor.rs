@@ -22,6 +22,13 @@ const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;
 const SKIPPED_PARTITION_IDS: u64 = 1 << 24;
 const SKIPPED_GROUP_IDS: u32 = 1 << 16;
 const SKIPPED_BROKER_EPOCHS: i64 = 1 << 24;
+const PRODUCER_IDS_PER_SECOND: i64 = 1 << 16;
+
+/// Seconds since 2023, up to half the range of a leader epoch. A backup does not know what an earlier recovery from it has
+/// assigned, so only the clock can put the next one ahead.
+pub fn clock_seconds(now_ms: i64) -> i32 {
+    (now_ms / 1000 - 1_672_531_200).clamp(0, 1 << 30) as i32
+}
 
 pub struct Plan {
     me: NodeId,
@@ -123,7 +130,9 @@ pub fn takeover_batch(image: &Image, more: &[MetadataRecord], now_ms: i64) -> By
         MetadataRecord::ProducerIds(records::ProducerIds {
             broker_id: -1,
             broker_epoch: -1,
-            next_producer_id: image.next_producer_id() + SKIPPED_PRODUCER_IDS,
+            next_producer_id: image.next_producer_id()
+                + SKIPPED_PRODUCER_IDS
+                + i64::from(clock_seconds(now_ms)) * PRODUCER_IDS_PER_SECOND,
         }),
         MetadataRecord::Counters(records::Counters {
             next_partition_id: image.next_partition_id().0 + SKIPPED_PARTITION_IDS,

@@ -460,8 +460,11 @@ impl<'a> Mend<'a> {
         let mut put = |key, value| ops.push(Op::PutState { key, value });
         let group = |tag| StateKey::group(tag, id);
         if let Some(last) = last {
-            let epochs = restored.partitions.values().filter_map(|s| s.epochs.last());
-            let epoch = epochs.map(|e| e.epoch.max(0) as u64).max().unwrap_or(0);
+            let epochs = restored
+                .partitions
+                .values()
+                .filter_map(|s| Some(s.epochs.last()?.epoch - s.epoch_base()));
+            let epoch = epochs.fold(0, i32::max) as u64;
             let voted = restored.vote.map_or(0, |vote| vote.leader_id().term());
             let term = voted.max(last.leader_id.term).max(epoch);
             // Its own election begins the next term: none that was lost can come again.

@@ -111,9 +111,10 @@ fn restore(world: &World, lost: Option<NodeId>, random: &mut Random) {
         .map(|read| read.expect("an inventory"))
         .collect();
     let id = Uuid::from_u64_pair(random.number(), random.number());
-    let (plan, report) = Plan::new(&inventories, lost.as_slice(), None, id).expect("a plan");
-    world.journal.note(report);
     let now_ms = BEGAN_MS + (world.journal.now() / 1_000_000) as i64;
+    let (plan, report) =
+        Plan::new(&inventories, lost.as_slice(), None, id, now_ms).expect("a plan");
+    world.journal.note(report);
     for node in kept() {
         let applied = world.offline(node, |identity, store| {
             plan.apply(identity, store, now_ms, &mut |_| Ok(()))

@@ -10,7 +10,9 @@ use ottla_node::base::identity::{Identity, IdentityError, cluster_name, format_a
 use ottla_node::bootstrap::{restored, volume};
 use ottla_node::metadata::snapshot::batches;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId, replica_id};
-use ottla_proto::metadata::{self, Image, OTTLA_VERSION};
+use ottla_proto::limits::LEADER_EPOCHS_PER_GROUP;
+use ottla_proto::metadata::records::{Recovery, extension};
+use ottla_proto::metadata::{self, Image, MetadataRecord, OTTLA_VERSION};
 use ottla_raft::takeover::restore::{continue_group, discard, follow, replace_metadata};
 
 use super::plan::{NodePlan, Takeover};
@@ -166,6 +168,31 @@ impl Plan {
         Ok(())
     }
 
+    /// A coordinator can start before the broker of a partition, and must already know where that partition ends.
+    fn recoveries(&self, image: &Image, time_ms: i64) -> Vec<MetadataRecord> {
+        let mut records = Vec::new();
+        for topic in image.topics() {
+            let ends = self.end_offsets.get(&*topic.name).into_iter().flatten();
+            for ((index, partition), end) in (0..).zip(&topic.partitions).zip(ends) {
+                let term = self
+                    .groups
+                    .get(&partition.group.0)
+                    .map_or(0, |group| group.term);
+                let recovery = Recovery {
+                    topic_id: Some(topic.id.into()),
+                    index,
+                    leader_epoch: partition.epoch_base + term as i32 + LEADER_EPOCHS_PER_GROUP + 1,
+                    end_offset: *end,
+                    time_ms,
+                    next_producer_id: image.next_producer_id(),
+                    reported_ms: None,
+                };
+                records.push(extension::Kind::Recovery(recovery).into());
+            }
+        }
+        records
+    }
+
     fn restore_quorum(
         &self,
         identity: &Identity,
@@ -178,7 +205,10 @@ impl Plan {
             discard(store, METADATA_GROUP)?;
             return Ok(volume::claim(replica, store)?);
         }
-        let (records, covers) = (metadata::snapshot(image), image.applied_offset());
+        let (mut records, covers) = (metadata::snapshot(image), image.applied_offset());
+        if image.feature(OTTLA_VERSION) >= 2 {
+            records.extend(self.recoveries(image, now_ms));
+        }
         let log = batches(&records, covers, now_ms).map(|builder| builder.build());
         let log = log.chain([takeover_batch(image, &[], now_ms)]);
         Ok(replace_metadata(

@@ -90,7 +90,13 @@ pub(in crate::recover) fn plan(args: &PlanArgs) -> Result<(), RecoverError> {
     for path in &args.inventories {
         inventories.extend(read::<Inventory>(path)?);
     }
-    let (plan, report) = Plan::new(&inventories, &args.lost, args.controller, Uuid::new_v4())?;
+    let (plan, report) = Plan::new(
+        &inventories,
+        &args.lost,
+        args.controller,
+        Uuid::new_v4(),
+        now_ms(),
+    )?;
     let Some(path) = &args.output else {
         say(&format!(
             "{report}Dry run: pass --output to write the plan.\n"

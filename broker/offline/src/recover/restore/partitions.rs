@@ -10,6 +10,7 @@ use ottla_proto::metadata::{Partition, Topic};
 use super::RestoreError;
 use super::report::{Report, Row};
 use super::volumes::Volumes;
+use crate::recover::survivor::clock_seconds;
 
 /// What one replica has of a partition.
 struct Source {
@@ -34,15 +35,21 @@ pub struct Placement {
     pub splits: BTreeMap<(GroupId, NodeId), Split>,
     next_group_id: u32,
     next_partition_id: u64,
+    lowest_epoch_base: i32,
 }
 
 impl Placement {
-    pub fn new(volumes: &Volumes, report: &mut Report) -> Result<Placement, RestoreError> {
+    pub fn new(
+        volumes: &Volumes,
+        report: &mut Report,
+        now_ms: i64,
+    ) -> Result<Placement, RestoreError> {
         let mut placement = Placement {
             changed: BTreeMap::new(),
             splits: BTreeMap::new(),
             next_group_id: volumes.next_group_id(),
             next_partition_id: volumes.next_partition_id(),
+            lowest_epoch_base: clock_seconds(now_ms),
         };
         for topic in volumes.image.topics() {
             let rows =
@@ -91,11 +98,18 @@ impl Placement {
             .map(epoch)
             .fold(0, u64::max)
             .saturating_add(u64::from(is_removed) * step);
-        if highest.saturating_add(volumes.term(place.group)) > i32::MAX as u64 - 3 * step {
+        if highest
+            .max(self.lowest_epoch_base as u64)
+            .saturating_add(volumes.term(place.group))
+            > i32::MAX as u64 - 3 * step
+        {
             return Err(RestoreError::NoEpochs(format!("{}-{index}", topic.name)));
         }
         if place != home || highest > epoch(&home) {
             place.epoch_base = highest as i32;
+        }
+        place.epoch_base = place.epoch_base.max(self.lowest_epoch_base);
+        if place != home {
             self.changed.insert(home.id, place);
         }
         let note = match volumes.image.partition_move(home.id) {

@@ -25,6 +25,8 @@ pub struct Plan {
     pub(super) nodes: BTreeMap<NodeId, NodePlan>,
     pub(super) quorum: Takeover,
     pub(super) groups: BTreeMap<u32, Takeover>,
+    /// By topic and partition index, including the abort markers that the restore adds.
+    pub(super) end_offsets: BTreeMap<String, Vec<i64>>,
     pub(super) metadata: EncodedImage,
 }
 
@@ -77,12 +79,13 @@ impl Plan {
         lost: &[NodeId],
         controller: Option<NodeId>,
         id: Uuid,
+        now_ms: i64,
     ) -> Result<(Plan, Report), RestoreError> {
         let volumes = Volumes::new(inventories)?;
         volumes.check_complete(lost)?;
         let controller = volumes.controller(controller)?;
         let mut report = Report::new(&volumes, lost, controller);
-        let placement = Placement::new(&volumes, &mut report)?;
+        let placement = Placement::new(&volumes, &mut report, now_ms)?;
 
         let nodes = volumes.nodes.keys().copied().chain([controller]);
         let nodes = nodes.map(|node| (node, NodePlan::new(volumes.nodes.get(&node).copied(), id)));
@@ -121,6 +124,7 @@ impl Plan {
             nodes,
             quorum: takeover(controller, METADATA_GROUP, None),
             groups,
+            end_offsets: report.restored_end_offsets(),
             metadata: EncodedImage::new(volumes.image.applied_offset(), &records),
         };
         plan.metadata.decode()?;

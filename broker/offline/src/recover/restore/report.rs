@@ -105,6 +105,18 @@ impl Report {
         }
     }
 
+    pub(super) fn restored_end_offsets(&self) -> BTreeMap<String, Vec<i64>> {
+        let end = |row: &Row| {
+            row.source.map_or(0, |(_, (_, end))| {
+                end.saturating_add(row.transactions.len() as i64)
+            })
+        };
+        let topics = self.topics.iter();
+        topics
+            .map(|(name, rows)| (name.to_string(), rows.iter().map(end).collect()))
+            .collect()
+    }
+
     /// The offset from which records may be missing. `None` if the restored cluster has no such partition.
     pub fn end_offset(&self, topic: &str, partition: i32) -> Option<i64> {
         let row = self
@@ -143,7 +155,7 @@ impl fmt::Display for Report {
                 };
                 for (producer, first) in &row.transactions {
                     outcome += &format!(
-                        "; producer {producer} has an open transaction from offset {first}"
+                        "; aborts the transaction of producer {producer} from offset {first}"
                     );
                 }
                 writeln!(

@@ -150,15 +150,38 @@ async fn an_open_transaction_in_an_unfinished_copy_is_not_taken_for_committed() 
 }
 
 #[tokio::test]
-async fn the_report_names_open_transactions() {
+async fn the_report_names_aborted_transactions() {
     let open = append(ORIGINAL, record().producer(9, 0, 0).transactional());
     let mut volumes = moved_away().await;
     volumes[0] = volume(1, Move::None, vec![(1, [writes(2), vec![open]].concat())]).await;
     let report = restore(&mut volumes).await.report;
     assert!(
-        report.contains("producer 9 has an open transaction from offset 2"),
+        report.contains("aborts the transaction of producer 9 from offset 2"),
         "{report}"
     );
+}
+
+#[tokio::test]
+async fn a_later_restore_of_the_same_snapshots_has_higher_epochs_and_producer_ids() {
+    let mut before = (0, 0);
+    for now_ms in [1_800_000_000_000, 1_800_000_060_000, i64::MAX] {
+        let mut volumes = moved_away().await;
+        let inventories = Vec::from_iter(volumes.iter().map(Volume::inventory));
+        let (plan, report) = Plan::new(&inventories, &[], None, Uuid::max(), now_ms).unwrap();
+        for volume in &mut volumes {
+            plan.apply(
+                &mut volume.identity,
+                &*volume.store,
+                now_ms,
+                &mut |_| Ok(()),
+            )
+            .unwrap();
+        }
+        let restored = finish(&mut volumes, &plan, &report).await;
+        let now = (restored.epoch, restored.image.next_producer_id());
+        assert!(now.0 >= before.0 + 60 && now.1 > before.1 + 1_000_000);
+        before = now;
+    }
 }
 
 #[tokio::test]
@@ -196,13 +219,13 @@ async fn mistakes_are_refused_with_their_cause() {
         ),
     ] {
         let inventories: Vec<_> = inventories.into_iter().cloned().collect();
-        let error = Plan::new(&inventories, &lost, controller, Uuid::nil())
+        let error = Plan::new(&inventories, &lost, controller, Uuid::nil(), 0)
             .err()
             .unwrap();
         assert!(error.to_string().contains(words), "{error}");
     }
 
-    let (other, _) = Plan::new(&[a, b], &[3], None, Uuid::nil()).unwrap();
+    let (other, _) = Plan::new(&[a, b], &[3], None, Uuid::nil(), 0).unwrap();
     let refusal = |volume: &Volume| other.progress(&volume.identity).err().unwrap();
     assert!(matches!(refusal(&volumes[2]), RestoreError::NotPlanned(3)));
     let mut later = volume(1, Move::None, vec![(1, writes(4))]).await;

@@ -4,14 +4,12 @@ use ottla_log::{BATCH_HEAD_BYTES, BatchFacts, Op, StoreError, abort_marker};
 use ottla_proto::ids::{METADATA_GROUP, PartitionId};
 
 use super::Mend;
+use super::takeover::SKIPPED_TERMS;
 use crate::format::aborted_rows;
 use crate::format::recovery::PendingRecovery;
 use crate::model::state::PartitionState;
 use crate::model::transactions::AbortedTransaction;
 use crate::model::types::{LogId, Vote};
-
-/// Elections may be lost with the log, and their leader epochs must not be used again.
-const SKIPPED_TERMS: u64 = 1 << 10;
 
 impl Mend<'_> {
     /// Aborts the open transactions, raises the term, and leaves a [`PendingRecovery`].

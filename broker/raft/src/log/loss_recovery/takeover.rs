@@ -5,6 +5,7 @@ pub mod restore;
 use bytes::{Bytes, BytesMut};
 use ottla_log::{BATCH_HEAD_BYTES, BatchFacts, Op, StateKey, Store, StoreError, Tag};
 use ottla_proto::ids::{GroupId, PartitionId};
+use ottla_proto::limits::LEADER_EPOCHS_PER_GROUP;
 
 use super::Mend;
 use crate::format::restored::Restored;
@@ -12,9 +13,9 @@ use crate::format::{rows, staged};
 use crate::log::{history, truncate};
 use crate::model::types::{self, LogId, StoredMembership};
 
-/// Terms that a takeover skips. The lost replicas may have held elections that this one never saw, and clients detect
-/// a truncation only in a leader epoch above all that they know.
-const SKIPPED_TERMS: u64 = 1 << 16;
+/// Terms that a recovery skips. The lost replicas may have held elections that this one never saw, and clients detect
+/// a truncation only in a leader epoch above all that they know. Rules and the registry recognise a recovery by this gap.
+pub(super) const SKIPPED_TERMS: u64 = LEADER_EPOCHS_PER_GROUP as u64;
 
 /// Commits the group's whole stored log and makes `replica` its only member, in one atomic write. `batch` is a record
 /// batch to append to a partition in the same write. Does nothing for a group without a log. Blocks on the disk.

@@ -200,7 +200,7 @@ impl Volume {
 
 pub fn plan(volumes: &[Volume]) -> (Plan, Report) {
     let inventories: Vec<_> = volumes.iter().map(Volume::inventory).collect();
-    Plan::new(&inventories, &[], None, Uuid::max()).unwrap()
+    Plan::new(&inventories, &[], None, Uuid::max(), 0).unwrap()
 }
 
 /// The partition as its new leader serves it.
