@@ -67,7 +67,9 @@ async fn a_majority_accepts_writes_while_a_restored_node_is_absent() {
 
 /// Controller 4 has replaced voter 1. The snapshots of the `stale` nodes are from before that.
 async fn replaced_voter(stale: &[i32]) -> (Cluster, Broker, Backups) {
-    let (mut cluster, backups) = (started(Cluster::prepare(SETTINGS)).await, Backups::new());
+    // Every snapshot has the first record.
+    let settings = [&SETTINGS[..2], &[("min.insync.replicas", "3")]].concat();
+    let (mut cluster, backups) = (started(Cluster::prepare(&settings)).await, Backups::new());
     let (broker, first) = (cluster.node(1).address, voter_list(cluster.voters()));
     stale.iter().for_each(|id| backups.take(cluster.node(*id)));
     let mut four = controller(4, VOTERS, &format!("{first},4@SELF")).await;
@@ -84,9 +86,9 @@ async fn replaced_voter(stale: &[i32]) -> (Cluster, Broker, Backups) {
     (cluster, four, backups)
 }
 
-async fn starts_with_voters(mut cluster: Cluster, mut four: Broker, voters: &[i32]) {
+async fn starts_with_voters(mut cluster: Cluster, mut four: Broker, nodes: &[i32], voters: &[i32]) {
     four.spawn();
-    cluster.spawn_all();
+    nodes.iter().for_each(|id| cluster.node(*id).spawn());
     cluster.wait_for_in_sync(&NODES).await;
     wait_for_voters(cluster.node(2).address, voters).await;
     put(&cluster.places(), "new").await;
@@ -97,7 +99,7 @@ async fn starts_with_voters(mut cluster: Cluster, mut four: Broker, voters: &[i3
 async fn only_the_snapshot_of_an_added_voter_knows_it() {
     let (mut cluster, four, backups) = replaced_voter(&NODES).await;
     backups.restore(&mut cluster, &[&four], &[]);
-    starts_with_voters(cluster, four, &[2, 3, 4]).await;
+    starts_with_voters(cluster, four, &NODES, &[2, 3, 4]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,5 +107,45 @@ async fn only_the_snapshot_of_a_removed_voter_knows_the_change() {
     let (mut cluster, four, backups) = replaced_voter(&[2, 3]).await;
     four.wipe();
     backups.restore(&mut cluster, &[], &["--lost", "4"]);
-    starts_with_voters(cluster, four, &[2, 3, 4]).await;
+    starts_with_voters(cluster, four, &NODES, &[2, 3, 4]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_voter_survives() {
+    let (mut cluster, four, _) = replaced_voter(&[]).await;
+    cluster.node(1).recover("survivor", &[]);
+    cluster.node(2).wipe();
+    cluster.node(3).recover("rejoin", &[]);
+    four.wipe();
+    cluster.node(1).restart().await;
+    starts_with_voters(cluster, four, &[2, 3], &NODES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_has_missed_the_change_that_the_rejoining_nodes_know() {
+    let (mut cluster, four, backups) = replaced_voter(&[2]).await;
+    let survivor = cluster.node(2);
+    survivor.restore(&backups.of(survivor));
+    survivor.recover("survivor", &[]);
+    cluster.node(1).recover("rejoin", &[]);
+    cluster.node(3).recover("rejoin", &[]);
+    four.recover("rejoin", &[]);
+    starts_with_voters(cluster, four, &NODES, &[2, 3, 4]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_has_missed_its_own_removal() {
+    let (mut cluster, four, backups) = replaced_voter(&[1]).await;
+    let all = format!("{},4@{}", voter_list(cluster.voters()), four.address);
+    NODES
+        .into_iter()
+        .for_each(|id| cluster.node(id).set(VOTERS, &all));
+    let survivor = cluster.node(1);
+    survivor.restore(&backups.of(survivor));
+    survivor.recover("survivor", &[]);
+    survivor.restart().await;
+    cluster.node(2).recover("rejoin", &[]);
+    cluster.node(3).recover("rejoin", &[]);
+    four.wipe();
+    starts_with_voters(cluster, four, &[2, 3], &[1, 2, 3, 4]).await;
 }

@@ -55,8 +55,19 @@ pub async fn settle(
         };
     }
     if let Some(ask) = ask {
-        let others = own.voters.iter().filter(|v| v.id != identity.node_id);
-        let addresses: Vec<_> = others.map(QuorumVoter::address).collect();
+        // After a recovery, the only voter can be a node that just the file names.
+        let file = config
+            .values()
+            .get("controller.quorum.voters")
+            .unwrap_or_default();
+        let named = file
+            .split(',')
+            .filter_map(|voter| voter.trim().parse::<QuorumVoter>().ok());
+        let all = named
+            .filter(|voter| !own.voters.contains(voter))
+            .chain(own.voters.clone());
+        let others = all.filter(|voter| voter.id != identity.node_id);
+        let addresses: Vec<_> = others.map(|voter| voter.address()).collect();
         own.learn(&newest_list(identity, &addresses, ask).await);
     }
     let next = with_list(identity, config, own);

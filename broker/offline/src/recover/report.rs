@@ -18,6 +18,9 @@ pub fn survivor(me: NodeId, plan: &Plan, contents: &Contents) -> String {
         ),
         false => format!("This node's metadata ends at offset {offset} and is not changed.\n"),
     };
+    if plan.voters_without_me(&contents.image).is_some() {
+        text += "It is not among the last voters. Its controller.quorum.voters replaces them, and that setting must list it on every node.\n";
+    }
     text += &table(contents, |group, partition| {
         let has_diverged = contents.diverged.contains(&group.id);
         if plan.taken.contains(&group.id) {

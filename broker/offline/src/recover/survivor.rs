@@ -6,9 +6,10 @@ use std::path::Path;
 use bytes::Bytes;
 use ottla_base::time::now_ms;
 use ottla_log::Store;
-use ottla_node::base::identity::Identity;
+use ottla_node::base::identity::{Identity, LearnedVoters};
+use ottla_node::base::voter_list::VoterRecord;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, METADATA_PARTITION, NodeId};
-use ottla_proto::metadata::{self, Image, MetadataRecord, records};
+use ottla_proto::metadata::{self, Image, MetadataRecord, QUORUM_RESOURCE, records};
 use ottla_raft::verify::Members;
 use ottla_raft::{node_of, takeover};
 use ottla_wire::batch::BatchBuilder;
@@ -22,6 +23,7 @@ const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;
 const SKIPPED_PARTITION_IDS: u64 = 1 << 24;
 const SKIPPED_GROUP_IDS: u32 = 1 << 16;
 const SKIPPED_BROKER_EPOCHS: i64 = 1 << 24;
+const SKIPPED_VOTER_EPOCHS: u64 = 1 << 16;
 const PRODUCER_IDS_PER_SECOND: i64 = 1 << 16;
 
 /// Seconds since 2023, up to half the range of a leader epoch. A backup does not know what an earlier recovery from it has
@@ -74,6 +76,16 @@ impl Plan {
         voter.or_else(|| left(&members.learners).first().copied())
     }
 
+    /// If this node takes over the quorum but is not among the stored voters, no node would look for the controller here.
+    /// Returns a record that lets its configuration replace them, even with a former list.
+    pub fn voters_without_me(&self, image: &Image) -> Option<VoterRecord> {
+        let mut record = VoterRecord::default();
+        record.list = VoterRecord::read(image.quorum_configs())?.list;
+        record.list.epoch = Some(record.list.epoch?.saturating_add(SKIPPED_VOTER_EPOCHS));
+        (self.taken.contains(&METADATA_GROUP) && !record.list.ids().contains(&self.me))
+            .then_some(record)
+    }
+
     pub fn apply(
         &self,
         identity: &mut Identity,
@@ -88,6 +100,11 @@ impl Plan {
             identity.losses = store.losses();
         } else if store.losses() > identity.losses {
             return Err(RecoverError::LostData);
+        }
+        if let Some(record) = self.voters_without_me(image) {
+            // No setting equals this one, so the configuration counts as edited.
+            let (list, setting) = (record.list, "recovered".to_owned());
+            identity.learned = Some(LearnedVoters { list, setting });
         }
         identity.recovering = true;
         identity.write(directory)?;
@@ -118,6 +135,18 @@ impl Plan {
                 group_id: group.id.0,
                 members: vec![only],
                 ..records::Group::default()
+            }));
+        }
+        for (key, value) in self
+            .voters_without_me(image)
+            .iter()
+            .flat_map(VoterRecord::configs)
+        {
+            records.push(MetadataRecord::Config(records::Config {
+                resource_type: records::ConfigResource::Broker.into(),
+                resource_name: QUORUM_RESOURCE.to_owned(),
+                key,
+                value: Some(value),
             }));
         }
         takeover_batch(image, &records, now_ms())
