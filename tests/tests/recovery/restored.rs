@@ -1,5 +1,6 @@
 //! Recoveries with a node that starts late, and after the voters have changed.
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::OffsetFetchRequest;
 use ottla_tests::cluster::NODES;
 
@@ -7,6 +8,11 @@ use super::positions::{commit, committed};
 use super::snapshots::Backups;
 use super::voters::{VOTERS, change, controller, wait_for_voters};
 use super::*;
+
+/// Every snapshot of this cluster has the records that were acknowledged before it.
+fn writing_to_all() -> Cluster {
+    Cluster::prepare(&[&SETTINGS[..2], &[("min.insync.replicas", "3")]].concat())
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_are_corrected_before_the_broker_of_their_partition_starts() {
@@ -45,31 +51,39 @@ async fn offsets_are_corrected_before_the_broker_of_their_partition_starts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_majority_accepts_writes_while_a_restored_node_is_absent() {
-    let (mut cluster, backups) = (started(Cluster::prepare(SETTINGS)).await, Backups::new());
+async fn a_majority_is_needed_and_enough_for_min_insync_replicas() {
+    let (mut cluster, backups) = (writing_to_all(), Backups::new());
+    cluster.spawn_all();
+    cluster.wait_until_whole().await;
     let places = cluster.places();
-    cluster.node(3).terminate().await;
-    put(&places, "second").await;
-    cluster.node(1).kill9();
-    cluster.node(2).kill9();
+    assign(&places, TOPIC, &NODES).await;
+    backups.take(cluster.node(2));
+    backups.take(cluster.node(3));
+    put(&places, "first").await;
+    backups.take(cluster.node(1));
+    cluster.kill9_all();
     for id in NODES {
-        backups.take(cluster.node(id));
         cluster.node(id).set("min.insync.replicas", "2");
     }
     backups.restore(&mut cluster, &[], &[]);
-    cluster.node(1).spawn();
+    cluster.node(1).restart().await;
+    assert_eq!(get(&places).await, ["first"]);
+    let batch = Batch::filled(1, 1).encode();
+    let alone = cluster.connect(1).await.produce(TOPIC, 0, batch).await;
+    assert_eq!(
+        alone.unwrap().error_code,
+        ResponseError::NotEnoughReplicas.code()
+    );
     cluster.node(2).spawn();
     put(&places, "new").await;
     cluster.node(3).spawn();
     cluster.wait_until_whole().await;
-    assert_eq!(get(&places).await, ["first", "second", "new"]);
+    assert_eq!(get(&places).await, ["first", "new"]);
 }
 
 /// Controller 4 has replaced voter 1. The snapshots of the `stale` nodes are from before that.
 async fn replaced_voter(stale: &[i32]) -> (Cluster, Broker, Backups) {
-    // Every snapshot has the first record.
-    let settings = [&SETTINGS[..2], &[("min.insync.replicas", "3")]].concat();
-    let (mut cluster, backups) = (started(Cluster::prepare(&settings)).await, Backups::new());
+    let (mut cluster, backups) = (started(writing_to_all()).await, Backups::new());
     let (broker, first) = (cluster.node(1).address, voter_list(cluster.voters()));
     stale.iter().for_each(|id| backups.take(cluster.node(*id)));
     let mut four = controller(4, VOTERS, &format!("{first},4@SELF")).await;

@@ -13,8 +13,9 @@ pub(super) fn copies_beyond_majority(
 ) -> Option<usize> {
     let image = metadata.current();
     let group = image.group(replica.group.id)?;
-    let replicas = group.members.len().min(replica.group.fewest_voters());
-    let asked = copies_asked(replicas, min_insync_replicas);
+    let voters = replica.group.fewest_voters();
+    let replicas = group.members.len().min(group.home().len().max(voters));
+    let asked = copies_asked(replicas, voters, min_insync_replicas);
     if asked == 0 {
         return Some(0);
     }
@@ -22,10 +23,11 @@ pub(super) fn copies_beyond_majority(
     (in_sync.len() >= asked).then_some(asked)
 }
 
-/// The same, whoever is in sync. While a group moves, `replicas` is what it had or will have, whichever is less.
-fn copies_asked(replicas: usize, min_insync_replicas: usize) -> usize {
+/// The same, whoever is in sync. While a group moves, `replicas` is what it had or will have, whichever is less. After a
+/// recovery it has fewer `voters` than that.
+fn copies_asked(replicas: usize, voters: usize, min_insync_replicas: usize) -> usize {
     let asked = min_insync_replicas.min(replicas);
-    match asked > replicas / 2 + 1 {
+    match asked > replicas.min(voters) / 2 + 1 {
         true => asked,
         false => 0,
     }
@@ -45,7 +47,7 @@ mod tests {
             (5, 3, 0),
             (5, 4, 4),
         ] {
-            let asked = copies_asked(replicas, min_insync_replicas);
+            let asked = copies_asked(replicas, replicas, min_insync_replicas);
             assert_eq!(asked, expected, "{min_insync_replicas} of {replicas}");
         }
     }
