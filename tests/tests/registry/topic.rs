@@ -1,7 +1,7 @@
 //! Compaction, outages, and topics that are misconfigured or replaced.
 
 use ottla_tests::broker::{Broker, free_address};
-use ottla_tests::cluster::wait_for;
+use ottla_tests::cluster::{Cluster, wait_for};
 use ottla_tests::http;
 
 use super::support::{
@@ -211,6 +211,36 @@ async fn a_restarted_registry_does_not_reuse_the_ids_that_a_recovery_lost() {
     )
     .await;
     assert!(broker.log().contains("Ids above 1 may have been lost"));
+}
+
+#[tokio::test]
+async fn ids_are_not_reused_after_the_only_replica_rejoins_from_a_backup() {
+    let mut cluster = Cluster::prepare(&[]);
+    let rest = Rest::on(cluster.node(1), "kafkastore.topic.replication.factor=1");
+    cluster.spawn_all();
+    cluster.wait_until_whole().await;
+    let register = async |name: &str| {
+        rest.until("GET /health", "", "healthy").await;
+        let (path, body) = (
+            format!("POST /subjects/{name}/versions"),
+            INT.replace("int", name),
+        );
+        rest.send(&path, body.as_bytes()).await.unwrap().1["id"]
+            .as_i64()
+            .expect("an id")
+    };
+    assert_eq!(register("int").await, 1);
+    let leader = cluster.leader(1, TOPIC, 0).await;
+    let node = cluster.node(leader);
+    back_up(node);
+    assert_eq!(register("long").await, 2);
+    node.kill9();
+    node.restore(&node.data().with_file_name("backup"));
+    node.recover("rejoin", &[]);
+    node.restart().await;
+    rest.restart(cluster.node(1)).await;
+    let id = register("string").await;
+    assert!(id > 100_000, "{id}");
 }
 
 #[tokio::test]
