@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::process::Command;
 
 use nix::sys::signal::Signal;
-use ottla_tests::broker::Broker;
+use ottla_tests::broker::{Broker, binary};
+use ottla_tests::client::Connection;
 use ottla_tests::cluster::wait_for;
 use serde_json::{Value, json};
 
@@ -17,8 +19,10 @@ use super::opensearch::{OpenSearch, installed};
 use super::receiver::Receiver;
 use super::rest::{self, call};
 use super::search;
-use super::seaweed::Seaweed;
+use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
 use super::worker::Worker;
+use crate::upgrade::features::{OTTLA_VERSION, UPGRADE, update};
+use crate::upgrade::fixture::Fixture;
 
 const ARCHIVES: [&str; 2] = ["plain", "audited"];
 const SINKS: [&str; 3] = ["plain", "audited", "hook"];
@@ -52,7 +56,11 @@ struct Scene {
 impl Scene {
     /// Has delivered the records 0 to 3. Each object has four records.
     async fn start(seaweed: Seaweed, keys: &str) -> Scene {
-        let (broker, receiver) = (broker().await, Receiver::start(&[]));
+        Scene::on(broker().await, seaweed, keys).await
+    }
+
+    async fn on(broker: Broker, seaweed: Seaweed, keys: &str) -> Scene {
+        let receiver = Receiver::start(&[]);
         create(&broker, TOPIC, 0..4).await;
         let [plain, audited] = ARCHIVES.map(|name| {
             connector(&seaweed, name, name, keys)
@@ -311,4 +319,97 @@ async fn a_running_worker_reloads_its_topics() {
     )
     .await;
     add("new").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarted_sinks_rewind_no_chain_below_level_2() {
+    let mut broker = Broker::prepare(&[("log.retention.ms", "-1")]);
+    let fixtures = Fixture::all("one-broker");
+    let fixture = fixtures.iter().find(|f| f.release == "ca1dd58").unwrap();
+    fixture.restore(1, &mut broker);
+    broker.restart().await;
+    let mut scene = Scene::on(broker, Seaweed::start(), "").await;
+    back_up(&scene.broker);
+    scene.produce(4..8).await;
+    scene.commits(8).await;
+    assert_eq!(scene.worker.stop(), 0);
+    restore(&mut scene.broker).await;
+    scene.produce(104..112).await;
+    scene.worker.start();
+    wait_for_commit(&scene.broker, "plain", 12).await;
+    shows(
+        &scene.worker,
+        "/connectors/audited/status",
+        "raise ottla.version to 2",
+    )
+    .await;
+    assert!(!scene.seaweed.list().concat().contains("_rewinds"));
+    let mut connection = Connection::open(scene.broker.address).await.unwrap();
+    let raised = update(&mut connection, 2, (OTTLA_VERSION, 2), UPGRADE).await;
+    assert_eq!(raised.error_code, 0);
+    scene.commits(12).await;
+    scene.check(&[0..8, 104..112]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opensearch_links_at_reused_offsets_are_ambiguous() {
+    installed();
+    let (mut scene, search) = (
+        Scene::start(Seaweed::start(), "").await,
+        OpenSearch::start(),
+    );
+    let deliver = async |broker: &Broker, name: &str, end| {
+        let more = format!("index.name={name}\nkey.ignore=true\n");
+        let mut worker = start(
+            broker,
+            &[search::connector(name, TOPIC, &search.url(), &more)],
+        );
+        wait_for_commit(broker, name, end).await;
+        assert_eq!(worker.stop(), 0);
+    };
+    back_up(&scene.broker);
+    // The archive gets four lost records, one index six, and the other none.
+    scene.produce(4..10).await;
+    wait_for_commit(&scene.broker, "audited", 8).await;
+    deliver(&scene.broker, "link-ahead", 10).await;
+    scene.worker.kill9();
+    restore(&mut scene.broker).await;
+    scene.produce(104..112).await;
+    scene.worker.start();
+    scene.commits(12).await;
+    for (name, certain) in [("link-ahead", 110..112), ("link-behind", 108..112)] {
+        deliver(&scene.broker, name, 12).await;
+        search.ask("POST", &format!("/{name}/_refresh"), "");
+        let output = Command::new(binary())
+            .args(["audit", "link", &scene.seaweed.target("audited")])
+            .arg(format!("{}/{name}", search.url()))
+            .args(["--endpoint", &scene.seaweed.endpoint()])
+            .env("AWS_ACCESS_KEY_ID", ACCESS_KEY)
+            .env("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+            .output()
+            .unwrap();
+        search.ask("POST", &format!("/{name}/_refresh"), "");
+        let mut linked = BTreeSet::new();
+        for (_, _, document) in search.all(name) {
+            let (n, evidence) = (&document["n"], &document["evidence"]);
+            if let Some(url) = evidence["object"]
+                .as_str()
+                .filter(|_| evidence["ambiguous"] != true)
+            {
+                let object = scene.seaweed.read(&url[scene.seaweed.target("").len()..]);
+                let object = String::from_utf8(object).unwrap();
+                assert!(
+                    object.contains(&json!({"n": n}).to_string()),
+                    "{document}: {object}"
+                );
+                linked.extend(n.as_i64());
+            }
+        }
+        assert_eq!(linked, BTreeSet::from_iter((0..4).chain(certain)));
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            output.status.success() && text.contains("ambiguous") && !text.contains("failed"),
+            "{output:?}"
+        );
+    }
 }

@@ -10,6 +10,8 @@ use ottla_connect::audit::{Head, Link};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
 use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::brokers::Brokers;
+use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::sinks::context::Surroundings;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -17,7 +19,7 @@ use tokio::task::JoinHandle;
 use super::Audit;
 use super::archive::Archive;
 use super::chain::Chain;
-use super::locate::{End, Locator};
+use super::locate::{End, Locator, NEW_CHAIN};
 use super::publish::{Published, Publisher, Snapshot};
 use super::recent::Recent;
 use crate::connector::store::Bucket;
@@ -43,6 +45,7 @@ pub struct Auditor {
     audit: Audit,
     archive: Archive,
     runtime: Handle,
+    consumer: Option<KafkaConfig>,
     chains: BTreeMap<TopicPartition, Chain>,
     lookups: Vec<(Job<()>, Vec<Chain>)>,
     /// `None` in a replay of dead letters, which does not speak for the connector's topics.
@@ -82,6 +85,7 @@ impl Auditor {
             audit,
             archive,
             runtime: around.runtime.clone(),
+            consumer: around.kafka.as_ref().map(|kafka| kafka.consumer.clone()),
             chains: BTreeMap::new(),
             lookups: Vec::new(),
             publishing: None,
@@ -136,7 +140,12 @@ impl Auditor {
 
     fn locate(&mut self, chains: Vec<Chain>) {
         if !chains.is_empty() {
-            let work = locate_all(self.audit.clone(), self.archive.clone(), chains.clone());
+            let work = locate_all(
+                self.audit.clone(),
+                self.archive.clone(),
+                self.consumer.clone(),
+                chains.clone(),
+            );
             self.lookups.push((Job(self.runtime.spawn(work)), chains));
         }
     }
@@ -198,6 +207,7 @@ impl Auditor {
 async fn locate_all(
     audit: Audit,
     archive: Archive,
+    consumer: Option<KafkaConfig>,
     chains: Vec<Chain>,
 ) -> Result<(), ConnectError> {
     let partitions = chains.iter().map(|c| c.opening().partition.clone());
@@ -215,8 +225,34 @@ async fn locate_all(
     };
     let ends = stream::iter(chains.clone()).map(locate);
     let ends: Vec<End> = ends.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
+    let rewound = chains
+        .iter()
+        .zip(&ends)
+        .position(|(chain, end)| chain.opening().offset < end.next_offset);
+    if let Some((index, consumer)) = rewound.zip(consumer) {
+        check_rewind(consumer, chains[index].opening()).await?;
+    }
     for (chain, end) in chains.into_iter().zip(ends) {
         chain.start(end).await?;
     }
     Ok(())
+}
+
+/// Fails while earlier releases must be able to read the chain. The task is restarted, so it continues once the level
+/// is raised. Apache Kafka has no such level.
+async fn check_rewind(consumer: KafkaConfig, opening: &Opening) -> Result<(), ConnectError> {
+    let level = tokio::task::spawn_blocking(move || {
+        let level = Brokers::new(&consumer, Handle::current())?.feature_level("ottla.version");
+        level.map_err(|error| error.to_string())
+    });
+    let message = match level.await.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(None | Some(2..)) => return Ok(()),
+        Ok(Some(_)) => format!(
+            "the brokers have lost records or commits of {}-{}, so its audit chain must go back to offset {}, which needs \
+             manifest version 2. Upgrade all workers and raise ottla.version to 2, or {NEW_CHAIN}",
+            opening.partition.topic, opening.partition.partition, opening.offset
+        ),
+        Err(error) => format!("failed to read the feature levels: {error}"),
+    };
+    Err(ConnectError::new(ErrorKind::Connect, message))
 }

@@ -17,7 +17,7 @@ use super::archive::{Archive, File, Lookup};
 use super::recent::{Known, Recent};
 use super::{Audit, Opening};
 
-const NEW_CHAIN: &str = "start a new chain under another topics.dir (or aws.s3.prefix)";
+pub const NEW_CHAIN: &str = "start a new chain under another topics.dir (or aws.s3.prefix)";
 
 /// The end of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
