@@ -1,13 +1,21 @@
 //! Rules after a broker is restored from a backup.
 
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId};
 use nix::sys::signal::Signal;
-use ottla_tests::cluster::wait_for;
+use ottla_tests::batch::{Batch, Record};
+use ottla_tests::client::{Connection, text};
+use ottla_tests::cluster::{Cluster, wait_for};
 use rdkafka::TopicPartitionList;
+use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::FutureRecord;
 
-use super::scene::{Kafka, REPARTITION, Scene, WAIT, velocity};
+use super::scene::{Api, Kafka, REPARTITION, Scene, WAIT, payment, velocity};
 use crate::connect::recovery::{back_up, restore};
+use crate::connect::worker::Worker;
 
 fn group(scene: &Scene) -> BaseConsumer {
     let mut config = scene.kafka.config.clone();
@@ -129,4 +137,117 @@ async fn a_running_rule_forgets_lost_events_and_lookup_rows() {
     assert_ne!(alert(scene, "b", 2), lost);
     alert(scene, "c", 3);
     scene.api.warns("The state was rebuilt").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repartitioned_alerts_that_a_recovery_lost_are_named_in_the_status() {
+    let scene = &mut Scene::start(2).await;
+    scene.api.run(&velocity(60, 1), &[]).await;
+    scene.kafka.pay(&[("a", "c1", 0)]).await;
+    alert(scene, "a", 1);
+    stop(scene, 2).await;
+    scene.kafka.pay(&[("b", "c1", 1)]).await;
+    back_up(&scene.broker);
+    scene.api.command("resume").await;
+    let id = alert(scene, "b", 2);
+    let newer = stop(scene, 2).await;
+    recover(scene).await;
+    resume_at(scene, &newer).await;
+    for topic in ["alerts", REPARTITION] {
+        scene
+            .api
+            .warns(&format!("topic {topic} was recovered"))
+            .await;
+    }
+    scene.api.move_offsets(Some(&[0, 0])).await;
+    assert_eq!(alert(scene, "b", 2), id);
+}
+
+/// A move of the changelog looks the same.
+#[tokio::test(flavor = "multi_thread")]
+async fn skipped_epochs_alone_do_not_rebuild_the_state() {
+    let scene = &mut Scene::start(1).await;
+    scene.api.run(&velocity(60, 1), &[]).await;
+    scene.kafka.pay(&[("a", "c1", 0)]).await;
+    alert(scene, "a", 1);
+    assert_eq!(scene.worker.stop(), 0);
+    back_up(&scene.broker);
+    recover(scene).await;
+    let rebuilds = scene.rebuilds();
+    scene.worker.start();
+    scene.api.run(&velocity(60, 1), &[]).await;
+    scene.kafka.pay(&[("b", "c1", 1)]).await;
+    alert(scene, "b", 2);
+    assert_eq!(scene.rebuilds(), rebuilds);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_without_a_timestamp_keeps_its_alert_id() {
+    for rule in [
+        &velocity(60, 1),
+        "INSERT INTO alerts SELECT id, 1 AS n FROM payments",
+    ] {
+        let scene = &Scene::start(1).await;
+        let batch = Batch::plain(vec![Record::of(payment("a", "c1", 0), -1)]).encode();
+        wait_for("the record", async || {
+            let mut connection = Connection::open(scene.broker.address).await.unwrap();
+            let code = connection
+                .produce("payments", 0, batch.clone())
+                .await
+                .unwrap()
+                .error_code;
+            (code == 0).then_some(()).ok_or(code.to_string())
+        })
+        .await;
+        scene.api.run(rule, &[]).await;
+        let id = alert(scene, "a", 1);
+        scene.api.move_offsets(Some(&[0])).await;
+        assert_eq!(alert(scene, "a", 1), id);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repartitioned_state_is_kept_when_a_partition_moves() {
+    let mut cluster = Cluster::start(&[("default.replication.factor", "3")]).await;
+    let address = cluster.node(1).address;
+    let mut worker = Worker::prepare(address, &[], &[]);
+    worker.start();
+    let (kafka, api) = (Kafka::new(&address.to_string(), &[]), Api(worker.rest));
+    kafka.create("payments", 2, &[("retention.ms", "-1")]).await;
+    kafka.create("alerts", 1, &[]).await;
+    // Both partitions share a Raft group, which one of them then leaves.
+    let topic = NewTopic::new(
+        REPARTITION,
+        2,
+        TopicReplication::Variable(&[&[1, 2, 3], &[1, 2, 3]]),
+    )
+    .set("retention.ms", "-1");
+    let created = kafka
+        .admin
+        .create_topics([&topic], &AdminOptions::new())
+        .await;
+    created.unwrap().remove(0).unwrap();
+    let alerts = kafka.tail("alerts");
+    api.run(&velocity(60, 1), &[]).await;
+    kafka.put(0, &payment("a", "c1", 0)).await;
+    alerts.expect(&[("a", 1)]);
+    // A rebuild would count the record that the operator skips.
+    api.command("stop").await;
+    kafka.put(0, &payment("skipped", "c1", 1)).await;
+    api.move_offsets(Some(&[2, 0])).await;
+    kafka.put(0, &payment("b", "c1", 20)).await;
+    alerts.expect(&[("b", 2)]);
+
+    let partition =
+        ReassignablePartition::default().with_replicas(Some(vec![BrokerId(1), BrokerId(2)]));
+    let topic = ReassignableTopic::default()
+        .with_name(text(REPARTITION).into())
+        .with_partitions(vec![partition]);
+    let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
+    let response = cluster.connect(1).await.call(0, &request).await.unwrap();
+    assert_eq!(response.error_code, 0);
+    api.warns("of an internal topic was recovered or moved")
+        .await;
+    kafka.put(0, &payment("c", "c1", 50)).await;
+    alerts.expect(&[("c", 3)]);
 }

@@ -7,7 +7,7 @@ use ottla_connect::config::classes::simple_name;
 use ottla_connect::data::{RawRecord, Value};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::errors::{Failure, Pipeline, Stage};
-use ottla_sql::plan::Plan;
+use ottla_sql::plan::{Plan, TIMESTAMP_COLUMN};
 use ottla_sql::value::{DataError, Datum, Decoder, MissingColumn, Row};
 
 use super::converted::bare_key;
@@ -76,6 +76,8 @@ pub struct RecordDecoder {
     /// The last record's key, if the pipeline has converted it.
     converted_key: Option<Value>,
     scratch: Vec<u8>,
+    /// Whether the results can depend on the Kafka timestamp.
+    pub(super) needs_timestamp: bool,
 }
 
 impl RecordDecoder {
@@ -86,6 +88,10 @@ impl RecordDecoder {
             pipeline: (!is_direct).then_some(pipeline),
             converted_key: None,
             scratch: Vec::new(),
+            needs_timestamp: (plan.stage.is_some() && plan.time.is_none())
+                || props
+                    .get("sql")
+                    .is_some_and(|sql| sql.to_ascii_lowercase().contains(TIMESTAMP_COLUMN)),
         }
     }
 

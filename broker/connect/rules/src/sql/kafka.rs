@@ -142,6 +142,31 @@ impl Cluster for Kafka {
         }
     }
 
+    fn current_epochs(&self, topics: &[&str]) -> HashMap<String, (String, Vec<i32>)> {
+        let described = self
+            .brokers
+            .borrow_mut()
+            .describe(topics.iter().copied())
+            .unwrap_or_default();
+        let found = described
+            .partition_counts
+            .iter()
+            .filter_map(|(name, count)| {
+                let epochs = (0..*count).map(|partition| {
+                    let topic = name.as_str().into();
+                    Some(
+                        described
+                            .leaders
+                            .get(&TopicPartition { topic, partition })?
+                            .epoch,
+                    )
+                });
+                let id = described.topic_ids.get(name)?.clone();
+                Some((name.clone(), (id, epochs.collect::<Option<_>>()?)))
+            });
+        found.collect()
+    }
+
     fn read(&self, starts: &[(&str, i32, i64)]) -> Result<Box<dyn Source>, Fault> {
         let mut topics = Vec::from_iter(starts.iter().map(|start| start.0));
         topics.sort_unstable();

@@ -201,7 +201,7 @@ impl Topics {
     }
 
     /// Ends the session if a topic was re-created or recovered, or has more partitions. The next session decides what that
-    /// means. `epochs` has the first leader epochs that the session has seen.
+    /// means. `epochs` has the last leader epochs that the session has seen.
     pub(super) fn confirm(
         &self,
         brokers: &mut Brokers,
@@ -224,7 +224,9 @@ impl Topics {
         }
         for (tp, leader) in &described.leaders {
             if has_skipped_epochs(
-                *epochs.entry(tp.clone()).or_insert(leader.epoch),
+                epochs
+                    .insert(tp.clone(), leader.epoch)
+                    .unwrap_or(leader.epoch),
                 leader.epoch,
             ) {
                 return Err(Fault::Retry(format!(

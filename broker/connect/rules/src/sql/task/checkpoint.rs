@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Topic;
 use super::clock::{Clock, is_plausible};
+use super::outputs::Outputs;
 use super::partitioners::Partitioners;
 use super::recovery::{Anchors, Recovery};
 
@@ -149,6 +150,8 @@ pub struct Checkpoint {
     pub anchors: Anchors,
     #[serde(skip)]
     pub recovery: Option<Recovery>,
+    #[serde(skip)]
+    pub outputs: Outputs,
 }
 
 impl Default for Checkpoint {
@@ -205,6 +208,7 @@ impl Checkpoint {
             skipped: Tally::default(),
             anchors: Anchors::default(),
             recovery: None,
+            outputs: Outputs::default(),
         }
     }
 

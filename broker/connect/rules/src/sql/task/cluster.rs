@@ -67,6 +67,11 @@ pub trait Cluster {
         Ok(HashMap::new())
     }
 
+    /// The id and the partitions' leader epochs of each topic. Omits a topic unless all its leaders are known.
+    fn current_epochs(&self, _topics: &[&str]) -> HashMap<String, (String, Vec<i32>)> {
+        HashMap::new()
+    }
+
     /// Reads committed records from these topics, partitions and offsets.
     fn read(&self, starts: &[(&str, i32, i64)]) -> Result<Box<dyn Source>, Fault>;
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::Fault;
 use super::checkpoint::{Epoch, Tally};
 use super::cluster::Cluster;
+use super::outputs::Outputs;
 use super::recovery::{Anchors, Recovery};
 
 /// `sql1:PARTITIONS:STAMP:FLOOR:REPARTITIONS:REPORT`. Tools that set offsets drop it.
@@ -38,6 +39,8 @@ pub struct Report {
     #[serde(default)]
     pub anchors: Anchors,
     pub recovery: Option<Recovery>,
+    #[serde(default)]
+    pub outputs: Outputs,
     /// A record has shown that `sql.key.field` does not hold.
     pub is_spread: bool,
     pub is_behind: bool,

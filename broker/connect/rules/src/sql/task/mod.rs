@@ -7,7 +7,7 @@
 //! | `reconcile`, `recovery`, `replay`, `refresh` | fitting the stored state to the statement and the topics |
 //! | `feed`, `clock`, `chain`, `watch` | the order of the input, and the progress of event time |
 //! | `partition`, `process`, `outbox`, `receive`, `rejects` | what a record does |
-//! | `partitioners`, `warnings` | the check of `sql.key.field`; the status |
+//! | `partitioners`, `outputs`, `warnings` | the checks of `sql.key.field` and of the written topics; the status |
 
 mod chain;
 mod checkpoint;
@@ -16,6 +16,7 @@ mod cluster;
 mod feed;
 mod marks;
 mod outbox;
+mod outputs;
 mod partition;
 mod partitioners;
 mod process;
@@ -120,6 +121,7 @@ pub struct Task {
     committed: (i64, i64),
     started_at: i64,
     checked_at: i64,
+    outputs_checked_at: i64,
     /// When this task or another last moved.
     progressed_at: i64,
     /// Since when no record could be processed because of [`Feed::held_by`].
@@ -190,6 +192,7 @@ impl Task {
             committed: (now, 0),
             started_at: now,
             checked_at: 0,
+            outputs_checked_at: 0,
             progressed_at: now,
             held_since: None,
             shared: Shared {
@@ -205,6 +208,7 @@ impl Task {
                 unsettled: 0,
             },
         };
+        task.check_outputs(setup);
         task.commit(work)?;
         Ok(task)
     }
@@ -317,6 +321,7 @@ impl Task {
     /// Processes buffered records unless `paused`, and commits if that is due.
     pub fn process(&mut self, work: &mut Work<'_>, paused: bool) -> Result<(), Fault> {
         let setup = work.setup;
+        self.check_outputs(setup);
         let mut outcome = Ok(());
         if paused {
             self.restart_waits(setup);

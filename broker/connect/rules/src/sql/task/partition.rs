@@ -120,6 +120,7 @@ impl Partition {
             skipped: progress.skipped,
             anchors: progress.anchors,
             recovery: progress.recovery,
+            outputs: progress.outputs,
             is_spread: self.is_spread,
             is_behind: self.queue.is_behind(),
             is_awaited: self.is_awaited(setup),

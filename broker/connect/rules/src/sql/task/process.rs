@@ -67,10 +67,24 @@ pub type Reading = Result<(Option<i64>, Option<Event>), Rejection>;
 
 impl Processor<'_> {
     fn origin(&self, record: &RawRecord) -> Origin {
+        // The timestamp is part of an alert's id, which must not depend on when the record is read.
+        let missing = if self.decoder.needs_timestamp {
+            self.now
+        } else {
+            -1
+        };
         Origin {
             partition: record.partition,
             offset: record.offset,
-            timestamp: record.timestamp.unwrap_or(self.now),
+            timestamp: record.timestamp.unwrap_or(missing),
+        }
+    }
+
+    /// The event time, or the current time for a record that has neither a time column nor a timestamp.
+    fn time_or_now(&self, time: i64) -> i64 {
+        match time {
+            -1 if self.setup.config.rule.plan().time.is_none() => self.now,
+            time => time,
         }
     }
 
@@ -97,7 +111,7 @@ impl Processor<'_> {
                 let read = partition
                     .input
                     .read(row, self.origin(record), self.now, self.lookups);
-                read.map(|(time, event)| (Some(time), event))
+                read.map(|(time, event)| (Some(self.time_or_now(time)), event))
                     .map_err(Rejection::from)
             }
             Ok(None) => Ok((None, None)),
@@ -144,7 +158,7 @@ impl Processor<'_> {
                 Err(rejection) => self.reject(&mut progress.skipped, rejection, record.clone())?,
             }
         }
-        let timestamp = self.origin(record).timestamp;
+        let timestamp = record.timestamp.unwrap_or(self.now);
         let upstream = progress.clock.senders.observe(record, self.now);
         if time.is_some_and(|time| progress.clock.observe(time, timestamp, upstream, self.now)) {
             partition.activity.wake(record.offset, self.now);
@@ -204,9 +218,10 @@ impl Processor<'_> {
         if rule.waits_for_watermark() {
             progress.extend_horizon(rule, &event, self.now);
         }
+        let timestamp = record.timestamp.unwrap_or(self.now);
         progress.lead = progress
             .lead
-            .max(time.saturating_sub(event.origin().timestamp));
+            .max(self.time_or_now(time).saturating_sub(timestamp));
         let (is_replayed, closed) = (progress.is_replaying(), self.closed(event.origin()));
         let Some(outbox) = self.outbox else {
             if time < watermark {
@@ -222,12 +237,7 @@ impl Processor<'_> {
         let mut safe_from = watermark.max(progress.added_at).max(closed);
         if is_replayed {
             // The watermark was higher on the first reading, if the partition was at its end.
-            safe_from = safe_from.max(
-                event
-                    .origin()
-                    .timestamp
-                    .saturating_sub(rule.settings().lateness_ms),
-            );
+            safe_from = safe_from.max(timestamp.saturating_sub(rule.settings().lateness_ms));
         }
         let may_be_late = time < safe_from && config.late_topic.is_some();
         outbox.push(self.sink, partition, &event, may_be_late.then_some(record))?;
@@ -350,12 +360,13 @@ impl Processor<'_> {
             {
                 continue;
             }
+            let time = self.time_or_now(output.time);
             self.sink.send(Outgoing {
                 topic: &config.output,
                 partition: None,
                 key: output.key.as_deref().map(str::as_bytes),
                 value: Some(&output.json),
-                headers: &[chain::header(self.setup, output.time, self.completed)],
+                headers: &[chain::header(self.setup, time, self.completed)],
             })?;
             self.counts.sent += 1;
             partition.is_dirty = true;

@@ -61,9 +61,16 @@ pub fn reconcile(
     let indexes = Vec::from_iter(stored.keys().copied());
     let ranges = bounds(&*setup.cluster, &setup.config.input, &indexes)?;
     let findings = recovery::examine(setup, &indexes, marks)?;
-    let mut internal = findings.values().flat_map(|found| &found[1..]);
-    let can_rebuild =
-        internal.any(|found| found.is_recovered_or_moved) && has_history(setup, marks)?;
+    // A restore skips epochs in all logs. A move must keep the state, because a replay can give another.
+    let mut logs = findings
+        .values()
+        .flatten()
+        .filter(|found| found.anchor.is_some())
+        .peekable();
+    let can_rebuild = setup.repartitions()
+        && logs.peek().is_some()
+        && logs.all(|found| found.is_recovered_or_moved)
+        && has_history(setup, marks)?;
     let drafts = stored.into_iter().map(|(index, stored)| {
         let (low, high) = ranges[&index];
         Draft::new(
@@ -102,9 +109,12 @@ pub fn reconcile(
         .iter()
         .filter_map(|(_, mark)| Some(mark.report?.sessions_since));
     let epoch = epochs.max_by_key(|epoch| epoch.number);
-    let mut recoveries = marks.iter().filter_map(|(_, mark)| mark.report?.recovery);
+    let recoveries = marks.iter().filter_map(|(_, mark)| mark.report?.recovery);
+    let mut recoveries = recoveries.filter(|recovery| recovery.loss.rebuilds());
     let job = Job {
-        is_recovering: drafts.iter().any(|draft| draft.loss.is_some())
+        is_recovering: drafts
+            .iter()
+            .any(|draft| draft.loss.is_some_and(Loss::rebuilds))
             || recoveries.any(|recovery| Some(recovery.epoch) == epoch.map(|epoch| epoch.number)),
         sessions_since: sessions
             .chain(known.clone().map(|progress| progress.sessions_since))
@@ -166,7 +176,7 @@ fn find_repartition_offsets(
         if is_recovering
             && progress
                 .recovery
-                .is_some_and(|recovery| recovery.loss != Loss::Possible(false))
+                .is_some_and(|recovery| recovery.loss.rebuilds())
         {
             // Records below the start were processed in commits that are lost.
             progress.repartition_next = Some(next.min(high).max(low));
@@ -232,7 +242,7 @@ fn migrate(setup: &Setup, checkpoint: &mut Checkpoint, state: &State, mark: Opti
 }
 
 impl<'a> Draft<'a> {
-    /// `can_rebuild` says that a rebuild loses nothing, so that a possible loss justifies one.
+    /// `can_rebuild` says that a loss is likely, and that the input has the history for a rebuild.
     fn new(
         log: Log<'a>,
         stored: Stored,
@@ -300,7 +310,9 @@ impl<'a> Draft<'a> {
         let marked_epoch = report
             .map(|report| report.epoch)
             .filter(|epoch| setup.topics.changelog.is_some() && epoch.lineage == setup.lineage());
-        let is_suspect = received.is_recovered_or_moved || written.is_recovered_or_moved;
+        // Without events on their way, equal stamps prove that the state fits the offset.
+        let is_suspect = setup.repartitions()
+            && (received.is_recovered_or_moved || written.is_recovered_or_moved);
         // A mark of release 6d19166e has no anchors, but Ottla moves its offset back.
         let loss = if read.lost_from.is_some()
             || in_step.is_some_and(|stored| offset < stored.committed())
@@ -357,6 +369,7 @@ impl<'a> Draft<'a> {
             scoped || read.is_recovered_or_moved || report.is_some_and(|report| report.scoped);
         progress.anchors = findings.map(|found| found.anchor);
         progress.recovery = report.and_then(|report| report.recovery);
+        progress.outputs = report.map(|report| report.outputs).unwrap_or_default();
         if received.lost_from.is_some() || (is_lost && received.is_recovered_or_moved) {
             // Events that were on their way may be gone, so all after the watermark are answered again.
             progress.unanswered = progress.unanswered.min(progress.floor);

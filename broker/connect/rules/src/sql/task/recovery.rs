@@ -13,8 +13,9 @@ use super::partition::Partitions;
 use super::setup::hash;
 use super::{Fault, Marks, Setup, Topic};
 
-/// Ottla skips this many leader epochs when it recovers or moves a partition.
-const SKIPPED_EPOCHS: i32 = 1 << 16;
+/// Ottla skips at least 1,024 leader epochs when it recovers or moves a partition. It counts from the backup, and a task
+/// may have seen later elections.
+pub const SKIPPED_EPOCHS: i32 = 1 << 9;
 
 pub fn has_skipped_epochs(before: i32, now: i32) -> bool {
     now.saturating_sub(before) >= SKIPPED_EPOCHS
@@ -140,6 +141,12 @@ pub enum Loss {
     Possible(bool),
 }
 
+impl Loss {
+    pub fn rebuilds(self) -> bool {
+        self != Loss::Possible(false)
+    }
+}
+
 /// The last loss that a partition has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
@@ -171,7 +178,8 @@ impl Recovery {
         let state = match self.loss {
             _ if !setup.config.rule.is_stateful() => "",
             Loss::Possible(false) => {
-                ". The state was kept, because the input lacks the history to rebuild it"
+                ". The state was kept, which is right after a move. After a recovery it can lack events or count them \
+                 twice: set the rule's offsets back"
             }
             _ => ". The state was rebuilt from the input",
         };

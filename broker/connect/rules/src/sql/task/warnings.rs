@@ -19,7 +19,7 @@ impl Task {
     pub fn warnings(&self, setup: &Setup) -> Vec<String> {
         let (config, now) = (&setup.config, setup.cluster.now());
         let (rule, input) = (&config.rule, &config.input);
-        let mut all = Vec::new();
+        let mut all = self.output_warnings(setup, now - SHOWN_MS);
         let mut tally = |what: &str,
                          topic: Option<&String>,
                          advice: &str,

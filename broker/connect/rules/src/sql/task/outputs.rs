@@ -1,0 +1,105 @@
+//! Notices a recovery of the topics that a rule writes. Their lost records are not written again: a partition move skips
+//! leader epochs too, and must not repeat alerts.
+
+use ottla_connect::time::iso_timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::recovery::SKIPPED_EPOCHS;
+use super::setup::hash;
+use super::{Setup, Task};
+
+const CHECK_MS: i64 = 5_000;
+
+/// A summary of a topic's leader epochs that fits into an offset's metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Output {
+    /// A hash of the topic id.
+    topic: u32,
+    partitions: usize,
+    skips: i64,
+    /// When `skips` last rose, or 0.
+    at: i64,
+}
+
+/// In the order of [`topics`].
+pub type Outputs = [Option<Output>; 4];
+
+/// Each topic, and what is missing if it loses records.
+fn topics(setup: &Setup) -> impl Iterator<Item = (usize, &str, &str)> {
+    let repartition = setup.topics.repartition.as_ref();
+    let all = [
+        (Some(&setup.config.output), "alerts"),
+        (repartition.map(|topic| &topic.name), "alerts"),
+        (setup.config.late_topic.as_ref(), "late records"),
+        (
+            setup.handler.policy.dead_letter_topic.as_ref(),
+            "dead letters",
+        ),
+    ];
+    let slots = all.into_iter().enumerate();
+    slots.filter_map(|(slot, (name, what))| Some((slot, name?.as_str(), what)))
+}
+
+fn skips(epochs: &[i32]) -> i64 {
+    epochs
+        .iter()
+        .map(|epoch| i64::from(epoch / SKIPPED_EPOCHS))
+        .sum()
+}
+
+fn observe(before: Option<Output>, topic: u32, epochs: &[i32], now: i64) -> Output {
+    let at = match before.filter(|before| before.topic == topic) {
+        None => 0,
+        Some(before) => match epochs.get(..before.partitions).map(skips) {
+            Some(skips) if skips == before.skips => before.at,
+            // Fewer partitions or skips follow from restored metadata.
+            _ => now,
+        },
+    };
+    Output {
+        topic,
+        partitions: epochs.len(),
+        skips: skips(epochs),
+        at,
+    }
+}
+
+impl Task {
+    pub(super) fn check_outputs(&mut self, setup: &Setup) {
+        let now = setup.cluster.now();
+        if (0..CHECK_MS).contains(&(now - self.outputs_checked_at)) {
+            return;
+        }
+        let found = setup
+            .cluster
+            .current_epochs(&Vec::from_iter(topics(setup).map(|(_, name, _)| name)));
+        self.outputs_checked_at = setup.cluster.now();
+        for (slot, name, _) in topics(setup) {
+            let Some((id, epochs)) = found.get(name) else {
+                continue;
+            };
+            let topic = hash(&id.as_str().into()) as u32;
+            for partition in self.partitions.values_mut() {
+                let stored = &mut partition.progress.outputs[slot];
+                let output = observe(*stored, topic, epochs, now);
+                partition.is_dirty |= stored.replace(output) != Some(output);
+            }
+        }
+        for warning in self.output_warnings(setup, now) {
+            tracing::warn!("{}: {warning}", setup.group);
+        }
+    }
+
+    pub(super) fn output_warnings(&self, setup: &Setup, since: i64) -> Vec<String> {
+        let warnings = topics(setup).filter_map(|(slot, name, what)| {
+            let outputs = self.partitions.values().filter_map(|partition| partition.progress.outputs[slot]);
+            let at = outputs.map(|output| output.at).max().filter(|at| *at >= since)?;
+            Some(format!(
+                "topic {name} was recovered or moved (found at {}). A move loses nothing. After a recovery, {what} can be \
+                 missing: set the rule's offsets back to before the backup to write them again",
+                iso_timestamp(at)
+            ))
+        });
+        warnings.collect()
+    }
+}
