@@ -31,7 +31,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "broker/server",
-        "base proto wire security coordinator log raft peer controller node simulation tests",
+        "base proto wire security coordinator log raft peer controller node offline simulation tests",
     ),
     ("broker/offline", "base proto wire log raft node"),
     ("broker/budget", "base"),

@@ -19,11 +19,11 @@ pub async fn add(cluster: &Cluster, voter: &QuorumVoter) -> Result<()> {
         .with_voter_id(voter.id)
         .with_listeners(vec![listener]);
     let action = format!("add controller {}", voter.id);
-    retry(|| async {
+    let change = retry(|| async {
         let response = cluster.call_any(0..=0, &request).await?;
         check(&action, response.error_code, response.error_message)
-    })
-    .await
+    });
+    confirmed(cluster, voter.id, true, change).await
 }
 
 /// Removes a voter, which may be down or be the active controller.
@@ -32,9 +32,32 @@ pub async fn remove(cluster: &Cluster, id: i32) -> Result<()> {
         .with_cluster_id(None)
         .with_voter_id(id);
     let action = format!("remove controller {id}");
-    retry(|| async {
+    let change = retry(|| async {
         let response = cluster.call_any(0..=0, &request).await?;
         check(&action, response.error_code, response.error_message)
-    })
-    .await
+    });
+    confirmed(cluster, id, false, change).await
+}
+
+/// A request that is retried after it took effect is refused. The voters before and after it show that it succeeded.
+async fn confirmed(
+    cluster: &Cluster,
+    id: i32,
+    is_to_vote: bool,
+    change: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    let before = is_voter(cluster, id).await;
+    let outcome = change.await;
+    if outcome.is_err()
+        && before == Some(!is_to_vote)
+        && is_voter(cluster, id).await == Some(is_to_vote)
+    {
+        return Ok(());
+    }
+    outcome
+}
+
+async fn is_voter(cluster: &Cluster, id: i32) -> Option<bool> {
+    let quorum = crate::health::quorum(cluster).await.ok()?;
+    Some(quorum.voters.iter().any(|voter| voter.id == id))
 }

@@ -150,7 +150,7 @@ async fn registered_brokers(cluster: &Cluster) -> Vec<Broker> {
     brokers.collect()
 }
 
-async fn quorum(cluster: &Cluster) -> Result<Quorum> {
+pub(crate) async fn quorum(cluster: &Cluster) -> Result<Quorum> {
     let action = "describe the metadata quorum";
     let no_response = || Error::unavailable(format!("cannot {action}: no controller responds"));
     let topic = TopicData::default()
