@@ -155,7 +155,7 @@ impl Plan {
 
 /// The batch that every takeover of the metadata quorum appends: it skips ids, and ends with `more`.
 pub fn takeover_batch(image: &Image, more: &[MetadataRecord], now_ms: i64) -> Bytes {
-    let skips = vec![
+    let skips = [
         MetadataRecord::ProducerIds(records::ProducerIds {
             broker_id: -1,
             broker_epoch: -1,

@@ -287,7 +287,8 @@ pub fn follow(
                     ),
                 },
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
-                    if ended.insert(partition) && ended.len() == partitions as usize {
+                    let is_new = ended.insert(partition);
+                    if is_new && ended.len() == partitions as usize {
                         each(Followed::CaughtUp);
                     }
                 }
