@@ -446,3 +446,20 @@ async fn slow_clients_do_not_stay() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_escapes_characters_that_control_a_terminal() {
+    let broker = Broker::start().await;
+    let mut connection = Connection::open(broker.address).await.unwrap();
+    let topic = Topic {
+        name: "a\u{9b}2J\u{202e}",
+        partitions: 1,
+        configs: &[],
+    };
+    assert!(connection.create_topic(topic).await.is_err());
+    let log = broker.log();
+    assert!(
+        log.contains("2J") && !log.contains(['\u{9b}', '\u{202e}']),
+        "{log:?}"
+    );
+}

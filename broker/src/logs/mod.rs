@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal};
 
 use ottla_base::loggers;
 use ottla_connect_worker::secrets::Hiding;
+use ottla_connect_worker::terminal::Escaping;
 use ottla_proto::config::LogFormat;
 use ottla_server::http::telemetry::STANDARD_LEVELS;
 use tracing_subscriber::{EnvFilter, reload};
@@ -30,7 +31,7 @@ pub fn start_logs(format: LogFormat) {
     };
     let logs = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(module_filter(&levels)))
-        .with_writer(|| Hiding(io::stderr()));
+        .with_writer(|| Hiding(Escaping(io::stderr())));
     if human {
         let logs = logs
             .with_target(false)
@@ -42,7 +43,7 @@ pub fn start_logs(format: LogFormat) {
     } else {
         let logs = logs
             .json()
-            .with_writer(|| LoggerNames(Hiding(io::stderr())))
+            .with_writer(|| LoggerNames(Hiding(Escaping(io::stderr()))))
             .with_filter_reloading();
         let handle = logs.reload_handle();
         loggers::install(&levels, Box::new(move |levels| change(&handle, levels)));

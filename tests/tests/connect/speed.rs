@@ -1,13 +1,16 @@
 //! What a sink costs: megabytes by the second of processor time that the worker has used, so that a busy machine
 //! gives the same figure; and its memory with very many objects open.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_tests::batch::{Batch, Record, now_ms};
-use ottla_tests::broker::Broker;
+use ottla_tests::broker::{Broker, binary};
 use ottla_tests::client::{Connection, Topic};
+use ottla_tests::security::ADMIN;
 use ottla_tests::within;
+use serde_json::json;
 
 use super::lake::Node;
 use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
@@ -164,6 +167,71 @@ async fn avro_against_json_to_parquet() {
         );
     })
     .await;
+}
+
+/// The cheapest sink with and without an owner, among 2,000 ACLs. The brokers make the checks, so their CPU time counts.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "prints figures and finds no faults"]
+async fn cost_of_an_owner() {
+    const RECORDS: usize = 200_000;
+    const OBJECTS: usize = 4;
+    const ROUNDS: usize = 9;
+    let ((broker, security), seaweed) = (Broker::start_secured(&[]).await, Seaweed::start());
+    fill(&broker, RECORDS, event).await;
+    let prefix =
+        |kind: &str, name: &str| json!({kind: name, "prefixed": true, "operations": ["All"]});
+    let acls = |user: &str| {
+        let others = (0..1000).map(|n| prefix("topic", &format!("{user}-{n}.")));
+        let own = [
+            prefix("topic", "events"),
+            prefix("group", "connect-"),
+            json!({"cluster": true, "operations": ["Describe"]}),
+        ];
+        json!({"acls": Vec::from_iter(others.chain(own))})
+    };
+    let users = json!({"users": {"alice": acls("alice"), "bob": acls("bob")}});
+    let applied = Command::new(binary())
+        .args([
+            "access",
+            "apply",
+            &security.write("users.json", users.to_string()),
+        ])
+        .args(["--bootstrap-server", &broker.address.to_string()])
+        .args(["--command-config", &security.java_properties(ADMIN)])
+        .output();
+    assert!(applied.unwrap().status.success());
+
+    let broker_cpu = || ottla_tests::process::cpu_seconds(broker.pid()).unwrap();
+    let login = std::fs::read_to_string(security.java_properties("bob")).unwrap();
+    let mut costs = [[0.0; ROUNDS]; 2];
+    for (run, owner) in ["", "ottla.owner=alice"]
+        .repeat(ROUNDS)
+        .into_iter()
+        .enumerate()
+    {
+        let more = format!(
+            "format.class=ByteArrayFormat\nvalue.converter=ByteArrayConverter\nflush.size={}\n{owner}",
+            RECORDS / OBJECTS
+        );
+        let connector = sink(&seaweed, &format!("run-{run}"), &more);
+        let mut keys = Vec::from_iter(login.lines().filter_map(|line| line.split_once('=')));
+        keys.extend((!owner.is_empty()).then_some(("ottla.rest.acls.enable", "true")));
+        let mut worker = Worker::prepare(broker.address, &keys, &[connector]);
+        let before = broker_cpu();
+        worker.start();
+        objects(&seaweed, (run + 1) * OBJECTS).await;
+        costs[run % 2][run / 2] = worker.cpu_seconds() + broker_cpu() - before;
+        assert_eq!(worker.stop(), 0, "{}", worker.log());
+    }
+    for costs in &mut costs {
+        costs.sort_by(f64::total_cmp);
+    }
+    println!(
+        "CPU seconds of worker and broker: no owner {:.2?}, owner {:.2?}; ratio of medians {:.3} (target: under 1.03)",
+        costs[0],
+        costs[1],
+        costs[1][ROUNDS / 2] / costs[0][ROUNDS / 2]
+    );
 }
 
 const OPEN: usize = 10_000;

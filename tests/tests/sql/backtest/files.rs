@@ -376,3 +376,17 @@ fn rows_that_are_written_later_are_scored() {
         assert_eq!(run.ends(0, recall).rows("amount"), rows);
     }
 }
+
+#[test]
+fn rows_and_messages_escape_characters_that_control_a_terminal() {
+    const CARD: &str = "é\u{7f}\u{9b}2J\u{202e}";
+    let data = format!("card,ts\n{CARD},2026-01-01 10:00:00\n4111,{CARD}\n");
+    let run = folder("SELECT card FROM payments", &data).run(RUN);
+    run.ends(1, "2J");
+    let good = folder("SELECT card FROM payments", &data).run(&format!("{RUN} --skip-bad-records"));
+    let row: serde_json::Value = serde_json::from_str(&good.stdout).unwrap();
+    assert_eq!(row["card"], CARD);
+    for text in [run.stderr, good.stderr, good.stdout] {
+        assert!(!text.contains(['\u{7f}', '\u{9b}', '\u{202e}']), "{text:?}");
+    }
+}

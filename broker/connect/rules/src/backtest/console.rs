@@ -5,6 +5,8 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use ottla_connect_sdk::base::terminal::Escaping;
+
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(250);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// The clock is read once in this many records.
@@ -25,7 +27,7 @@ impl Console {
 
     pub fn line(&self, text: impl Display) {
         self.clear();
-        let _ = writeln!(io::stderr(), "{text}");
+        let _ = writeln!(Escaping(io::stderr()), "{text}");
     }
 
     /// Rewrites one line on a terminal. Elsewhere it adds a line every few seconds.

@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, StdoutLock, Write};
 
 use ottla_connect::config::Props;
 use ottla_connect::converter::Converter;
+use ottla_connect_sdk::base::terminal::Escaping;
 
 use super::console::Console;
 use super::converters::Converters;
@@ -19,7 +20,10 @@ pub fn backtest(options: &Backtest, console: &Console) -> Result<(), Stop> {
         keys: &setup.keys,
         console,
         converters: RefCell::new(None),
-        rows: RefCell::new(BufWriter::with_capacity(64 << 10, io::stdout().lock())),
+        rows: RefCell::new(Escaping(BufWriter::with_capacity(
+            64 << 10,
+            io::stdout().lock(),
+        ))),
     };
     feed::backtest(&setup, &terminal)
 }
@@ -30,7 +34,7 @@ struct Terminal<'a> {
     console: &'a Console,
     /// Created on first use, so that a run over files does not need the registry's secrets.
     converters: RefCell<Option<Converters>>,
-    rows: RefCell<BufWriter<StdoutLock<'static>>>,
+    rows: RefCell<Escaping<BufWriter<StdoutLock<'static>>>>,
 }
 
 impl Host for Terminal<'_> {

@@ -49,6 +49,32 @@ fn is_unsafe(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// Writes the unsafe characters that JSON encoders leave unchanged as `\uXXXX`, which keeps JSON's meaning. A write must
+/// not end within a character.
+pub struct Escaping<W>(pub W);
+
+impl<W: Write> Write for Escaping<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let needs_escape = |c: char| c > '~' && is_unsafe(c);
+        if bytes.iter().all(|byte| *byte <= b'~') {
+            return self.0.write_all(bytes).map(|()| bytes.len());
+        }
+        let mut escaped = String::with_capacity(bytes.len());
+        for c in String::from_utf8_lossy(bytes).chars() {
+            match needs_escape(c) {
+                true => escaped += &format!("\\u{:04x}", u32::from(c)),
+                false => escaped.push(c),
+            }
+        }
+        self.0.write_all(escaped.as_bytes())?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// Asks before a destructive action, such as "delete topic orders".
 pub fn confirm(action: &str) -> Result<(), String> {
     if !io::stdin().is_terminal() {
