@@ -282,12 +282,13 @@ impl<L: MetadataLog> Controller<L> {
         let decide = |image: &Image, server: &ServerConfig| {
             let mut plan = self.plan(image, server, now);
             self.space().explain(&plan.space, &mut plan.blocked);
+            self.space().explain_corruption(image);
             Decision::reply(plan.blocked)
         };
         self.run_at(now, decide).await
     }
 
-    /// Why moves lacked disk space at the last call of [`Controller::blocked_repairs`], in phrases for operators.
+    /// Why moves lacked disk space or met corrupt data at the last call of [`Controller::blocked_repairs`], in phrases for operators.
     pub fn space_problems(&self) -> Vec<String> {
         self.space().problems.clone()
     }

@@ -211,6 +211,21 @@ impl Space {
         }
     }
 
+    /// Adds the moves that corrupt data blocks to the descriptions of [`Space::explain`].
+    pub fn explain_corruption(&mut self, image: &Image) {
+        for (broker, known) in &self.brokers {
+            for (id, offset) in known.usage.iter().flat_map(|usage| &usage.corrupt) {
+                if let Some((topic, index)) = image.partition_by_id(PartitionId(*id)) {
+                    self.problems.push(format!(
+                        "{}-{index} and its Raft group cannot move, because broker {broker} cannot read it from offset \
+                         {offset}: see docs/runbooks/OttlaDamagedData.md",
+                        topic.name
+                    ));
+                }
+            }
+        }
+    }
+
     /// Brokers that report a hung or very slow disk.
     pub fn failing(&self) -> BTreeSet<NodeId> {
         let ids = self.brokers.keys().copied();

@@ -125,7 +125,7 @@ pub async fn check(cluster: &Cluster) -> Result<Health> {
     Ok(health)
 }
 
-/// Why moves lack disk space, which only Ottla reports. The quorum check needs the same controller and the same right, and
+/// Why moves are blocked, which only Ottla reports. The quorum check needs the same controller and the same right, and
 /// reports their absence.
 async fn blocked_moves(cluster: &Cluster) -> Vec<String> {
     let request = ListPartitionReassignmentsRequest::default().with_topics(Some(Vec::new()));

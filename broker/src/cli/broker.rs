@@ -149,7 +149,7 @@ struct Cluster {
     metadata: MetadataResponse,
     /// Those of a partition's replicas that go once its move is done.
     leaving: BTreeMap<(TopicName, i32), Vec<BrokerId>>,
-    /// Why moves lack disk space, one reason per line.
+    /// Why moves are blocked, one reason per line.
     blocked: StrBytes,
 }
 

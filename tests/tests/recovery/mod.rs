@@ -3,6 +3,7 @@
 mod addresses;
 mod controllers;
 mod copies;
+mod moves;
 pub mod positions;
 mod restored;
 mod snapshots;

@@ -126,11 +126,11 @@ async fn offsets_and_sequences_follow_a_restored_and_then_a_recreated_partition(
     let produce = async |sequence| {
         settled("Produce", async || {
             let batch = Batch::filled(10, 1).by(id, 0, sequence).encode();
-            let answer = places
-                .leader(TOPIC, 0)
-                .await?
-                .produce(TOPIC, 0, batch)
-                .await?;
+            let mut leader = places.leader(TOPIC, 0).await?;
+            let mut answer = leader.produce(TOPIC, 0, batch.clone()).await?;
+            if answer.error_code == code::NOT_LEADER_OR_FOLLOWER {
+                answer = leader.produce(TOPIC, 0, batch).await?;
+            }
             match answer.error_code {
                 code::OUT_OF_ORDER_SEQUENCE_NUMBER => Ok(None),
                 code => checked("Produce", code, Some(answer.base_offset)),
@@ -152,6 +152,18 @@ async fn offsets_and_sequences_follow_a_restored_and_then_a_recreated_partition(
     // Rules and the registry recognise a recovery by this gap.
     assert!(position(&places, TOPIC, 0).await.0 >= epoch + (1 << 16));
     assert_eq!(produce(0).await, Some(0), "a retry");
+    let early = Batch::filled(10, 1).by(id, 0, 30).encode();
+    let early = rig
+        .cluster
+        .connect(leader)
+        .await
+        .produce(TOPIC, 0, early)
+        .await;
+    assert_eq!(
+        early.expect("a response").error_code,
+        code::NOT_LEADER_OR_FOLLOWER,
+        "a batch that would overtake the next one"
+    );
     assert_eq!(produce(20).await, Some(10), "the gap of the lost batch");
     assert_eq!(produce(40).await, None, "another gap");
     assert_eq!(produce(30).await, Some(20));

@@ -70,3 +70,15 @@ async fn a_group_that_lost_its_state_gets_the_records_since_the_recovery() {
     rig.shows(leader, "/recoveries", "jobs-0: recreated the lost state")
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_lost_its_state_gets_new_records_with_earlier_timestamps() {
+    let mut rig = Unreplicated::start().await;
+    let (queue, leader, coordinator) = queue(&rig).await;
+    queue.fill(&[2]).await;
+    let (records, state) = (rig.back_up(leader), rig.back_up(coordinator));
+    rig.rejoin(leader, &records).await;
+    queue.fill(&[3]).await;
+    rig.rejoin(coordinator, &state).await;
+    assert_eq!(queue.join().await.receive(10).await, [(2, 4, 1)]);
+}

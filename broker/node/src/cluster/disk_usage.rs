@@ -145,7 +145,16 @@ impl UsageReporter {
             usage
                 .groups
                 .insert(group.id.0, size(group.id, None, group.usage()));
+            let moves = image.group(group.id).is_some_and(|g| g.is_moving());
+            if let Some((id, offset)) = group.copy_blocked_at()
+                && moves
+                && group.leader_epoch().is_some()
+            {
+                usage.corrupt.insert(id.0, offset);
+            }
         }
+        metrics::gauge!("ottla_placement_blocked_groups", "reason" => "corrupt_data")
+            .set(usage.corrupt.len() as f64);
         for (group, id) in moving_partitions(&image) {
             if let Some(running) = self.groups.get(group) {
                 usage

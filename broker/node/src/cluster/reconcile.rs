@@ -115,7 +115,7 @@ impl Reconciler {
         let is_founder = is_leaving && group.founders.contains(&self.replica);
         let takes_part =
             has_rows || is_founder && !self.groups.has_voted(group.id).await.unwrap_or(true);
-        takes_part && self.start_group(group).await
+        (takes_part || self.has_lost_only_replica(group).await) && self.start_group(group).await
     }
 
     /// Lets go of a replica that is none of the group's any more. Images are followed one after another, and this one
@@ -152,7 +152,8 @@ impl Reconciler {
             true => &*group.founders,
             false => &[],
         };
-        let only_here = *group.members == [self.metadata.node_id()] && !group.is_moving();
+        let only_here = *group.members == [self.metadata.node_id()] && !group.is_moving()
+            || self.has_lost_only_replica(group).await;
         if !only_here && self.needs_a_leader(group).await {
             return false;
         }
@@ -177,6 +178,17 @@ impl Reconciler {
             running.wait_for_leadership(wait).await;
         }
         true
+    }
+
+    /// Whether this node lost the group's only replica during a move, before another one had caught up.
+    async fn has_lost_only_replica(&self, group: &metadata::Group) -> bool {
+        let me = self.metadata.node_id();
+        let mut current = group.in_sync.iter().chain(&group.leader);
+        if group.home() != [me] || current.any(|id| *id != me) {
+            return false;
+        }
+        let has_lost = self.groups.has_lost(group.id, self.replica).await;
+        has_lost.unwrap_or(false) || !self.groups.has_voted(group.id).await.unwrap_or(true)
     }
 
     /// A group that an earlier disk of this node had alone: whether there is something to lead it with.

@@ -206,6 +206,14 @@ impl SharePartition {
         self.groups.store.recovered_ms(&self.key.0)
     }
 
+    /// Where this partition ended if it was recovered together with the group's state. Later records can have earlier
+    /// timestamps, because producers buffer them during the outage.
+    pub fn recovered_end_offset(&self) -> Option<i64> {
+        self.groups
+            .store
+            .recovered_end_offset(&self.key.0, self.key.1)
+    }
+
     /// Whether it is open, and belongs to this leadership.
     pub fn serves(&self, replica: &Replica, leader_epoch: i32) -> bool {
         self.is_of(replica, leader_epoch) && !self.stored.borrow().is_closed

@@ -126,6 +126,14 @@ impl StateStore {
             .then_some(recovery.time_ms)
     }
 
+    pub(super) fn recovered_end_offset(&self, group_id: &str, partition: Partition) -> Option<i64> {
+        let since_ms = self.recovered_ms(group_id)? - RECOVERY_SHARE_STATE_MS;
+        let image = self.metadata.current();
+        let recoveries = image.recoveries(partition.0, partition.1).iter();
+        let recent = recoveries.filter(|recovery| recovery.time_ms >= since_ms);
+        recent.map(|recovery| recovery.end_offset).min()
+    }
+
     /// Creates the state that a running member has lost in a recovery. Returns whether it did.
     pub(super) async fn recreate(&self, group_id: &str, partition: Partition) -> bool {
         let image = self.metadata.current();

@@ -25,10 +25,10 @@ pub(crate) fn is_majority(others: &[NodeId], counts: impl Fn(NodeId) -> bool) ->
 }
 
 impl Others {
-    fn have_healthy_majority(&self, set: &[NodeId], max_stall_ms: u32) -> bool {
+    fn have_majority(&self, set: &[NodeId], states: &[DiskState], max_stall_ms: u32) -> bool {
         is_majority(set, |node| {
             let report = self.reports.get(&node);
-            report.is_some_and(|r| r.state == DiskState::Healthy && r.stall_ms <= max_stall_ms)
+            report.is_some_and(|r| states.contains(&r.state) && r.stall_ms <= max_stall_ms)
         })
     }
 }
@@ -74,15 +74,20 @@ impl Verdict {
         let mut sets = others.sets.iter();
         if self.state == DiskState::Offline {
             // One stall of a peer does not bring this node back.
-            let is_needed = sets.any(|set| !others.have_healthy_majority(set, u32::MAX));
+            let is_needed =
+                sets.any(|set| !others.have_majority(set, &[DiskState::Healthy], u32::MAX));
             return match is_needed && !disk.is_hung {
                 true => DiskState::Degraded,
                 false => DiskState::Offline,
             };
         }
-        let is_faster = |set: &Vec<NodeId>| {
-            others.have_healthy_majority(set, disk.current_ms / DISK_SLOW_FACTOR)
+        // A peer that is slow or on probation can still take over from a disk that does nothing.
+        let able: &[_] = match disk.is_hung {
+            true => &[DiskState::Healthy, DiskState::Slow, DiskState::Degraded],
+            false => &[DiskState::Healthy],
         };
+        let is_faster =
+            |set: &Vec<NodeId>| others.have_majority(set, able, disk.current_ms / DISK_SLOW_FACTOR);
         let peers = others.reports.keys().copied().collect();
         let is_outlier = (disk.is_slow || disk.is_hung)
             && disk.current_ms >= DISK_SLOW_MS
@@ -139,6 +144,20 @@ mod tests {
         assert_eq!(judge(5000, &[&[2, 3], &[]], &[100, 100]), Offline);
         let most_hang = [100, 100, 5000, 5000];
         assert_eq!(judge(5000, &[&[2, 3], &[4, 5]], &most_hang), Offline);
+    }
+
+    #[test]
+    fn a_peer_on_probation_takes_over_from_a_hung_disk_only() {
+        let judge = |ms, state, stall_ms| {
+            let mut others = others(&[&[2, 3]], &[0, 0]);
+            others.reports.insert(2, Report { state, stall_ms });
+            Verdict::default().next(stalled(ms), || others)
+        };
+        assert_eq!(judge(5000, Degraded, 0), Offline);
+        assert_eq!(judge(9000, Slow, 1000), Offline);
+        assert_eq!(judge(5000, Degraded, 4000), Hung);
+        assert_eq!(judge(5000, Offline, 0), Hung);
+        assert_eq!(judge(2000, Degraded, 0), Slow);
     }
 
     #[test]

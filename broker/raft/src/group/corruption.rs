@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_log::{StoreError, batch_span};
-use ottla_proto::ids::NodeId;
+use ottla_proto::ids::{NodeId, PartitionId};
 use ottla_proto::limits::HEAL_SUSPECT_MS;
 use tokio::time::Instant;
 
 use crate::group::Group;
-use crate::log::gaps;
+use crate::log::{gaps, lock};
 use crate::partition::Partition;
 use crate::transport::node_of;
 
@@ -75,6 +75,11 @@ impl Group {
     /// Lets snapshots for voters leave out data that this replica cannot read. Requires `ottla.version` 2.
     pub fn allow_snapshot_gaps(&self) {
         self.log.gaps.may_send.store(true, Ordering::Relaxed);
+    }
+
+    /// The partition and offset from which this replica could not read the data for a new member.
+    pub fn copy_blocked_at(&self) -> Option<(PartitionId, i64)> {
+        *lock(&self.log.gaps.blocked_at)
     }
 
     /// Whether the replica on that node has recently asked this one for data to repair itself with.

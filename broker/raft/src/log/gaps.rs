@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::RwLock;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, RwLock};
 
 use bytes::Bytes;
 use ottla_log::{Op, StateKey, Store, StoreError, Tag};
@@ -23,6 +23,8 @@ pub(crate) struct Gaps {
     ranges: RwLock<BTreeMap<PartitionId, Range<i64>>>,
     /// Whether all nodes understand a snapshot with gaps.
     pub may_send: AtomicBool,
+    /// Where the last snapshot that could not leave a gap met unreadable data.
+    pub blocked_at: Mutex<Option<(PartitionId, i64)>>,
 }
 
 impl Gaps {
@@ -40,6 +42,7 @@ impl Gaps {
             group,
             ranges: RwLock::new(ranges),
             may_send: AtomicBool::new(false),
+            blocked_at: Mutex::default(),
         })
     }
 

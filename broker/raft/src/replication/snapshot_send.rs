@@ -23,8 +23,8 @@ use crate::format::producer_rows;
 use crate::format::rows;
 use crate::format::tombstones;
 use crate::format::wire::{self, WireError};
-use crate::log::GroupLog;
 use crate::log::snapshot_install::Image;
+use crate::log::{GroupLog, lock};
 use crate::model::state::PartitionState;
 use crate::model::transactions::AbortedTransaction;
 use crate::model::types::Vote;
@@ -213,6 +213,9 @@ async fn transfer(client: &Client, vote: Vote) -> Result<Vote, TransferError> {
             return Err(refusal);
         }
     }
+    if !may_omit {
+        *lock(&client.log.gaps.blocked_at) = None;
+    }
     put(&sender, Kind::End(SnapshotEnd {})).await?;
     match get(&mut receiver).await? {
         Kind::Installed(installed) => Ok(wire::vote(&installed.vote)?),
@@ -352,9 +355,18 @@ impl Source<'_> {
     ) -> Result<Option<Read>, StoreError> {
         loop {
             let log = self.log.clone();
-            match off_reactor(move || Read::of(&log, id, from, end)).await {
-                Err(StoreError::Damaged { .. } | StoreError::Healing(_)) if self.may_omit => {}
-                read => return read.map(Some),
+            let read = off_reactor(move || Read::of(&log, id, from, end)).await;
+            let is_corrupt = matches!(
+                read,
+                Err(StoreError::Damaged { .. } | StoreError::Healing(_))
+            );
+            if !is_corrupt || !self.may_omit {
+                let mut blocked_at = lock(&self.log.gaps.blocked_at);
+                match is_corrupt {
+                    true => *blocked_at = Some((id, from)),
+                    false => drop(blocked_at.take_if(|at| at.0 == id && at.1 <= from)),
+                }
+                return read.map(Some);
             }
             if std::mem::replace(&mut self.has_waited, true) {
                 return Ok(None);

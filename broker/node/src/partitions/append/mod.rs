@@ -150,7 +150,15 @@ impl<'a> Appender<'a> {
         batch: Batch,
     ) -> Result<Enqueued, Error> {
         let Replica { group, partition } = replica;
-        let epoch = self.leader_epoch(replica, &batch).await?;
+        let forget_producer = match topic.is_recovered {
+            true => lost_sequences::forget_producer(self.metadata, replica, &batch.records)
+                .await
+                .map_err(Error::Store)?,
+            false => None,
+        };
+        let epoch = self
+            .leader_epoch(replica, &batch, forget_producer.is_some())
+            .await?;
         let min_insync = topic.config.min_insync_replicas;
         let copies = match self.options.acks_all && min_insync > 1 {
             true => copies_beyond_majority(self.metadata, replica, min_insync)
@@ -163,12 +171,6 @@ impl<'a> Appender<'a> {
         if let Some((_, guard)) = batch.transaction {
             guard_append(&mut checked.command, guard);
         }
-        let forget_producer = match topic.is_recovered {
-            true => lost_sequences::forget_producer(self.metadata, replica, &checked.command)
-                .await
-                .map_err(Error::Store)?,
-            false => None,
-        };
         group.admit(checked.bytes).map_err(Error::Store)?;
         let store_producers = admit_producer(self.metadata, group, partition, batch.identity)
             .map_err(Error::Append)?;
@@ -209,8 +211,14 @@ impl<'a> Appender<'a> {
         }
     }
 
-    /// The group's leader epoch in which the batch must be written.
-    async fn leader_epoch(&self, replica: &Replica, batch: &Batch) -> Result<i32, Error> {
+    /// The group's leader epoch in which the batch must be written. A producer that the partition is about to forget
+    /// counts as unknown, so that the batch overtakes no earlier one.
+    async fn leader_epoch(
+        &self,
+        replica: &Replica,
+        batch: &Batch,
+        forgets_producer: bool,
+    ) -> Result<i32, Error> {
         let Replica { group, partition } = replica;
         let (current, _) = replica.terms().map_err(Error::Unavailable)?;
         // The partition was moved or recreated during the verification.
@@ -222,7 +230,9 @@ impl<'a> Appender<'a> {
             let is_known = group.knows_producer(partition, identity.producer_id);
             let is_known = is_known.await.map_err(Error::Store)?;
             // The producer's first batch may have been appended and acknowledged during that read.
-            let knows = || is_known || partition.knows_producer(identity.producer_id);
+            let knows = || {
+                !forgets_producer && (is_known || partition.knows_producer(identity.producer_id))
+            };
             if !self.first_batches.admit(identity, epoch, knows) {
                 return Err(NOT_LEADER);
             }

@@ -1,7 +1,7 @@
 //! ListPartitionReassignments v0 (KIP-455): the partitions whose groups move, as the active controller knows
 //! it. Partitions that do not move, or do not exist, are left out.
 //!
-//! The message of a successful response says why moves lack disk space, one reason per line.
+//! The message of a successful response says why moves are blocked, one reason per line.
 
 use std::collections::{BTreeMap, BTreeSet};
 

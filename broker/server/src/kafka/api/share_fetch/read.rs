@@ -226,7 +226,9 @@ impl Fetch<'_> {
             return Ok(bounds.high_watermark);
         };
         let found = first_at_or_after(self.services, &shared.replica, bounds, time).await?;
-        Ok(found.map_or(bounds.high_watermark, |(offset, _)| offset))
+        let offset = found.map_or(bounds.high_watermark, |(offset, _)| offset);
+        let recovered_end = shared.recovered_end_offset().unwrap_or(offset);
+        Ok(offset.min(recovered_end).max(bounds.log_start_offset))
     }
 
     /// `None` if nothing can be read now. A delivery without records means that the fetch should look again, such as
