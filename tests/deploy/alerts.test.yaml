@@ -704,6 +704,22 @@ tests:
               summary: "A certificate of listener CLIENT on b:9404 expires soon, or its renewal cannot be loaded"
               runbook_url: docs/runbooks/OttlaCertificateExpiring.md
 
+  - name: a CRL is not updated
+    interval: 1m
+    input_series:
+      - series: 'ottla_tls_crl_next_update_timestamp_seconds{instance="a:9404", listener="CLIENT"}'
+        values: '600x30 90000x30'
+    alert_rule_test:
+      - { alertname: OttlaCrlStale, eval_time: 15m, exp_alerts: [] }
+      - alertname: OttlaCrlStale
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a:9404", listener: CLIENT }
+            exp_annotations:
+              summary: "A CRL of listener CLIENT on a:9404 is past its next update"
+              runbook_url: docs/runbooks/OttlaCrlStale.md
+      - { alertname: OttlaCrlStale, eval_time: 35m, exp_alerts: [] }
+
   - name: a client keeps trying a wrong password
     interval: 1m
     input_series:

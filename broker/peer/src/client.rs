@@ -12,19 +12,23 @@ use futures_util::stream::FuturesUnordered;
 use hyper_util::rt::TokioIo;
 use ottla_proto::config::HostPort;
 use ottla_proto::ids::NodeId;
-use ottla_proto::limits::{PEER_MESSAGE_BYTES, PEER_NEXT_ADDRESS_MS, PEER_WINDOW_BYTES};
+use ottla_proto::limits::{
+    PEER_DIAL_MS, PEER_LINK_PING_MS, PEER_MESSAGE_BYTES, PEER_NEXT_ADDRESS_MS, PEER_PING_WAIT_MS,
+    PEER_WINDOW_BYTES,
+};
 use ottla_proto::peer::peer_client::PeerClient;
 use ottla_proto::peer::{self, IntroduceReply, IntroduceRequest, PeerInfo};
 use ottla_raft::{Channel, ConnectError, Connection, Transport};
 use tokio::net::TcpStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::{Service, http::Uri};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel as TonicChannel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::{CHANNEL, CLUSTER, DEPTH, NODE, Stream, pump, resolver};
+use crate::{CHANNEL, CLUSTER, DEPTH, NODE, PeerServer, Stream, offers, pump, resolver};
 
 /// Where a node may listen for its peers, as far as it is known now, the likeliest first. A node that has
 /// moved answers at one of them: who answers is checked.
@@ -53,10 +57,13 @@ impl Dial for Plaintext {
 }
 
 /// Connections to peers over TCP and HTTP/2.
+#[derive(Clone)]
 pub struct GrpcTransport {
     me: Arc<PeerInfo>,
     addresses: Addresses,
     dialer: Arc<dyn Dial>,
+    /// The server whose offers are preferred to dialling.
+    offers: Option<PeerServer>,
 }
 
 impl GrpcTransport {
@@ -71,7 +78,14 @@ impl GrpcTransport {
             me,
             addresses,
             dialer,
+            offers: None,
         }
+    }
+
+    /// Uses the connections that other nodes offer to `server`, and dials only a node that offers none.
+    pub fn accepting_offers(self, server: PeerServer) -> GrpcTransport {
+        let offers = Some(server);
+        GrpcTransport { offers, ..self }
     }
 
     pub fn dialer(&self) -> &dyn Dial {
@@ -85,11 +99,10 @@ impl Transport for GrpcTransport {
         node: NodeId,
         channel: Channel,
     ) -> BoxFuture<'static, Result<Connection, ConnectError>> {
-        let (me, addresses) = (self.me.clone(), (self.addresses)(node));
-        let dialer = self.dialer.clone();
+        let transport = self.clone();
         Box::pin(async move {
-            let (mut client, _) = greet(&*dialer, &me, node, addresses).await?;
-            open(&me, &mut client, channel).await
+            let (mut client, _) = transport.negotiate(node).await?;
+            open(&transport.me, &mut client, channel).await
         })
     }
 }
@@ -105,7 +118,57 @@ impl GrpcTransport {
         &self,
         node: NodeId,
     ) -> Result<(PeerClient<TonicChannel>, u32), ConnectError> {
-        greet(self.dialer(), &self.me, node, (self.addresses)(node)).await
+        let addresses = (self.addresses)(node);
+        // A node without an address must not be contacted.
+        if let Some(server) = self.offers.as_ref().filter(|_| !addresses.is_empty())
+            && let Some(stream) = server.offers().accept(node).await
+        {
+            let mut client = client(http2(endpoint(), stream).await?);
+            let reply = client.hello(self.me.hello()).await.map_err(unreachable)?;
+            peer::check_reply(&self.me, node, reply.get_ref()).map_err(unreachable)?;
+            return Ok((client, reply.get_ref().version));
+        }
+        greet(self.dialer(), &self.me, node, addresses).await
+    }
+
+    /// Connects to `node` at `address` and offers it connections to `server`, until that connection fails. `Ok` if the
+    /// node runs a release without offers.
+    pub async fn offer(
+        &self,
+        node: NodeId,
+        address: &HostPort,
+        server: &PeerServer,
+        stopped: &watch::Receiver<bool>,
+    ) -> Result<(), ConnectError> {
+        let connect = async {
+            // Without pings, this side would not notice that the node's host has restarted.
+            let endpoint = endpoint()
+                .http2_keep_alive_interval(Duration::from_millis(PEER_LINK_PING_MS))
+                .keep_alive_timeout(Duration::from_millis(PEER_PING_WAIT_MS))
+                .keep_alive_while_idle(true);
+            let channel = http2(endpoint, self.dialer.connect(address).await?).await?;
+            let reply = client(channel.clone()).hello(self.me.hello()).await;
+            let reply = reply.inspect_err(|status| self.dialer.first_call_failed(address, status));
+            let reply = reply.map_err(unreachable)?.into_inner();
+            peer::check_reply(&self.me, node, &reply).map_err(unreachable)?;
+            Ok::<_, ConnectError>((channel, reply.version))
+        };
+        let connected = tokio::time::timeout(Duration::from_millis(PEER_DIAL_MS), connect).await;
+        let (mut channel, version) = connected.map_err(unreachable)??;
+        if version < offers::SINCE_VERSION {
+            return Ok(());
+        }
+        // Dropping the set closes the connections.
+        let mut served = JoinSet::new();
+        loop {
+            let stream = offers::offer(&mut channel).await?;
+            served.spawn(
+                server
+                    .clone()
+                    .serve_node(Some(node), stream, stopped.clone()),
+            );
+            while served.try_join_next().is_some() {}
+        }
     }
 }
 
@@ -168,7 +231,7 @@ async fn greet(
     Err(failure.unwrap_or_else(unknown))
 }
 
-fn unreachable(why: impl ToString) -> ConnectError {
+pub(crate) fn unreachable(why: impl ToString) -> ConnectError {
     ConnectError::Unreachable(why.to_string())
 }
 
@@ -202,15 +265,25 @@ async fn dial(
     address: &HostPort,
 ) -> Result<PeerClient<TonicChannel>, ConnectError> {
     let socket = dialer.connect(address).await?;
+    Ok(client(http2(endpoint(), socket).await?))
+}
+
+fn endpoint() -> Endpoint {
     // The name only fills a header: the connection is there already.
-    let endpoint = Endpoint::from_static("http://peer")
+    Endpoint::from_static("http://peer")
         .initial_stream_window_size(PEER_WINDOW_BYTES)
-        .initial_connection_window_size(2 * PEER_WINDOW_BYTES);
+        .initial_connection_window_size(2 * PEER_WINDOW_BYTES)
+}
+
+async fn http2(endpoint: Endpoint, socket: Box<dyn Stream>) -> Result<TonicChannel, ConnectError> {
     let http = endpoint.connect_with_connector(Dialled(Some(socket))).await;
-    let client = PeerClient::new(http.map_err(unreachable)?);
-    Ok(client
+    http.map_err(unreachable)
+}
+
+fn client(channel: TonicChannel) -> PeerClient<TonicChannel> {
+    PeerClient::new(channel)
         .max_decoding_message_size(PEER_MESSAGE_BYTES)
-        .max_encoding_message_size(PEER_MESSAGE_BYTES))
+        .max_encoding_message_size(PEER_MESSAGE_BYTES)
 }
 
 async fn open(

@@ -32,6 +32,7 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::offers::{Caller, Offers};
 use crate::{CHANNEL, CLUSTER, DEPTH, NODE, Stream, pump};
 
 const HTTP2_DEFAULT_WINDOW_BYTES: u32 = 65_535;
@@ -51,6 +52,7 @@ struct Stages {
     peer_check: OnceLock<PeerCheck>,
     process_id: u64,
     first_broker_epoch: AtomicI64,
+    offers: Offers,
 }
 
 /// Looks up a node's latest registration in the metadata.
@@ -96,7 +98,9 @@ pub trait Control: Send + Sync + 'static {
 struct Calls {
     server: PeerServer,
     /// Who said hello, and was answered.
-    caller: Arc<OnceLock<NodeId>>,
+    caller: Caller,
+    /// On an offered connection, the only node that may say hello.
+    offered_to: Option<NodeId>,
     stopped: watch::Receiver<bool>,
 }
 
@@ -110,6 +114,7 @@ impl PeerServer {
             peer_check: OnceLock::new(),
             process_id: RandomState::new().build_hasher().finish(),
             first_broker_epoch: AtomicI64::new(i64::MAX),
+            offers: Offers::default(),
         }))
     }
 
@@ -172,6 +177,10 @@ impl PeerServer {
         assert!(first.is_ok(), "a node controls once");
     }
 
+    pub(crate) fn offers(&self) -> &Offers {
+        &self.0.offers
+    }
+
     fn member(&self) -> Result<&Member, Status> {
         let member = self.0.member.get();
         member.ok_or_else(|| Status::unavailable("this node does not belong to a cluster yet"))
@@ -179,13 +188,25 @@ impl PeerServer {
 
     /// Serves one connection until it ends, the node stops, or it turns out to be no peer's: the
     /// first call is a hello, and it comes soon.
-    pub async fn serve(self, stream: impl Stream, mut stopped: watch::Receiver<bool>) {
+    pub async fn serve(self, stream: impl Stream, stopped: watch::Receiver<bool>) {
+        // A guard, because the caller may drop this future.
+        let _ended = Ended(self.clone());
+        self.serve_node(None, stream, stopped).await;
+    }
+
+    pub(crate) async fn serve_node(
+        self,
+        offered_to: Option<NodeId>,
+        stream: impl Stream,
+        mut stopped: watch::Receiver<bool>,
+    ) {
         let caller = Arc::new(OnceLock::new());
         let member = self.0.member.get();
         let window = member.map_or(PEER_WINDOW_BYTES, |m| m.groups.peer_bytes() as u32);
         let calls = Calls {
             server: self,
             caller: caller.clone(),
+            offered_to,
             stopped: stopped.clone(),
         };
         let mut http = http2::Builder::new(TokioExecutor::new());
@@ -228,10 +249,19 @@ impl PeerServer {
     }
 }
 
+/// Reports the end of a connection to its offers.
+struct Ended(PeerServer);
+
+impl Drop for Ended {
+    fn drop(&mut self) {
+        self.0.offers().connection_ended();
+    }
+}
+
 /// Takes long messages from a peer that is known, and short ones from whoever else.
 #[derive(Clone)]
 struct Gate {
-    caller: Arc<OnceLock<NodeId>>,
+    calls: Calls,
     known: peer_server::PeerServer<Calls>,
     unknown: peer_server::PeerServer<Calls>,
 }
@@ -244,7 +274,7 @@ impl Gate {
                 .max_encoding_message_size(PEER_MESSAGE_BYTES)
         };
         Gate {
-            caller: calls.caller.clone(),
+            calls: calls.clone(),
             known: service(PEER_MESSAGE_BYTES),
             unknown: service(PEER_HELLO_BYTES),
         }
@@ -261,9 +291,19 @@ impl Service<http::Request<Incoming>> for Gate {
     }
 
     fn call(&mut self, request: http::Request<Incoming>) -> Self::Future {
+        let Calls {
+            server,
+            caller,
+            stopped,
+            ..
+        } = &self.calls;
+        if request.method() == http::Method::CONNECT {
+            let response = server.offers().hold(caller, request, stopped.clone());
+            return Box::pin(async move { Ok(response.await) });
+        }
         let path = request.uri().path();
         let may_be_long = path.ends_with("/Link") || path.ends_with("/Control");
-        match may_be_long && self.caller.get().is_some() {
+        match may_be_long && caller.get().is_some() {
             true => self.known.call(request),
             false => self.unknown.call(request),
         }
@@ -302,6 +342,10 @@ impl Peer for Calls {
 
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
         let (member, request) = (self.server.member()?, request.get_ref());
+        if let Some(node) = self.offered_to.filter(|node| *node != request.node_id) {
+            let why = format!("this connection was offered to node {node}");
+            return Err(Status::permission_denied(why));
+        }
         let mut reply = peer::answer_hello(&member.me, request)?;
         reply.broker_epoch = member.broker_epoch.load(Ordering::Relaxed);
         if *self.caller.get_or_init(|| request.node_id) != request.node_id {

@@ -409,3 +409,44 @@ async fn attempts_to_reach_a_node_of_another_cluster_back_off() {
     let attempts = dialer.attempts.load(Ordering::Relaxed);
     assert!((30..=90).contains(&attempts), "{attempts}");
 }
+
+#[tokio::test]
+async fn only_the_node_that_was_dialled_can_use_an_offered_connection() {
+    let server = |node| {
+        let (store, memory) = (MemoryStore::default(), MemoryShares::of(MIN_MEMORY_BYTES));
+        let groups = Groups::new(Arc::new(store), Arc::new(|| 0), &memory);
+        let server = PeerServer::new(Default::default());
+        server.join(info(node), Arc::new(groups));
+        server
+    };
+    let (controller, broker) = (server(1), server(2));
+    let dialer = |server: &PeerServer| {
+        Arc::new(CountingDialer {
+            server: server.clone(),
+            stopped: watch::Sender::new(false),
+            attempts: AtomicU32::new(0),
+        })
+    };
+    let addresses = addresses(&Arc::new(Mutex::new(BTreeMap::from([(1, 1), (2, 2)]))));
+    // Dialling reaches the wrong node, so only an offer leads to the broker.
+    let to_controller = dialer(&controller);
+    let transport = |node| GrpcTransport::via(to_controller.clone(), info(node), addresses.clone());
+    let [genuine, other] = [1, 3].map(|node| transport(node).accepting_offers(controller.clone()));
+    let (offering, address) = (transport(2), addresses(1).remove(0));
+    let stopped = to_controller.stopped.subscribe();
+    let calls = async {
+        while genuine.call(2).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let dialled = to_controller.attempts.load(Ordering::Relaxed);
+        let (first, second) = tokio::join!(genuine.call(2), genuine.call(2));
+        assert!(first.is_ok() && second.is_ok());
+        let error = other.call(2).await.unwrap_err().to_string();
+        assert!(error.contains("offered to node 1"), "{error}");
+        assert_eq!(to_controller.attempts.load(Ordering::Relaxed), dialled);
+    };
+    tokio::select! {
+        ended = offering.offer(1, &address, &broker, &stopped) => panic!("{ended:?}"),
+        done = tokio::time::timeout(WAIT, calls) => done.unwrap(),
+    }
+}

@@ -120,7 +120,7 @@ fn read_file(java_options: &str) -> Result<Sections, SettingsError> {
 }
 
 /// The value of the last `-Dname=value`.
-fn system_property<'a>(java_options: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn system_property<'a>(java_options: &'a str, name: &str) -> Option<&'a str> {
     let is_quote = |c| c == '"' || c == '\'';
     java_options.split_whitespace().rev().find_map(|word| {
         let value = word

@@ -3,6 +3,7 @@
 mod access;
 mod admin;
 mod admin_client;
+mod bitnami;
 pub mod broker;
 mod console;
 mod data_directory;

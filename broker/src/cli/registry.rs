@@ -6,7 +6,9 @@ use std::error::Error;
 use ottla_client::Security;
 use ottla_connect::config::Props;
 use ottla_connect::config::providers::Providers;
-use ottla_connect::config::tables::rest::{ALLOW_UNAUTHENTICATED, HTTPS, KEY_LOCATION, SSL_KEYS};
+use ottla_connect::config::tables::rest::{
+    ALLOW_UNAUTHENTICATED, CRL_LOCATION, HTTPS, KEY_LOCATION, SSL_KEYS,
+};
 use ottla_connect_worker::role::{inherit_login, require_login};
 use ottla_connect_worker::{Endpoint, System, endpoints, secrets};
 use ottla_proto::config::ServerConfig;
@@ -261,7 +263,7 @@ fn ssl_keys(lookup: Lookup, client: &Props) -> Props {
     for key in SSL_KEYS
         .iter()
         .map(|key| format!("ssl.{key}"))
-        .chain([KEY_LOCATION.into()])
+        .chain([KEY_LOCATION.into(), CRL_LOCATION.into()])
     {
         let inherited = client.get(&key).filter(|_| !has_store).cloned();
         ssl.extend(get(&key).or(inherited).map(|value| (key, value)));

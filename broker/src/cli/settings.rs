@@ -11,7 +11,7 @@ use ottla_proto::config::properties::{self, MAX_FILE_BYTES};
 use ottla_proto::config::{self, ConfigErrors, ServerConfig};
 use ottla_server::server::check_security;
 
-use super::{data_directory, fail, image_secrets, registry};
+use super::{bitnami, data_directory, fail, image_secrets, registry};
 use crate::cli::providers;
 
 /// Where the settings of a broker come from.
@@ -45,6 +45,7 @@ impl Settings {
         let mut environment = environment.collect();
         let text = file.map_or("", |(_, text)| text);
         let mut warnings = image_secrets::expand(&mut environment, text, image_secrets::DIRECTORY)?;
+        warnings.extend(bitnami::expand(&mut environment, text, &self.overrides)?);
         if self.strict && !warnings.is_empty() {
             return Err(warnings.join("\n"));
         }
@@ -129,7 +130,12 @@ fn check(settings: &Settings) -> Result<String, String> {
     let mut loaded = settings.load()?;
     match check_security(&loaded.config).map_err(|e| e.to_string())? {
         Some(warning) if settings.strict => return Err(warning),
-        warning => loaded.warnings.extend(warning),
+        lines => loaded.warnings.extend(
+            lines
+                .iter()
+                .flat_map(|lines| lines.lines())
+                .map(str::to_owned),
+        ),
     }
     if let Some(registry) = registry::Role::of(&loaded.config)? {
         loaded.warnings.extend(registry.warnings);

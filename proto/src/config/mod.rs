@@ -45,7 +45,7 @@ pub use describe::{
     ConfigEntry, ConfigSynonym, describe_broker, describe_cluster_default, describe_group,
     describe_topic,
 };
-pub use environment::variable_of;
+pub use environment::{key_of, variable_of};
 pub use error::ConfigError;
 pub use group_config::{
     GroupSettings, OffsetReset, ShareSettings, group_settings, share_group_settings,

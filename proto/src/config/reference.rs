@@ -31,6 +31,8 @@ pub fn reference_markdown() -> String {
          wins. `__` stands for an underscore and `___` for a hyphen |\n\
          | Secrets | `KAFKA_SSL_*_FILENAME` and `KAFKA_SSL_*_CREDENTIALS` name \
          [files in `/etc/kafka/secrets`](security-tls.md#container-images) |\n\
+         | Bitnami | `KAFKA_CLIENT_USERS`, `KAFKA_TLS_TYPE` and the other \
+         [security variables of Bitnami's image](security-tls.md#bitnamis-image) fill in keys that are not set |\n\
          | Cluster id | `CLUSTER_ID`, `KAFKA_CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID` names a new cluster. Without \
          one, the id is random |\n\n\
          An unknown or removed key, or a stray `KAFKA_*` variable, is ignored with a warning that suggests the \

@@ -1,6 +1,7 @@
 //! Who may use the peer protocol. The messages are declared here again, independently of `proto/proto/peer.proto`.
 
 mod clusters;
+mod images;
 
 use std::net::SocketAddr;
 

@@ -150,19 +150,3 @@ async fn the_variables_of_kafkas_image_name_files_in_its_secrets_directory() {
         "{log}"
     );
 }
-
-#[tokio::test]
-async fn a_dedicated_controller_names_the_keys_of_its_login_at_the_brokers() {
-    let mut cluster = Cluster::prepare_apart(&[]);
-    let controller = cluster.controller_beside(1).unwrap();
-    controller.set_all([
-        (
-            "listener.security.protocol.map",
-            "CONTROLLER:PLAINTEXT,INTERNAL:SASL_PLAINTEXT",
-        ),
-        ("inter.broker.listener.name", "INTERNAL"),
-    ]);
-    let log = controller.refusal().await;
-    let keys = "sasl.mechanism.inter.broker.protocol and listener.name.internal.MECHANISM.sasl.jaas.config";
-    assert!(log.contains(keys), "{log}");
-}

@@ -1,7 +1,9 @@
 //! Checks a worker's configuration.
 
 use super::tables::connector::CONVERTER;
-use super::tables::rest::{ADMIN_HTTPS, HTTPS, INGEST_HTTPS, KEY_LOCATION, REST, SSL_KEYS};
+use super::tables::rest::{
+    ADMIN_HTTPS, CRL_LOCATION, HTTPS, INGEST_HTTPS, KEY_LOCATION, REST, SSL_KEYS,
+};
 use super::tables::worker::CLIENT_PREFIXES;
 use super::tables::{DISTRIBUTED, STANDALONE, WORKER};
 use super::unknown::{self, Findings};
@@ -82,7 +84,7 @@ fn own_keys(mode: &[Definition], props: &Props) -> Vec<String> {
         .collect();
     for prefix in [HTTPS, ADMIN_HTTPS, INGEST_HTTPS] {
         known.extend(SSL_KEYS.map(|key| format!("{prefix}ssl.{key}")));
-        known.push(format!("{prefix}{KEY_LOCATION}"));
+        known.extend([KEY_LOCATION, CRL_LOCATION].map(|key| format!("{prefix}{key}")));
     }
     for prefix in CONVERTERS {
         known.extend(CONVERTER.iter().map(|def| format!("{prefix}{}", def.name)));

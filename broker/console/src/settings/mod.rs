@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_client::rest_client::{Credentials, RestClient, RestError};
 use ottla_connect::config::tables::rest::SSL_KEYS;
 use ottla_security::sasl::Mechanism;
-use ottla_security::tls::{Acceptor, KEY_LOCATION, Stores};
+use ottla_security::tls::{Acceptor, CRL_LOCATION, KEY_LOCATION, Stores};
 use reqwest::Url;
 
 /// In `--metrics-url`: the advertised host of each broker.
@@ -176,7 +176,7 @@ pub fn port_of(address: &str) -> Option<u16> {
 }
 
 fn is_tls_key(key: &str) -> bool {
-    key == KEY_LOCATION
+    [KEY_LOCATION, CRL_LOCATION].contains(&key)
         || key
             .strip_prefix("ssl.")
             .is_some_and(|key| SSL_KEYS.contains(&key))

@@ -2,9 +2,11 @@
 
 mod dialer;
 mod handshakes;
+mod offers;
 mod peer_access;
 pub mod saved_stores;
 mod updates;
+mod uses;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +21,7 @@ use super::audit::Audit;
 use super::credentials::Credentials;
 use crate::metadata::Metadata;
 pub use dialer::Dialer;
+pub use offers::offer_connections;
 pub use peer_access::PeerAccess;
 
 /// What a connection must do before it is served on one listener with TLS or SASL.
@@ -90,7 +93,11 @@ fn in_listener(name: &str, error: &SettingsError) -> SettingsError {
 
 /// The listeners that are not PLAINTEXT.
 #[derive(Clone, Default)]
-pub struct SecuredListeners(Vec<Arc<SecuredListener>>);
+pub struct SecuredListeners {
+    all: Vec<Arc<SecuredListener>>,
+    /// Its stores change together with the listeners'.
+    dialer: Option<Arc<Dialer>>,
+}
 
 impl SecuredListeners {
     pub fn new(
@@ -106,18 +113,51 @@ impl SecuredListeners {
                 .map(Arc::new)
                 .map_err(|e| in_listener(&listener.name, &e))
         };
-        secured
-            .map(build)
-            .collect::<Result<_, _>>()
-            .map(SecuredListeners)
+        let all = secured.map(build).collect::<Result<_, _>>()?;
+        Ok(SecuredListeners { all, dialer: None })
+    }
+
+    /// From now on, new certificates are also tried in their uses between nodes. Returns warnings about the current
+    /// ones, which cover these uses only if the node `has_peers`.
+    pub fn join(
+        &mut self,
+        config: &ServerConfig,
+        dialer: Arc<Dialer>,
+        has_peers: bool,
+    ) -> Vec<SettingsError> {
+        let alone = (!has_peers).then(|| self.warnings());
+        for (listener, acceptor) in self.acceptors() {
+            let name = &*listener.name;
+            // These roles reach their broker as another broker would.
+            let has_own_clients = (config.roles.connect || config.roles.registry)
+                && name == config.listeners.inter_broker_name;
+            if config.serves_peers(name) {
+                acceptor.set_uses(uses::of(config, name, has_peers || has_own_clients));
+            }
+        }
+        self.dialer = Some(dialer);
+        alone.unwrap_or_else(|| self.warnings())
+    }
+
+    /// Certificates that fail a test handshake, and stale CRLs. They do not prevent a start, because other nodes may
+    /// have other settings than the test assumes.
+    fn warnings(&self) -> Vec<SettingsError> {
+        let of_listeners = self.acceptors().flat_map(|(listener, acceptor)| {
+            let warnings = acceptor.warnings().into_iter();
+            warnings.map(|warning| in_listener(&listener.name, &warning))
+        });
+        let of_dialer = self.dialer.iter().flat_map(|dialer| dialer.warnings());
+        of_listeners.chain(of_dialer).collect()
     }
 
     pub fn get(&self, name: &str) -> Option<Arc<SecuredListener>> {
-        self.0.iter().find(|l| &*l.name == name).cloned()
+        self.all.iter().find(|l| &*l.name == name).cloned()
     }
 
     fn acceptors(&self) -> impl Iterator<Item = (&SecuredListener, &Acceptor)> {
-        self.0.iter().filter_map(|l| Some((&**l, l.tls.as_ref()?)))
+        self.all
+            .iter()
+            .filter_map(|l| Some((&**l, l.tls.as_ref()?)))
     }
 
     /// Whether the stores could be used after these changes of this broker's dynamic configs. `None` deletes a key.
@@ -152,7 +192,9 @@ impl SecuredListeners {
             let lookup = tls_lookup(config, &listener.name, listener.sasl.is_some());
             let checked = acceptor.check_update(&lookup);
             checked.map_err(|e| in_listener(&listener.name, &e))
-        })
+        })?;
+        let mut dialer = self.dialer.iter();
+        dialer.try_for_each(|dialer| dialer.check_update(config))
     }
 }
 

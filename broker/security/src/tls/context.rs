@@ -1,19 +1,23 @@
 //! An OpenSSL context with the settings and certificates that it was built from.
 
 use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use openssl::bn::BigNum;
 use openssl::dh::Dh;
 use openssl::error::ErrorStack;
 use openssl::pkey::Id;
 use openssl::ssl::{
-    SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions, SslSessionCacheMode,
+    Ssl, SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions, SslSessionCacheMode,
     SslVerifyMode,
 };
-use openssl::x509::X509;
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::X509VerifyFlags;
+use openssl::x509::{X509, X509Ref};
 
+use super::crl::Crls;
 use super::settings::{ClientAuth, Role, Settings};
 use super::store::{Identity, Material, is_past};
 use super::{name, reasons};
@@ -26,12 +30,28 @@ pub struct Context {
     pub openssl: SslContext,
     pub settings: Settings,
     pub material: Material,
+    /// Shared with the contexts that replace this one.
+    pub crls: Option<Arc<Crls>>,
 }
 
 impl Context {
-    pub fn load(settings: Settings) -> Result<Context, SettingsError> {
+    /// Reads the stores, and the CRLs unless `previous` has those of the same file.
+    pub fn load(settings: Settings, previous: Option<&Context>) -> Result<Context, SettingsError> {
         let material = Material::load(&settings.stores)?;
-        let mut builder = builder(&settings, material.trusted.as_deref())
+        let crls = match (previous, &settings.crl_file) {
+            (Some(previous), file) if previous.settings.crl_file == *file => previous.crls.clone(),
+            (_, Some(file)) => Some(Arc::new(Crls::load(file)?)),
+            (_, None) => None,
+        };
+        Context::new(settings, material, crls)
+    }
+
+    pub fn new(
+        settings: Settings,
+        material: Material,
+        crls: Option<Arc<Crls>>,
+    ) -> Result<Context, SettingsError> {
+        let mut builder = builder(&settings, material.trusted.as_deref(), crls.clone())
             .map_err(|error| SettingsError(format!("cannot set up TLS: {}", reasons(&error))))?;
         match (&material.identity, &settings.stores.key_store) {
             (Some(identity), Some(source)) => {
@@ -50,7 +70,37 @@ impl Context {
             openssl: builder.build(),
             settings,
             material,
+            crls,
         })
+    }
+
+    /// The server's side of one connection.
+    pub fn server(&self) -> io::Result<Ssl> {
+        let mut ssl = Ssl::new(&self.openssl)?;
+        ssl.set_accept_state();
+        Ok(ssl)
+    }
+
+    /// The client's side of one connection. `host` is the name or IP address that the certificate must have.
+    pub fn client(&self, host: &str) -> io::Result<Ssl> {
+        let host = host.trim_matches(['[', ']']).trim_end_matches('.');
+        // OpenSSL would skip the check for an empty name.
+        if host.is_empty() || host.starts_with('.') || host.contains('\0') {
+            let cause = format!("{host:?} is not a host name");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, cause));
+        }
+        let mut ssl = Ssl::new(&self.openssl)?;
+        ssl.set_connect_state();
+        let address = host.parse::<IpAddr>().ok();
+        if address.is_none() {
+            ssl.set_hostname(host)?;
+        }
+        match address {
+            _ if !self.settings.verifies_hostname => {}
+            Some(address) => ssl.param_mut().set_ip(address)?,
+            None => ssl.param_mut().set_host(host)?,
+        }
+        Ok(ssl)
     }
 
     /// Refuses a new certificate that would lock out clients or peers that work with the previous one.
@@ -62,6 +112,12 @@ impl Context {
         ) else {
             return Ok(());
         };
+        if let Some(issuer) = dropped_intermediate(new, old) {
+            return Err(source.error(format_args!(
+                "the chain lacks the intermediate CA {}, which the previous one had",
+                subject(issuer)
+            )));
+        }
         let (new, old) = (&new.leaf, &old.leaf);
         let (new_subject, old_subject) = (subject(new), subject(old));
         let cause = if new == old {
@@ -88,7 +144,24 @@ impl Context {
     }
 }
 
-fn builder(settings: &Settings, trusted: Option<&[X509]>) -> Result<SslContextBuilder, ErrorStack> {
+/// The CA that signed the new certificate, if only the old chain has it. Clients usually trust just the root.
+fn dropped_intermediate<'a>(new: &Identity, old: &'a Identity) -> Option<&'a X509> {
+    let signed = |issuer: &X509, certificate: &X509| {
+        let key = issuer.public_key();
+        key.is_ok_and(|key| certificate.verify(&key).unwrap_or(false))
+    };
+    let is_complete = new.issuers.iter().any(|issuer| signed(issuer, &new.leaf));
+    let mut issuers = old.issuers.iter();
+    let dropped = issuers.find(|issuer| signed(issuer, &new.leaf) && !signed(issuer, issuer));
+    drop(ErrorStack::get());
+    dropped.filter(|_| !is_complete)
+}
+
+fn builder(
+    settings: &Settings,
+    trusted: Option<&[X509]>,
+    crls: Option<Arc<Crls>>,
+) -> Result<SslContextBuilder, ErrorStack> {
     let mut builder = SslContext::builder(SslMethod::tls())?;
     settings.protocols.apply(&mut builder)?;
     // Kafka's frames carry their length, so a missing close_notify cannot truncate a message unnoticed.
@@ -110,7 +183,15 @@ fn builder(settings: &Settings, trusted: Option<&[X509]>) -> Result<SslContextBu
         }
         _ => SslVerifyMode::PEER,
     };
-    builder.set_verify(verify);
+    match crls.filter(|_| verify != SslVerifyMode::NONE) {
+        Some(crls) => {
+            let trusted = trusted.unwrap_or_default().to_vec();
+            builder.set_verify_callback(verify, move |is_valid, verification| {
+                is_valid && crls.verify(verification, &trusted)
+            });
+        }
+        None => builder.set_verify(verify),
+    }
     if settings.role == Role::Server {
         // Only for DHE suites in ssl.cipher.suites.
         let prime = BigNum::get_rfc3526_prime_2048()?;
@@ -175,7 +256,7 @@ fn expired(certificate: &X509) -> String {
     format!("the certificate of {subject} expired on {end}")
 }
 
-pub fn subject(certificate: &X509) -> String {
+pub fn subject(certificate: &X509Ref) -> String {
     name::rfc2253(certificate.subject_name()).unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! Splits DER into its elements, for the two structures that the `openssl` crate does not expose.
+//! Splits DER into its elements, for the structures that the `openssl` crate does not expose.
 
 pub const OCTET_STRING: u8 = 0x04;
 pub const OBJECT_IDENTIFIER: u8 = 0x06;

@@ -5,7 +5,7 @@ use openssl::x509::X509;
 use reqwest::{Certificate, ClientBuilder, Identity};
 
 use super::reasons;
-use super::settings::{StoreSettings, verifies_hostname};
+use super::settings::{CRL_LOCATION, StoreSettings, value, verifies_hostname};
 use super::store::Material;
 use crate::{Lookup, SettingsError};
 
@@ -27,6 +27,11 @@ pub struct PemIdentity {
 
 impl Stores {
     pub fn load(lookup: Lookup) -> Result<Stores, SettingsError> {
+        if value(lookup, CRL_LOCATION).is_some() {
+            return Err(SettingsError(format!(
+                "{CRL_LOCATION} is not supported here: this client cannot check CRLs"
+            )));
+        }
         Stores::of(Material::load(&StoreSettings::read(lookup)?)?)
     }
 

@@ -1,10 +1,8 @@
 //! The two sides of a TLS handshake.
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use openssl::ssl::Ssl;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tracing::warn;
 
@@ -12,6 +10,7 @@ use super::name;
 use super::reload::Reloading;
 use super::settings::{ClientAuth, Role};
 use super::stream::TlsStream;
+use super::trial::Uses;
 use crate::{Lookup, Principal, SettingsError};
 
 /// Subjects in error messages are cut to this many characters.
@@ -41,6 +40,16 @@ impl Acceptor {
         self
     }
 
+    /// Tries later certificates in these uses before they replace the current one.
+    pub fn set_uses(&self, uses: Uses) {
+        self.0.set_uses(uses);
+    }
+
+    /// Why the current certificate fails in one of its uses, and whether a CRL is stale.
+    pub fn warnings(&self) -> Vec<SettingsError> {
+        self.0.warnings()
+    }
+
     /// Whether every accepted connection has a principal.
     pub fn requires_certificate(&self) -> bool {
         self.0.current().settings.client_auth == ClientAuth::Required
@@ -65,9 +74,7 @@ impl Acceptor {
         stream: S,
     ) -> io::Result<(TlsStream<S>, Option<Principal>)> {
         let context = self.0.current();
-        let mut ssl = Ssl::new(&context.openssl)?;
-        ssl.set_accept_state();
-        let stream = TlsStream::handshake(ssl, stream).await?;
+        let stream = TlsStream::handshake(context.server()?, stream).await?;
         let Some(certificate) = stream.ssl().peer_certificate() else {
             return Ok((stream, None));
         };
@@ -99,6 +106,27 @@ impl Connector {
         self.0.update(lookup)
     }
 
+    /// Fails if [`Connector::update`] would, and changes nothing.
+    pub fn check_update(&self, lookup: Lookup) -> Result<(), SettingsError> {
+        self.0.check_update(lookup)
+    }
+
+    /// Reports certificate expiry and reloads under the name of the listener that this connects to.
+    pub fn named(self, listener: &str) -> Connector {
+        self.0.name(listener);
+        self
+    }
+
+    /// Tries later certificates in these uses before they replace the current one.
+    pub fn set_uses(&self, uses: Uses) {
+        self.0.set_uses(uses);
+    }
+
+    /// Why the current certificate fails in one of its uses, and whether a CRL is stale.
+    pub fn warnings(&self) -> Vec<SettingsError> {
+        self.0.warnings()
+    }
+
     /// The stores in use, which change when the files are reloaded.
     pub fn stores(&self) -> Result<super::Stores, SettingsError> {
         super::Stores::of(self.0.current().material.clone())
@@ -110,24 +138,7 @@ impl Connector {
         host: &str,
         stream: S,
     ) -> io::Result<TlsStream<S>> {
-        let context = self.0.current();
-        let host = host.trim_matches(['[', ']']).trim_end_matches('.');
-        // OpenSSL would skip the check for an empty name.
-        if host.is_empty() || host.starts_with('.') || host.contains('\0') {
-            let cause = format!("{host:?} is not a host name");
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, cause));
-        }
-        let mut ssl = Ssl::new(&context.openssl)?;
-        ssl.set_connect_state();
-        let address = host.parse::<IpAddr>().ok();
-        if address.is_none() {
-            ssl.set_hostname(host)?;
-        }
-        match address {
-            _ if !context.settings.verifies_hostname => {}
-            Some(address) => ssl.param_mut().set_ip(address)?,
-            None => ssl.param_mut().set_host(host)?,
-        }
+        let ssl = self.0.current().client(host)?;
         TlsStream::handshake(ssl, stream).await
     }
 }

@@ -4,10 +4,12 @@
 //! certificates if the new ones cannot be used. [`Stores`] converts the same settings for libraries that take PEM.
 
 mod context;
+mod crl;
 mod der;
 mod export;
 mod handshake;
 mod jks;
+mod jvm;
 mod mapping;
 mod name;
 mod pem;
@@ -19,12 +21,14 @@ mod store;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 pub use export::{PemIdentity, Stores, configure_http};
 pub use handshake::{Acceptor, Connector};
 pub use protocols::Protocols;
-pub use settings::{KEY_LOCATION, STORE_KEYS, verifies_hostname};
+pub use settings::{CRL_LOCATION, KEY_LOCATION, STORE_KEYS, verifies_hostname};
 pub use stream::TlsStream;
+pub use trial::Uses;
 
 use openssl::error::ErrorStack;
 

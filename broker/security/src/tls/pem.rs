@@ -8,10 +8,18 @@ use openssl::x509::X509;
 use super::store::with_legacy_ciphers;
 
 pub const BEGIN: &str = "-----BEGIN ";
+pub const CRL: &str = "X509 CRL";
 
 struct Block<'a> {
     label: &'a str,
     body: &'a str,
+}
+
+impl Block<'_> {
+    fn der(&self) -> Option<Vec<u8>> {
+        let base64: String = self.body.split_whitespace().collect();
+        STANDARD.decode(base64).ok()
+    }
 }
 
 fn blocks(mut text: &str) -> Result<Vec<Block<'_>>, String> {
@@ -31,13 +39,20 @@ pub fn certificates(text: &str) -> Result<Vec<X509>, String> {
     let mut certificates = Vec::new();
     for block in blocks(text)? {
         if matches!(block.label, "CERTIFICATE" | "X509 CERTIFICATE") {
-            let der = STANDARD.decode(block.body.split_whitespace().collect::<String>());
-            let certificate = der.ok().and_then(|der| X509::from_der(&der).ok());
+            let certificate = block.der().and_then(|der| X509::from_der(&der).ok());
             let number = certificates.len() + 1;
             certificates.push(certificate.ok_or(format!("PEM certificate {number} is corrupt"))?);
         }
     }
     Ok(certificates)
+}
+
+/// The CRLs, as DER.
+pub fn crls(text: &str) -> Result<Vec<Vec<u8>>, String> {
+    let blocks = blocks(text)?;
+    let crls = (1..).zip(blocks.iter().filter(|block| block.label == CRL));
+    crls.map(|(number, block)| block.der().ok_or(format!("CRL {number} is corrupt")))
+        .collect()
 }
 
 /// The first private key: PKCS #8, PKCS #1 or SEC 1, encrypted or not.

@@ -22,6 +22,13 @@ pub struct Protocols {
 }
 
 impl Protocols {
+    pub(super) const ANY: Protocols = Protocols {
+        tls12: true,
+        tls13: true,
+        tls12_ciphers: None,
+        tls13_ciphers: None,
+    };
+
     pub(super) fn for_server(lookup: Lookup) -> Result<Protocols, SettingsError> {
         let mut protocols = Protocols::read(lookup)?;
         let ciphers = &mut protocols.tls12_ciphers;

@@ -2,12 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
+use super::jvm;
 use super::mapping::Rules;
 use super::protocols::Protocols;
 use crate::{Lookup, SettingsError};
 
 /// A PEM file with the private key, for certificates and keys that come as separate files.
 pub const KEY_LOCATION: &str = "ottla.ssl.key.location";
+
+/// A file of certificate revocation lists. The name is librdkafka's; Kafka has no such key.
+pub const CRL_LOCATION: &str = "ssl.crl.location";
 
 /// The keys of the key store and the trust store. They can change while a listener runs.
 pub const STORE_KEYS: &[&str] = &[
@@ -126,6 +130,7 @@ impl StoreSettings {
 pub struct Settings {
     pub role: Role,
     pub stores: StoreSettings,
+    pub crl_file: Option<PathBuf>,
     pub protocols: Protocols,
     pub client_auth: ClientAuth,
     pub rules: Rules,
@@ -146,9 +151,10 @@ impl Settings {
         let allows = |key: &str| {
             value(lookup, key).map_or(role == Role::Client, |v| v.eq_ignore_ascii_case("true"))
         };
-        Ok(Settings {
+        let settings = Settings {
             role,
             stores: StoreSettings::read(lookup)?,
+            crl_file: value(lookup, CRL_LOCATION).map(PathBuf::from),
             protocols,
             client_auth,
             rules: Rules::parse(rules.as_deref().unwrap_or("DEFAULT"))
@@ -156,7 +162,9 @@ impl Settings {
             verifies_hostname: verifies_hostname(lookup),
             allows_subject_change: allows("ssl.allow.dn.changes"),
             allows_name_removal: allows("ssl.allow.san.changes"),
-        })
+        };
+        jvm::check(&settings, lookup, &|variable| std::env::var(variable).ok())?;
+        Ok(settings)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::path::Path;
 use std::sync::LazyLock;
 
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
@@ -10,14 +11,14 @@ use openssl::pkey::{PKey, Private};
 use openssl::provider::Provider;
 use openssl::x509::X509;
 
-use super::settings::{KEY_LOCATION, Source, StoreSettings};
+use super::settings::{CRL_LOCATION, KEY_LOCATION, Source, StoreSettings};
 use super::{jks, pem, pkcs12};
 use crate::SettingsError;
 
 /// A bundle of all public CAs has about 200 KiB.
 const FILE_BYTES_MAX: usize = 16 << 20;
 const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
-const DER_SEQUENCE: u8 = 0x30;
+pub const DER_SEQUENCE: u8 = 0x30;
 const KEY_STORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUST_STORE_PASSWORD: &str = "ssl.truststore.password";
 
@@ -43,36 +44,46 @@ enum Content {
 
 impl Material {
     pub fn load(settings: &StoreSettings) -> Result<Material, SettingsError> {
+        let identity = identity(settings);
+        Ok(Material {
+            trusted: Material::load_trusted(settings)?,
+            identity: identity?,
+        })
+    }
+
+    pub fn load_trusted(settings: &StoreSettings) -> Result<Option<Vec<X509>>, SettingsError> {
         let password = settings.trust_store_password.as_deref();
         let trusted = settings.trust_store.as_ref().map(|source| {
             let trusted = read(source).and_then(|content| trusted(content, password));
             trusted.map_err(|cause| source.error(cause))
         });
-        let identity = identity(settings);
         // Parsing leaves errors in this thread's queue, where they would fail an unrelated TLS read.
         drop(ErrorStack::get());
-        Ok(Material {
-            trusted: trusted.transpose()?,
-            identity: identity?,
-        })
+        trusted.transpose()
     }
 }
 
-fn read(source: &Source) -> Result<Content, String> {
-    let path = match source {
-        Source::Inline { text, .. } => return Ok(Content::Pem(text.clone())),
-        Source::File { path, .. } => path,
-    };
+pub fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
         .map_err(|error| format!("cannot read the file: {error}"))?;
-    let text = String::from_utf8_lossy(&bytes);
     if bytes.is_empty() {
         Err("the file is empty".into())
     } else if bytes.len() > FILE_BYTES_MAX {
         Err(format!("the file is larger than {FILE_BYTES_MAX} bytes"))
-    } else if bytes.starts_with(&jks::MAGIC) {
+    } else {
+        Ok(bytes)
+    }
+}
+
+fn read(source: &Source) -> Result<Content, String> {
+    let bytes = match source {
+        Source::Inline { text, .. } => return Ok(Content::Pem(text.clone())),
+        Source::File { path, .. } => read_file(path)?,
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    if bytes.starts_with(&jks::MAGIC) {
         Ok(Content::Jks(bytes))
     } else if bytes.starts_with(&JCEKS_MAGIC) {
         Err(
@@ -94,6 +105,11 @@ fn trusted(content: Content, password: Option<&str>) -> Result<Vec<X509>, String
             let certificates = pem::certificates(&text)?;
             if certificates.is_empty() {
                 return Err("it contains no PEM certificate".into());
+            }
+            if text.contains(pem::CRL) {
+                tracing::warn!(
+                    "CRLs in a trust store are ignored, as in Kafka: set {CRL_LOCATION}"
+                );
             }
             certificates
         }

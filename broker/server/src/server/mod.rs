@@ -28,6 +28,7 @@ use ottla_node::controller_client::LateMetadata;
 use ottla_node::controller_client::rpc::{Calls, GrpcCalls};
 use ottla_node::coordinator::lag::Lags;
 use ottla_node::security::audit::Audit;
+use ottla_node::security::listeners::offer_connections;
 use ottla_peer::{GrpcTransport, PeerServer};
 use ottla_proto::config::{HostPort, ServerConfig};
 use ottla_proto::ids::{GroupId, METADATA_GROUP};
@@ -92,6 +93,9 @@ impl Server {
         let late_metadata = LateMetadata::default();
         let security = Security::new(&config, late_metadata.clone())?;
         let endpoint = Endpoint::new(&config, &security.node.audit)?;
+        for warning in &security.warnings {
+            tracing::warn!("{warning}");
+        }
         security::warn_of_open_listeners(&config, &ports.listeners);
         let mut folder = Folder::open(&config.log_dir, config.node_id)?;
         learned_voters::resume(&folder, &mut config);
@@ -133,11 +137,13 @@ impl Server {
         let gate = Gate::default();
         let addresses = peering::addresses(&config, late_metadata.clone(), trust.clone());
         let transport = is_clustered(&config).then(|| {
-            Arc::new(GrpcTransport::via(
-                security.dialer.clone(),
-                me.clone(),
-                gate.guard(addresses.clone()),
-            ))
+            let addresses = gate.guard(addresses.clone());
+            let transport = GrpcTransport::via(security.dialer.clone(), me.clone(), addresses);
+            // A broker sends records, which must stay on the inter-broker listener.
+            Arc::new(match config.roles.broker {
+                true => transport,
+                false => transport.accepting_offers(peers.clone()),
+            })
         });
         let calls = transport
             .clone()
@@ -201,6 +207,15 @@ impl Server {
             Ok(())
         };
         let (quorum, ()) = tokio::try_join!(load, admit)?;
+        if let Some(transport) = transport {
+            let (server, metadata) = (peers.clone(), quorum.metadata.clone());
+            tokio::spawn(offer_connections(
+                transport,
+                server,
+                metadata,
+                network.stopped(),
+            ));
+        }
         tokio::spawn(trust.clone().run(quorum.metadata.clone(), voters.clone()));
         let identity_file = IdentityFile::start(identity.clone(), quorum.metadata.clone());
         tokio::spawn(diagnosis::watch_majorities(
@@ -351,12 +366,16 @@ impl Server {
     }
 }
 
-/// Reads the stores, JAAS entries and other security settings as a start would, and may return a warning. Writes nothing.
+/// Reads the stores, JAAS entries and other security settings as a start would, and may return warnings, one per line.
+/// Writes nothing.
 pub fn check_security(
     config: &ServerConfig,
 ) -> Result<Option<String>, ottla_security::SettingsError> {
     let (security, warning) = Security::check(config)?;
-    Endpoint::new(config, &security.node.audit).map(|_| warning)
+    Endpoint::new(config, &security.node.audit)?;
+    let others = security.warnings.iter().map(ToString::to_string);
+    let warnings = Vec::from_iter(warning.into_iter().chain(others));
+    Ok((!warnings.is_empty()).then(|| warnings.join("\n")))
 }
 
 /// A node whose metadata has diverged may map topics to the wrong partitions, so it must not serve any of them.

@@ -163,12 +163,17 @@ pub fn registrations(metadata: Arc<Metadata>) -> Registrations {
 pub fn addresses(config: &ServerConfig, metadata: LateMetadata, trust: Trust) -> Addresses {
     let voters = config.quorum_voters.clone();
     let listener = config.listeners.inter_broker_name.clone();
-    let tries_first = !config.knows_inter_broker_listener();
+    let (is_told, is_broker) = (config.knows_inter_broker_listener(), config.roles.broker);
     Arc::new(move |node| {
         let image = metadata.get().map(|metadata| metadata.current());
         let broker = image.as_ref().and_then(|image| image.broker(node));
         let broker = broker.filter(|broker| trust.trusts(broker));
         let listeners = broker.into_iter().flat_map(|broker| &broker.listeners);
+        // Kafka's controllers ignore the name, so their files may have one that no broker uses.
+        let has_it = listeners
+            .clone()
+            .any(|l| l.name.eq_ignore_ascii_case(&listener));
+        let tries_first = !is_told || !(is_broker || has_it);
         let of_broker = listeners.enumerate().filter(|(index, l)| {
             l.name.eq_ignore_ascii_case(&listener) || (tries_first && *index == 0)
         });

@@ -20,6 +20,8 @@ pub struct Security {
     pub node: NodeSecurity,
     pub dialer: Arc<Dialer>,
     pub peer_access: Arc<PeerAccess>,
+    /// Certificates that fail a test handshake, and stale CRLs.
+    pub warnings: Vec<SettingsError>,
     credentials: Credentials,
     config: Arc<ServerConfig>,
 }
@@ -70,11 +72,13 @@ impl Security {
         let (audit, credentials) = (Audit::new(&config), Credentials::default());
         let lookup = |key: &str| config.values().get(key).map(str::to_owned);
         let authorizer = Authorizer::new(&lookup, audit.clone())?;
-        let listeners = SecuredListeners::new(&config, &credentials, &audit)?;
+        let mut listeners = SecuredListeners::new(&config, &credentials, &audit)?;
         let dialer = Arc::new(Dialer::new(config.clone(), metadata));
-        if is_clustered(&config) || voter_discovery::is_to_be_found(&config) {
+        let has_peers = is_clustered(&config) || voter_discovery::is_to_be_found(&config);
+        if has_peers {
             dialer.check()?;
         }
+        let warnings = listeners.join(&config, dialer.clone(), has_peers);
         let peer_access = Arc::new(PeerAccess::new(&config, authorizer.clone(), dialer.clone()));
         Ok(Security {
             node: NodeSecurity {
@@ -84,6 +88,7 @@ impl Security {
             },
             dialer,
             peer_access,
+            warnings,
             credentials,
             config,
         })

@@ -160,6 +160,14 @@ groups:
           summary: "A certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires soon, or its renewal cannot be loaded"
           runbook_url: docs/runbooks/OttlaCertificateExpiring.md
 
+      - alert: OttlaCrlStale
+        expr: ottla_tls_crl_next_update_timestamp_seconds < time()
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A CRL of listener {{ $labels.listener }} on {{ $labels.instance }} is past its next update"
+          runbook_url: docs/runbooks/OttlaCrlStale.md
+
       - alert: OttlaLoginsFail
         expr: rate(kafka_server_socketservermetrics_failed_authentication_total[5m]) > 0.1
         for: 15m

@@ -41,6 +41,10 @@ pub(super) fn danger(key: &str, value: &str) -> Option<String> {
     if is_access && !is_misspelt && !is_off(value) {
         return Some("access would not be restricted as it asks".to_owned());
     }
+    let is_revocation = |part: &str| ["crl", "ocsp", "revocation"].contains(&part);
+    if key.split('.').any(is_revocation) && !is_off(value) {
+        return Some("revocation is checked only with ssl.crl.location".to_owned());
+    }
     let def = match key {
         "security.protocol" => broker::find("security.inter.broker.protocol")?,
         // The directory of Kafka's application logs.

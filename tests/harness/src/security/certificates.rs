@@ -12,10 +12,10 @@ use openssl::nid::Nid;
 use openssl::pkcs12::Pkcs12;
 use openssl::pkey::{PKey, Private};
 use openssl::x509::extension::{
-    AuthorityKeyIdentifier, BasicConstraints, KeyUsage, SubjectAlternativeName,
-    SubjectKeyIdentifier,
+    AuthorityKeyIdentifier, BasicConstraints, CrlNumber, ExtendedKeyUsage, KeyUsage,
+    SubjectAlternativeName, SubjectKeyIdentifier,
 };
-use openssl::x509::{X509, X509Name};
+use openssl::x509::{X509, X509CrlBuilder, X509Name, X509RevokedBuilder};
 
 const DAY: i64 = 86_400;
 
@@ -57,7 +57,13 @@ pub struct Authority {
 
 impl Authority {
     pub fn new(name: &str) -> Authority {
-        let root = certify(None, &format!("CN={name}"), &[], (-30 * DAY, 365 * DAY));
+        let root = certify(
+            None,
+            &format!("CN={name}"),
+            &[],
+            (-30 * DAY, 365 * DAY),
+            false,
+        );
         Authority {
             root: root.expect("a root certificate"),
         }
@@ -81,7 +87,38 @@ impl Authority {
 
     /// A certificate whose validity starts and ends this many seconds from now.
     pub fn issue_valid(&self, subject: &str, hosts: &[&str], validity: (i64, i64)) -> Identity {
-        certify(Some(&self.root), subject, hosts, validity).expect("a certificate")
+        certify(Some(&self.root), subject, hosts, validity, false).expect("a certificate")
+    }
+
+    /// As [`Authority::issue`], but without the extended key usage `clientAuth`.
+    pub fn issue_for_server(&self, subject: &str, hosts: &[&str]) -> Identity {
+        certify(Some(&self.root), subject, hosts, (-DAY, 30 * DAY), true).expect("a certificate")
+    }
+
+    /// A PEM CRL whose next update is due this many seconds from now.
+    pub fn crl(&self, revoked: &[&Identity], next_update: i64) -> Vec<u8> {
+        let build = || {
+            let (ca, time) = (&self.root.certificate, |offset| {
+                Asn1Time::from_unix(unix_seconds() + offset)
+            });
+            let mut crl = X509CrlBuilder::new()?;
+            crl.set_issuer_name(ca.subject_name())?;
+            crl.set_last_update(&*time(-DAY)?)?;
+            crl.set_next_update(&*time(next_update)?)?;
+            for identity in revoked {
+                let mut entry = X509RevokedBuilder::new()?;
+                entry.set_serial_number(identity.certificate.serial_number())?;
+                entry.set_revocation_date(&*time(-DAY)?)?;
+                crl.add_revoked(entry.build())?;
+            }
+            let certificate = X509::builder()?;
+            let context = certificate.x509v3_context(Some(ca), None);
+            crl.append_extension(AuthorityKeyIdentifier::new().keyid(true).build(&context)?)?;
+            crl.append_extension(CrlNumber::new(BigNum::from_u32(1)?)?.build()?)?;
+            crl.sign(&self.root.key, MessageDigest::sha256())?;
+            crl.build()?.to_pem()
+        };
+        build().expect("a CRL")
     }
 }
 
@@ -101,6 +138,7 @@ fn certify(
     subject: &str,
     hosts: &[&str],
     (from, until): (i64, i64),
+    is_for_server: bool,
 ) -> Result<Identity, ErrorStack> {
     let key = ec_key();
     let mut name = X509Name::builder()?;
@@ -129,6 +167,9 @@ fn certify(
     } else {
         extensions.push(BasicConstraints::new().critical().ca().build()?);
         extensions.push(KeyUsage::new().critical().key_cert_sign().build()?);
+    }
+    if is_for_server {
+        extensions.push(ExtendedKeyUsage::new().server_auth().build()?);
     }
     if !hosts.is_empty() {
         let mut names = SubjectAlternativeName::new();

@@ -42,6 +42,9 @@ pub const SSL_KEYS: [&str; 23] = [
 /// The private key of a PEM key store, if it is in a file of its own. It can follow the prefixes too.
 pub const KEY_LOCATION: &str = "ottla.ssl.key.location";
 
+/// The CRLs for the certificates of a listener's clients. It can follow the prefixes too.
+pub const CRL_LOCATION: &str = "ssl.crl.location";
+
 pub const ALLOW_UNAUTHENTICATED: &str = "ottla.rest.allow.unauthenticated";
 pub const AUDIT_TOPIC: &str = "ottla.rest.audit.topic";
 

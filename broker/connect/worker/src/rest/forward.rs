@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use ottla_connect::config::tables::rest::HTTPS;
 use ottla_connect_sdk::clients::http;
 use ottla_security::http::User;
-use ottla_security::tls::configure_http;
+use ottla_security::tls::{CRL_LOCATION, configure_http};
 use percent_encoding::percent_decode_str;
 
 use super::settings::ssl_keys;
@@ -113,7 +113,9 @@ async fn forward(api: &Api, url: &str, request: Request) -> Result<Response, Str
         let herder = api.herder.clone();
         // The stores are read for each request, so renewed certificates apply at once.
         let configured = tokio::task::spawn_blocking(move || {
-            configure_http(client, &ssl_keys(herder.worker().props(), &[HTTPS]))
+            let ssl = ssl_keys(herder.worker().props(), &[HTTPS]);
+            // The listener's CRLs are for its clients.
+            configure_http(client, &|key| ssl(key).filter(|_| key != CRL_LOCATION))
         });
         client = configured
             .await

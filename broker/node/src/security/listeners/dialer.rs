@@ -17,12 +17,15 @@ use ottla_security::tls::Connector;
 use tokio::time::Instant;
 
 use super::handshakes::{Handshakes, Running};
+use super::uses;
 use crate::controller_client::LateMetadata;
 
 const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 /// An address that keeps failing is logged again after this long.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// A dedicated controller logs no failure at a broker for this long, because the broker's offer may be on its way.
+const OFFER_WAIT: Duration = Duration::from_secs(10);
 /// The backoff of an address ends when it has not failed for this long.
 const BACKOFF_RESET: Duration = Duration::from_secs(5);
 
@@ -70,21 +73,42 @@ impl Dialer {
         }
     }
 
-    /// Checks the settings for the controller and inter-broker listeners.
+    /// Checks the settings for the controller and inter-broker listeners. A dedicated controller needs none for the
+    /// second, because the brokers offer it connections.
     pub fn check(&self) -> Result<(), SettingsError> {
         self.login(&self.controller())?;
-        if self.config.knows_inter_broker_listener() {
-            let target = self.named(&self.config.listeners.inter_broker_name);
-            self.login(&target)
-                .map_err(|error| match self.advice(&target) {
-                    Some(advice) => SettingsError(format!("{error}. {advice}")),
-                    None => error,
-                })?;
+        if self.config.roles.broker {
+            self.login(&self.named(&self.config.listeners.inter_broker_name))?;
         }
         Ok(())
     }
 
-    /// The keys that a dedicated controller needs for a broker's listener. A file written for Kafka lacks them.
+    fn connectors(&self) -> Vec<(String, Connector)> {
+        let logins = self.logins.lock().expect("never poisoned");
+        let connector =
+            |(target, login): &(Target, Login)| Some((target.listener.clone(), login.tls.clone()?));
+        logins.iter().filter_map(connector).collect()
+    }
+
+    /// The warnings about connections to listeners that only other nodes have.
+    pub(super) fn warnings(&self) -> Vec<SettingsError> {
+        let config = &self.config;
+        let mut warnings = Vec::new();
+        for (listener, connector) in self.connectors() {
+            if !uses::is_bound(config, &listener) && uses::asks_for_certificates(config, &listener)
+            {
+                warnings.extend(
+                    connector
+                        .warnings()
+                        .iter()
+                        .map(|w| to_listener(&listener, w)),
+                );
+            }
+        }
+        warnings
+    }
+
+    /// The keys that a dedicated controller needs for a broker that offers no connections.
     fn advice(&self, target: &Target) -> Option<String> {
         let Target { listener, protocol } = target;
         if self.config.roles.broker || *target == self.controller() {
@@ -99,24 +123,31 @@ impl Dialer {
         });
         let keys = Vec::from_iter(sasl.into_iter().chain(tls)).join("; ");
         Some(format!(
-            "Unlike Kafka's, this controller connects to the brokers' listener {listener}. Give it a broker's values of {keys}"
+            "This broker offers no connection to the controller, so the controller connects to its listener {listener}. Check \
+             the broker's log. If it runs an older release, upgrade it, or give the controller its values of {keys}"
         ))
     }
 
     /// Applies changed stores wherever they can be used, and returns the last failure.
     pub(super) fn update(&self, config: &Arc<ServerConfig>) -> Result<(), SettingsError> {
         *self.stores.lock().expect("never poisoned") = config.clone();
-        let logins = self.logins.lock().expect("never poisoned").clone();
         let mut outcome = Ok(());
-        for (Target { listener, .. }, login) in logins {
-            let lookup = lookup(config, &listener);
-            if let Some(Err(error)) = login.tls.map(|tls| tls.update(&lookup)) {
-                outcome = Err(SettingsError(format!(
-                    "connections to listener {listener} of other nodes: {error}"
-                )));
+        for (listener, connector) in self.connectors() {
+            if let Err(error) = connector.update(&lookup(config, &listener)) {
+                outcome = Err(to_listener(&listener, &error));
             }
         }
         outcome
+    }
+
+    /// Fails if [`Dialer::update`] would, and changes nothing.
+    pub(super) fn check_update(&self, config: &ServerConfig) -> Result<(), SettingsError> {
+        self.connectors()
+            .iter()
+            .try_for_each(|(listener, connector)| {
+                let checked = connector.check_update(&lookup(config, listener));
+                checked.map_err(|error| to_listener(listener, &error))
+            })
     }
 
     fn named(&self, listener: &str) -> Target {
@@ -169,11 +200,8 @@ impl Dialer {
         let login = match logins.iter().find(|(known, _)| known == target) {
             Some((_, login)) => login.clone(),
             None => {
-                let login = self.build(target).map_err(|error| {
-                    SettingsError(format!(
-                        "connections to listener {listener} of other nodes: {error}"
-                    ))
-                })?;
+                let login = self.build(target);
+                let login = login.map_err(|error| to_listener(listener, &error))?;
                 logins.push((target.clone(), login.clone()));
                 login
             }
@@ -192,7 +220,16 @@ impl Dialer {
             true => CONTROLLER_MECHANISM,
             false => INTER_BROKER_MECHANISM,
         });
-        let tls = protocol.uses_tls().then(|| Connector::new(&lookup));
+        let tls = protocol.uses_tls().then(|| {
+            let connector = Connector::new(&lookup)?;
+            connector.set_uses(uses::of(&config, listener, true));
+            // A listener of this node reports the same files itself.
+            let reports = *target == self.controller() && !uses::is_bound(&config, listener);
+            Ok::<_, SettingsError>(match reports {
+                true => connector.named(listener),
+                false => connector,
+            })
+        });
         let sasl = || Client::for_peers(&lookup, listener, &mechanism.unwrap_or_default());
         Ok(Login {
             tls: tls.transpose()?,
@@ -215,6 +252,8 @@ impl Dialer {
 
     fn fail(&self, address: &HostPort, cause: impl ToString) -> ConnectError {
         let (now, cause) = (Instant::now(), cause.to_string());
+        let advice = self.advice(&self.target(address));
+        let quiet = advice.as_ref().map_or(Duration::ZERO, |_| OFFER_WAIT);
         let mut all = self.failures();
         all.retain(|_, failures| now < failures.log_at + LOG_INTERVAL);
         let ms = Duration::from_millis;
@@ -222,11 +261,12 @@ impl Dialer {
         let failures = failures.or_insert_with(|| Failures {
             backoff: Backoff::new(ms(PEER_REDIAL_MIN_MS), ms(PEER_REDIAL_MAX_MS)),
             retry_at: now,
-            log_at: now,
+            log_at: now + quiet,
             cause: String::new(),
         });
         if now > failures.retry_at + BACKOFF_RESET {
             failures.backoff.reset();
+            failures.log_at = failures.log_at.max(now + quiet);
         }
         failures.retry_at = now + failures.backoff.next_delay();
         failures.cause.clone_from(&cause);
@@ -236,12 +276,18 @@ impl Dialer {
                 host = address.host,
                 port = address.port,
                 cause,
-                advice = self.advice(&self.target(address)),
+                advice,
                 "failed to authenticate to a peer; retrying. The peer's log has its side; see docs/security-peers.md"
             );
         }
         ConnectError::Unreachable(cause)
     }
+}
+
+fn to_listener(listener: &str, error: &SettingsError) -> SettingsError {
+    SettingsError(format!(
+        "connections to listener {listener} of other nodes: {error}"
+    ))
 }
 
 /// A dedicated controller falls back to the settings of its controller listener.
@@ -262,8 +308,14 @@ impl Dial for Dialer {
     ) -> BoxFuture<'a, Result<Box<dyn Stream>, ConnectError>> {
         Box::pin(async move {
             self.check_backoff(address)?;
-            let login = self.login(&self.target(address));
-            let login = login.map_err(|error| self.fail(address, error))?;
+            let login = match self.login(&self.target(address)) {
+                Ok(login) => login,
+                Err(error) => {
+                    // A refused connection tells the caller that the node is down.
+                    ottla_peer::connect_tcp(address).await?;
+                    return Err(self.fail(address, error));
+                }
+            };
             let Some(Login { tls, sasl }) = login else {
                 let socket = ottla_peer::connect_tcp(address).await?;
                 return Ok(Box::new(socket) as Box<dyn Stream>);

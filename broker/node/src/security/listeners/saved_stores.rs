@@ -78,11 +78,18 @@ pub fn refusal(config: &ServerConfig, cause: &SettingsError) -> SettingsError {
     ))
 }
 
-/// Saves the dynamic TLS settings of `config`, if they have changed. Blocks on the disk.
-pub(super) fn save(config: &ServerConfig) {
-    let settings: Settings = dynamic(config).collect();
+/// Saves the dynamic TLS settings of `config`, if they have changed. Unless they are usable, the saved key stores stay:
+/// a start has no working certificate to compare them with. Blocks on the disk.
+pub(super) fn save(config: &ServerConfig, is_usable: impl FnOnce() -> bool) {
+    let mut settings: Settings = dynamic(config).collect();
     let path = config.log_dir.join(FILE);
-    if read(&path).is_ok_and(|saved| saved == settings) {
+    let saved = read(&path).ok();
+    if saved.as_ref() != Some(&settings) && !is_usable() {
+        settings = saved.clone().unwrap_or_default();
+        settings.retain(|key, _| !key.contains(TRUST_STORE));
+        settings.extend(trust(config));
+    }
+    if saved.as_ref() == Some(&settings) {
         return;
     }
     if let Err(error) = write(&path, &settings) {

@@ -68,9 +68,14 @@ impl Stores {
     }
 }
 
-async fn update(mut all: Vec<Stores>, wanted: Arc<ServerConfig>) -> Vec<Stores> {
+async fn update(
+    listeners: &SecuredListeners,
+    mut all: Vec<Stores>,
+    wanted: Arc<ServerConfig>,
+) -> Vec<Stores> {
+    let listeners = listeners.clone();
     let update = move || {
-        saved_stores::save(&wanted);
+        saved_stores::save(&wanted, || listeners.check_update(&wanted).is_ok());
         for stores in &mut all {
             stores.update(&wanted);
         }
@@ -90,7 +95,7 @@ impl SecuredListeners {
         metadata: Arc<Metadata>,
         applied: Arc<ServerConfig>,
     ) -> Result<(), SettingsError> {
-        let targets = self.0.iter().cloned().map(Target::Listener);
+        let targets = self.all.iter().cloned().map(Target::Listener);
         let all = targets
             .chain([Target::Dialer(dialer)])
             .map(|target| Stores {
@@ -101,7 +106,7 @@ impl SecuredListeners {
         let all: Vec<Stores> = all.collect();
         let mut images = metadata.watch();
         let mut wanted = metadata.config();
-        let mut all = update(all, wanted.clone()).await;
+        let mut all = update(self, all, wanted.clone()).await;
         for stores in &all {
             if let Some(cause) = &stores.failure
                 && saved_stores::trust(&stores.in_use) != saved_stores::trust(&wanted)
@@ -109,6 +114,7 @@ impl SecuredListeners {
                 return Err(saved_stores::refusal(&wanted, cause));
             }
         }
+        let listeners = self.clone();
         tokio::spawn(async move {
             let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
             loop {
@@ -129,7 +135,7 @@ impl SecuredListeners {
                     () = tokio::time::sleep(backoff.next_delay()), if is_failing => {}
                 }
                 wanted = metadata.config();
-                all = update(all, wanted.clone()).await;
+                all = update(&listeners, all, wanted.clone()).await;
             }
         });
         Ok(())

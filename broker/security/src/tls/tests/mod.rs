@@ -1,20 +1,24 @@
 //! Tests of the TLS module, and their certificates.
 
+mod crls;
 mod handshakes;
+mod jvm;
 mod names;
 mod reloads;
 mod stores;
 mod streams;
+mod trials;
 
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use openssl::asn1::Asn1Time;
+use openssl::bn::{BigNum, MsbOption};
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
 use openssl::pkey::{PKey, Private};
-use openssl::x509::extension::{BasicConstraints, SubjectAlternativeName};
+use openssl::x509::extension::{BasicConstraints, ExtendedKeyUsage, SubjectAlternativeName};
 use openssl::x509::{X509, X509Name};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -51,6 +55,11 @@ impl Identity {
         certify(Some(self), name, Some(hosts), validity)
     }
 
+    /// `usage` is the only extended key usage, such as `serverAuth`.
+    fn issue_for(&self, usage: &str, name: &str, hosts: &[&str]) -> Identity {
+        certify_for(Some(usage), Some(self), name, Some(hosts), (-DAY, 30 * DAY))
+    }
+
     fn certificate_pem(&self) -> String {
         String::from_utf8(self.certificate.to_pem().unwrap()).unwrap()
     }
@@ -69,6 +78,16 @@ fn certify(
     issuer: Option<&Identity>,
     name: &str,
     hosts: Option<&[&str]>,
+    validity: (i64, i64),
+) -> Identity {
+    certify_for(None, issuer, name, hosts, validity)
+}
+
+fn certify_for(
+    usage: Option<&str>,
+    issuer: Option<&Identity>,
+    name: &str,
+    hosts: Option<&[&str]>,
     (from, until): (i64, i64),
 ) -> Identity {
     let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap();
@@ -80,6 +99,15 @@ fn certify(
     let time = |offset| Asn1Time::from_unix(now.as_secs() as i64 + offset).unwrap();
     let mut builder = X509::builder().unwrap();
     builder.set_version(2).unwrap();
+    let mut serial = BigNum::new().unwrap();
+    serial.rand(63, MsbOption::ONE, false).unwrap();
+    builder
+        .set_serial_number(&serial.to_asn1_integer().unwrap())
+        .unwrap();
+    if let Some(usage) = usage {
+        let usage = ExtendedKeyUsage::new().other(usage).build();
+        builder.append_extension(usage.unwrap()).unwrap();
+    }
     builder.set_subject_name(&subject).unwrap();
     let issuer_name = issuer.map_or(&*subject, |issuer| issuer.certificate.subject_name());
     builder.set_issuer_name(issuer_name).unwrap();

@@ -7,7 +7,7 @@ use super::super::KEY_LOCATION;
 use super::*;
 
 /// Polls until the files count as stable, and tells whether the listener then presents `identity`.
-fn serves(acceptor: &Acceptor, identity: &Identity) -> bool {
+pub(super) fn serves(acceptor: &Acceptor, identity: &Identity) -> bool {
     acceptor.0.poll();
     acceptor.0.poll();
     let context = acceptor.0.current();

@@ -159,6 +159,11 @@ impl Network {
         self.services.send_replace(Some(services));
     }
 
+    /// Becomes true when the listeners close.
+    pub(crate) fn stopped(&self) -> watch::Receiver<bool> {
+        self.stop.subscribe()
+    }
+
     /// Stops accepting and reading.
     pub fn close(&self) {
         self.stop.send_replace(true);

@@ -94,6 +94,11 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "none",
         "Whether clients present a certificate: `none`, `requested` or `required`.",
     ),
+    text_unset(
+        "ssl.crl.location",
+        "A file of CRLs, in PEM or DER, against which the certificates of clients and other nodes are checked. It is \
+         reloaded when it changes.",
+    ),
     list(
         "ssl.enabled.protocols",
         "TLSv1.2,TLSv1.3",
