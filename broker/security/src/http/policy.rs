@@ -14,11 +14,12 @@ use crate::sasl::secrets_equal;
 use crate::{Lookup, Principal, SettingsError};
 
 /// Our keys for Bearer tokens, each with the broker key of the same meaning.
-const OAUTH_KEYS: [(&str, &str); 4] = [
+const OAUTH_KEYS: [(&str, &str); 5] = [
     ("oauth.jwks.url", "sasl.oauthbearer.jwks.endpoint.url"),
     ("oauth.issuer", "sasl.oauthbearer.expected.issuer"),
     ("oauth.audience", "sasl.oauthbearer.expected.audience"),
     ("oauth.user.claim", "sasl.oauthbearer.sub.claim.name"),
+    ("oauth.issuers", "ottla.oauth.issuers"),
 ];
 /// In a list of users: everybody who can log in.
 const EVERYBODY: &str = "*";
@@ -191,8 +192,8 @@ impl Policy {
                 Ok((Principal::user(&user), "BASIC"))
             }
             (Some(Credentials::Bearer(token)), Some(tokens)) => {
-                let token = tokens.validate(token).await;
-                let token = token.map_err(|error| Failure::new("BEARER", error))?;
+                let token = tokens.check(token).await;
+                let token = token.map_err(|error| Failure::new("BEARER", error.cause))?;
                 Ok((Principal::user(&token.subject), "BEARER"))
             }
             _ => Err(Failure::new(
@@ -249,7 +250,9 @@ fn validator(prefix: &str, get: Lookup) -> Result<Option<Validator>, SettingsErr
         return Ok(None);
     }
     // Without issuer and audience, a token for any other service would be accepted.
-    if let Some((key, _)) = OAUTH_KEYS[..3].iter().find(|(key, _)| get(key).is_none()) {
+    if OAUTH_KEYS[..4].iter().any(|(key, _)| get(key).is_some())
+        && let Some((key, _)) = OAUTH_KEYS[..3].iter().find(|(key, _)| get(key).is_none())
+    {
         return Err(SettingsError(format!(
             "{prefix}{key} is required for Bearer tokens"
         )));

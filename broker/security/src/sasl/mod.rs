@@ -1,6 +1,7 @@
 //! SASL logins with PLAIN, SCRAM and OAUTHBEARER: the server side and the client side, without sockets.
 
 mod client;
+mod msk;
 pub mod oauth;
 mod plain;
 pub mod scram;
@@ -17,6 +18,7 @@ use std::time::SystemTime;
 pub use client::{Client, ClientError, ClientExchange};
 pub use scram::ScramStore;
 pub use server::{Exchange, Mechanisms};
+pub use settings::STRIMZI_LOGIN;
 
 use crate::Principal;
 use scram::Hash;

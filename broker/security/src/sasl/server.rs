@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::oauth::{self, Validator};
 use super::scram::{self, ScramStore};
 use super::settings::{self, SERVER_CLASSES};
-use super::{Failure, Login, Mechanism, Step, plain};
+use super::{Failure, Login, Mechanism, Step, msk, plain};
 use crate::{Lookup, SettingsError};
 
 const ENABLED: &str = "sasl.enabled.mechanisms";
@@ -42,6 +42,9 @@ impl Mechanisms {
     ) -> Result<Mechanisms, SettingsError> {
         let mut enabled: Vec<Arc<Enabled>> = Vec::new();
         for name in settings::list(lookup, ENABLED) {
+            if let Some(remedy) = Mechanisms::remedy(&name) {
+                return Err(SettingsError(format!("{ENABLED}={name}: {remedy}")));
+            }
             let mechanism = settings::mechanism(ENABLED, &name)?;
             let names_it = |key| {
                 settings::text(lookup, key).is_some_and(|used| used.eq_ignore_ascii_case(&name))
@@ -79,6 +82,12 @@ impl Mechanisms {
             enabled,
             state: State::New,
         })
+    }
+
+    /// What to use instead of a mechanism that no listener can enable.
+    pub fn remedy(name: &str) -> Option<&'static str> {
+        name.eq_ignore_ascii_case(msk::MECHANISM)
+            .then_some(msk::REMEDY)
     }
 
     /// `connections.max.reauth.ms` for this mechanism; `None` is unlimited.

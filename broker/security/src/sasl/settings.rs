@@ -7,8 +7,11 @@ use crate::jaas::{self, CONFIG_KEY, Entry};
 use crate::{Lookup, SettingsError};
 
 const KAFKA_PACKAGE: &str = "org.apache.kafka.common.security.";
+pub const STRIMZI_VALIDATOR: &str =
+    "io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler";
+pub const STRIMZI_LOGIN: &str = "io.strimzi.kafka.oauth.client.JaasClientOauthLoginCallbackHandler";
 
-/// For each key, Kafka's own classes without [`KAFKA_PACKAGE`].
+/// For each key, Kafka's own classes without [`KAFKA_PACKAGE`], and Strimzi's in full.
 type Classes = [(&'static str, &'static [&'static str])];
 
 pub const SERVER_CLASSES: &Classes = &[
@@ -19,6 +22,7 @@ pub const SERVER_CLASSES: &Classes = &[
             "scram.internals.ScramServerCallbackHandler",
             "oauthbearer.OAuthBearerValidatorCallbackHandler",
             "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+            STRIMZI_VALIDATOR,
         ],
     ),
     (
@@ -36,6 +40,7 @@ pub const CLIENT_CLASSES: &Classes = &[
         &[
             "oauthbearer.OAuthBearerLoginCallbackHandler",
             "oauthbearer.secured.OAuthBearerLoginCallbackHandler",
+            STRIMZI_LOGIN,
         ],
     ),
     (
@@ -127,10 +132,11 @@ pub fn check_classes(
         let Some(class) = text(lookup, key) else {
             continue;
         };
-        if class
-            .strip_prefix(KAFKA_PACKAGE)
-            .is_some_and(|name| known.contains(&name))
-        {
+        let name = match class.as_str() {
+            name @ (STRIMZI_VALIDATOR | STRIMZI_LOGIN) => Some(name),
+            name => name.strip_prefix(KAFKA_PACKAGE),
+        };
+        if name.is_some_and(|name| known.contains(&name)) {
             continue;
         }
         let why = if class.contains("OAuthBearerUnsecured") {

@@ -3,8 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use openssl::bn::{BigNum, BigNumContext, BigNumRef};
+use openssl::ec::{EcGroup, EcKey};
 use openssl::ecdsa::EcdsaSig;
 use openssl::hash::MessageDigest;
+use openssl::nid::Nid;
 use openssl::pkey::{Id, PKey, Private};
 use openssl::rsa::Rsa;
 use openssl::sign::Signer;
@@ -14,7 +16,6 @@ use super::certificates::{ec_key, unix_seconds};
 
 pub const ISSUER: &str = "https://issuer.test";
 pub const AUDIENCE: &str = "ottla";
-const P256_BYTES: i32 = 32;
 
 /// Claims that a secured broker accepts, expiring `seconds` from now. Negative for an expired token.
 pub fn claims(subject: &str, seconds: i64) -> Value {
@@ -49,6 +50,14 @@ impl SigningKey {
         }
     }
 
+    pub fn es384(id: &str) -> SigningKey {
+        let curve = EcGroup::from_curve_name(Nid::SECP384R1).expect("P-384");
+        SigningKey {
+            id: id.to_owned(),
+            key: PKey::from_ec_key(EcKey::generate(&curve).expect("a key")).expect("a key"),
+        }
+    }
+
     /// Slow to generate.
     pub fn rs256(id: &str) -> SigningKey {
         SigningKey {
@@ -72,18 +81,23 @@ impl SigningKey {
         let [header, claims] =
             [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
         let signed = format!("{header}.{claims}");
-        let mut signer = Signer::new(MessageDigest::sha256(), &self.key).expect("a signer");
+        let digest = match self.algorithm() {
+            "ES384" => MessageDigest::sha384(),
+            _ => MessageDigest::sha256(),
+        };
+        let mut signer = Signer::new(digest, &self.key).expect("a signer");
         let signature = signer.sign_oneshot_to_vec(signed.as_bytes());
         let mut signature = signature.expect("a signature");
         if self.key.id() == Id::EC {
             let pair = EcdsaSig::from_der(&signature).expect("DER");
-            signature = [padded(pair.r()), padded(pair.s())].concat();
+            signature = [self.padded(pair.r()), self.padded(pair.s())].concat();
         }
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 
     fn algorithm(&self) -> &'static str {
         match self.key.id() {
+            Id::EC if self.key.bits() == 384 => "ES384",
             Id::EC => "ES256",
             _ => "RS256",
         }
@@ -99,7 +113,11 @@ impl SigningKey {
                 key.public_key()
                     .affine_coordinates(key.group(), &mut x, &mut y, &mut context)
                     .expect("a point");
-                json!({"kty": "EC", "crv": "P-256", "x": text(padded(&x)), "y": text(padded(&y))})
+                let (curve, [x, y]) = (
+                    format!("P-{}", self.key.bits()),
+                    [x, y].map(|n| text(self.padded(&n))),
+                );
+                json!({"kty": "EC", "crv": curve, "x": x, "y": y})
             }
             Err(_) => {
                 let key = self.key.rsa().expect("an RSA key");
@@ -111,8 +129,9 @@ impl SigningKey {
         jwk["use"] = "sig".into();
         jwk
     }
-}
 
-fn padded(number: &BigNumRef) -> Vec<u8> {
-    number.to_vec_padded(P256_BYTES).expect("a P-256 number")
+    fn padded(&self, number: &BigNumRef) -> Vec<u8> {
+        let bytes = number.to_vec_padded(self.key.bits() as i32 / 8);
+        bytes.expect("a number of the curve")
+    }
 }

@@ -191,12 +191,18 @@ fn check_policy(worker: &Props, key: &str) -> Result<(), ConnectError> {
 
 /// With a URL of its own, a connector could send any file to a broker, or the worker's client secret to any server.
 fn check_token_url(worker: &Props, url: &str) -> Result<(), ConnectError> {
-    let own = worker.iter().filter(|(key, _)| key.ends_with(TOKEN_URL));
+    let prefixes = [
+        "",
+        Role::Producer.prefix(),
+        Role::Consumer.prefix(),
+        Role::Admin.prefix(),
+    ];
+    let own = prefixes.map(|prefix| overrides::token_urls(&with_prefix(worker, prefix)));
     let listed = worker
         .get(ALLOWED_URLS)
         .into_iter()
         .flat_map(|list| list.split(','));
-    let mut allowed = own.map(|(_, own)| own.as_str()).chain(listed);
+    let mut allowed = own.iter().flatten().map(String::as_str).chain(listed);
     match allowed.any(|allowed| allowed.trim() == url.trim()) {
         true => Ok(()),
         false => Err(ConnectError::config(format!(
@@ -233,18 +239,19 @@ pub fn worker_keys(role: Role, worker: &Props) -> Props {
 /// The keys of a connector's client: the worker's, then those under the role's prefix, then the connector's.
 pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Props, ConnectError> {
     let own = overrides::of(role, connector);
-    for (key, value) in &own {
+    for key in own.keys() {
         check_policy(worker, key)?;
-        if key == TOKEN_URL {
-            check_token_url(worker, value)?;
-        }
+    }
+    for url in overrides::token_urls(&own) {
+        check_token_url(worker, &url)?;
     }
     let mut keys = shared_keys(worker);
     overrides::apply(&mut keys, &with_prefix(worker, role.prefix()));
     overrides::apply(&mut keys, &own);
     overrides::check_login(role.overrides(), &own, &keys)?;
     // With a password, what remains of an inherited OAUTHBEARER login would be refused as unsupported.
-    if keys.contains_key(TOKEN_URL) && !overrides::is_oauth(&keys) {
+    if (keys.contains_key(TOKEN_URL) || overrides::is_strimzi(&keys)) && !overrides::is_oauth(&keys)
+    {
         keys.retain(|key, _| own.contains_key(key) || !is_oauth_key(key));
     }
     owner::restrict(&mut keys, connector)?;

@@ -6,6 +6,7 @@
 use ottla_connect::config::{Props, with_prefix};
 use ottla_connect::error::ConnectError;
 use ottla_security::jaas::{self, CONFIG_KEY as JAAS};
+use ottla_security::sasl::STRIMZI_LOGIN;
 use ottla_security::tls::KEY_LOCATION;
 
 use super::kafka::Role;
@@ -17,32 +18,46 @@ const KEY_STORES: &[&str] = &["ssl.keystore.location", "ssl.keystore.certificate
 const PRIVATE_KEYS: &[&str] = &["ssl.keystore.key", KEY_LOCATION];
 const TRUST_STORES: &[&str] = &["ssl.truststore.location", "ssl.truststore.certificates"];
 
-/// A part of a SASL login: its keys, and the JAAS option that applies without them.
-struct Field(&'static [&'static str], &'static str);
+/// A part of a SASL login: its keys, and the JAAS options that apply without them.
+struct Field(&'static [&'static str], &'static [&'static str]);
 
-const USER: Field = Field(&["sasl.username"], "username");
-const PASSWORD: Field = Field(&["sasl.password"], "password");
+const USER: Field = Field(&["sasl.username"], &["username"]);
+const PASSWORD: Field = Field(&["sasl.password"], &["password"]);
 const CLIENT_ID: Field = Field(
     &[
         "sasl.oauthbearer.client.credentials.client.id",
         "sasl.oauthbearer.client.id",
     ],
-    "clientId",
+    &["clientId", "oauth.client.id"],
 );
 const CLIENT_SECRET: Field = Field(
     &[
         "sasl.oauthbearer.client.credentials.client.secret",
         "sasl.oauthbearer.client.secret",
     ],
-    "clientSecret",
+    &["clientSecret", "oauth.client.secret"],
 );
-const SCOPE: Field = Field(&["sasl.oauthbearer.scope"], "scope");
+const SCOPE: Field = Field(&["sasl.oauthbearer.scope"], &["scope", "oauth.scope"]);
+const TOKEN_ENDPOINT: Field = Field(&[TOKEN_URL], &["oauth.token.endpoint.uri"]);
+/// Strimzi's logins without a client secret. A connector could read any file with them.
+const OTHER_GRANTS: Field = Field(
+    &[],
+    &[
+        "oauth.access.token",
+        "oauth.access.token.location",
+        "oauth.password.grant.username",
+        "oauth.refresh.token",
+        "oauth.refresh.token.location",
+    ],
+);
 
 impl Field {
     /// The value in each spelling that is present, also if it is blank.
     fn values(&self, keys: &Props) -> Vec<String> {
         let entries = jaas::parse(text(keys, JAAS)).unwrap_or_default();
-        let options = entries.iter().filter_map(|entry| entry.option(self.1));
+        let options = entries
+            .iter()
+            .flat_map(|entry| self.1.iter().filter_map(move |name| entry.option(name)));
         let values = self.0.iter().filter_map(|key| keys.get(*key).cloned());
         values.chain(options.map(str::to_owned)).collect()
     }
@@ -62,6 +77,16 @@ fn has_any(keys: &Props, names: &[&str]) -> bool {
 
 pub fn is_oauth(keys: &Props) -> bool {
     text(keys, "sasl.mechanism").eq_ignore_ascii_case("OAUTHBEARER")
+}
+
+/// Whether the login handler is Strimzi's, which also takes credentials from the environment.
+pub fn is_strimzi(keys: &Props) -> bool {
+    text(keys, "sasl.login.callback.handler.class") == STRIMZI_LOGIN
+}
+
+/// The token URLs in Kafka's key and in Strimzi's JAAS option.
+pub fn token_urls(keys: &Props) -> Vec<String> {
+    TOKEN_ENDPOINT.values(keys)
 }
 
 fn has_login(keys: &Props) -> bool {
@@ -115,8 +140,10 @@ pub fn apply(keys: &mut Props, specific: &Props) {
     if has_user || CLIENT_ID.is_in(specific) {
         replaced.extend([USER.0, PASSWORD.0, CLIENT_ID.0, CLIENT_SECRET.0].concat());
     }
-    if SCOPE.is_in(specific) {
-        replaced.extend(SCOPE.0);
+    for field in [SCOPE, TOKEN_ENDPOINT] {
+        if field.is_in(specific) {
+            replaced.extend(field.0);
+        }
     }
     if has_any(specific, KEY_STORES) {
         replaced.extend([KEY_STORES, PRIVATE_KEYS].concat());
@@ -135,14 +162,20 @@ pub fn apply(keys: &mut Props, specific: &Props) {
 pub fn check_login(prefix: &str, own: &Props, merged: &Props) -> Result<(), ConnectError> {
     let protocol = text(merged, PROTOCOL).to_ascii_uppercase();
     let is_oauth = is_oauth(merged);
-    // For OAUTHBEARER, a JAAS entry may hold only options.
-    if !(USER.is_in(own) || CLIENT_ID.is_in(own) || own.contains_key(JAAS) && !is_oauth) {
-        return Ok(());
-    }
     let refuse = |why: &str| {
         let message = format!("The login in {prefix}sasl.* cannot be used: {why}");
         Err(ConnectError::config(message))
     };
+    if OTHER_GRANTS.is_in(own) {
+        return refuse(&format!(
+            "use oauth.client.id and oauth.client.secret, or a file: URL in {TOKEN_URL}"
+        ));
+    }
+    // For OAUTHBEARER, a JAAS entry may hold only options. With Strimzi's handler, it replaces the worker's credentials.
+    let has_entry = own.contains_key(JAAS) && (!is_oauth || is_strimzi(merged));
+    if !(USER.is_in(own) || CLIENT_ID.is_in(own) || has_entry || is_strimzi(own)) {
+        return Ok(());
+    }
     if !protocol.starts_with("SASL") {
         if protocol == "SSL" && has_any(merged, KEY_STORES) && !has_any(own, KEY_STORES) {
             return refuse(
@@ -312,6 +345,51 @@ mod tests {
             let worker = props("", &format!("{SASL}\n{inherited}"));
             let keys = client_keys(Role::Producer, &worker, &props("producer.override.", own));
             let error = keys.unwrap_err().to_string();
+            assert!(error.contains(cause), "{own}: {error}");
+        }
+    }
+
+    #[test]
+    fn strimzis_options_follow_the_rules_of_kafkas_keys() {
+        let uri = "oauth.token.endpoint.uri='http://127.0.0.1:1/'";
+        let entry = |user: &str, more: &str| {
+            format!(
+                "{JAAS}=M required oauth.client.id={user} oauth.client.secret={user}-secret {more};"
+            )
+        };
+        let handler = format!("sasl.login.callback.handler.class={STRIMZI_LOGIN}");
+        let worker = format!(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n{handler}\n{}",
+            entry("worker", uri)
+        );
+        let user = |own: &str| {
+            let own = props("consumer.override.", own);
+            let keys = client_keys(Role::Consumer, &props("", &worker), &own)?;
+            let config = client_config(Role::Consumer, &keys)?;
+            let user = config.security().unwrap().sasl().unwrap().user().to_owned();
+            Ok::<_, ConnectError>(user)
+        };
+        assert_eq!(user("").unwrap(), "worker");
+        for own in [
+            &entry("alice", uri),
+            &logins("alice")[0],
+            &logins("alice")[6],
+        ] {
+            assert_eq!(user(own).unwrap(), "alice", "{own}");
+        }
+        for (own, cause) in [
+            (
+                entry("alice", "oauth.token.endpoint.uri='http://127.0.0.1:2/'"),
+                "allowed.urls",
+            ),
+            (
+                entry("alice", "oauth.access.token.location='/token'"),
+                "a file: URL",
+            ),
+            (format!("{JAAS}=M required {uri};"), "a client id"),
+            (handler, "a client id"),
+        ] {
+            let error = user(&own).unwrap_err().to_string();
             assert!(error.contains(cause), "{own}: {error}");
         }
     }

@@ -83,6 +83,12 @@ pub const REST: &[Definition] = &[
         "The issuer that Bearer tokens must have.",
     ),
     medium(
+        "ottla.rest.oauth.issuers",
+        Kind::String,
+        NULL,
+        "Further issuers of Bearer tokens, each with its own keys, audience and user names, as a JSON array.",
+    ),
+    medium(
         "ottla.rest.oauth.audience",
         Kind::String,
         NULL,
@@ -167,6 +173,12 @@ pub const REST: &[Definition] = &[
         "The issuer that Bearer tokens must have.",
     ),
     medium(
+        "ottla.metrics.oauth.issuers",
+        Kind::String,
+        NULL,
+        "Further issuers of Bearer tokens, each with its own keys, audience and user names, as a JSON array.",
+    ),
+    medium(
         "ottla.metrics.oauth.audience",
         Kind::String,
         NULL,
@@ -213,6 +225,12 @@ pub const REST: &[Definition] = &[
         Kind::String,
         NULL,
         "The issuer that Bearer tokens must have.",
+    ),
+    medium(
+        "ottla.ingest.oauth.issuers",
+        Kind::String,
+        NULL,
+        "Further issuers of Bearer tokens, each with its own keys, audience and user names, as a JSON array.",
     ),
     medium(
         "ottla.ingest.oauth.audience",

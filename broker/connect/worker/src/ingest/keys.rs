@@ -134,7 +134,12 @@ fn logins(own: &Settings, connector: &Props, worker: &Props) -> Result<Logins, S
         firehose_key: value(FIREHOSE_KEY)?,
         aws,
     };
-    let has_users = ["username", "password.file", "oauth.jwks.url"];
+    let has_users = [
+        "username",
+        "password.file",
+        "oauth.jwks.url",
+        "oauth.issuers",
+    ];
     let has_users = has_users
         .iter()
         .any(|key| is_set(worker, &format!("ottla.ingest.{key}")));

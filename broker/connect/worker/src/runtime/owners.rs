@@ -64,6 +64,7 @@ pub fn is_secured(worker: &Props) -> bool {
             "ottla.rest.password"
             | "ottla.rest.password.file"
             | "ottla.rest.oauth.jwks.url"
+            | "ottla.rest.oauth.issuers"
             | "rest.extension.classes" => is_not(""),
             key if key.ends_with("ssl.client.auth") => is_not("none"),
             key => key.ends_with("security.protocol") && is_not("PLAINTEXT"),

@@ -14,6 +14,8 @@ use crate::{Lookup, SettingsError, tls};
 
 const MAX_DOCUMENT_BYTES: usize = 4 << 20;
 const DEFAULT_TIMEOUT_MS: u64 = 10_000;
+pub const CONNECT_TIMEOUT: &str = "sasl.login.connect.timeout.ms";
+pub const READ_TIMEOUT: &str = "sasl.login.read.timeout.ms";
 
 pub enum Endpoint {
     File(PathBuf),
@@ -27,42 +29,53 @@ impl Endpoint {
         key: &str,
         entries: &[Entry],
     ) -> Result<Option<Endpoint>, SettingsError> {
-        let Some(url) = settings::text(lookup, key) else {
-            return Ok(None);
-        };
+        let url = settings::text(lookup, key);
+        url.map(|url| Endpoint::parse(lookup, key, &url, &jaas_options(entries)))
+            .transpose()
+    }
+
+    /// `setting` names the URL in errors. `lookup` has the timeouts, and `tls` the `ssl.*` keys.
+    pub fn parse(
+        lookup: Lookup,
+        setting: &str,
+        url: &str,
+        tls: Lookup,
+    ) -> Result<Endpoint, SettingsError> {
         // The URL may contain a password, so errors do not quote it.
-        let failed = |why: &str| SettingsError(format!("{key}: {why}"));
-        let url = Url::parse(&url).map_err(|error| failed(&format!("not a URL: {error}")))?;
+        let failed = |why: &str| SettingsError(format!("{setting}: {why}"));
+        let url = Url::parse(url).map_err(|error| failed(&format!("not a URL: {error}")))?;
         match url.scheme() {
             "file" => {
                 let path = url
                     .to_file_path()
                     .map_err(|()| failed("expected file:///ABSOLUTE/PATH"))?;
-                Ok(Some(Endpoint::File(path)))
+                Ok(Endpoint::File(path))
             }
             "http" | "https" => {
                 let timeout = |key| {
                     settings::number(lookup, key, DEFAULT_TIMEOUT_MS).map(Duration::from_millis)
                 };
-                let connect_timeout = timeout("sasl.login.connect.timeout.ms")?;
+                let connect_timeout = timeout(CONNECT_TIMEOUT)?;
                 let builder = reqwest::Client::builder()
                     .no_proxy()
                     .redirect(redirect::Policy::none())
                     .connect_timeout(connect_timeout)
-                    .timeout(connect_timeout + timeout("sasl.login.read.timeout.ms")?);
-                let option = |name: &str| {
-                    entries
-                        .iter()
-                        .find_map(|entry| entry.option(name))
-                        .map(str::to_owned)
-                };
+                    .timeout(connect_timeout + timeout(READ_TIMEOUT)?);
                 let builder =
-                    tls::configure_http(builder, &option).map_err(|error| failed(&error.0))?;
+                    tls::configure_http(builder, tls).map_err(|error| failed(&error.0))?;
                 let client = builder.build().map_err(|error| failed(&describe(error)))?;
-                Ok(Some(Endpoint::Http(client, url)))
+                Ok(Endpoint::Http(client, url))
             }
             _ => Err(failed("the URL must start with https:, http: or file:")),
         }
+    }
+}
+
+/// Looks up the first value of an option, also if it is empty.
+pub fn jaas_options(entries: &[Entry]) -> impl Fn(&str) -> Option<String> {
+    move |name| {
+        let value = entries.iter().find_map(|entry| entry.option(name));
+        value.map(str::to_owned)
     }
 }
 

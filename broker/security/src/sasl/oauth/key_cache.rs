@@ -9,24 +9,44 @@ use tokio::time::Instant;
 
 use super::endpoint::{self, Backoff, Endpoint};
 use super::keys::{self, Key};
-use crate::jaas::Entry;
 use crate::sasl::{off_reactor, settings};
 use crate::{Lookup, SettingsError};
 
-const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 /// The longest that a login waits for a fetch.
 const WAIT: Duration = Duration::from_secs(5);
 
 pub struct KeyCache {
+    /// Where the URL is configured, for the log.
+    pub setting: String,
     endpoint: Endpoint,
-    max_age: Duration,
+    refresh: Refresh,
     backoff: Backoff,
     state: Mutex<State>,
+}
+
+pub struct Refresh {
+    pub max_age: Duration,
+    /// The shortest time between fetches for unknown key ids. `None` is the longest backoff.
+    pub min_pause: Option<Duration>,
+    /// Older keys are not used, even while the provider is down.
+    pub expiry: Option<Duration>,
+}
+
+impl Refresh {
+    pub fn new(lookup: Lookup) -> Result<Refresh, SettingsError> {
+        let key = "sasl.oauthbearer.jwks.endpoint.refresh.ms";
+        Ok(Refresh {
+            max_age: Duration::from_millis(settings::number(lookup, key, 3_600_000)?),
+            min_pause: None,
+            expiry: None,
+        })
+    }
 }
 
 #[derive(Default)]
 struct State {
     keys: Arc<Vec<Key>>,
+    fetched_at: Option<Instant>,
     /// When the last fetch ended, with or without success.
     attempted_at: Option<Instant>,
     /// Failed fetches since the last good one.
@@ -37,16 +57,15 @@ struct State {
 
 impl KeyCache {
     /// A file must be readable now. An HTTP endpoint need not be up.
-    pub fn new(lookup: Lookup, entries: &[Entry]) -> Result<Arc<KeyCache>, SettingsError> {
-        let endpoint = Endpoint::new(lookup, URL, entries)?.ok_or_else(|| {
-            SettingsError(format!(
-                "{URL} is required to validate tokens. Kafka's default, unsecured tokens, is not supported, because \
-                 anybody can forge them"
-            ))
-        })?;
+    pub fn new(
+        lookup: Lookup,
+        setting: &str,
+        endpoint: Endpoint,
+        refresh: Refresh,
+    ) -> Result<Arc<KeyCache>, SettingsError> {
         let mut state = State::default();
         if let Endpoint::File(path) = &endpoint {
-            let failed = |why: String| SettingsError(format!("{URL}: {why}"));
+            let failed = |why: String| SettingsError(format!("{setting}: {why}"));
             let keys = endpoint::read_file(path)
                 .and_then(|bytes| keys::parse_set(&bytes))
                 .map_err(failed)?;
@@ -54,15 +73,12 @@ impl KeyCache {
                 return Err(failed(NO_KEYS.into()));
             }
             (state.keys, state.attempted_at) = (Arc::new(keys), Some(Instant::now()));
+            state.fetched_at = state.attempted_at;
         }
-        let max_age_ms = settings::number(
-            lookup,
-            "sasl.oauthbearer.jwks.endpoint.refresh.ms",
-            3_600_000,
-        )?;
         Ok(Arc::new(KeyCache {
+            setting: setting.to_owned(),
             endpoint,
-            max_age: Duration::from_millis(max_age_ms),
+            refresh,
             backoff: Backoff::new(lookup, "sasl.oauthbearer.jwks.endpoint")?,
             state: Mutex::new(state),
         }))
@@ -79,11 +95,20 @@ impl KeyCache {
     /// Returns the fetch that the caller should wait for.
     fn fetch_if_due(self: &Arc<Self>, id: Option<&str>) -> Option<watch::Receiver<()>> {
         let mut state = self.state();
+        let Refresh {
+            max_age,
+            min_pause,
+            expiry,
+        } = self.refresh;
+        let age = state.fetched_at.map(|at| at.elapsed());
+        if expiry.zip(age).is_some_and(|(expiry, age)| age >= expiry) {
+            state.keys = Arc::default();
+        }
         let is_known = state.keys.iter().any(|key| key.matches(id));
         let interval = match state.failures {
-            0 if is_known => self.max_age,
+            0 if is_known => max_age,
             // Anybody can send an unknown key id, so this is the rate limit.
-            0 => self.max_age.min(self.backoff.max),
+            0 => max_age.min(min_pause.unwrap_or(self.backoff.max)),
             failures => self.backoff.after(failures),
         };
         if state.attempted_at.is_some_and(|at| at.elapsed() < interval) {
@@ -128,15 +153,19 @@ impl KeyCache {
             "failure"
         };
         metrics::counter!("ottla_oauth_key_fetches_total", "result" => result).increment(1);
-        let mut state = self.state();
+        let (mut state, setting) = (self.state(), &self.setting);
         match fetched {
             Ok(keys) => {
                 if keys.is_empty() && (state.attempted_at.is_none() || !state.keys.is_empty()) {
-                    tracing::warn!("{URL}: {NO_KEYS}; all tokens are rejected");
+                    tracing::warn!("{setting}: {NO_KEYS}; all its tokens are rejected");
                 } else if state.failures > 0 {
-                    tracing::info!(keys = keys.len(), "fetched the token signing keys again");
+                    tracing::info!(
+                        keys = keys.len(),
+                        "fetched the token signing keys from {setting} again"
+                    );
                 }
                 (state.keys, state.failures) = (Arc::new(keys), 0);
+                state.fetched_at = Some(Instant::now());
             }
             Err(error) => {
                 state.failures = state.failures.saturating_add(1);
@@ -145,7 +174,7 @@ impl KeyCache {
                         error,
                         failures = state.failures,
                         cached_keys = state.keys.len(),
-                        "failed to fetch the token signing keys from {URL}; using the cached keys"
+                        "failed to fetch the token signing keys from {setting}; using the cached keys"
                     );
                 }
             }

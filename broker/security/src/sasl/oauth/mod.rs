@@ -1,9 +1,12 @@
 //! OAUTHBEARER (RFC 7628) with signed JSON Web Tokens.
 
+mod claims;
 mod endpoint;
+mod issuers;
 mod key_cache;
 mod keys;
 mod source;
+mod strimzi;
 #[cfg(test)]
 mod tests;
 mod validator;
@@ -12,7 +15,7 @@ pub(super) use source::TokenSource;
 pub use validator::{Token, TokenError, Validator};
 
 use super::scram::split_gs2_header;
-use super::{Failure, Login, Mechanism, Step};
+use super::{Failure, Login, Mechanism, Step, msk};
 
 const SEPARATOR: char = '\x01';
 const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
@@ -31,7 +34,7 @@ pub(super) async fn check(validator: &Validator, message: &str) -> Result<Step, 
     let mechanism = Mechanism::OAuthBearer;
     let (authorization_id, token) = parse_message(message)
         .ok_or_else(|| Failure::generic(mechanism, None, "malformed OAUTHBEARER message"))?;
-    match validator.validate(token).await {
+    match validator.check(token).await {
         Ok(token) if authorization_id.is_some_and(|id| id != token.subject) => {
             Err(Failure::impersonation(&token.subject))
         }
@@ -42,10 +45,19 @@ pub(super) async fn check(validator: &Validator, message: &str) -> Result<Step, 
                 ..Login::new(&token.subject, mechanism)
             },
         }),
-        Err(error) => Ok(Step::Rejected {
-            challenge: INVALID_TOKEN.into(),
-            failure: Failure::new(INVALID_TOKEN, None, error.to_string()),
-        }),
+        Err(rejection) => {
+            let status = match msk::is_presigned_url(token) {
+                true => format!(
+                    r#"{{"status":"invalid_token","error_description":"{}"}}"#,
+                    msk::REMEDY
+                ),
+                false => INVALID_TOKEN.to_owned(),
+            };
+            Ok(Step::Rejected {
+                challenge: status.clone().into_bytes(),
+                failure: Failure::new(status, None, rejection.cause),
+            })
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::endpoint::{self, Backoff, Endpoint};
+use super::strimzi;
 use super::validator::{parse_object, unix_seconds};
 use crate::jaas::Entry;
 use crate::sasl::{off_reactor, settings};
@@ -23,6 +24,8 @@ pub struct TokenSource {
     client_id: String,
     client_secret: String,
     scope: Option<String>,
+    audience: Option<String>,
+    max_lifetime_seconds: f64,
     encodes_header: bool,
     extensions: Vec<String>,
     backoff: Backoff,
@@ -38,7 +41,12 @@ struct Cache {
 
 impl TokenSource {
     pub fn new(lookup: Lookup, entries: &[Entry]) -> Result<TokenSource, SettingsError> {
-        let endpoint = Endpoint::new(lookup, URL, entries)?.ok_or_else(|| {
+        let strimzi = strimzi::Login::read(lookup, entries)?;
+        let endpoint = match strimzi.endpoint {
+            None => Endpoint::new(lookup, URL, entries)?,
+            endpoint => endpoint,
+        };
+        let endpoint = endpoint.ok_or_else(|| {
             SettingsError(format!(
                 "OAUTHBEARER needs {URL}; unsecured tokens are not supported. {}",
                 settings::MSK_ADVICE
@@ -66,6 +74,8 @@ impl TokenSource {
             ["client.credentials.client.secret", "client.secret"],
             "clientSecret",
         );
+        let client_id = client_id.or(strimzi.client_id);
+        let client_secret = client_secret.or(strimzi.client_secret);
         if matches!(endpoint, Endpoint::Http(..))
             && (client_id.is_none() || client_secret.is_none())
         {
@@ -83,9 +93,12 @@ impl TokenSource {
             endpoint,
             client_id: client_id.unwrap_or_default(),
             client_secret: client_secret.unwrap_or_default(),
-            scope: value(["scope"; 2], "scope"),
+            scope: value(["scope"; 2], "scope").or(strimzi.scope),
+            audience: strimzi.audience,
+            max_lifetime_seconds: (strimzi.max_lifetime_seconds)
+                .map_or(MAX_LIFETIME_SECONDS, f64::from),
             encodes_header: encodes_header.is_some_and(|value| value.eq_ignore_ascii_case("true")),
-            extensions: extensions.collect(),
+            extensions: extensions.chain(strimzi.extensions).collect(),
             backoff: Backoff::new(lookup, "sasl.login")?,
             cache: Mutex::new(Cache {
                 token: Err(String::new()),
@@ -157,20 +170,17 @@ impl TokenSource {
                 text.to_owned()
             }
         };
-        let scope = self
-            .scope
-            .as_ref()
-            .map(|scope| format!("&scope={}", form_encode(scope)));
+        let parameters: String = [("scope", &self.scope), ("audience", &self.audience)]
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!("&{name}={}", form_encode(value.as_ref()?))))
+            .collect();
         let request = request
             .basic_auth(
                 header_part(&self.client_id),
                 Some(header_part(&self.client_secret)),
             )
             .header("Content-Type", "application/x-www-form-urlencoded")
-            .body(format!(
-                "grant_type=client_credentials{}",
-                scope.unwrap_or_default()
-            ));
+            .body(format!("grant_type=client_credentials{parameters}"));
         let body = endpoint::send(request).await?;
         let body: Value = serde_json::from_slice(&body).map_err(|_| "the response is not JSON")?;
         let token = body["access_token"]
@@ -186,7 +196,7 @@ impl TokenSource {
         let seconds = from_claims.or(body["expires_in"].as_f64()).unwrap_or(0.0);
         Ok((
             token.to_owned(),
-            Duration::from_secs_f64(seconds.clamp(0.0, MAX_LIFETIME_SECONDS)),
+            Duration::from_secs_f64(seconds.clamp(0.0, self.max_lifetime_seconds)),
         ))
     }
 }

@@ -1,3 +1,5 @@
+mod settings;
+
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 

@@ -1,37 +1,42 @@
 //! Validates a JSON Web Token (RFC 7519): first its signature, then its claims.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
-use super::key_cache::KeyCache;
+use super::claims::{self, Dialect, Expected, Rules, UserClaim};
+use super::endpoint::Endpoint;
+use super::issuers::{self, Listed};
+use super::key_cache::{KeyCache, Refresh};
 use super::keys::{Algorithm, decode};
+use super::strimzi;
 use crate::jaas::Entry;
-use crate::sasl::settings;
+use crate::sasl::{msk, settings};
 use crate::{Lookup, SettingsError};
 
+const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+pub(super) const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+pub(super) const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 /// The header is parsed before the signature is checked. This leaves room for a certificate chain.
 const MAX_HEADER_BYTES: usize = 16 << 10;
-/// The end of the year 9999. A later expiry is lowered to it.
-const LATEST_SECONDS: f64 = 253_402_300_799.0;
 
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Validator {
-    keys: Arc<KeyCache>,
-    rules: Arc<Rules>,
+    /// The issuer of Kafka's keys or Strimzi's options. It can name any user outside the listed issuers' namespaces.
+    main: Option<Arc<Issuer>>,
+    listed: Arc<[Listed]>,
 }
 
-struct Rules {
-    issuer: Option<String>,
-    audiences: Vec<String>,
-    subject_claim: String,
-    clock_skew_seconds: u32,
+pub(super) struct Issuer {
+    pub keys: Arc<KeyCache>,
+    pub rules: Rules,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
+    /// The user's name.
     pub subject: String,
     /// In the past if the token is valid only because of the allowed clock skew.
     pub expires_at: SystemTime,
@@ -44,7 +49,7 @@ pub enum TokenError {
     Malformed,
     #[error("the token's algorithm is not one of RS256/384/512, PS256/384/512 and ES256/384/512")]
     Algorithm,
-    #[error("no signing keys are available from sasl.oauthbearer.jwks.endpoint.url")]
+    #[error("no signing keys are available")]
     NoKeys,
     #[error("the token's key id is not in the JWKS")]
     UnknownKey,
@@ -56,39 +61,135 @@ pub enum TokenError {
     Expired,
     #[error("the token is not valid yet")]
     NotYetValid,
-    #[error("the token's issuer is not sasl.oauthbearer.expected.issuer")]
+    #[error("the token's issuer is not accepted")]
     Issuer,
-    #[error("the token's audience is not in sasl.oauthbearer.expected.audience")]
+    #[error("the token's audience is not accepted")]
     Audience,
 }
 
+/// A [`TokenError`] with advice for the log. It contains no part of the token.
+pub(crate) struct Rejection {
+    error: TokenError,
+    /// Starts with the error's text.
+    pub cause: String,
+}
+
+impl Rejection {
+    fn new(error: TokenError, advice: &str) -> Rejection {
+        let cause = format!("{error}: {advice}");
+        Rejection { error, cause }
+    }
+
+    pub(super) fn see(error: TokenError, setting: &str) -> Rejection {
+        Rejection::new(error, &format!("check {setting}"))
+    }
+}
+
+impl From<TokenError> for Rejection {
+    fn from(error: TokenError) -> Rejection {
+        let cause = error.to_string();
+        Rejection { error, cause }
+    }
+}
+
 impl Validator {
-    /// Reads the `sasl.oauthbearer.*` keys. Does not use the network.
+    /// Reads the `sasl.oauthbearer.*` keys and `ottla.oauth.issuers`. Does not use the network.
     pub fn new(lookup: Lookup) -> Result<Validator, SettingsError> {
         Validator::with_jaas(lookup, &[])
     }
 
-    /// Also takes the trust store for the JWKS endpoint from the `ssl.*` options of `entries`.
+    /// Also reads the options of `entries`: `ssl.*` for the JWKS endpoint, and `oauth.*` for Strimzi's handler.
     pub fn with_jaas(lookup: Lookup, entries: &[Entry]) -> Result<Validator, SettingsError> {
-        let rules = Rules {
-            issuer: settings::text(lookup, "sasl.oauthbearer.expected.issuer"),
-            audiences: settings::list(lookup, "sasl.oauthbearer.expected.audience"),
-            subject_claim: settings::text(lookup, "sasl.oauthbearer.sub.claim.name")
-                .unwrap_or_else(|| "sub".into()),
-            clock_skew_seconds: settings::number(
-                lookup,
-                "sasl.oauthbearer.clock.skew.seconds",
-                30,
-            )?,
+        let listed = issuers::read(lookup)?;
+        let is_set = |key| settings::text(lookup, key).is_some();
+        let main = match strimzi::issuer(lookup, entries)? {
+            None if listed.is_empty() || [URL, ISSUER, AUDIENCE].into_iter().any(is_set) => {
+                Some(Issuer::from_kafka_keys(lookup, entries)?)
+            }
+            main => main,
         };
+        if let Some(own) = main.as_ref().and_then(|main| main.rules.issuer.as_ref())
+            && listed.iter().any(|listed| listed.name == own.value)
+        {
+            return Err(SettingsError(format!(
+                "{}: {} is also the value of {}",
+                issuers::KEY,
+                own.value,
+                own.setting
+            )));
+        }
         Ok(Validator {
-            keys: KeyCache::new(lookup, entries)?,
-            rules: Arc::new(rules),
+            main: main.map(Arc::new),
+            listed: listed.into(),
         })
     }
 
     /// May wait a few seconds for the provider's keys.
     pub async fn validate(&self, token: &str) -> Result<Token, TokenError> {
+        self.check(token).await.map_err(|rejection| rejection.error)
+    }
+
+    /// As [`Validator::validate`], with advice.
+    pub(crate) async fn check(&self, token: &str) -> Result<Token, Rejection> {
+        if msk::is_presigned_url(token) {
+            return Err(Rejection::new(TokenError::Malformed, msk::REMEDY));
+        }
+        let listed = self.listed_issuer(token)?;
+        let issuer = listed.map(|listed| &listed.issuer).or(self.main.as_deref());
+        let unknown = || Rejection::see(TokenError::Issuer, "the list of issuers");
+        let token = issuer.ok_or_else(unknown)?.check(token).await?;
+        let owns_user = |listed: &&Listed| token.subject.starts_with(&listed.namespace);
+        let advice = match (listed, self.listed.iter().find(owns_user)) {
+            (Some(listed), _) if !owns_user(&listed) => {
+                format!(
+                    "it does not start with the subject.prefix of {}",
+                    listed.name
+                )
+            }
+            (None, Some(owner)) => format!("the user belongs to the issuer {}", owner.name),
+            _ => return Ok(token),
+        };
+        Err(Rejection::new(TokenError::Claim("subject"), &advice))
+    }
+
+    /// The unverified `iss` claim decides only whose keys must have signed the token.
+    fn listed_issuer(&self, token: &str) -> Result<Option<&Listed>, TokenError> {
+        if self.listed.is_empty() {
+            return Ok(None);
+        }
+        let claims = parse_object(token.split('.').nth(1).unwrap_or_default())?;
+        Ok(self
+            .listed
+            .iter()
+            .find(|listed| claims["iss"] == listed.name))
+    }
+}
+
+impl Issuer {
+    fn from_kafka_keys(lookup: Lookup, entries: &[Entry]) -> Result<Issuer, SettingsError> {
+        let claim = settings::text(lookup, "sasl.oauthbearer.sub.claim.name");
+        let user = UserClaim {
+            path: vec![claim.unwrap_or_else(|| "sub".into())],
+            prefix: String::new(),
+        };
+        let rules = Rules {
+            issuer: settings::text(lookup, ISSUER).map(|issuer| Expected::new(issuer, ISSUER)),
+            audiences: Some(Expected::new(settings::list(lookup, AUDIENCE), AUDIENCE)),
+            users: vec![user],
+            dialect: Dialect::Kafka,
+            clock_skew_seconds: claims::clock_skew_seconds(lookup)?,
+        };
+        let endpoint = Endpoint::new(lookup, URL, entries)?.ok_or_else(|| {
+            SettingsError(format!(
+                "{URL} is required to validate tokens. Kafka's default, unsecured tokens, is not supported, because \
+                 anybody can forge them"
+            ))
+        })?;
+        let keys = KeyCache::new(lookup, URL, endpoint, Refresh::new(lookup)?)?;
+        Ok(Issuer { keys, rules })
+    }
+
+    async fn check(&self, token: &str) -> Result<Token, Rejection> {
         let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
         let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
         let (algorithm, key_id) = parse_header(header)?;
@@ -100,14 +201,14 @@ impl Validator {
             .filter(|key| key.matches(key_id.as_deref()))
             .peekable();
         if candidates.peek().is_none() {
-            return Err(if keys.is_empty() {
-                TokenError::NoKeys
-            } else {
-                TokenError::UnknownKey
-            });
+            let error = match keys.is_empty() {
+                true => TokenError::NoKeys,
+                false => TokenError::UnknownKey,
+            };
+            return Err(Rejection::see(error, &self.keys.setting));
         }
         if !candidates.any(|key| key.verifies(algorithm, signed.as_bytes(), &signature)) {
-            return Err(TokenError::Signature);
+            return Err(TokenError::Signature.into());
         }
         self.rules.check(&parse_object(claims)?)
     }
@@ -137,53 +238,4 @@ fn parse_header(header: &str) -> Result<(Algorithm, Option<String>), TokenError>
 
 pub(super) fn unix_seconds() -> f64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
-}
-
-impl Rules {
-    fn check(&self, claims: &Value) -> Result<Token, TokenError> {
-        let (now, skew) = (unix_seconds(), f64::from(self.clock_skew_seconds));
-        let time = |name: &'static str| {
-            claims[name]
-                .as_f64()
-                .filter(|at| *at >= 0.0)
-                .ok_or(TokenError::Claim(name))
-        };
-        let expiry = time("exp")?;
-        // Kafka requires this claim, but does not compare it with the clock.
-        time("iat")?;
-        if now - skew >= expiry {
-            return Err(TokenError::Expired);
-        }
-        if !claims["nbf"].is_null() && now + skew < time("nbf")? {
-            return Err(TokenError::NotYetValid);
-        }
-        if self
-            .issuer
-            .as_ref()
-            .is_some_and(|issuer| claims["iss"] != *issuer)
-        {
-            return Err(TokenError::Issuer);
-        }
-        // As in Kafka, a token that names an audience is rejected if none is expected: it is meant for another service.
-        let is_expected =
-            |audience: &Value| self.audiences.iter().any(|expected| audience == expected);
-        let is_for_us = match &claims["aud"] {
-            Value::Null => self.audiences.is_empty(),
-            Value::Array(audiences) => audiences.iter().any(is_expected),
-            audience => is_expected(audience),
-        };
-        if !is_for_us {
-            return Err(TokenError::Audience);
-        }
-        let subject = claims[&self.subject_claim]
-            .as_str()
-            .map(|subject| subject.trim_matches(|c| c <= ' '));
-        Ok(Token {
-            subject: subject
-                .filter(|subject| !subject.is_empty())
-                .ok_or(TokenError::Claim("subject"))?
-                .to_owned(),
-            expires_at: UNIX_EPOCH + Duration::from_secs_f64(expiry.min(LATEST_SECONDS)),
-        })
-    }
 }

@@ -167,9 +167,13 @@ impl Sasl {
                 },
             ) => {
                 let exchange = self.mechanisms.start(mechanism);
-                let response = request.mechanisms(exchange.is_some(), &self.mechanisms.names());
+                // The response has no message, but clients print the list of mechanisms in their error.
+                let (mut names, remedy) = (self.mechanisms.names(), Mechanisms::remedy(mechanism));
+                names.extend(remedy);
+                let response = request.mechanisms(exchange.is_some(), &names);
                 let Some(exchange) = exchange else {
-                    let cause = "the client's SASL mechanism is not in sasl.enabled.mechanisms";
+                    let cause = remedy
+                        .unwrap_or("the client's SASL mechanism is not in sasl.enabled.mechanisms");
                     return self.fail(Some(response), None, cause.to_owned());
                 };
                 self.state = State::AwaitingToken {
@@ -204,7 +208,9 @@ impl Sasl {
             Step::Challenge(token) => Outcome::Respond(request.token(token, 0)),
             // In these two cases the credentials may be valid. Clients treat an error response as fatal, but they retry
             // after a disconnect.
-            Step::Rejected { failure, .. } if failure.cause == TokenError::NoKeys.to_string() => {
+            Step::Rejected { failure, .. }
+                if failure.cause.starts_with(&TokenError::NoKeys.to_string()) =>
+            {
                 self.fail(None, failure.user, failure.cause)
             }
             Step::Failed(failure) if is_scram && self.lacks_users => {

@@ -29,6 +29,10 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "The issuer that Bearer tokens must have.",
     ),
     text_unset(
+        "ottla.metrics.oauth.issuers",
+        "Further issuers of Bearer tokens, each with its own keys, audience and user names, as a JSON array.",
+    ),
+    text_unset(
         "ottla.metrics.oauth.audience",
         "The audience that Bearer tokens must have.",
     ),

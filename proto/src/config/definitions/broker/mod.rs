@@ -84,6 +84,7 @@ pub fn is_per_listener(def: &ConfigDef) -> bool {
         || def.name.starts_with("sasl.")
         || def.name == "ottla.ssl.key.location"
         || def.name == "connections.max.reauth.ms"
+        || def.name == "ottla.oauth.issuers"
 }
 
 /// All broker keys, sorted by name.
@@ -95,6 +96,9 @@ pub fn all() -> impl Iterator<Item = &'static ConfigDef> {
 pub fn recognise(name: &str) -> Recognised {
     if let Some(def) = find(name) {
         return Recognised::Known(def);
+    }
+    if let (None, Some(why)) = (find_with_prefix(name), sasl::stray(name)) {
+        return Recognised::Foreign(why);
     }
     if let Some(rest) = name.strip_prefix("listener.name.") {
         return match per_listener(rest) {

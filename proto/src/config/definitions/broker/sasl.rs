@@ -10,7 +10,44 @@ const NO_KERBEROS: &str = "Kerberos is not supported";
 const NO_ASSERTIONS: &str = "nodes get their tokens with a client id and secret, or from a file";
 const FIXED_REFRESH: &str = "a token is renewed after 80% of its lifetime";
 
+const CLIENT_KEY: &str = "it is a client setting";
+const NOT_KAFKAS: &str = "Kafka has no such key";
+const NOT_THE_USER: &str =
+    "Kafka has no such key, and sasl.oauthbearer.sub.claim.name selects the user";
+
+/// What follows `sasl.oauthbearer.` at the start of keys that Kafka's brokers ignore and that restrict no login.
+const STRAY_OAUTH_KEYS: &[(&str, &str)] = &[
+    ("allowed.urls", NOT_KAFKAS),
+    ("client.", CLIENT_KEY),
+    ("config", CLIENT_KEY),
+    ("extensions", CLIENT_KEY),
+    ("grant.type", CLIENT_KEY),
+    ("groups.claim", NOT_KAFKAS),
+    ("jwks.endpoint.uri", NOT_KAFKAS),
+    ("jwks.ur", NOT_KAFKAS),
+    ("method", CLIENT_KEY),
+    ("principal.claim", NOT_THE_USER),
+    ("scope.claim", NOT_KAFKAS),
+    ("token.endpoint", NOT_KAFKAS),
+    ("token.ur", NOT_KAFKAS),
+    ("user.claim", NOT_THE_USER),
+    ("username.claim", NOT_THE_USER),
+];
+
+/// Why an unknown OAuth key can be ignored, with or without a listener's prefix.
+pub(super) fn stray(name: &str) -> Option<&'static str> {
+    let (prefix, rest) = name.rsplit_once("sasl.oauthbearer.")?;
+    let (_, why) = STRAY_OAUTH_KEYS
+        .iter()
+        .find(|(start, _)| rest.starts_with(start))?;
+    (prefix.is_empty() || prefix.starts_with("listener.name.")).then_some(*why)
+}
+
 pub(super) static DEFS: &[ConfigDef] = &[
+    text_unset(
+        "ottla.oauth.issuers",
+        "Further issuers of OAUTHBEARER tokens, each with its own keys, audience and user names, as a JSON array.",
+    ),
     password(
         "ottla.scram.initial.users",
         "SCRAM users that the controller creates if the cluster has none, in the syntax of kafka-storage's \
@@ -66,7 +103,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .no_effect(NO_KERBEROS),
     class_unset(
         "sasl.login.callback.handler.class",
-        "The login callback handler of logins between nodes. Only Kafka's own classes are accepted.",
+        "The login callback handler of logins between nodes. Only Kafka's own classes and Strimzi's OAuth handler are accepted.",
     ),
     class_unset(
         "sasl.login.class",
@@ -126,7 +163,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     ),
     class_unset(
         "sasl.server.callback.handler.class",
-        "The server callback handler of a mechanism. Only Kafka's own classes are accepted, except the unsecured token validator.",
+        "The server callback handler of a mechanism. Only Strimzi's OAuth validator and Kafka's own classes are accepted, except the unsecured token validator.",
     ),
     int(
         "sasl.server.max.receive.size",
@@ -241,7 +278,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     ),
     text_unset(
         "sasl.oauthbearer.jwks.endpoint.url",
-        "The https:, http: or file: URL of the identity provider's signing keys. Required for OAUTHBEARER.",
+        "The https:, http: or file: URL of the identity provider's signing keys. Required for OAUTHBEARER, unless ottla.oauth.issuers or Strimzi's options supply keys.",
     ),
     class(
         "sasl.oauthbearer.jwt.retriever.class",

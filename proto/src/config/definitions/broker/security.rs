@@ -48,7 +48,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         PRINCIPAL_BUILDER,
         "Derives the principal from the SASL login or the client certificate.",
     )
-    .only(&[PRINCIPAL_BUILDER, ""], NO_JVM),
+    .only(&[PRINCIPAL_BUILDER, "io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder", ""], NO_JVM),
     text_unset("security.providers", "Java security providers.")
         .low()
         .no_effect(OPENSSL),
