@@ -12,6 +12,8 @@
 | flink-sql | the class path of Flink SQL and of deploy/examples/flink/ | Maven Central |
 | python-clients | a Python with the Kafka clients of tests/clients/python/ | PyPI |
 | moto | Amazon's S3, STS and instance metadata, played | PyPI |
+| msk-signer | a Python with AWS's signer of MSK tokens | PyPI |
+| msk-iam-auth | AWS's IAM library for Java clients of MSK | Maven Central |
 | webhooks | a Python that checks signatures of webhooks | PyPI |
 | reader | a Python that reads Parquet, Avro and Athena's SQL | PyPI |
 | duckdb | a Python with DuckDB, the reference for SQL results | PyPI |
@@ -28,6 +30,7 @@ COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
 JDK = "openjdk=25.0.2"
 SEAWEEDFS = "seaweedfs=4.18"
 MOTO = ("moto[glue,s3]==5.2.7", "flask==3.1.3", "flask-cors==6.0.5")
+MSK_SIGNER = ("aws-msk-iam-sasl-signer-python==1.0.2", "botocore==1.45.9")
 WEBHOOKS = "standardwebhooks==1.4.2"
 NEXTEST = "cargo-nextest=0.9.132"
 DUCKDB = "duckdb==2.0.1"
@@ -109,6 +112,14 @@ def avro():
     return _jars("avro", HERE / "avro" / "pom.xml")
 
 
+def msk_signer() -> pathlib.Path:
+    return _packages("msk-signer", MSK_SIGNER)
+
+
+def msk_iam_auth() -> pathlib.Path:
+    return _jars("msk-iam-auth", HERE / "aws" / "msk" / "pom.xml")
+
+
 def _clients():
     sys.path.append(str(HERE / "clients"))
     from harness import cache
@@ -131,7 +142,7 @@ def python_clients():
 
 WHAT = {"java-clients": java_clients, "seaweedfs": seaweedfs, "opensearch": opensearch, "kafka": kafka, "reader": reader,
         "webhooks": webhooks, "moto": moto, "nextest": nextest, "kafka-3.9": kafka_3_9, "python-clients": python_clients,
-        "duckdb": duckdb, "flink-sql": flink_sql, "avro": avro}
+        "duckdb": duckdb, "flink-sql": flink_sql, "avro": avro, "msk-signer": msk_signer, "msk-iam-auth": msk_iam_auth}
 
 
 def installed(name):

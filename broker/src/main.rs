@@ -9,5 +9,6 @@ fn main() -> std::process::ExitCode {
         available_bytes: ottla_node::base::memory_limit::available,
         release_freed_memory: allocator::release_freed_memory,
     });
+    ottla_connect_worker::install_iam_login();
     cli::run()
 }

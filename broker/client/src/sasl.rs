@@ -20,7 +20,7 @@ pub async fn authenticate(
     connection: &mut Connection,
     timeout: Duration,
 ) -> Result<Option<Duration>, ErrorKind> {
-    let mechanism = client.mechanism().name();
+    let mechanism = client.handshake_name();
     let check = |error_code, detail| match ResponseError::try_from_code(error_code) {
         None => Ok(()),
         Some(error) => Err(ErrorKind::Authentication {
@@ -30,8 +30,10 @@ pub async fn authenticate(
             detail,
         }),
     };
+    let address = connection.address.as_str();
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     // This fails only if no token can be fetched, which a later attempt may fix.
-    let started = client.start().await.map_err(io::Error::other);
+    let started = client.start_at(host).await.map_err(io::Error::other);
     let (mut exchange, mut message) = started.map_err(ErrorKind::Connect)?;
 
     let request =

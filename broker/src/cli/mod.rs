@@ -87,7 +87,7 @@ enum Command {
         #[command(subcommand)]
         command: BrokerCommand,
     },
-    /// Apply users and ACLs from a file to a running cluster.
+    /// Apply users and ACLs from a file to a running cluster, or create the file from IAM policies.
     Access {
         #[command(subcommand)]
         command: access::Command,
@@ -157,10 +157,7 @@ pub fn run() -> ExitCode {
         },
         Command::Recover { command } => recover::run(command),
         Command::Broker { command } => broker::run(command),
-        Command::Access { command } => match access::run(command) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(message) => fail(&message),
-        },
+        Command::Access { command } => access::run(command),
         Command::Migrate { command } => migrate::run(command),
         Command::ConnectStandalone {
             worker,

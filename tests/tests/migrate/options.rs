@@ -75,7 +75,7 @@ async fn a_run_that_cannot_start_says_why_and_shows_no_secret() {
         ),
         (
             format!("{sasl}AWS_MSK_IAM\n{jaas}"),
-            "use SCRAM-SHA-512 on port 9096",
+            "an IAM login needs the login module",
         ),
         (format!("{sasl}PLAIN \\\n{jaas}"), "is not built in"),
         (

@@ -9,6 +9,7 @@ mod http;
 mod listeners;
 mod logins;
 mod matrix;
+mod msk_iam;
 mod peers;
 mod quotas;
 mod records;

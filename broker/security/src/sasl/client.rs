@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::aws_iam::{self, Form, Signer};
 use super::oauth::{self, TokenSource};
 use super::scram::{self, ClientFirst, ServerSignature};
 use super::settings::{self, CLIENT_CLASSES};
@@ -21,6 +22,7 @@ pub struct Client {
 enum Secret {
     Password(Arc<str>),
     Token(Arc<TokenSource>),
+    Aws(Form, Arc<dyn Signer>),
 }
 
 /// A login that failed on the client's side. The message contains no secret.
@@ -33,6 +35,14 @@ impl Client {
     /// `sasl.password`.
     pub fn new(lookup: Lookup) -> Result<Client, SettingsError> {
         const KEY: &str = "sasl.mechanism";
+        if let Some(form) = Form::of(lookup) {
+            let signer = aws_iam::signer(lookup)?;
+            return Ok(Client {
+                mechanism: Mechanism::OAuthBearer,
+                user: signer.user().into(),
+                secret: Secret::Aws(form, signer),
+            });
+        }
         let name =
             settings::text(lookup, KEY).or_else(|| settings::text(lookup, "sasl.mechanisms"));
         let mechanism = settings::mechanism(KEY, name.as_deref().unwrap_or("GSSAPI"))?;
@@ -96,8 +106,17 @@ impl Client {
             }))
     }
 
+    /// OAUTHBEARER for both forms of an IAM login, because both can give a token.
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
+    }
+
+    /// The mechanism to name in the handshake.
+    pub fn handshake_name(&self) -> &'static str {
+        match self.secret {
+            Secret::Aws(Form::Payload, _) => aws_iam::MECHANISM,
+            _ => self.mechanism.name(),
+        }
     }
 
     /// The user name, or the OAuth client id. Empty for a token from a file.
@@ -109,12 +128,15 @@ impl Client {
     pub fn password(&self) -> Option<&str> {
         match &self.secret {
             Secret::Password(password) => Some(password),
-            Secret::Token(_) => None,
+            Secret::Token(_) | Secret::Aws(..) => None,
         }
     }
 
     /// The current token and the SASL extensions (`name=value`), for a library that runs the exchange itself.
     pub async fn token(&self) -> Result<(String, &[String]), ClientError> {
+        if let Secret::Aws(_, signer) = &self.secret {
+            return Ok((signer.token(None).await.map_err(ClientError)?, &[]));
+        }
         let Secret::Token(source) = &self.secret else {
             return Err(ClientError(format!(
                 "{} uses no token",
@@ -129,7 +151,20 @@ impl Client {
 
     /// Begins a login and returns its first message.
     pub async fn start(&self) -> Result<(ClientExchange, Vec<u8>), ClientError> {
+        self.start_at("").await
+    }
+
+    /// Like [`Client::start`], with the broker's host name, which an IAM login needs.
+    pub async fn start_at(&self, host: &str) -> Result<(ClientExchange, Vec<u8>), ClientError> {
         let (state, message) = match (&self.secret, self.mechanism) {
+            (Secret::Aws(Form::Payload, signer), _) => {
+                let payload = signer.payload(host).await.map_err(ClientError)?;
+                (State::SentAwsPayload, payload)
+            }
+            (Secret::Aws(Form::Token, signer), _) => {
+                let token = signer.token(Some(host)).await.map_err(ClientError)?;
+                (State::SentAwsToken, oauth::client_message(&token, &[]))
+            }
             (Secret::Password(password), Mechanism::Scram(hash)) => {
                 let first = ClientFirst::new(hash, &self.user, scram::random_text());
                 let message = first.message();
@@ -155,6 +190,8 @@ pub struct ClientExchange(State);
 
 enum State {
     SentPassword,
+    SentAwsPayload,
+    SentAwsToken,
     SentToken(Arc<TokenSource>),
     AwaitingChallenge(ClientFirst, Arc<str>),
     AwaitingSignature(ServerSignature),
@@ -167,7 +204,8 @@ impl ClientExchange {
         let failed = |why: &str| ClientError(why.to_owned());
         let message = String::from_utf8_lossy(message).into_owned();
         match std::mem::replace(&mut self.0, State::Finished) {
-            State::SentPassword => Ok(None),
+            State::SentPassword | State::SentAwsPayload => Ok(None),
+            State::SentAwsToken => Ok((!message.is_empty()).then(|| vec![1])),
             State::SentToken(_) if message.is_empty() => Ok(None),
             // The server rejected the token. It reports the failure after this acknowledgement (RFC 7628).
             State::SentToken(source) => {

@@ -1,5 +1,7 @@
 //! SASL logins with PLAIN, SCRAM and OAUTHBEARER: the server side and the client side, without sockets.
 
+#[doc(hidden)]
+pub mod aws_iam;
 mod client;
 pub mod oauth;
 mod plain;

@@ -54,6 +54,10 @@ struct Entry {
 }
 
 pub fn read(path: &Path) -> Result<Wanted, String> {
+    parse(&read_bytes(path)?, |name| std::env::var(name).ok())
+}
+
+pub fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| {
@@ -66,7 +70,7 @@ pub fn read(path: &Path) -> Result<Wanted, String> {
             "the file is larger than {ADMIN_ANSWER_BYTES} bytes"
         ));
     }
-    parse(&bytes, |name| std::env::var(name).ok())
+    Ok(bytes)
 }
 
 fn parse(bytes: &[u8], variable: impl Fn(&str) -> Option<String>) -> Result<Wanted, String> {

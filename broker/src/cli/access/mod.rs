@@ -1,8 +1,10 @@
 //! `ottla access`: makes the users and ACLs of a cluster match a file, through Kafka's admin APIs.
 
 mod file;
+mod iam;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
@@ -27,15 +29,29 @@ pub enum Command {
         #[arg(long, value_name = "SECONDS", default_value_t = 0)]
         timeout_seconds: u32,
     },
+    /// Turn the IAM policies of an Amazon MSK client into a file for `ottla access apply`. Needs no cluster.
+    ///
+    /// The ACLs never allow more than the policies. What they cannot express is left out and listed on standard error.
+    /// Exit code 0: nothing was left out; 1: the file was printed, but something was left out; 2: no file was printed.
+    ImportIam(iam::Arguments),
 }
 
-pub fn run(command: Command) -> Result<(), String> {
-    let Command::Apply {
-        file,
-        options,
-        timeout_seconds,
-    } = command;
-    let wanted = file::read(&file).map_err(|reason| format!("{}: {reason}", file.display()))?;
+pub fn run(command: Command) -> ExitCode {
+    match command {
+        Command::Apply {
+            file,
+            options,
+            timeout_seconds,
+        } => match apply_file(&file, &options, timeout_seconds) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(message) => super::fail(&message),
+        },
+        Command::ImportIam(arguments) => iam::run(&arguments),
+    }
+}
+
+fn apply_file(file: &Path, options: &ClientOptions, timeout_seconds: u32) -> Result<(), String> {
+    let wanted = file::read(file).map_err(|reason| format!("{}: {reason}", file.display()))?;
     let cluster = options.cluster().map_err(|error| error.to_string())?;
     let runtime = runtime().map_err(|error| error.to_string())?;
     let deadline = Instant::now() + Duration::from_secs(timeout_seconds.into());

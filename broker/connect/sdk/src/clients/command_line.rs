@@ -40,11 +40,10 @@ pub fn client(servers: &str, file: Option<&Path>) -> Result<KafkaConfig, String>
         None => KafkaConfig::default(),
         Some(file) => {
             let props = parse_properties(&file.to_string_lossy(), &read_text(file)?);
-            let keys = client_keys(
-                Role::Consumer,
-                &props.map_err(|e| e.to_string())?,
-                &Props::new(),
-            );
+            let mut props = props.map_err(|e| e.to_string())?;
+            // An IAM login takes its region from them.
+            props.insert("bootstrap.servers".into(), servers.into());
+            let keys = client_keys(Role::Consumer, &props, &Props::new());
             let config = keys.and_then(|keys| client_config(Role::Consumer, &keys));
             config.map_err(|e| named(file, &e))?
         }

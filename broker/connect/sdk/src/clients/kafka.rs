@@ -12,7 +12,7 @@ use super::certificates::Keys;
 use super::client::KafkaConfig;
 use super::login::{CIPHER_SUITES, Login};
 use super::overrides::{self, TOKEN_URL};
-use super::owner;
+use super::{msk_login, owner};
 
 /// Keys that go to every client as they are.
 const COMMON: &[&str] = &[
@@ -241,8 +241,12 @@ pub fn client_keys(role: Role, worker: &Props, connector: &Props) -> Result<Prop
     }
     let mut keys = shared_keys(worker);
     overrides::apply(&mut keys, &with_prefix(worker, role.prefix()));
+    let inherited = keys.clone();
     overrides::apply(&mut keys, &own);
-    overrides::check_login(role.overrides(), &own, &keys)?;
+    match msk_login::is_used(&keys) {
+        true => msk_login::check(role.overrides(), &inherited, &keys)?,
+        false => overrides::check_login(role.overrides(), &own, &keys)?,
+    }
     // With a password, what remains of an inherited OAUTHBEARER login would be refused as unsupported.
     if keys.contains_key(TOKEN_URL) && !overrides::is_oauth(&keys) {
         keys.retain(|key, _| own.contains_key(key) || !is_oauth_key(key));
@@ -343,7 +347,8 @@ fn is_login_key(key: &str, is_oauth: bool) -> bool {
 /// The client library's configuration, or the key that it cannot follow.
 pub fn client_config(role: Role, keys: &Props) -> Result<KafkaConfig, ConnectError> {
     let uses_sasl = !is_left_over("sasl.", keys);
-    let is_oauth = uses_sasl && overrides::is_oauth(keys);
+    let is_iam = msk_login::is_used(keys);
+    let is_oauth = is_iam || uses_sasl && overrides::is_oauth(keys);
     let (mut config, mut login_keys) = (ClientConfig::new(), Keys::new());
     for (key, value) in keys.iter().filter(|(key, _)| !is_left_over(key, keys)) {
         if is_login_key(key, is_oauth) {
@@ -353,6 +358,9 @@ pub fn client_config(role: Role, keys: &Props) -> Result<KafkaConfig, ConnectErr
         } else {
             translate(role, key, value.trim(), &mut config)?;
         }
+    }
+    if is_iam {
+        msk_login::as_oauth(keys, &mut login_keys);
     }
     let login = Login::of(login_keys)?;
     for (key, value) in &login.settings {

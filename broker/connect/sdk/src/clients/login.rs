@@ -66,6 +66,7 @@ impl Login {
     }
 
     fn load(keys: &Keys) -> Result<Login, ConfigError> {
+        super::aws::msk::install();
         let get = |key: &str| keys.get(key).map(String::as_str);
         let mut settings = Vec::from_iter(librdkafka_settings(get)?);
         settings.extend(ciphers(keys)?.map(|list| (CIPHER_SUITES, list)));

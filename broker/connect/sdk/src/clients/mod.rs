@@ -14,6 +14,7 @@ pub mod http;
 pub mod kafka;
 pub mod login;
 pub mod mark;
+mod msk_login;
 pub mod native;
 mod overrides;
 pub mod owner;

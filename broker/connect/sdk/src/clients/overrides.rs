@@ -9,6 +9,7 @@ use ottla_security::jaas::{self, CONFIG_KEY as JAAS};
 use ottla_security::tls::KEY_LOCATION;
 
 use super::kafka::Role;
+use super::msk_login;
 
 const SERVERS: &str = "bootstrap.servers";
 pub const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
@@ -65,7 +66,8 @@ pub fn is_oauth(keys: &Props) -> bool {
 }
 
 fn has_login(keys: &Props) -> bool {
-    USER.is_in(keys) || CLIENT_ID.is_in(keys) || has_any(keys, KEY_STORES)
+    let has_name = USER.is_in(keys) || CLIENT_ID.is_in(keys) || msk_login::names_identity(keys);
+    has_name || has_any(keys, KEY_STORES)
 }
 
 fn is_security(key: &str) -> bool {
@@ -93,7 +95,8 @@ pub fn keep_login(keys: &Props, specific: &mut Props) {
     let has_same_servers = specific
         .get(SERVERS)
         .is_none_or(|own| Some(own) == keys.get(SERVERS));
-    let logs_in = keys.contains_key(PROTOCOL) && (has_login(keys) || is_oauth(keys));
+    let has_token = is_oauth(keys) || msk_login::is_named(keys);
+    let logs_in = keys.contains_key(PROTOCOL) && (has_login(keys) || has_token);
     if logs_in && has_login(specific) && has_same_servers {
         specific.retain(|key, _| !is_security(key));
     }
@@ -106,6 +109,9 @@ fn inherits_password(keys: &Props) -> bool {
 
 /// Adds `specific` to `keys`. Its login, key store or trust store replaces the inherited one in every spelling.
 pub fn apply(keys: &mut Props, specific: &Props) {
+    let has_other_login =
+        USER.is_in(specific) || CLIENT_ID.is_in(specific) || has_any(specific, &[TOKEN_URL]);
+    msk_login::drop_replaced(keys, specific, has_other_login);
     let mut replaced: Vec<&str> = Vec::new();
     let has_user = USER.is_in(specific) && !inherits_password(specific);
     if has_user {

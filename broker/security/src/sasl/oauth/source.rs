@@ -40,8 +40,9 @@ impl TokenSource {
     pub fn new(lookup: Lookup, entries: &[Entry]) -> Result<TokenSource, SettingsError> {
         let endpoint = Endpoint::new(lookup, URL, entries)?.ok_or_else(|| {
             SettingsError(format!(
-                "OAUTHBEARER needs {URL}; unsecured tokens are not supported. {}",
-                settings::MSK_ADVICE
+                "OAUTHBEARER needs {URL}; unsecured tokens are not supported. For IAM on Amazon MSK, set {}={}",
+                crate::sasl::aws_iam::LOGIN_HANDLER_KEY,
+                crate::sasl::aws_iam::TOKEN_HANDLER
             ))
         })?;
         for key in [

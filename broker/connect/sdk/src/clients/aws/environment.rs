@@ -25,8 +25,14 @@ pub struct Environment {
 
 impl Environment {
     pub fn read() -> Environment {
+        Environment::read_with(std::iter::empty())
+    }
+
+    /// The `overrides` replace the process's variables.
+    pub fn read_with<'a>(overrides: impl Iterator<Item = (&'a str, &'a str)>) -> Environment {
+        let overrides = overrides.map(|(name, value)| (name.into(), value.into()));
         let home = std::env::home_dir().map(|home| ("HOME".into(), home.into()));
-        let variables = std::env::vars_os().chain(home);
+        let variables = std::env::vars_os().chain(home).chain(overrides);
         Environment::of(
             variables
                 .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())),

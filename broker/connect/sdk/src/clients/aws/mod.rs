@@ -9,11 +9,13 @@
 //! | `container.rs` | ECS task roles and EKS Pod Identity |
 //! | `sts.rs` | AssumeRole and web identity |
 //! | `session.rs` | caching and refreshing temporary credentials |
+//! | `msk/` | a Kafka client's IAM login |
 //! | `errors.rs` | permanent and transient errors |
 
 mod container;
 mod environment;
 mod errors;
+pub mod msk;
 mod process;
 mod profile;
 mod session;

@@ -16,7 +16,7 @@ const ECS_HOST: &str = "169.254.170.2";
 const AGENT_HOSTS: [&str; 3] = [ECS_HOST, "169.254.170.23", "[fd00:ec2::23]"];
 const TOKEN_FILE: &str = "web_identity_token_file";
 /// STS's default.
-const SESSION_SECONDS: i64 = 3600;
+pub const SESSION_SECONDS: i64 = 3600;
 const INSTANCE_ADVICE: &str =
     "To use an EC2 instance role, start the worker with AWS_EC2_METADATA_DISABLED=false";
 
@@ -44,6 +44,17 @@ type Found = Result<Option<Source>, String>;
 
 /// The first source that the environment configures, or why there is none.
 pub fn select(env: &Environment, guard: &Guard) -> Result<Source, String> {
+    find(env, guard)?.ok_or_else(|| {
+        format!(
+            "the connector has no access key, and the worker has no AWS_ACCESS_KEY_ID, web identity token, \
+             credentials in profile {} or container credentials. {INSTANCE_ADVICE}",
+            env.profile_name
+        )
+    })
+}
+
+/// The first source that the environment configures.
+pub fn find(env: &Environment, guard: &Guard) -> Found {
     let name = env.profile_name.as_str();
     let sources: [&dyn Fn() -> Found; 7] = [
         &|| keys(env),
@@ -55,12 +66,18 @@ pub fn select(env: &Environment, guard: &Guard) -> Result<Source, String> {
         &|| Ok(instance(env, guard)),
     ];
     let found = sources.iter().find_map(|source| source().transpose());
-    found.unwrap_or_else(|| {
-        Err(format!(
-            "the connector has no access key, and the worker has no AWS_ACCESS_KEY_ID, web identity token, \
-             credentials in profile {name} or container credentials. {INSTANCE_ADVICE}"
-        ))
-    })
+    found.transpose()
+}
+
+/// The source of the selected profile, whatever else the environment configures.
+pub fn profile_only(env: &Environment, guard: &Guard) -> Result<Source, String> {
+    let name = env.profile_name.as_str();
+    env.malformed.clone().map_or(Ok(()), Err)?;
+    let found = match role(env, name, &[], guard)? {
+        None => source_profile(env, name, &[], guard)?,
+        found => found,
+    };
+    found.ok_or_else(|| format!("profile {name} has no credentials"))
 }
 
 fn keys(env: &Environment) -> Found {
