@@ -48,8 +48,9 @@ impl TokenSource {
         };
         let endpoint = endpoint.ok_or_else(|| {
             SettingsError(format!(
-                "OAUTHBEARER needs {URL}; unsecured tokens are not supported. {}",
-                settings::MSK_ADVICE
+                "OAUTHBEARER needs {URL}; unsecured tokens are not supported. For IAM on Amazon MSK, set {}={}",
+                crate::sasl::aws_iam::LOGIN_HANDLER_KEY,
+                crate::sasl::aws_iam::TOKEN_HANDLER
             ))
         })?;
         for key in [
