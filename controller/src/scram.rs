@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use ottla_proto::metadata::records::{ScramCredential, ScramDecoyKey, ScramKeys, ScramMechanism};
-use ottla_proto::metadata::{Image, MetadataRecord, OTTLA_VERSION};
+use ottla_proto::metadata::{DISCONNECT_MECHANISM, Image, MetadataRecord, OTTLA_VERSION};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -109,11 +109,16 @@ pub fn decide(image: &Image, changes: &[ScramCredential]) -> Decision<Reply> {
         reply.insert(change.user.clone(), result);
     }
     let accepted = changes.iter().filter(|change| reply[&change.user].is_ok());
-    let records = accepted
-        .cloned()
-        .map(MetadataRecord::ScramCredential)
-        .collect();
+    let record = |change: &ScramCredential| match is_disconnect(change) {
+        true => image.disconnect_record(&change.user),
+        false => MetadataRecord::ScramCredential(change.clone()),
+    };
+    let records = accepted.map(record).collect();
     Decision { records, reply }
+}
+
+fn is_disconnect(change: &ScramCredential) -> bool {
+    change.mechanism == i32::from(DISCONNECT_MECHANISM) && change.keys.is_none()
 }
 
 fn validate(image: &Image, change: &ScramCredential) -> Result<(), ScramError> {
@@ -122,6 +127,10 @@ fn validate(image: &Image, change: &ScramCredential) -> Result<(), ScramError> {
     }
     if change.user.is_empty() {
         return Err(ScramError::EmptyUser);
+    }
+    // The user need not have a credential. Below level 2 the mechanism is unknown, as it is to older brokers.
+    if is_disconnect(change) && image.feature(OTTLA_VERSION) >= 2 {
+        return Ok(());
     }
     if change.mechanism() == ScramMechanism::Unspecified {
         return Err(ScramError::UnknownMechanism);
@@ -150,7 +159,8 @@ fn validate(image: &Image, change: &ScramCredential) -> Result<(), ScramError> {
 mod tests {
     use std::sync::Arc;
 
-    use ottla_proto::metadata::replay_all;
+    use ottla_proto::metadata::records::Feature;
+    use ottla_proto::metadata::{replay_all, restore, snapshot};
 
     use super::ScramError::*;
     use super::*;
@@ -207,6 +217,29 @@ mod tests {
                 .scram_users()
                 .eq(["new", "replaced"])
         );
+    }
+
+    #[test]
+    fn a_disconnect_concerns_earlier_connections_of_its_user() {
+        let order = |user| [change(user, DISCONNECT_MECHANISM.into(), None)];
+        let empty = new_cluster();
+        let first = after(&empty, &decide(&empty, &order("bob")).records);
+        let second = after(&first, &decide(&first, &order("ann")).records);
+        let restored = restore(second.applied_offset(), &snapshot(&second)).unwrap();
+        assert_eq!(restored, second);
+        let ended = [&empty, &first, &second].map(|accepted_at| {
+            ["ann", "bob", "eve"]
+                .map(|user| restored.is_disconnected_since(user, accepted_at.last_disconnect()))
+        });
+        assert_eq!(
+            ended,
+            [[true, true, false], [true, false, false], [false; 3]]
+        );
+
+        let (name, level) = (OTTLA_VERSION.into(), 1);
+        let old = after(&empty, &[MetadataRecord::Feature(Feature { name, level })]);
+        let refused = Reply::from([("ann".into(), Err(UnknownMechanism))]);
+        assert_eq!(decide(&old, &order("ann")), Decision::reply(refused));
     }
 
     #[test]

@@ -293,6 +293,18 @@ def test_service_acls_are_on_for_new_releases_and_kept_by_upgrades(tmp_path, bef
     assert users["shop"]["acls"] == acls
 
 
+@pytest.mark.parametrize("has_acls", [True, False])
+def test_scram_http_users_need_no_password_file(has_acls: bool) -> None:
+    security = {"enabled": True, "httpUsers": "scram", "serviceAcls": has_acls}
+    connect = {"enabled": True, "mode": "distributed", "connectors": {"hook": SINK}}
+    objects = chart.render({"security": security, "connect": connect, "registry": {"enabled": True}})
+    text = str(objects)
+    assert text.count("ottla.rest.scram.enable=true") == 2
+    assert text.count("ottla.rest.admin.users=admin") == 2 * (not has_acls)
+    assert not re.search("password.file|rest-users|registry-users", text)
+    assert "'name': 'ADMIN_PASSWORD'" in str(objects["Job", "ottla-connectors"])
+
+
 def test_own_settings_do_not_lock_the_nodes_out():
     objects = chart.render({"security": SECURITY, "config": {"sasl.enabled.mechanisms": "OAUTHBEARER, SCRAM-SHA-512"}})
     assert chart.properties(objects)["sasl.enabled.mechanisms"] == "SCRAM-SHA-512,OAUTHBEARER"

@@ -29,6 +29,7 @@ WRONG = [
     ({"config": {"delegation.token.secret.key": "x"}}, "'delegation.token.secret.key' not allowed"),
     ({"security": {"users": {"shop": {}}}}, "security.enabled: security.migration and security.users have no effect"),
     ({"security": {"enabled": True, "users": {"admin": {}}}}, "security.users.admin: the chart creates this user"),
+    ({"security": {"enabled": True, "httpUsers": "ldap"}}, "'/security/httpUsers'"),
     ({"security": {"users": {"a": {"acls": [{"topic": "t", "operations": ["Reed"]}]}}}}, "'/security/users/a/acls/0/operations/0'"),
     ({"security": {"users": {"a": {"acls": [{"operations": ["Read"]}]}}}}, "missing property 'topic'"),
     ({"security": {"tls": {"existingSecret": "a", "issuerRef": {"name": "b"}}}}, "security.tls: set issuerRef or existingSecret"),

@@ -10,6 +10,8 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserSc
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
 };
+use ottla_proto::metadata::DISCONNECT_MECHANISM;
+use ottla_security::Principal;
 use ottla_security::sasl::scram::{self, Hash, MAX_ITERATIONS, MIN_ITERATIONS};
 use serde::Serialize;
 
@@ -156,6 +158,39 @@ pub async fn delete(cluster: &Cluster, name: &str) -> Result<()> {
         0 => Err(unknown_user(name)),
         _ => Ok(()),
     }
+}
+
+/// Ends the connections that a principal has opened so far, on all nodes and with any mechanism.
+pub async fn disconnect(cluster: &Cluster, name: &str) -> Result<()> {
+    check_name(name)?;
+    if name == Principal::anonymous().name() {
+        return Err(Error::invalid(
+            "connections without a login cannot be ended by user name",
+        ));
+    }
+    let order = ScramCredentialDeletion::default()
+        .with_name(name.to_owned().into())
+        .with_mechanism(DISCONNECT_MECHANISM);
+    let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![order]);
+    retry(|| disconnect_once(cluster, &request)).await
+}
+
+async fn disconnect_once(
+    cluster: &Cluster,
+    request: &AlterUserScramCredentialsRequest,
+) -> Result<()> {
+    for result in alter(cluster, request).await? {
+        let message = match result.error_code == ResponseError::UnsupportedSaslMechanism.code() {
+            true => Some("it needs Ottla brokers with ottla.version 2".into()),
+            false => result.error_message,
+        };
+        check(
+            &format!("disconnect {}", result.user),
+            result.error_code,
+            message,
+        )?;
+    }
+    Ok(())
 }
 
 /// Returns how many of the users existed.

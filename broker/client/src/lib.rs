@@ -24,6 +24,8 @@ pub mod rest_client;
 pub mod rights;
 mod router;
 mod sasl;
+#[doc(hidden)]
+pub mod scram_users;
 mod security;
 mod settings;
 mod stream;

@@ -11,6 +11,7 @@ pub enum Code {
     RequestTimeout = 408,
     Incompatible = 409,
     RequestTooLarge = 413,
+    TooManyRequests = 429,
     Internal = 500,
     NotReady = 503,
     Forbidden = 40301,

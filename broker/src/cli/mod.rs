@@ -278,14 +278,10 @@ async fn run_server(mut config: ServerConfig, settings: &Settings) -> Result<Nex
     server.limit_shutdown(stop.clone());
     data_directory::mark_unused(&server.config);
     let banner = screen(&server.config, registry.as_ref());
-    let registry = registry.and_then(|role| {
-        role.start(
-            own_address(&server.config),
-            server.audit().http_observer("registry"),
-        )
-    });
+    let registry = registry
+        .and_then(|role| role.start(own_address(&server.config), &server.http_hooks("registry")));
     let connect = connect.and_then(|mut role| {
-        role.report_to(server.audit().http_observer("connect"));
+        role.attach(server.http_hooks("connect"));
         start_connect(role, &server.config)
     });
     let _ = io::stdout().write_all(banner.as_bytes());

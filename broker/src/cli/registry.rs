@@ -12,8 +12,8 @@ use ottla_connect_worker::{Endpoint, System, endpoints, secrets};
 use ottla_proto::config::ServerConfig;
 use ottla_registry::{Registry, Settings};
 use ottla_security::Lookup;
-use ottla_security::http::common::{BOUNDS, CLIENT_AUTH, read_properties};
-use ottla_security::http::{Observer, Policy};
+use ottla_security::http::common::{BOUNDS, CLIENT_AUTH, read_properties, rest_policy};
+use ottla_security::http::{Hooks, Policy};
 
 const STORE: &str = "kafkastore.";
 const SERVERS: &str = "bootstrap.servers";
@@ -66,7 +66,7 @@ impl Role {
             security.map_err(|e| format!("{STORE}*: {e}"))?,
         )?;
         let listeners = listeners(&lookup, &client, broker)?;
-        let policy = Policy::new("ottla.rest.", &lookup, read_properties)?;
+        let policy = rest_policy(&lookup)?;
         let may_be_open = lookup(ALLOW_UNAUTHENTICATED);
         let mut warnings = Vec::new();
         for listener in &listeners {
@@ -122,14 +122,14 @@ impl Role {
     }
 
     /// Starts the registry beside the broker at this address. If that fails, the broker runs without it.
-    pub fn start(mut self, broker: String, observer: Observer) -> Option<Registry> {
+    pub fn start(mut self, broker: String, hooks: &Hooks) -> Option<Registry> {
         for warning in &self.warnings {
             tracing::warn!("{warning}");
         }
         if self.settings.servers.is_empty() {
             self.settings.servers.push(broker);
         }
-        self.policy.report_to(observer);
+        self.policy.attach(hooks);
         let listeners = self
             .listeners
             .into_iter()

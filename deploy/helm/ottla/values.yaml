@@ -101,8 +101,11 @@ security:
     # More host names and IP addresses for the certificates.
     extraHosts: []
   # A Secret in place of the generated one, with node-password, node-alternate-password, admin-password, connect-password
-  # and rest-users, and registry-users if the registry is enabled.
+  # and, with httpUsers: file, rest-users and registry-users if the registry is enabled.
   existingSecret: ""
+  # Who can log in to Connect's REST API and the registry. scram: admin and the users below, with their Kafka passwords.
+  # file: the NAME=PASSWORD lines in rest-users and registry-users.
+  httpUsers: file
   # SCRAM users and their ACLs. The password is generated into the Secret RELEASE-user-NAME, unless passwordSecret names one.
   #   users:
   #     payments:

@@ -33,6 +33,10 @@ impl Image {
     pub(super) fn replay_extension(&mut self, config: &Config) -> Replayed {
         match decode(config).ok_or_else(|| impossible("extension record", config.value()))? {
             Kind::Recovery(recovery) => self.replay_recovery(&recovery),
+            Kind::Disconnect(disconnect) => {
+                self.replay_disconnect(disconnect);
+                Ok(())
+            }
             Kind::Replacement(replacement) => {
                 let id = GroupId(replacement.group_id);
                 // A recovery can have ended the move or removed the group.

@@ -9,10 +9,12 @@
 //! - `snapshot.rs`: the records that rebuild an image without its history.
 //! - `follower.rs`: the log from where it begins, snapshots among its records.
 //! - `extension.rs`: how the records from `ottla.version` 2 on are stored.
+//! - `disconnects.rs`: orders to end a user's connections.
 //! - `recoveries.rs`: where the logs of recovered partitions ended.
 //! - `security.rs`: ACLs, SCRAM credentials and client quotas.
 //! - `shared_map.rs`: the map that makes an image cheap to derive from its predecessor.
 //! - `features.rs`: the feature levels that this build knows.
+mod disconnects;
 mod extension;
 mod features;
 mod follower;
@@ -24,6 +26,7 @@ mod security;
 mod shared_map;
 mod snapshot;
 
+pub use disconnects::DISCONNECT_MECHANISM;
 pub use features::{
     FeatureRange, GROUP_VERSION, METADATA_VERSION, OTTLA_VERSION, SHARE_VERSION,
     SUPPORTED_FEATURES, TRANSACTION_VERSION, required_level,

@@ -50,6 +50,7 @@ pub fn snapshot(image: &Image) -> Vec<MetadataRecord> {
         push_configs(&mut out, ConfigResource::Group, name, configs);
     }
     out.extend(image.security_records());
+    out.extend(image.disconnect_records());
     out.push(MetadataRecord::ProducerIds(records::ProducerIds {
         broker_id: -1,
         broker_epoch: -1,

@@ -1,5 +1,7 @@
 //! The security audit log of real processes.
 
+mod crashes;
+
 use std::net::SocketAddr;
 
 use ottla_tests::batch::{Batch, read_all};
@@ -10,13 +12,13 @@ use ottla_tests::security::{Operation, Resource, Sasl, Security, allowing};
 use ottla_tests::within;
 use serde_json::{Value, json};
 
-const TOPIC: &str = "__security_audit";
+pub const TOPIC: &str = "__security_audit";
 pub const CHANGES: i32 = 0;
 pub const LOGINS: i32 = 1;
 pub const REFUSALS: i32 = 2;
 const TEST_SECONDS: u64 = 180;
 
-async fn read(address: SocketAddr, topic: &str, partition: i32) -> Result<Vec<Value>, String> {
+pub async fn read(address: SocketAddr, topic: &str, partition: i32) -> Result<Vec<Value>, String> {
     let read = async {
         let leader = Connection::open(address)
             .await?
@@ -110,7 +112,7 @@ async fn logins_denials_and_changes_are_recorded_in_a_protected_topic() {
         assert!(admin.delete_topic(TOPIC).await.is_err());
         assert!(admin.delete_records(TOPIC, CHANGES, 1).await.is_err());
         assert!(admin.alter_topic(TOPIC, "retention.ms", "1").await.is_err());
-        assert_eq!(read(address, TOPIC, CHANGES).await.unwrap()[0], created);
+        assert_eq!(read(address, TOPIC, CHANGES).await.unwrap()[1], created);
 
         let unread = bob.fetch(FetchAsk::of(TOPIC, CHANGES, 0)).await.unwrap();
         assert_eq!(unread.error_code, code::TOPIC_AUTHORIZATION_FAILED);

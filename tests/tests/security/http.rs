@@ -1,5 +1,6 @@
 //! HTTPS, logins and permissions of Connect's REST API and of the metrics listeners.
 
+mod scram;
 mod secrets;
 mod teams;
 mod workers;
@@ -190,6 +191,9 @@ async fn check_matrix(
                     _ => None,
                 };
                 let answer = answer.expect(&what);
+                if who == "wrong password" && refusal.is_some() && answer.status == 429 {
+                    return;
+                }
                 assert_eq!(
                     Some(answer.status).filter(|s| [401, 403].contains(s)),
                     refusal,

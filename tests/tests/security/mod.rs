@@ -3,6 +3,7 @@
 mod access;
 mod acls;
 pub mod audit;
+mod disconnects;
 mod dynamic_stores;
 mod floods;
 mod http;

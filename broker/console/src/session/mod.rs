@@ -7,7 +7,6 @@ mod login;
 mod quota;
 mod sign_in;
 mod store;
-mod throttle;
 
 use std::sync::{Arc, MutexGuard, PoisonError};
 

@@ -10,14 +10,13 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
 use ottla_client::rest_client::Credentials;
-use ottla_security::http::Client;
+use ottla_security::http::{Client, Throttle};
 use ottla_security::sasl::Mechanism;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::sleep;
 
 use super::login::{Failure, Login, user_name};
-use super::throttle::Throttle;
 use super::{Sessions, cookie};
 use crate::error::ApiError;
 use crate::settings::Settings;
@@ -200,7 +199,7 @@ impl SignIn {
         if causes.is_empty() {
             return Err(ApiError::invalid(format!("This console takes no {what}.")));
         }
-        self.throttle.lock().await.failed(key);
+        self.throttle.lock().await.failed(&key);
         tracing::warn!(%address, user, ?causes, "sign-in failed");
         Err(ApiError::unauthenticated(format!(
             "The cluster did not accept this {what}."

@@ -10,7 +10,7 @@ use axum::http::{HeaderValue, StatusCode};
 use ottla_client::rights::RightsClient;
 use ottla_security::Principal;
 use ottla_security::acl::rights::{ENABLE, Rights};
-use ottla_security::http::{Client, Outcome, Permission, Policy};
+use ottla_security::http::{Administration, Client, Outcome, Permission, Policy};
 
 use crate::api::request::Request;
 use crate::error::{Code, Result};
@@ -83,8 +83,12 @@ impl Access {
             })
     }
 
-    /// Admits a caller who may read.
-    pub(super) async fn log_in(&self, head: &Parts) -> Result<Caller> {
+    /// Admits a caller who may read. A refusal may set `retry_seconds`.
+    pub(super) async fn log_in(
+        &self,
+        head: &Parts,
+        retry_seconds: &mut Option<u64>,
+    ) -> Result<Caller> {
         let client: &Client = head.extensions.get().expect("the listener adds it");
         let request = format!("{:.16} {:.512}", head.method.as_str(), head.uri.path());
         let mut caller = Caller {
@@ -96,11 +100,18 @@ impl Access {
             let authorization = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
             let login = self
                 .policy
-                .log_in(authorization, client.certificate.as_ref())
+                .log_in_from(client.address, authorization, client.certificate.as_ref())
                 .await;
-            let (principal, mechanism) = login.map_err(|failure| {
-                self.report(&caller, Outcome::LoginFailed(failure));
-                Code::Unauthorized.with("Unauthorized")
+            let (principal, mechanism) = login.map_err(|refusal| {
+                let code = match refusal.status {
+                    StatusCode::UNAUTHORIZED => Code::Unauthorized,
+                    StatusCode::TOO_MANY_REQUESTS => Code::TooManyRequests,
+                    _ => Code::NotReady,
+                };
+                let error = code.with(refusal.advice().as_deref().unwrap_or("Unauthorized"));
+                *retry_seconds = refusal.retry_seconds;
+                self.report(&caller, Outcome::LoginFailed(refusal.failure));
+                error
             })?;
             caller.principal = Some(principal.clone());
             self.report(
@@ -137,10 +148,14 @@ impl Access {
         Err(error)
     }
 
-    pub(super) fn report_change(&self, caller: &Caller, status: StatusCode) {
-        if let Some(principal) = caller.principal.clone() {
-            self.report(caller, Outcome::Administered { principal, status });
-        }
+    pub(super) fn administration(&self, caller: Caller) -> Administration {
+        let principal = caller.principal.unwrap_or_else(Principal::anonymous);
+        Administration::new(
+            self.policy.clone(),
+            principal,
+            caller.address,
+            caller.request,
+        )
     }
 
     fn report(&self, caller: &Caller, outcome: Outcome) {

@@ -2,6 +2,7 @@
 
 mod access;
 mod bodies;
+mod changes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +72,8 @@ async fn handle(State(server): State<Arc<Server>>, head: Parts, body: Body) -> R
         .extensions
         .get::<Client>()
         .is_some_and(|client| client.is_surplus);
-    let result = admit(server, head, body).await;
+    let mut retry_seconds = None;
+    let result = admit(server, head, body, &mut retry_seconds).await;
     let (status, text) = render(result);
     let (status, text) = match bodies::hold(text) {
         Ok(text) => (status, text),
@@ -88,6 +90,9 @@ async fn handle(State(server): State<Arc<Server>>, head: Parts, body: Body) -> R
             header::WWW_AUTHENTICATE,
             HeaderValue::from_static(CHALLENGE),
         );
+    }
+    if let Some(seconds) = retry_seconds {
+        headers.insert(header::RETRY_AFTER, seconds.into());
     }
     // Every application is a client, so idle connections must not fill the listener.
     if is_surplus || status == StatusCode::UNAUTHORIZED {
@@ -116,14 +121,19 @@ fn status(result: &Result<Value>) -> StatusCode {
     StatusCode::from_u16(status).expect("every code starts with a status")
 }
 
-async fn admit(server: Arc<Server>, head: Parts, body: Body) -> Result<Value> {
+async fn admit(
+    server: Arc<Server>,
+    head: Parts,
+    body: Body,
+    retry_seconds: &mut Option<u64>,
+) -> Result<Value> {
     if head.uri.path() == "/health" {
         return match server.store.is_loaded() {
             true => Ok(json!({"status": "healthy"})),
             false => Err(Code::NotReady.with("the registry has not loaded its topic yet")),
         };
     }
-    let caller = match server.access.log_in(&head).await {
+    let caller = match server.access.log_in(&head, retry_seconds).await {
         Ok(caller) => caller,
         Err(error) => {
             // Closing with unread data would reset the connection before the caller sees the response.
@@ -197,8 +207,13 @@ impl Server {
         };
         self.access
             .authorize(&caller, method, &request, Permission::Administer)?;
+        let administration = self.access.administration(caller);
+        administration.begin(changes::detail(&request)).await;
         let result = store.write(move |state| command(state, &request)).await;
-        self.access.report_change(&caller, status(&result));
+        if let Some(text) = result.as_ref().ok().and_then(changes::result) {
+            administration.add_result(&text);
+        }
+        administration.finish(status(&result)).await;
         result
     }
 }

@@ -9,6 +9,7 @@ use ottla_base::limits::{
 };
 use ottla_base::properties;
 
+use crate::acl::rights::ENABLE;
 use crate::http::{Bounds, Policy};
 use crate::tls::Acceptor;
 use crate::{Lookup, SettingsError};
@@ -43,6 +44,19 @@ pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, String> {
 /// Whether these `ssl.*` keys require a client certificate.
 pub fn requires_certificate(ssl: Lookup) -> bool {
     ssl(CLIENT_AUTH).is_some_and(|mode| mode.trim().eq_ignore_ascii_case("required"))
+}
+
+/// The policy of a REST API, from the keys `ottla.rest.*`.
+pub fn rest_policy(lookup: Lookup) -> Result<Policy, SettingsError> {
+    let policy = Policy::new("ottla.rest.", lookup, read_properties)?;
+    let applies_acls = lookup(ENABLE).is_some_and(|on| on.trim().eq_ignore_ascii_case("true"));
+    if policy.takes_scram_users() && !policy.lists_users() && !applies_acls {
+        return Err(SettingsError(format!(
+            "ottla.rest.scram.enable would make every SCRAM user an administrator. Set {ENABLE}=true, or list the \
+             administrators in ottla.rest.admin.users"
+        )));
+    }
+    Ok(policy)
 }
 
 /// The policy and TLS of `ottla.metrics.listener`, from the keys `ottla.metrics.*` and the listener's `ssl.*` keys.

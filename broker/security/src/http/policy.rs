@@ -1,14 +1,21 @@
 //! Who can log in to an HTTP listener, and what they may do.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::changes::ChangeLog;
+use super::guesses::Guesses;
+use super::hooks::Hooks;
 use super::passwords::{PasswordFile, ReadProperties};
 use super::report::{Observer, Outcome, Reporter};
+use super::scram::{ScramLogins, Verdict};
 use crate::sasl::oauth::Validator;
 use crate::sasl::secrets_equal;
 use crate::{Lookup, Principal, SettingsError};
@@ -24,6 +31,10 @@ const OAUTH_KEYS: [(&str, &str); 4] = [
 const EVERYBODY: &str = "*";
 /// A longer user name is truncated in logs.
 const LOGGED_NAME_CHARS: usize = 256;
+/// For checking a password, including the wait for other checks.
+const CHECK_WAIT: Duration = Duration::from_secs(5);
+/// A rejection takes at least this long, which hides that an unknown user needs no hashing.
+const REJECTION_TIME: Duration = Duration::from_millis(50);
 
 /// What a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,21 +74,57 @@ impl Failure {
     }
 }
 
+/// A failed login, and how to respond to it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Refusal {
+    pub failure: Failure,
+    /// 401; 429 after too many failures; 503 if the password could not be checked.
+    pub status: StatusCode,
+    /// With status 429 and 503: the value of `Retry-After`.
+    pub retry_seconds: Option<u64>,
+}
+
+impl Refusal {
+    /// For the client, unless the status is 401.
+    pub fn advice(&self) -> Option<String> {
+        let what = match self.status {
+            StatusCode::TOO_MANY_REQUESTS => "Too many failed logins",
+            _ => "The password cannot be checked now; see the server's log",
+        };
+        Some(format!("{what}. Try again in {} s.", self.retry_seconds?))
+    }
+}
+
+impl From<Failure> for Refusal {
+    fn from(failure: Failure) -> Refusal {
+        Refusal {
+            failure,
+            status: StatusCode::UNAUTHORIZED,
+            retry_seconds: None,
+        }
+    }
+}
+
 /// The logins and permissions of a listener. Without any setting, everybody may do everything.
 pub struct Policy {
     /// One user from the settings: name and password.
     user: Option<(String, String)>,
     files: Vec<Arc<PasswordFile>>,
+    scram: Option<ScramLogins>,
+    guesses: Guesses,
     tokens: Option<Validator>,
     requires_certificate: bool,
     administrators: Option<Vec<String>>,
     readers: Option<Vec<String>>,
     read: ReadProperties,
     pub(super) reporter: Reporter,
+    pub(super) changes: Option<Arc<dyn ChangeLog>>,
 }
 
 impl Policy {
-    /// Reads `username`, `password`, `password.file`, `oauth.*`, `admin.users` and `read.users`, each after `prefix`.
+    /// Reads `username`, `password`, `password.file`, `scram.enable`, `oauth.*`, `admin.users` and `read.users`, each
+    /// after `prefix`.
     pub fn new(
         prefix: &str,
         lookup: Lookup,
@@ -104,15 +151,22 @@ impl Policy {
                 "{prefix}password.file is empty: set the file's path, or remove the key"
             )));
         }
+        let scram = raw("scram.enable").map(|on| on.trim().to_ascii_lowercase().parse::<bool>());
+        let scram = scram
+            .transpose()
+            .map_err(|_| SettingsError(format!("{prefix}scram.enable must be true or false")))?;
         let mut policy = Policy {
             user,
             files: Vec::new(),
+            scram: scram.unwrap_or_default().then(ScramLogins::new),
+            guesses: Guesses::default(),
             tokens: validator(prefix, &get)?,
             requires_certificate: false,
             administrators: raw("admin.users").as_deref().map(names),
             readers: raw("read.users").as_deref().map(names),
             read,
             reporter: Reporter::default(),
+            changes: None,
         };
         if let Some(path) = get("password.file") {
             policy.add_password_file(&format!("{prefix}password.file"), Path::new(&path))?;
@@ -136,6 +190,25 @@ impl Policy {
         self.reporter.observer = Some(observer);
     }
 
+    /// Uses those of the hooks that are set.
+    pub fn attach(&mut self, hooks: &Hooks) {
+        let Hooks {
+            observer,
+            changes,
+            users,
+        } = hooks.clone();
+        self.reporter.observer = observer.or(self.reporter.observer.take());
+        self.changes = changes.or(self.changes.take());
+        if let Some(scram) = &mut self.scram {
+            scram.users = users.or(scram.users.take());
+        }
+    }
+
+    /// Whether the policy needs [`Hooks::users`].
+    pub fn takes_scram_users(&self) -> bool {
+        self.scram.is_some()
+    }
+
     /// Reports a login that a handler has checked itself. `request` is the method and the path.
     pub fn report(&self, address: IpAddr, request: &str, outcome: Outcome) {
         self.reporter.report(address, request, outcome);
@@ -152,10 +225,10 @@ impl Policy {
     }
 
     fn takes_passwords(&self) -> bool {
-        self.user.is_some() || !self.files.is_empty()
+        self.user.is_some() || !self.files.is_empty() || self.takes_scram_users()
     }
 
-    fn lists_users(&self) -> bool {
+    pub(super) fn lists_users(&self) -> bool {
         self.administrators.is_some() || self.readers.is_some()
     }
 
@@ -167,14 +240,25 @@ impl Policy {
         basic.into_iter().chain(bearer)
     }
 
-    /// The caller, and the mechanism by which it logged in.
+    /// As [`Policy::log_in_from`], with one address for all callers.
     pub async fn log_in(
         &self,
         authorization: Option<&[u8]>,
         certificate: Option<&Principal>,
     ) -> Result<(Principal, &'static str), Failure> {
+        let login = self.log_in_from(Ipv4Addr::UNSPECIFIED.into(), authorization, certificate);
+        login.await.map_err(|refusal| refusal.failure)
+    }
+
+    /// The caller, and the mechanism by which it logged in.
+    pub async fn log_in_from(
+        &self,
+        address: IpAddr,
+        authorization: Option<&[u8]>,
+        certificate: Option<&Principal>,
+    ) -> Result<(Principal, &'static str), Refusal> {
         if self.requires_certificate && certificate.is_none() {
-            return Err(Failure::new("SSL", "no client certificate"));
+            return Err(Failure::new("SSL", "no client certificate").into());
         }
         let Some(header) = authorization.filter(|_| self.takes_credentials()) else {
             // Kafka Connect requires the password besides the certificate, so a certificate replaces it only for a
@@ -187,7 +271,7 @@ impl Policy {
         };
         match (Credentials::parse(header), &self.tokens) {
             (Some(Credentials::Basic { user, password }), _) => {
-                self.check_password(&user, &password).await?;
+                self.check_password(address, &user, &password).await?;
                 Ok((Principal::user(&user), "BASIC"))
             }
             (Some(Credentials::Bearer(token)), Some(tokens)) => {
@@ -198,11 +282,58 @@ impl Policy {
             _ => Err(Failure::new(
                 "NONE",
                 "the Authorization header is malformed, or its scheme is not enabled",
+            )
+            .into()),
+        }
+    }
+
+    async fn check_password(
+        &self,
+        address: IpAddr,
+        user: &str,
+        password: &str,
+    ) -> Result<(), Refusal> {
+        let refusal = |status, retry_seconds, cause: &str| Refusal {
+            failure: Failure {
+                user: Some(user.chars().take(LOGGED_NAME_CHARS).collect()),
+                ..Failure::new("BASIC", cause)
+            },
+            status,
+            retry_seconds,
+        };
+        let began = Instant::now();
+        let check = async {
+            let attempt = self.guesses.begin(address, user, password).await?;
+            let verdict = self.verdict(address, user, password).await;
+            attempt.end(&verdict);
+            Ok::<Verdict, Duration>(verdict)
+        };
+        let late = |_| {
+            Ok(Verdict::Unavailable(
+                "timed out checking the password".into(),
+            ))
+        };
+        match timeout_at(began + CHECK_WAIT, check)
+            .await
+            .unwrap_or_else(late)
+        {
+            Ok(Verdict::Accepted) => Ok(()),
+            Ok(Verdict::Rejected(cause)) => {
+                sleep_until(began + REJECTION_TIME).await;
+                Err(refusal(StatusCode::UNAUTHORIZED, None, &cause))
+            }
+            Ok(Verdict::Unavailable(cause)) => {
+                Err(refusal(StatusCode::SERVICE_UNAVAILABLE, Some(1), &cause))
+            }
+            Err(wait) => Err(refusal(
+                StatusCode::TOO_MANY_REQUESTS,
+                Some(wait.as_secs() + 1),
+                "too many failed logins",
             )),
         }
     }
 
-    async fn check_password(&self, user: &str, password: &str) -> Result<(), Failure> {
+    async fn verdict(&self, address: IpAddr, user: &str, password: &str) -> Verdict {
         let own = self.user.iter().filter(|(name, _)| name == user);
         let mut known: Vec<String> = own.map(|(_, password)| password.clone()).collect();
         for file in &self.files {
@@ -212,16 +343,13 @@ impl Policy {
         let forms = known.iter().flat_map(|known| [known, known.trim_end()]);
         let mut forms = forms.filter(|form| !form.trim_end().is_empty());
         if forms.any(|form| secrets_equal(form.as_bytes(), password.as_bytes())) {
-            return Ok(());
+            return Verdict::Accepted;
         }
-        let cause = match known.is_empty() {
-            true => "unknown user",
-            false => "wrong password",
-        };
-        Err(Failure {
-            user: Some(user.chars().take(LOGGED_NAME_CHARS).collect()),
-            ..Failure::new("BASIC", cause)
-        })
+        match &self.scram {
+            Some(scram) => scram.check(address, user, password).await,
+            None if known.is_empty() => Verdict::Rejected("unknown user".into()),
+            None => Verdict::Rejected("wrong password".into()),
+        }
     }
 
     /// Whether a user who has logged in has the permission.

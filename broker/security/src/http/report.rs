@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 
+use super::changes::ChangeLog;
 use super::policy::{Failure, Permission};
 use crate::Principal;
 
@@ -50,7 +51,18 @@ pub(super) struct Reporter {
 
 impl Reporter {
     pub fn report(&self, address: IpAddr, request: &str, outcome: Outcome) {
-        match &outcome {
+        self.log(address, request, &outcome);
+        if let Some(observer) = &self.observer {
+            observer(Report {
+                address,
+                request: request.to_owned(),
+                outcome,
+            });
+        }
+    }
+
+    pub fn log(&self, address: IpAddr, request: &str, outcome: &Outcome) {
+        match outcome {
             Outcome::LoggedIn { .. } => {}
             Outcome::LoginFailed(failure) => {
                 if let Some(suppressed) = self.refused("login") {
@@ -68,13 +80,6 @@ impl Reporter {
                 let (principal, status) = (principal.as_str(), status.as_u16());
                 tracing::info!(%address, request, principal, status, "administrative HTTP request");
             }
-        }
-        if let Some(observer) = &self.observer {
-            observer(Report {
-                address,
-                request: request.to_owned(),
-                outcome,
-            });
         }
     }
 
@@ -97,6 +102,11 @@ pub trait AuditQueues: Send {
 
     /// Queues what an HTTP listener reports.
     fn observer(&self) -> Observer;
+
+    /// Queues changes in the first partition, and waits until they are removed from it.
+    fn changes(&self) -> Option<Arc<dyn ChangeLog>> {
+        None
+    }
 
     /// Turns the repeats and drops that have been counted into records.
     fn close_window(&self);

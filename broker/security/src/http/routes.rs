@@ -7,13 +7,14 @@ use std::time::Duration;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use axum::{Json, Router};
 use serde_json::json;
 
+use super::changes::Administration;
 use super::listener::Client;
 use super::policy::{Permission, Policy};
 use super::report::Outcome;
@@ -124,37 +125,76 @@ async fn check(
 ) -> Response {
     let client = request.extensions_mut().remove::<Client>();
     let client = client.expect("the listener adds it");
+    let (method, path) = (request.method().as_str(), request.uri().path());
+    let line = format!("{method:.16} {path:.REPORTED_PATH_CHARS$}");
     // A client certificate can be the only login, and its requests are reported like any other user's.
-    if !policy.requires_login() && client.certificate.is_none() {
-        client.admit();
-        request.extensions_mut().insert(User {
+    let user = if !policy.requires_login() && client.certificate.is_none() {
+        User {
             principal: Principal::anonymous(),
             address: client.address,
             has_credentials: false,
-        });
+        }
+    } else if permission == Permission::Open {
         return next.run(request).await;
-    }
-    if permission == Permission::Open {
-        return next.run(request).await;
-    }
-    let (method, path) = (request.method().as_str(), request.uri().path());
-    let line = format!("{method:.16} {path:.REPORTED_PATH_CHARS$}");
-    let report = |outcome| policy.reporter.report(client.address, &line, outcome);
-    let authorization = request.headers().get(header::AUTHORIZATION).cloned();
-    let authorization = authorization.as_ref().map(HeaderValue::as_bytes);
-    let login = policy.log_in(authorization, client.certificate.as_ref());
-    let (principal, mechanism) = match login.await {
-        Ok(login) => login,
-        Err(failure) => {
-            report(Outcome::LoginFailed(failure));
-            let message = "User cannot access the resource.";
-            let mut response = refuse(request, StatusCode::UNAUTHORIZED, message).await;
-            for challenge in policy.challenges().map(HeaderValue::from_static) {
-                (response.headers_mut()).append(header::WWW_AUTHENTICATE, challenge);
-            }
-            return response;
+    } else {
+        match authorize(&policy, permission, &client, request.headers(), &line).await {
+            Ok(user) => user,
+            Err(response) => return refuse(request, *response).await,
         }
     };
+    client.admit();
+    request.extensions_mut().insert(user.clone());
+    if permission != Permission::Administer {
+        return next.run(request).await;
+    }
+    let administration = Administration::new(policy, user.principal, user.address, line.clone());
+    request.extensions_mut().insert(administration.clone());
+    // In a task of its own, so that a caller who disconnects cannot avoid the report.
+    let administer = tokio::spawn(async move {
+        let response = next.run(request).await;
+        // The path of a POST does not name what it created.
+        let created = response.headers().get(header::LOCATION);
+        if let Some(location) = created.and_then(|location| location.to_str().ok()) {
+            administration.set_request(format!("{line} -> {location:.REPORTED_PATH_CHARS$}"));
+        }
+        administration.finish(response.status()).await;
+        response
+    });
+    let failed = |_| error(StatusCode::INTERNAL_SERVER_ERROR, "the request failed");
+    administer.await.unwrap_or_else(failed)
+}
+
+/// Logs the caller in and checks the permission. The error is the response.
+async fn authorize(
+    policy: &Policy,
+    permission: Permission,
+    client: &Client,
+    headers: &HeaderMap,
+    line: &str,
+) -> Result<User, Box<Response>> {
+    let report = |outcome| policy.reporter.report(client.address, line, outcome);
+    let authorization = headers
+        .get(header::AUTHORIZATION)
+        .map(HeaderValue::as_bytes);
+    let login = policy.log_in_from(client.address, authorization, client.certificate.as_ref());
+    let (principal, mechanism) = login.await.map_err(|refusal| {
+        let advice = refusal.advice();
+        let message = advice
+            .as_deref()
+            .unwrap_or("User cannot access the resource.");
+        let mut response = error(refusal.status, message);
+        let headers = response.headers_mut();
+        match refusal.retry_seconds {
+            Some(seconds) => _ = headers.insert(header::RETRY_AFTER, seconds.into()),
+            None => {
+                for challenge in policy.challenges().map(HeaderValue::from_static) {
+                    headers.append(header::WWW_AUTHENTICATE, challenge);
+                }
+            }
+        }
+        report(Outcome::LoginFailed(refusal.failure));
+        Box::new(response)
+    })?;
     report(Outcome::LoggedIn {
         principal: principal.clone(),
         mechanism,
@@ -165,41 +205,21 @@ async fn check(
             principal,
             permission,
         });
-        return refuse(request, StatusCode::FORBIDDEN, &message).await;
+        return Err(Box::new(error(StatusCode::FORBIDDEN, &message)));
     }
-    client.admit();
-    request.extensions_mut().insert(User {
-        principal: principal.clone(),
+    Ok(User {
+        principal,
         address: client.address,
         has_credentials: mechanism != "SSL",
-    });
-    if permission != Permission::Administer {
-        return next.run(request).await;
-    }
-    // In a task of its own, so that a caller who disconnects cannot avoid the report.
-    let administer = tokio::spawn(async move {
-        let response = next.run(request).await;
-        // The path of a POST does not name what it created.
-        let created = response.headers().get(header::LOCATION);
-        let line = match created.and_then(|location| location.to_str().ok()) {
-            Some(location) => format!("{line} -> {location:.REPORTED_PATH_CHARS$}"),
-            None => line,
-        };
-        let status = response.status();
-        let outcome = Outcome::Administered { principal, status };
-        policy.reporter.report(client.address, &line, outcome);
-        response
-    });
-    let failed = |_| error(StatusCode::INTERNAL_SERVER_ERROR, "the request failed");
-    administer.await.unwrap_or_else(failed)
+    })
 }
 
 /// Answers after a delay and closes the connection, which slows down guessing.
-async fn refuse(request: Request, status: StatusCode, message: &str) -> Response {
+async fn refuse(request: Request, response: Response) -> Response {
     let body = to_bytes(request.into_body(), DISCARDED_BYTES);
     let discarded = tokio::time::timeout(FAILURE_DELAY, body);
     let _ = tokio::join!(discarded, tokio::time::sleep(FAILURE_DELAY));
-    closing(error(status, message))
+    closing(response)
 }
 
 pub(super) fn closing(mut response: Response) -> Response {

@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base64::Engine;
@@ -9,9 +9,13 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::{advance, sleep};
 
+use super::common::rest_policy;
 use super::policy::Credentials;
-use super::{Bounds, Listener, Permission, Policy, Routes};
+use super::scram::FRESH_FOR;
+use super::{Bounds, Hooks, Listener, Pending, Permission, Policy, Routes, ScramUsers, Verdict};
 use crate::{Principal, SettingsError};
 
 const LONG: Duration = Duration::from_secs(3600);
@@ -132,6 +136,7 @@ fn incomplete_settings_fail_closed() {
         (&[("username", "ann")][..], "p.password"),
         (&[("password", "")], "p.username"),
         (&[("password.file", " ")], "p.password.file"),
+        (&[("scram.enable", "yes")], "p.scram.enable"),
         (&[("oauth.issuer", "idp")], "p.oauth.jwks.url"),
         (&[("oauth.jwks.url", "file:///keys")], "p.oauth.issuer"),
     ] {
@@ -141,6 +146,128 @@ fn incomplete_settings_fail_closed() {
     assert!(!policy(&[]).unwrap().requires_login());
     let nobody = policy(&[("admin.users", "")]).unwrap();
     assert!(nobody.requires_login() && !nobody.permits(&Principal::user("a"), Permission::Read));
+}
+
+/// Every user has the same password, and a check takes 100 ms.
+struct Cluster {
+    /// `None` during an outage.
+    password: Mutex<Option<&'static str>>,
+    checked: Mutex<Vec<String>>,
+}
+
+impl ScramUsers for Cluster {
+    fn check(self: Arc<Self>, user: String, password: String) -> Pending<Verdict> {
+        Box::pin(async move {
+            self.checked.lock().unwrap().push(user);
+            sleep(Duration::from_millis(100)).await;
+            match *self.password.lock().unwrap() {
+                Some(right) if right == password => Verdict::Accepted,
+                Some(_) => Verdict::Rejected("wrong".into()),
+                None => Verdict::Unavailable("down".into()),
+            }
+        })
+    }
+}
+
+fn scram_policy() -> (Arc<Policy>, Arc<Cluster>) {
+    let cluster = Arc::new(Cluster {
+        password: Mutex::new(Some("right")),
+        checked: Mutex::default(),
+    });
+    let mut policy = policy(&[("scram.enable", " TRUE")]).unwrap();
+    policy.attach(&Hooks {
+        users: Some(cluster.clone()),
+        ..Hooks::default()
+    });
+    (Arc::new(policy), cluster)
+}
+
+/// The status of a login from 10.0.0.`host`.
+fn log_in(policy: &Arc<Policy>, host: u8, credentials: &str) -> Pending<u16> {
+    let (policy, header) = (policy.clone(), basic(credentials));
+    Box::pin(async move {
+        let login = policy.log_in_from([10, 0, 0, host].into(), Some(header.as_bytes()), None);
+        login
+            .await
+            .map_or_else(|refusal| refusal.status.as_u16(), |_| 200)
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn parallel_guesses_stop_at_five_and_block_only_their_user_and_address() {
+    let (policy, _) = scram_policy();
+    let guesses = (0..50).map(|n| log_in(&policy, 1, &format!("ann:{n}")));
+    let statuses = JoinSet::from_iter(guesses).join_all().await;
+    assert_eq!(statuses.iter().filter(|status| **status == 401).count(), 5);
+    assert_eq!(log_in(&policy, 2, "ann:right").await, 200);
+    assert_eq!(log_in(&policy, 1, "bob:right").await, 200);
+    assert_eq!(log_in(&policy, 1, "ann:right").await, 429);
+    advance(Duration::from_secs(2)).await;
+    assert_eq!(log_in(&policy, 1, "ann:right").await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn abandoned_guesses_count() {
+    let (policy, _) = scram_policy();
+    for n in 0..5 {
+        let guess = log_in(&policy, 1, &format!("ann:{n}"));
+        assert!(
+            tokio::time::timeout(Duration::from_millis(1), guess)
+                .await
+                .is_err()
+        );
+    }
+    assert_eq!(log_in(&policy, 1, "ann:right").await, 429);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outdated_password_and_an_outage_lock_nobody_out() {
+    let (policy, cluster) = scram_policy();
+    for expected in [401, 401, 401, 401, 401, 429, 429] {
+        assert_eq!(log_in(&policy, 1, "ann:old").await, expected);
+    }
+    *cluster.password.lock().unwrap() = None;
+    for _ in 0..10 {
+        assert_eq!(log_in(&policy, 1, "ann:right").await, 503);
+    }
+    *cluster.password.lock().unwrap() = Some("right");
+    assert_eq!(log_in(&policy, 1, "ann:right").await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_accepted_password_is_checked_once_until_it_expires() {
+    let (policy, cluster) = scram_policy();
+    let logins = (0..50).map(|_| log_in(&policy, 1, "ann:right"));
+    assert_eq!(JoinSet::from_iter(logins).join_all().await, [200; 50]);
+    assert_eq!(cluster.checked.lock().unwrap().len(), 1);
+    *cluster.password.lock().unwrap() = Some("new");
+    advance(FRESH_FOR).await;
+    assert_eq!(log_in(&policy, 1, "ann:right").await, 401);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_names_delays_neither_other_addresses_nor_known_clients() {
+    let (policy, cluster) = scram_policy();
+    assert_eq!(log_in(&policy, 1, "known:right").await, 200);
+    advance(FRESH_FOR).await;
+    let _flood = JoinSet::from_iter((0..500).map(|n| log_in(&policy, 1, &format!("{n}:x"))));
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(log_in(&policy, 2, "other:right").await, 200);
+    assert_eq!(log_in(&policy, 1, "known:right").await, 200);
+    assert!(cluster.checked.lock().unwrap().len() < 10);
+}
+
+#[test]
+fn scram_users_are_not_all_administrators_by_default() {
+    let with = |other: &str| {
+        rest_policy(&|key| {
+            ["ottla.rest.scram.enable", other]
+                .contains(&key)
+                .then(|| "true".into())
+        })
+    };
+    assert!(with("").err().unwrap().0.contains("ottla.rest.admin.users"));
+    assert!(with("ottla.rest.admin.users").is_ok() && with("ottla.rest.acls.enable").is_ok());
 }
 
 proptest! {

@@ -7,12 +7,11 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use ottla_node::security::audit::Audit;
 use ottla_proto::config::ServerConfig;
 use ottla_security::SettingsError;
 use ottla_security::http::Permission::{Open, Read};
 use ottla_security::http::common::{METRICS_BOUNDS, metrics_security};
-use ottla_security::http::{Listener, Policy, Routes};
+use ottla_security::http::{Hooks, Listener, Policy, Routes};
 use ottla_security::tls::Acceptor;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -20,7 +19,7 @@ use tokio::sync::Semaphore;
 use crate::http::telemetry::{Sources, Telemetry};
 
 /// The listener's name in `listener.name.NAME.ssl.*` and in the audit log.
-const NAME: &str = "metrics";
+pub const NAME: &str = "metrics";
 
 /// After this wait, a scrape reports the store's previous statistics.
 const STATISTICS_WAIT: Duration = Duration::from_secs(1);
@@ -31,13 +30,13 @@ type Shared = State<(Arc<Telemetry>, Arc<Sources>)>;
 pub struct Endpoint(Option<(Policy, Option<Acceptor>)>);
 
 impl Endpoint {
-    pub fn new(config: &ServerConfig, audit: &Audit) -> Result<Endpoint, SettingsError> {
+    pub fn new(config: &ServerConfig, hooks: &Hooks) -> Result<Endpoint, SettingsError> {
         if config.metrics_listener.is_none() {
             return Ok(Endpoint(None));
         }
         let lookup = |key: &str| config.values().get(key).map(str::to_owned);
         let (mut policy, tls) = metrics_security(&lookup, &|key| config.listener_value(NAME, key))?;
-        policy.report_to(audit.http_observer(NAME));
+        policy.attach(hooks);
         Ok(Endpoint(Some((policy, tls))))
     }
 

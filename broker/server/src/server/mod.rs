@@ -27,17 +27,18 @@ use ottla_node::cluster::storage_failure;
 use ottla_node::controller_client::LateMetadata;
 use ottla_node::controller_client::rpc::{Calls, GrpcCalls};
 use ottla_node::coordinator::lag::Lags;
-use ottla_node::security::audit::Audit;
+use ottla_node::security::credentials::Credentials;
 use ottla_peer::{GrpcTransport, PeerServer};
 use ottla_proto::config::{HostPort, ServerConfig};
 use ottla_proto::ids::{GroupId, METADATA_GROUP};
 use ottla_proto::limits::{OPEN_FILES, SHUTDOWN_WAIT_MS};
 use ottla_proto::peer::PeerInfo;
 use ottla_raft::{DiskState, Groups, Tuning};
+use ottla_security::http::Hooks;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
-use crate::http::endpoint::Endpoint;
+use crate::http::endpoint::{self, Endpoint};
 use crate::http::metrics::Board;
 use crate::http::telemetry::{self, Sources, Telemetry};
 use crate::kafka::net::{Bound, Network};
@@ -91,7 +92,7 @@ impl Server {
         let telemetry = Telemetry::install().map_err(StartError::Telemetry)?;
         let late_metadata = LateMetadata::default();
         let security = Security::new(&config, late_metadata.clone())?;
-        let endpoint = Endpoint::new(&config, &security.node.audit)?;
+        let endpoint = Endpoint::new(&config, &security.http_hooks(endpoint::NAME))?;
         security::warn_of_open_listeners(&config, &ports.listeners);
         let mut folder = Folder::open(&config.log_dir, config.node_id)?;
         learned_voters::resume(&folder, &mut config);
@@ -275,8 +276,11 @@ impl Server {
         })
     }
 
-    pub fn audit(&self) -> &Audit {
-        &self.node.services.security.audit
+    /// The audit log and the SCRAM users, for the HTTP listener of a role in this process.
+    pub fn http_hooks(&self, listener: &'static str) -> Hooks {
+        let (services, users) = (&self.node.services, Credentials::default());
+        users.attach(services.metadata.watch());
+        services.security.audit.http_hooks(listener, &users)
     }
 
     pub fn has_healthy_disk(&self) -> bool {
@@ -356,7 +360,7 @@ pub fn check_security(
     config: &ServerConfig,
 ) -> Result<Option<String>, ottla_security::SettingsError> {
     let (security, warning) = Security::check(config)?;
-    Endpoint::new(config, &security.node.audit).map(|_| warning)
+    Endpoint::new(config, &security.http_hooks(endpoint::NAME)).map(|_| warning)
 }
 
 /// A node whose metadata has diverged may map topics to the wrong partitions, so it must not serve any of them.

@@ -12,6 +12,7 @@ use ottla_node::security::listeners::{Dialer, PeerAccess, SecuredListeners, save
 use ottla_peer::PeerServer;
 use ottla_proto::config::{Migration, SecurityProtocol, ServerConfig};
 use ottla_security::SettingsError;
+use ottla_security::http::Hooks;
 
 use crate::kafka::net::Bound;
 use crate::server::node::{NodeSecurity, is_clustered};
@@ -87,6 +88,10 @@ impl Security {
             credentials,
             config,
         })
+    }
+
+    pub fn http_hooks(&self, listener: &'static str) -> Hooks {
+        self.node.audit.http_hooks(listener, &self.credentials)
     }
 
     /// The node has replayed the metadata on its own disk.

@@ -35,6 +35,14 @@ pub enum Command {
         /// Also add this mechanism: SCRAM-SHA-256 or SCRAM-SHA-512.
         #[arg(long, value_parser = Hash::parse)]
         mechanism: Option<Hash>,
+        /// Then end the user's connections, which outlive a password change.
+        #[arg(long)]
+        disconnect: bool,
+    },
+    /// End a user's connections on all brokers. Clients with valid credentials connect again.
+    Disconnect {
+        /// The principal without "User:". It need not be a SCRAM user.
+        user: String,
     },
     /// Delete a user. Its ACLs remain.
     Delete {
@@ -67,9 +75,30 @@ pub async fn run(command: Command, context: &Context) -> Result<()> {
                 format!("Created user {} ({}).", safe(&user.name), mechanisms(&user))
             })
         }
-        Command::SetPassword { login, mechanism } => {
+        Command::Disconnect { user } => {
+            users::disconnect(cluster, &user).await?;
+            context.show(&json!({ "disconnected": [user] }), || {
+                format!(
+                    "The brokers close any connections of User:{} within 5 seconds.",
+                    safe(&user)
+                )
+            })
+        }
+        Command::SetPassword {
+            login,
+            mechanism,
+            disconnect,
+        } => {
             let user = User::existing(cluster, &login.user, mechanism).await?;
             user.set_password(cluster, &login.password()?).await?;
+            if disconnect {
+                users::disconnect(cluster, &user.name)
+                    .await
+                    .map_err(|error| {
+                        let cause = format!("the password is changed, but: {error}");
+                        Error::new(error.kind, cause)
+                    })?;
+            }
             context.show(&user, || {
                 format!(
                     "Changed the password of {} ({}).",

@@ -3,7 +3,7 @@ set -euo pipefail
 # Content-Length counts bytes.
 export LC_ALL=C
 
-# A secured release mounts the REST API's users. The first one is used, over HTTPS.
+# A secured release uses HTTPS. It sets ADMIN_PASSWORD, or mounts the REST API's users, of which the first is used.
 users=/etc/ottla-rest/users
 
 request() {
@@ -11,14 +11,24 @@ request() {
   printf '%s\r\n%s' "${4-}" "$3"
 }
 
+# Prints USER:PASSWORD.
+credentials() {
+  if [[ -v ADMIN_PASSWORD ]]; then
+    printf 'admin:%s' "$ADMIN_PASSWORD"
+    return
+  fi
+  local line entry='^[[:space:]]*([^#![:space:]=:][^[:space:]=:]*)[[:space:]]*[=:][[:space:]]*(.*[^[:space:]])'
+  # A properties file can have a byte order mark, comments, blank lines and spaces.
+  while read -r line || [[ -n $line ]]; do
+    [[ ! ${line#$'\xef\xbb\xbf'} =~ $entry ]] || break
+  done < "$users"
+  printf '%s:%s' "${BASH_REMATCH[1]-}" "${BASH_REMATCH[2]-}"
+}
+
 exchange() {
-  if [[ -f $users ]]; then
-    local line login entry='^[[:space:]]*([^#![:space:]=:][^[:space:]=:]*)[[:space:]]*[=:][[:space:]]*(.*[^[:space:]])'
-    # A properties file can have a byte order mark, comments, blank lines and spaces.
-    while read -r line || [[ -n $line ]]; do
-      [[ ! ${line#$'\xef\xbb\xbf'} =~ $entry ]] || break
-    done < "$users"
-    login=$(printf '%s:%s' "${BASH_REMATCH[1]-}" "${BASH_REMATCH[2]-}" | openssl base64 -A)
+  if [[ -v ADMIN_PASSWORD || -f $users ]]; then
+    local login
+    login=$(credentials | openssl base64 -A)
     request "$@" "Authorization: Basic $login"$'\r\n' |
       timeout 30 openssl s_client -quiet -verify_quiet -connect "$REST_HOST:$REST_PORT" \
         -CAfile /etc/ottla-tls/ca.crt -verify_hostname "$REST_HOST" -verify_return_error

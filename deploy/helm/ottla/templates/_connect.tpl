@@ -59,10 +59,7 @@ config.providers.{{ . }}.param.allowed.paths: /etc/ottla-connect/secrets
 {{ include "ottla.security.stores" "listeners.https." }}
 {{- /* Workers forward requests to pod addresses, which no certificate lists. */}}
 listeners.https.ssl.endpoint.identification.algorithm: ""
-ottla.rest.password.file: /etc/ottla-rest/users
-{{- if include "ottla.security.serviceAcls" . }}
-ottla.rest.acls.enable: true
-{{- end }}
+{{ include "ottla.security.restLogins" (list . "/etc/ottla-rest/users") }}
 {{- end -}}
 
 {{/* The volume with the users of the REST API, as JSON. */}}
@@ -211,13 +208,17 @@ spec:
         - { name: spool, mountPath: /var/lib/ottla-connect }
         {{- if $security.logsIn }}
         - { name: tls, mountPath: /etc/ottla-tls, readOnly: true }
+        {{- if $security.hasUserFiles }}
         - { name: rest-users, mountPath: /etc/ottla-rest, readOnly: true }
+        {{- end }}
         {{- end }}
   volumes:
     {{- if $security.logsIn }}
     - name: tls
       secret: { secretName: {{ $security.connectTls | quote }} }
+    {{- if $security.hasUserFiles }}
     - {{ include "ottla.connect.restUsers" . }}
+    {{- end }}
     {{- end }}
     - name: release
       configMap: { name: {{ include "ottla.connect.fullname" . }} }

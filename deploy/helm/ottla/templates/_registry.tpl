@@ -23,10 +23,7 @@
 {{- $stage := include "ottla.security.stage" . -}}
 {{- if include "ottla.registry.secured" . }}
 {{ include "ottla.security.stores" "" }}
-ottla.rest.password.file: /etc/ottla-registry/users
-{{- if include "ottla.security.serviceAcls" . }}
-ottla.rest.acls.enable: true
-{{- end }}
+{{ include "ottla.security.restLogins" (list . "/etc/ottla-registry/users") }}
 {{- else if ne $stage "off" }}
 ottla.rest.allow.unauthenticated: true
 {{- end }}

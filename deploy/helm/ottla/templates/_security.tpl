@@ -9,6 +9,7 @@
 {{- $_ := set $security "passwords" ($given.existingSecret | default (printf "%s-passwords" $full)) -}}
 {{- $_ := set $security "tls" ($tls.existingSecret | default (printf "%s-tls" $full)) -}}
 {{- $_ := set $security "connectTls" ($tls.existingSecret | default (printf "%s-connect-tls" $full)) -}}
+{{- $_ := set $security "hasUserFiles" (ne ($given.httpUsers | default "file") "scram") -}}
 {{- /* Plaintext brokers are still running while `prepare` rolls out. */ -}}
 {{- $_ := set $security "logsIn" (ne $migration "prepare") -}}
 {{- toJson $security -}}
@@ -32,6 +33,22 @@ where an upgrade looks like an install. */}}
 {{- $on = or $installed.serviceAcls (not (or .Release.IsUpgrade $installed.voters $installed.secrets $given.existingSecret $given.migration)) -}}
 {{- end -}}
 {{- if $on }}true{{ end -}}
+{{- end -}}
+
+{{/* Of (root, password file): the logins and rights of a REST API, as YAML. */}}
+{{- define "ottla.security.restLogins" -}}
+{{- $hasAcls := include "ottla.security.serviceAcls" (first .) -}}
+{{- if (include "ottla.security" (first .) | fromJson).hasUserFiles -}}
+ottla.rest.password.file: {{ last . }}
+{{- else -}}
+ottla.rest.scram.enable: true
+{{- if not $hasAcls }}
+ottla.rest.admin.users: admin
+{{- end }}
+{{- end }}
+{{- if $hasAcls }}
+ottla.rest.acls.enable: true
+{{- end }}
 {{- end -}}
 
 {{/* The name of the client listener. It cannot change: brokers look up each other's addresses by it. */}}

@@ -45,7 +45,7 @@ spec:
 {{- $isBroker := eq .part "" -}}
 {{- $security := include "ottla.security" .root | fromJson -}}
 {{- $registryPort := and $isBroker (include "ottla.registry.port" .root) -}}
-{{- $registryUsers := and $isBroker (include "ottla.registry.secured" .root) -}}
+{{- $registryUsers := and $isBroker (include "ottla.registry.secured" .root) (include "ottla.security" .root | fromJson).hasUserFiles -}}
 {{- with .root -}}
 metadata:
   annotations:

@@ -26,7 +26,12 @@ spec:
 {{- $security := include "ottla.security" . | fromJson }}
 {{- if $security.logsIn }}
 {{- include "ottla.security.trust" (dict "hook" $job "secret" $security.connectTls) }}
+{{- if $security.hasUserFiles }}
 {{- include "ottla.hook.mount" (dict "hook" $job "path" "/etc/ottla-rest" "volume" (include "ottla.connect.restUsers" . | fromJson)) }}
+{{- else }}
+{{- $password := include "ottla.security.variable" (dict "name" "ADMIN_PASSWORD" "secret" $security.passwords "key" "admin-password") | fromJson }}
+{{- $_ := set $container "env" (append $container.env $password) }}
+{{- end }}
 {{- end }}
 ---
 {{ include "ottla.hookJob" $job }}

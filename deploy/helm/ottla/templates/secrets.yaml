@@ -10,8 +10,11 @@
 {{- range list "node" "admin" "connect" }}
 {{- $_ := merge $data (dict (printf "%s-password" .) (randAlphaNum 32 | b64enc)) }}
 {{- end }}
-{{- $_ := merge $data (dict "node-alternate-password" (get $data "node-password") "rest-users" (printf "admin=%s\n" (randAlphaNum 32) | b64enc)) }}
-{{- if include "ottla.registry.port" $ }}
+{{- $_ := merge $data (dict "node-alternate-password" (get $data "node-password")) }}
+{{- if .hasUserFiles }}
+{{- $_ := merge $data (dict "rest-users" (printf "admin=%s\n" (randAlphaNum 32) | b64enc)) }}
+{{- end }}
+{{- if and .hasUserFiles (include "ottla.registry.port" $) }}
 {{- $_ := merge $data (dict "registry-users" (printf "admin=%s\n" (randAlphaNum 32) | b64enc)) }}
 {{- end }}
 {{- $_ := set $secrets .passwords (dict "data" $data) }}

@@ -65,6 +65,12 @@ pub const REST: &[Definition] = &[
         "The password of ottla.rest.username.",
     ),
     medium(
+        "ottla.rest.scram.enable",
+        Kind::Boolean,
+        text("false"),
+        "Lets the cluster's SCRAM users log in to the REST API with Basic authentication.",
+    ),
+    medium(
         "ottla.rest.password.file",
         Kind::String,
         NULL,
@@ -149,6 +155,12 @@ pub const REST: &[Definition] = &[
         "The password of ottla.metrics.username.",
     ),
     medium(
+        "ottla.metrics.scram.enable",
+        Kind::Boolean,
+        text("false"),
+        "Lets the cluster's SCRAM users log in to the metrics listener with Basic authentication.",
+    ),
+    medium(
         "ottla.metrics.password.file",
         Kind::String,
         NULL,
@@ -195,6 +207,12 @@ pub const REST: &[Definition] = &[
         Kind::Password,
         NULL,
         "The password of ottla.ingest.username.",
+    ),
+    medium(
+        "ottla.ingest.scram.enable",
+        Kind::Boolean,
+        text("false"),
+        "Lets the cluster's SCRAM users log in to HTTP sources with Basic authentication.",
     ),
     medium(
         "ottla.ingest.password.file",

@@ -12,7 +12,7 @@ use ottla_client::Backoff;
 use ottla_connect::config::tables::rest::ALLOW_UNAUTHENTICATED;
 use ottla_connect::config::{Props, files};
 use ottla_proto::config::ServerConfig;
-use ottla_security::http::Observer;
+use ottla_security::http::{Hooks, Observer};
 use tokio::runtime::Runtime;
 
 use super::broker_login;
@@ -56,7 +56,7 @@ const STOP_WAIT: Duration = Duration::from_secs(30);
 pub struct Role {
     props: Props,
     storage: StorageTopics,
-    observer: Option<Observer>,
+    hooks: Hooks,
 }
 
 /// A worker that runs, or tries to.
@@ -94,7 +94,12 @@ impl Role {
 
     /// Passes on the logins, denials and administrative requests of the REST API.
     pub fn report_to(&mut self, observer: Observer) {
-        self.observer = Some(observer);
+        self.hooks.observer = Some(observer);
+    }
+
+    /// Uses the broker's audit log and SCRAM users.
+    pub fn attach(&mut self, hooks: Hooks) {
+        self.hooks = hooks;
     }
 
     fn read_beside(file: Option<&Path>, secured: Option<&ServerConfig>) -> Result<Role, String> {
@@ -120,16 +125,14 @@ impl Role {
         Ok(Role {
             props,
             storage: StorageTopics::of(&resolved),
-            observer: None,
+            hooks: Hooks::default(),
         })
     }
 
     /// Starts the worker beside the broker that listens there.
     pub fn start(self, broker: &str) -> Result<Running, String> {
         let Role {
-            mut props,
-            observer,
-            ..
+            mut props, hooks, ..
         } = self;
         let servers = props.entry("bootstrap.servers".into());
         servers.or_insert_with(|| broker.to_owned());
@@ -144,7 +147,7 @@ impl Role {
         let spawned = thread.spawn(move || {
             // It is dropped however the thread ends.
             let _end: Sender<()> = end;
-            run(&props, observer.as_ref(), &runtime, &told);
+            run(&props, &hooks, &runtime, &told);
             runtime.shutdown_background();
         });
         spawned.map_err(|e| format!("failed to start a thread for connectors: {e}"))?;
@@ -163,7 +166,7 @@ pub fn require_login(
     }
     Err(format!(
         "this broker is secured, but the REST API of its {role} role at {address} would require no login. In the file \
-         of ottla.{role}.config, set ottla.rest.password.file or another login (see docs/security-http.md), or \
+         of ottla.{role}.config, set ottla.rest.scram.enable or another login (see docs/security-http.md), or \
          {ALLOW_UNAUTHENTICATED}=true"
     ))
 }
@@ -181,11 +184,11 @@ impl Running {
     }
 }
 
-fn run(props: &Props, observer: Option<&Observer>, runtime: &Runtime, told: &Receiver<()>) {
+fn run(props: &Props, hooks: &Hooks, runtime: &Runtime, told: &Receiver<()>) {
     let mut backoff = Backoff::new(PAUSE, PAUSE_MAX);
     loop {
         let pause = backoff.next_delay();
-        match begin(props, observer, runtime) {
+        match begin(props, hooks, runtime) {
             Ok(serving) => {
                 let _ = told.recv();
                 serving.stop(runtime.handle());
@@ -204,16 +207,10 @@ fn run(props: &Props, observer: Option<&Observer>, runtime: &Runtime, told: &Rec
     }
 }
 
-fn begin(
-    props: &Props,
-    observer: Option<&Observer>,
-    runtime: &Runtime,
-) -> Result<Serving, WorkerError> {
+fn begin(props: &Props, hooks: &Hooks, runtime: &Runtime) -> Result<Serving, WorkerError> {
     let handle = runtime.handle();
     let mut listening = Listening::begin(Mode::Distributed, props.clone(), handle)?;
-    if let Some(observer) = observer {
-        listening.report_to(observer.clone());
-    }
+    listening.attach(hooks);
     let (worker, id) = (listening.worker.clone(), listening.id.clone());
     let herder = Arc::new(Distributed::start(
         worker,

@@ -297,6 +297,9 @@ fn begin(
     let signals = runtime.block_on(async { Signals::listen() })?;
     let listening = Listening::begin(mode, props, runtime.handle());
     let mut listening = listening.map_err(|e| format!("{name}:\n{e}"))?;
+    listening
+        .attach_brokers()
+        .map_err(|e| format!("{name}:\n{e}"))?;
     let audit = AuditTopic::start(&mut listening, queues);
     Ok(Begun {
         audit: audit.map_err(|e| format!("{name}:\n{e}"))?,

@@ -138,6 +138,9 @@ fn logins(own: &Settings, connector: &Props, worker: &Props) -> Result<Logins, S
     let has_users = has_users
         .iter()
         .any(|key| is_set(worker, &format!("ottla.ingest.{key}")));
+    let takes_scram = worker.get("ottla.ingest.scram.enable");
+    let has_users =
+        has_users || takes_scram.is_some_and(|on| on.trim().eq_ignore_ascii_case("true"));
     let has_certificates = worker.keys().any(|key| key.ends_with("ssl.client.auth"));
     if !(logins.users.is_empty() || has_users || has_certificates) {
         return Err(format!(

@@ -1,7 +1,7 @@
 //! Decides whether a caller may write to a connector.
 
-use axum::http::header;
 use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
 use ottla_security::http::{Client, Failure, Outcome, Policy};
 use ottla_security::sasl::secrets_equal;
 
@@ -87,10 +87,21 @@ impl Attempt<'_> {
         if logins.users.is_empty() {
             return Err(self.failed("BEARER", refusal()));
         }
-        let login = self.policy.log_in(authorization, certificate).await;
-        let (user, mechanism) = login.map_err(|failure| {
-            self.report(failure);
-            refusal()
+        let login = self
+            .policy
+            .log_in_from(self.client.address, authorization, certificate);
+        let (user, mechanism) = login.await.map_err(|refused| {
+            let advice = refused.advice();
+            self.report(refused.failure);
+            match (advice, refused.retry_seconds) {
+                (Some(advice), Some(seconds))
+                    if refused.status == StatusCode::TOO_MANY_REQUESTS =>
+                {
+                    Reason::Throttled(seconds).because(advice)
+                }
+                (Some(advice), _) => Reason::Unavailable.because(advice),
+                (None, _) => refusal(),
+            }
         })?;
         if is_listed(user.name()) || is_listed(EVERYBODY) {
             return Ok(());

@@ -27,8 +27,10 @@ pub enum Reason {
     /// A known AWS access key, with a wrong or expired signature.
     BadSignature,
     Forbidden,
+    /// Too many failed logins, with the seconds to wait.
+    Throttled(u64),
     TooSlow,
-    /// The only reason for which the same request can succeed later.
+    /// The only other reason for which the same request can succeed later.
     Unavailable,
 }
 
@@ -41,6 +43,7 @@ impl Reason {
             Reason::NotFound => StatusCode::NOT_FOUND,
             Reason::Unauthenticated | Reason::BadSignature => StatusCode::UNAUTHORIZED,
             Reason::Forbidden => StatusCode::FORBIDDEN,
+            Reason::Throttled(_) => StatusCode::TOO_MANY_REQUESTS,
             Reason::TooSlow => StatusCode::REQUEST_TIMEOUT,
             Reason::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         }
@@ -49,7 +52,10 @@ impl Reason {
     pub fn is_login(self) -> bool {
         matches!(
             self,
-            Reason::Unauthenticated | Reason::BadSignature | Reason::Forbidden
+            Reason::Unauthenticated
+                | Reason::BadSignature
+                | Reason::Forbidden
+                | Reason::Throttled(_)
         )
     }
 

@@ -129,7 +129,8 @@ async fn handle(State(server): State<Arc<Server>>, request: Request) -> Response
         None => Err(Reason::NotFound
             .because("there is no HTTP source at this URL: use POST /ingest/CONNECTOR_NAME")),
     };
-    let must_close = match written.as_ref().map_err(|refusal| refusal.reason) {
+    let outcome = written.as_ref().map(drop).map_err(|refusal| refusal.reason);
+    let must_close = match outcome {
         Ok(_) => false,
         Err(Reason::TooSlow) => true,
         Err(reason) if reason.is_login() => {
@@ -145,6 +146,9 @@ async fn handle(State(server): State<Arc<Server>>, request: Request) -> Response
     }
     if status == StatusCode::SERVICE_UNAVAILABLE {
         headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    if let Err(Reason::Throttled(seconds)) = outcome {
+        headers.insert(header::RETRY_AFTER, seconds.into());
     }
     if status == StatusCode::UNAUTHORIZED {
         for challenge in CHALLENGES {

@@ -9,7 +9,7 @@ use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::clients::client::{KafkaConfig, Producer};
 use ottla_connect_sdk::clients::kafka::{Role, client_config, worker_keys};
 use ottla_proto::limits::{AUDIT_FLUSH_WAIT_MS, AUDIT_WINDOW_MS};
-use ottla_security::http::AuditQueues;
+use ottla_security::http::{AuditQueues, Hooks};
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::{FutureRecord, Producer as _};
@@ -57,7 +57,9 @@ impl AuditTopic {
             .set("allow.auto.create.topics", "false")
             .set("linger.ms", "5")
             .set("delivery.timeout.ms", "30000");
-        listening.report_to(queues.observer());
+        let mut hooks = Hooks::default();
+        (hooks.observer, hooks.changes) = (Some(queues.observer()), queues.changes());
+        listening.attach(&hooks);
         let delivery = Delivery {
             queues,
             topic: topic.to_owned(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_client::scram_users::BrokerLogins;
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::Props;
 use ottla_connect::config::tables::rest::{INGEST_LISTENERS, INGEST_MEMORY};
@@ -10,7 +11,7 @@ use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::sinks::context::KafkaClients;
 use ottla_security::acl::rights::ENABLE;
 use ottla_security::http::common::{BOUNDS, METRICS_BOUNDS};
-use ottla_security::http::{Bounds, Listener, Observer, Policy, Service};
+use ottla_security::http::{Bounds, Hooks, Listener, Policy, Service};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
@@ -18,6 +19,7 @@ use super::settings::{Endpoint, HttpSettings};
 use super::{Api, not_found, rights, routes};
 use crate::ingest;
 use crate::runtime::herder::Herder;
+use crate::runtime::owners;
 use crate::runtime::worker::{Mode, Worker};
 
 /// A listener with the URL by which the log names it.
@@ -114,12 +116,43 @@ impl Listening {
         })
     }
 
-    /// Passes on the logins, denials and administrative requests of the REST API, and the failed logins of HTTP sources.
-    pub fn report_to(&mut self, observer: Observer) {
+    /// The audit log gets the events of the REST API, and the failed logins of HTTP sources.
+    pub fn attach(&mut self, hooks: &Hooks) {
         if let Some((_, policy)) = &mut self.ingest {
-            policy.report_to(observer.clone());
+            policy.attach(hooks);
         }
-        self.policy.report_to(observer);
+        self.policy.attach(hooks);
+        if let Some((_, policy)) = &mut self.metrics {
+            let mut users = Hooks::default();
+            users.users.clone_from(&hooks.users);
+            policy.attach(&users);
+        }
+    }
+
+    /// Makes a separate worker check the passwords of SCRAM users at the brokers, if a listener takes them.
+    pub fn attach_brokers(&mut self) -> Result<(), String> {
+        let policies = [
+            ("rest", Some(&self.policy)),
+            ("ingest", self.ingest.as_ref().map(|(_, policy)| policy)),
+            ("metrics", self.metrics.as_ref().map(|(_, policy)| policy)),
+        ];
+        let mut policies = policies.into_iter();
+        let Some((name, _)) = policies.find(|(_, p)| p.is_some_and(Policy::takes_scram_users))
+        else {
+            return Ok(());
+        };
+        let brokers = owners::brokers(self.worker.settings(), self.worker.props());
+        let (servers, security) = brokers.map_err(|error| error.to_string())?;
+        let logins = BrokerLogins::new(servers, security).ok_or_else(|| {
+            format!(
+                "ottla.{name}.scram.enable: the worker checks passwords at the listener of bootstrap.servers, so \
+                 security.protocol must be SASL_SSL or SASL_PLAINTEXT"
+            )
+        })?;
+        let mut hooks = Hooks::default();
+        hooks.users = Some(Arc::new(logins));
+        self.attach(&hooks);
+        Ok(())
     }
 
     /// Answers from here on, until the runtime ends.

@@ -3,6 +3,7 @@
 mod archive;
 pub mod audit_topic;
 mod budget;
+mod changes;
 pub mod client;
 mod forward;
 pub mod listener;

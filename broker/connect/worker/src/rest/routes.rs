@@ -86,6 +86,7 @@ pub fn admin() -> Routes<Api> {
 fn checked(routes: Routes<Api>) -> Routes<Api> {
     routes.wrap(|route| {
         route
+            .route_layer(from_fn(super::changes::record))
             .route_layer(from_fn(super::budget::admit))
             .route_layer(from_fn(same_origin))
     })

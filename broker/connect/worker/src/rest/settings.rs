@@ -8,7 +8,9 @@ use ottla_connect::config::tables::rest::{ADMIN_HTTPS, HTTPS, INGEST_HTTPS, INGE
 use ottla_connect::config::{ConfigValue, Props, Settings};
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_security::http::Policy;
-use ottla_security::http::common::{metrics_security, read_properties, requires_certificate};
+use ottla_security::http::common::{
+    metrics_security, read_properties, requires_certificate, rest_policy,
+};
 use ottla_security::tls::Acceptor;
 use ottla_security::{SettingsError, jaas};
 
@@ -68,7 +70,7 @@ impl HttpSettings {
             let urls = settings.list("admin.listeners");
             endpoints("admin.listeners", urls, props, &[ADMIN_HTTPS, HTTPS])
         });
-        let mut policy = Policy::new("ottla.rest.", &lookup, read_properties)?;
+        let mut policy = rest_policy(&lookup)?;
         // The table accepts no other extension.
         if !settings.list(EXTENSIONS).is_empty() {
             add_jaas_users(&mut policy)?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_client::Security;
 use ottla_client::rights::RightsClient;
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::error::ConnectError;
@@ -27,11 +28,20 @@ pub fn client(
     if !are_enabled(worker) {
         return Ok(None);
     }
+    let (servers, security) = brokers(settings, worker)?;
+    Ok(Some(Arc::new(RightsClient::new(servers, security))))
+}
+
+/// The bootstrap servers and the security of the worker's administrative requests.
+pub fn brokers(
+    settings: &Settings,
+    worker: &Props,
+) -> Result<(Vec<String>, Security), ConnectError> {
     let config = client_config(Role::Admin, &worker_keys(Role::Admin, worker))?;
     let security = config.security().map_err(ConnectError::config)?;
     let servers = Some(config.servers()).filter(|servers| !servers.is_empty());
     let servers = servers.unwrap_or_else(|| settings.list("bootstrap.servers").to_vec());
-    Ok(Some(Arc::new(RightsClient::new(servers, security))))
+    Ok((servers, security))
 }
 
 /// Makes a task fail to start on brokers that would ignore its owner.
@@ -65,6 +75,7 @@ pub fn is_secured(worker: &Props) -> bool {
             | "ottla.rest.password.file"
             | "ottla.rest.oauth.jwks.url"
             | "rest.extension.classes" => is_not(""),
+            "ottla.rest.scram.enable" => is_not("false"),
             key if key.ends_with("ssl.client.auth") => is_not("none"),
             key => key.ends_with("security.protocol") && is_not("PLAINTEXT"),
         }

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 /// What an event costs in a queue, besides its text.
 const OVERHEAD_BYTES: usize = 256;
+/// A longer detail of a change continues in further records.
+const DETAIL_BYTES: usize = 32 << 10;
 
 /// A partition of the audit topic. Each has its own queue and its own size limit, so a flood of one kind of event
 /// cannot push out another.
@@ -63,9 +65,11 @@ pub enum Event {
         resource_type: &'static str,
         resource: String,
     },
-    /// An administrative request was authorized for a resource. There is one event per resource, and none for a
-    /// request that only validates.
+    /// An administrative request was authorized for a resource. Each resource has one event before the change and one
+    /// after it. A request that only validates has none.
     Change {
+        /// Links the events of one request. Empty if it had no event before the outcome.
+        request_id: String,
         principal: Principal,
         address: IpAddr,
         /// The Kafka API, such as `CreateTopics`.
@@ -75,8 +79,10 @@ pub enum Event {
         resource: String,
         /// What changed, such as `set retention.ms=1000`. May be empty.
         detail: String,
-        /// `OK`, the name of the error, or `UNKNOWN` if the client disconnected first.
-        outcome: String,
+        /// Counts the pieces of a long detail from 1; otherwise 0.
+        part: usize,
+        /// `OK`, the name of the error, or `UNKNOWN`. `None` before the change.
+        outcome: Option<String>,
     },
 }
 
@@ -95,6 +101,25 @@ impl Event {
         | Event::Denied { address, .. }
         | Event::Change { address, .. }) = self;
         *address
+    }
+
+    /// Splits a change with a long detail, so that padding cannot push anything out of the log.
+    pub(super) fn into_parts(mut self) -> Vec<Event> {
+        let whole = match &mut self {
+            Event::Change { detail, .. } if detail.len() > DETAIL_BYTES => std::mem::take(detail),
+            _ => return vec![self],
+        };
+        let (mut parts, mut rest) = (Vec::new(), whole.as_str());
+        while !rest.is_empty() {
+            let (piece, after) = rest.split_at(rest.floor_char_boundary(DETAIL_BYTES));
+            let mut event = self.clone();
+            if let Event::Change { detail, part, .. } = &mut event {
+                (*detail, *part) = (piece.to_owned(), parts.len() + 1);
+            }
+            parts.push(event);
+            rest = after;
+        }
+        parts
     }
 
     /// Truncates long text, and returns the memory that the event then takes.
@@ -126,7 +151,7 @@ impl Event {
                 resource,
                 detail,
                 ..
-            } => bound_name(principal) + truncate(resource) + truncate(detail),
+            } => bound_name(principal) + truncate(resource) + detail.capacity(),
         };
         OVERHEAD_BYTES + text_bytes
     }
@@ -172,11 +197,26 @@ impl Event {
                 resource,
                 detail,
                 outcome,
+                request_id,
+                part,
                 ..
-            } => json!({
-                "event": "change", "principal": principal.as_str(), "address": address, "api": api,
-                "resource_type": resource_type, "resource": resource, "detail": detail, "outcome": outcome,
-            }),
+            } => {
+                let mut json = json!({
+                    "event": "change_requested", "principal": principal.as_str(), "address": address, "api": api,
+                    "resource_type": resource_type, "resource": resource, "detail": detail,
+                });
+                if let Some(outcome) = outcome {
+                    json["event"] = "change".into();
+                    json["outcome"] = outcome.as_str().into();
+                }
+                if !request_id.is_empty() {
+                    json["request_id"] = request_id.as_str().into();
+                }
+                if *part > 0 {
+                    json["part"] = (*part).into();
+                }
+                json
+            }
         }
     }
 }

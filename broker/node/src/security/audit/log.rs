@@ -19,8 +19,8 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::event::Stream;
-use super::queue::{BATCH_BYTES, Entry};
-use super::{AUDIT_TOPIC, Audit, DROPPED_METRIC, WRITTEN_METRIC, now_ms};
+use super::queue::BATCH_BYTES;
+use super::{AUDIT_TOPIC, Audit, DROPPED_METRIC, Shared, WRITTEN_METRIC, now_ms};
 use crate::base::append::append_command;
 use crate::controller_client::Controllers;
 use crate::metadata::Metadata;
@@ -40,8 +40,6 @@ pub struct AuditLog {
     topics: Arc<Topics>,
     controllers: Arc<Controllers>,
     controller: Arc<Controller<Metadata>>,
-    /// Makes record ids unique across restarts.
-    started_ms: i64,
     /// One delivery at a time per stream.
     turns: [Mutex<()>; Stream::ALL.len()],
     /// Whether a flush has timed out.
@@ -62,34 +60,33 @@ impl AuditLog {
             topics,
             controllers,
             controller,
-            started_ms: now_ms(),
             turns: Default::default(),
             has_timed_out: AtomicBool::new(false),
         })
     }
 
     pub async fn run(self: Arc<Self>) {
-        if !self.audit.is_enabled() {
+        let Some(shared) = &self.audit.0 else {
             return;
-        }
+        };
         if self.is_too_old() {
             tracing::warn!(
                 "the security audit log records nothing until {OTTLA_VERSION} is 1; see docs/upgrades.md"
             );
         }
-        let streams = join_all(Stream::ALL.map(|stream| self.keep_delivering(stream)));
+        let streams = join_all(Stream::ALL.map(|stream| self.keep_delivering(shared, stream)));
         tokio::join!(streams, self.keep_retention());
     }
 
     /// Delivers everything that has been recorded, or gives up after a few seconds.
     pub async fn flush(&self) {
-        if !self.audit.is_enabled() {
+        let Some(shared) = &self.audit.0 else {
             return;
-        }
+        };
         let flush = async |stream| {
             self.close_window(stream);
             let mut backoff = Backoff::new(LINGER / 4, LINGER);
-            while self.deliver(stream).await.is_err() {
+            while self.deliver(shared, stream).await.is_err() {
                 sleep(backoff.next_delay()).await;
             }
         };
@@ -148,16 +145,39 @@ impl AuditLog {
         }
     }
 
-    async fn keep_delivering(&self, stream: Stream) {
+    async fn keep_delivering(&self, shared: &Shared, stream: Stream) {
         let kind = stream.name();
         for metric in [WRITTEN_METRIC, DROPPED_METRIC] {
             metrics::counter!(metric, "kind" => kind).increment(0);
         }
         let mut backoff = Backoff::new(LINGER, RETRY_MAX);
         let (mut window, mut delivered, mut has_warned) = (Instant::now(), Instant::now(), false);
+        let is_changes = stream == Stream::Changes;
+        let mut journal = shared
+            .journal
+            .as_ref()
+            .map(|(_, journal)| journal)
+            .filter(|_| is_changes);
+        let mut saved = Vec::new();
+        if let Some(file) = journal {
+            match file.load().await {
+                Ok(records) => saved = records,
+                Err(error) => {
+                    tracing::error!(%error, "failed to read {}; it is kept for the next start", file.path.display());
+                    journal = None;
+                }
+            }
+        }
         loop {
-            match self.deliver(stream).await {
+            let delivery = async {
+                self.deliver_saved(&mut saved).await?;
+                self.deliver(shared, stream).await
+            };
+            match delivery.await {
                 Ok(()) => {
+                    if let Some(journal) = journal {
+                        journal.delete_if_before(shared.queue(stream).sequences().start);
+                    }
                     if std::mem::take(&mut has_warned) {
                         tracing::info!(kind, "security audit events are written again");
                     }
@@ -167,7 +187,10 @@ impl AuditLog {
                     }
                     delivered = Instant::now();
                     backoff.reset();
-                    sleep(LINGER).await;
+                    tokio::select! {
+                        () = sleep(LINGER) => {}
+                        () = shared.has_changes.notified(), if is_changes => {}
+                    }
                 }
                 Err(reason) => {
                     if delivered.elapsed() >= QUIET_FOR && !has_warned {
@@ -184,27 +207,50 @@ impl AuditLog {
         }
     }
 
+    /// Sends the records that earlier runs left in the journal.
+    async fn deliver_saved(&self, saved: &mut Vec<String>) -> Result<(), String> {
+        while !saved.is_empty() && !self.is_too_old() {
+            let mut bytes = 0;
+            let batch = saved.iter().take_while(|json| {
+                bytes += json.len();
+                bytes - json.len() < BATCH_BYTES
+            });
+            let records = Vec::from_iter(batch.map(|json| record(now_ms(), json.clone())));
+            let count = records.len();
+            self.send(Stream::Changes, records).await?;
+            metrics::counter!(WRITTEN_METRIC, "kind" => Stream::Changes.name())
+                .increment(count as u64);
+            saved.drain(..count);
+        }
+        Ok(())
+    }
+
     /// Sends batches until the queue is empty or one fails.
-    async fn deliver(&self, stream: Stream) -> Result<(), String> {
+    async fn deliver(&self, shared: &Shared, stream: Stream) -> Result<(), String> {
         let _turn = self.turns[stream as usize].lock().await;
         loop {
-            let entries = self.audit.queue(stream).map(|q| q.front(BATCH_BYTES));
-            let Some(entries) = entries.filter(|entries| !entries.is_empty()) else {
+            let entries = shared.queue(stream).front(BATCH_BYTES);
+            if entries.is_empty() {
                 return Ok(());
-            };
+            }
             if !self.is_too_old() {
-                self.send(stream, &entries).await?;
+                let node = self.metadata.node_id();
+                let records = Vec::from_iter(entries.iter().map(|entry| {
+                    record(
+                        entry.occurrences.last_ms,
+                        shared.node_record(node, stream, entry),
+                    )
+                }));
+                self.send(stream, records).await?;
                 let events = entries.iter().filter(|entry| entry.event.is_some());
                 metrics::counter!(WRITTEN_METRIC, "kind" => stream.name())
                     .increment(events.map(|entry| entry.occurrences.count).sum());
             }
-            if let Some(mut queue) = self.audit.queue(stream) {
-                queue.remove_front(entries.len());
-            }
+            shared.remove_front(stream, entries.len());
         }
     }
 
-    async fn send(&self, stream: Stream, entries: &[Entry]) -> Result<(), String> {
+    async fn send(&self, stream: Stream, records: Vec<AuditRecord>) -> Result<(), String> {
         if self.metadata.current().feature(OTTLA_VERSION) < 1 {
             return Err("the cluster has not been formed yet".into());
         }
@@ -218,7 +264,7 @@ impl AuditLog {
         let leader = leader.ok_or("the partition has no leader")?;
         let request = control_request::Kind::Audit(AuditRecords {
             partition: stream as i32,
-            records: entries.iter().map(|e| self.record(stream, e)).collect(),
+            records,
         });
         let codes = (self.controllers).error_codes(leader, request, 1, APPEND_WAIT_MS);
         match codes.await.map_err(|e| format!("broker {leader}: {e}"))?[..] {
@@ -236,16 +282,6 @@ impl AuditLog {
                 "the topic, which has offsets.topic.replication.factor replicas, cannot be created: {why}"
             )),
             _ => Ok(()),
-        }
-    }
-
-    fn record(&self, stream: Stream, entry: &Entry) -> AuditRecord {
-        let node = self.metadata.node_id();
-        let mut json = entry.json(stream, node, self.started_ms);
-        json["node"] = node.into();
-        AuditRecord {
-            timestamp_ms: entry.occurrences.last_ms,
-            json: json.to_string().into_bytes().into(),
         }
     }
 
@@ -277,5 +313,12 @@ impl AuditLog {
                 tracing::info!("applied ottla.security.audit.retention.* to {AUDIT_TOPIC}");
             }
         }
+    }
+}
+
+fn record(timestamp_ms: i64, json: String) -> AuditRecord {
+    AuditRecord {
+        timestamp_ms,
+        json: json.into_bytes().into(),
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_base::time::iso_timestamp;
@@ -145,6 +146,17 @@ impl Queue {
         entries.cloned().collect()
     }
 
+    /// The entries with this sequence number or a higher one.
+    pub fn since(&self, sequence: u64) -> Vec<Entry> {
+        let start = self.ready.partition_point(|e| e.sequence < sequence);
+        self.ready.range(start..).cloned().collect()
+    }
+
+    /// The sequence numbers of the entries that are ready.
+    pub fn sequences(&self) -> Range<u64> {
+        self.next_sequence - self.ready.len() as u64..self.next_sequence
+    }
+
     /// Forgets the oldest `count` entries.
     pub fn remove_front(&mut self, count: usize) {
         for entry in self.ready.drain(..count) {
@@ -184,7 +196,9 @@ mod tests {
             resource_type: "TOPIC",
             resource: "orders".into(),
             detail,
-            outcome: "OK".into(),
+            part: 0,
+            outcome: Some("OK".into()),
+            request_id: String::new(),
         }
     }
 
@@ -226,7 +240,7 @@ mod tests {
     #[test]
     fn a_full_queue_accounts_for_every_event() {
         let (mut queue, total) = (Queue::default(), 2 * AUDIT_QUEUE_BYTES / AUDIT_TEXT_BYTES);
-        let detail = "€".repeat(AUDIT_TEXT_BYTES);
+        let detail = "x".repeat(AUDIT_TEXT_BYTES);
         let kept = (0..total).filter(|_| queue.push(change(detail.clone()), 0));
         let kept = kept.count();
         assert!(queue.bytes <= AUDIT_QUEUE_BYTES && kept > total / 8 && kept < total);

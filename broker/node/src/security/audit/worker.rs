@@ -2,23 +2,16 @@
 
 use std::sync::Arc;
 
-use ottla_security::http::AuditQueues;
-use ottla_security::http::Observer;
+use ottla_security::http::{AuditQueues, ChangeLog, Observer};
 
 use super::event::Stream;
 use super::queue::{BATCH_BYTES, Entry};
-use super::{Audit, now_ms};
+use super::{Audit, Shared};
 
-struct WorkerQueues {
-    audit: Audit,
-    started_ms: i64,
-}
+struct WorkerQueues(Arc<Shared>);
 
 pub fn worker_queues() -> Box<dyn AuditQueues> {
-    Box::new(WorkerQueues {
-        audit: Audit(Some(Arc::default())),
-        started_ms: now_ms(),
-    })
+    Box::new(WorkerQueues(Arc::new(Shared::new(None))))
 }
 
 impl AuditQueues for WorkerQueues {
@@ -27,29 +20,31 @@ impl AuditQueues for WorkerQueues {
     }
 
     fn observer(&self) -> Observer {
-        self.audit.http_observer("connect")
+        Audit(Some(self.0.clone())).http_observer("connect")
+    }
+
+    fn changes(&self) -> Option<Arc<dyn ChangeLog>> {
+        Some(Arc::new(Audit(Some(self.0.clone()))))
     }
 
     fn close_window(&self) {
-        for mut queue in Stream::ALL.iter().filter_map(|s| self.audit.queue(*s)) {
-            queue.close_window();
+        for stream in Stream::ALL {
+            self.0.queue(stream).close_window();
         }
     }
 
     fn front(&self, partition: usize, worker: &str) -> Vec<String> {
         let stream = Stream::ALL[partition];
-        let entries = self.audit.queue(stream).map(|q| q.front(BATCH_BYTES));
+        let entries = self.0.queue(stream).front(BATCH_BYTES);
         let record = |entry: Entry| {
-            let mut json = entry.json(stream, worker, self.started_ms);
+            let mut json = entry.json(stream, worker, self.0.started_ms);
             json["worker"] = worker.into();
             json.to_string()
         };
-        entries.into_iter().flatten().map(record).collect()
+        entries.into_iter().map(record).collect()
     }
 
     fn remove_front(&self, partition: usize, count: usize) {
-        if let Some(mut queue) = self.audit.queue(Stream::ALL[partition]) {
-            queue.remove_front(count);
-        }
+        self.0.remove_front(Stream::ALL[partition], count);
     }
 }

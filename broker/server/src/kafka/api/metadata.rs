@@ -262,7 +262,7 @@ async fn create_missing(
     }
     let count = topics.len();
     let mut changes = Changes::new(services, context);
-    changes.auto_create(&topics);
+    changes.auto_create(&topics).await;
     let reply = match services.controllers.create_topics(topics).await {
         Ok(reply) => reply,
         Err(error) => {
@@ -287,11 +287,9 @@ async fn create_missing(
             }
         }
     }
-    changes.auto_created(
-        not_made
-            .iter()
-            .map(|(name, refusal)| (name.clone(), refusal.code)),
-    );
+    let errors = not_made.iter();
+    let errors = Vec::from_iter(errors.map(|(name, refusal)| (name.clone(), refusal.code)));
+    changes.auto_created(errors).await;
     if let Some(first) = first_made {
         tracing::info!(topics = made.len(), %first, "auto-created topics");
     }

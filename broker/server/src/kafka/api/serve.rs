@@ -68,6 +68,7 @@ pub(super) async fn serve<Q: Row, F: Future<Output = Q::Response>>(
     let mut refused = None;
     if origin == Origin::Client {
         changes.request(&request);
+        changes.begin().await;
         if let Some(check) = Q::check_locally(services, &mut request) {
             refused = check.await;
         }
@@ -78,6 +79,7 @@ pub(super) async fn serve<Q: Row, F: Future<Output = Q::Response>>(
         let is_disabled = checks.is_open() && changes_acls(Q::KEY);
         if !is_disabled && !services.metadata.is_leader() {
             forwarded = forward(services, context, &request).await;
+            changes.is_in_doubt = forwarded.is_none();
         }
     }
     let mut response = match forwarded {
@@ -89,6 +91,7 @@ pub(super) async fn serve<Q: Row, F: Future<Output = Q::Response>>(
         add(&mut response);
     }
     changes.response::<Q>(&response);
+    changes.finish().await;
     if let Some(amend) = amendment {
         amend(&mut response, &checks);
     }

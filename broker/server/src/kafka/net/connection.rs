@@ -90,7 +90,7 @@ async fn write_until(
     tokio::select! {
         biased;
         written = writer.run() => written,
-        () = revoked => Err(io::Error::other("the user was deleted")),
+        () = revoked => Err(io::Error::other("the user was deleted or disconnected")),
         () = disk.offline() => Err(io::Error::other("this node is offline because of its disk")),
     }
 }

@@ -7,9 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, select};
 use ottla_node::security::listeners::SecuredListener;
-use ottla_proto::limits::{CLIENT_START_WAIT_MS, LOGIN_WAIT_MS, PENDING_LOGINS, READ_BUFFER_BYTES};
+use ottla_proto::limits::{
+    ACCESS_RECHECK_MS, CLIENT_START_WAIT_MS, LOGIN_WAIT_MS, PENDING_LOGINS, READ_BUFFER_BYTES,
+};
 use ottla_security::Principal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -44,6 +47,30 @@ pub(super) struct Authenticated {
     pub principal: Principal,
     pub sasl: Option<Box<Sasl>>,
     pub plaintext: Option<PlaintextConnection>,
+    /// `None` without a login.
+    disconnects: Option<Box<Disconnects>>,
+}
+
+/// Watches for `ottla user disconnect`.
+#[derive(Clone)]
+struct Disconnects {
+    listener: Arc<SecuredListener>,
+    served: Served,
+    /// The last disconnect that this node knew of before the login began.
+    since: u64,
+}
+
+impl Disconnects {
+    async fn wait(self, principal: Principal) {
+        let is_ordered = |services: &Arc<Services>| {
+            let image = services.metadata.current();
+            image.is_disconnected_since(principal.name(), self.since)
+        };
+        while !self.served.borrow().as_ref().is_some_and(is_ordered) {
+            sleep(Duration::from_millis(ACCESS_RECHECK_MS)).await;
+        }
+        events::count(&self.listener, events::REVOKED);
+    }
 }
 
 impl Authenticated {
@@ -53,13 +80,20 @@ impl Authenticated {
             principal: Principal::anonymous(),
             sasl: None,
             plaintext: None,
+            disconnects: None,
         }
     }
 
-    /// Completes when the connection's user has been deleted.
+    /// Completes when the connection's user has been deleted or disconnected.
     pub fn revoked(&self) -> BoxFuture<'static, ()> {
-        let revoked = self.sasl.as_ref().and_then(|sasl| sasl.revoked());
-        revoked.unwrap_or_else(|| Box::pin(std::future::pending()))
+        let Some(disconnects) = self.disconnects.clone() else {
+            return Box::pin(std::future::pending());
+        };
+        let disconnected = Box::pin(disconnects.wait(self.principal.clone()));
+        match self.sasl.as_ref().and_then(|sasl| sasl.revoked()) {
+            Some(deleted) => Box::pin(select(deleted, disconnected).map(drop)),
+            None => disconnected,
+        }
     }
 }
 
@@ -93,8 +127,19 @@ impl Logins {
             .ok_or_else(too_many)?
     }
 
+    fn disconnects(&self) -> Box<Disconnects> {
+        let services = self.served.borrow().clone();
+        Box::new(Disconnects {
+            listener: self.listener.clone(),
+            served: self.served.clone(),
+            since: services.map_or(0, |services| services.metadata.current().last_disconnect()),
+        })
+    }
+
     async fn log_in(&self, socket: TcpStream, address: IpAddr) -> io::Result<Authenticated> {
         let listener = &*self.listener;
+        // Before the login, which can still succeed with a password that is changed meanwhile.
+        let disconnects = self.disconnects();
         let mut first = [0];
         // A health check that only connects is not a failed login.
         if socket.peek(&mut first).await? == 0 {
@@ -133,11 +178,13 @@ impl Logins {
             sasl.lacks_users = listener.serves_clients && self.served.borrow().is_none();
             connection.principal = self.exchange(&mut sasl, &mut connection.stream).await?;
             connection.sasl = Some(sasl);
+            connection.disconnects = Some(disconnects);
         } else {
             events::count(listener, events::SUCCESSFUL);
             if let Some(principal) = certified {
                 events::logged_in(listener, address, &principal, events::SSL);
                 connection.principal = principal;
+                connection.disconnects = Some(disconnects);
             }
         }
         Ok(connection)

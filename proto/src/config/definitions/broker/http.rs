@@ -20,6 +20,11 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "ottla.metrics.password.file",
         "A file of `user=password` lines for Basic authentication on the metrics listener. Reloaded when it changes.",
     ),
+    boolean(
+        "ottla.metrics.scram.enable",
+        "false",
+        "Lets the cluster's SCRAM users log in to the metrics listener with Basic authentication.",
+    ),
     text_unset(
         "ottla.metrics.oauth.jwks.url",
         "The signing keys of Bearer tokens for the metrics listener.",

@@ -211,7 +211,7 @@ impl Call {
             Reason::NotFound => (bad, "ResourceNotFoundException"),
             Reason::Unauthenticated => (bad, "UnrecognizedClientException"),
             Reason::BadSignature => (bad, "InvalidSignatureException"),
-            Reason::Forbidden => (bad, "AccessDeniedException"),
+            Reason::Forbidden | Reason::Throttled(_) => (bad, "AccessDeniedException"),
             Reason::TooSlow | Reason::Unavailable if self.is_firehose => {
                 (later, "ServiceUnavailableException")
             }

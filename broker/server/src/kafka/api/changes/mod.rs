@@ -1,5 +1,6 @@
-//! Records administrative requests in the security audit log: one event for each resource that a request is authorized
-//! to change, with its outcome. The broker that the client called records it, also if the controller decides.
+//! Records administrative requests in the security audit log. Each resource that a request is authorized to change has
+//! one event before the change, and one with the outcome before the response. The broker that the client called records
+//! them, also if the controller decides.
 
 mod cluster;
 mod groups;
@@ -13,6 +14,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Request, StrBytes};
 use ottla_node::security::audit::Event;
 use ottla_proto::metadata::Image;
+use uuid::Uuid;
 
 use super::RequestContext;
 use super::errors::NONE;
@@ -103,20 +105,24 @@ fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
     items.join(", ")
 }
 
-/// The changes of one request. They are recorded on drop, so that a client cannot avoid it by closing its connection.
+/// The changes of one request. If it is dropped before its response, their outcome is recorded as unknown.
 pub(super) struct Changes<'a> {
     services: &'a Services,
     context: &'a RequestContext,
+    request_id: Uuid,
     changes: Vec<Change>,
+    /// The controller may have carried out the request without a response.
+    pub is_in_doubt: bool,
 }
 
 impl<'a> Changes<'a> {
     pub fn new(services: &'a Services, context: &'a RequestContext) -> Changes<'a> {
-        let changes = Vec::new();
         Changes {
             services,
             context,
-            changes,
+            request_id: Uuid::nil(),
+            changes: Vec::new(),
+            is_in_doubt: false,
         }
     }
 
@@ -126,44 +132,79 @@ impl<'a> Changes<'a> {
         }
     }
 
-    pub fn response<Q: Audited>(mut self, response: &Q::Response) {
+    pub fn response<Q: Audited>(&mut self, response: &Q::Response) {
         if !self.changes.is_empty() {
             Q::outcomes(&mut self.changes, response);
         }
     }
 
     /// Topics that Metadata creates automatically.
-    pub fn auto_create(&mut self, names: &[String]) {
+    pub async fn auto_create(&mut self, names: &[String]) {
         if self.services.security.audit.is_enabled() {
             let change =
                 |name: &String| Change::new(TOPIC, &name.clone().into(), "auto-create".to_owned());
             self.changes = names.iter().map(change).collect();
+            self.begin().await;
         }
     }
 
     /// `errors` has the error code of each topic that was not created.
-    pub fn auto_created(mut self, errors: impl Iterator<Item = (String, i16)>) {
-        set_codes(
-            &mut self.changes,
-            NONE,
-            errors.map(|(name, code)| (name.into(), code)),
-        );
+    pub async fn auto_created(mut self, errors: Vec<(String, i16)>) {
+        let errors = errors.into_iter().map(|(name, code)| (name.into(), code));
+        set_codes(&mut self.changes, NONE, errors);
+        self.finish().await;
+    }
+
+    /// To be awaited before anything changes.
+    pub async fn begin(&mut self) {
+        if !self.changes.is_empty() {
+            self.request_id = Uuid::new_v4();
+            let events = self.changes.iter().map(|change| self.event(change, None));
+            let events = events.collect();
+            // Boxed, because every request's future would otherwise have its size.
+            Box::pin(self.services.security.audit.store(events)).await;
+        }
+    }
+
+    /// To be awaited before the response.
+    pub async fn finish(&mut self) {
+        if !self.changes.is_empty() {
+            let events = self.take_outcomes();
+            Box::pin(self.services.security.audit.store(events)).await;
+        }
+    }
+
+    fn take_outcomes(&mut self) -> Vec<Event> {
+        let changes = std::mem::take(&mut self.changes);
+        let event = |change: &Change| {
+            let code = change
+                .code
+                .filter(|code| *code == NONE || !self.is_in_doubt);
+            self.event(change, Some(outcome(code)))
+        };
+        changes.iter().map(event).collect()
+    }
+
+    fn event(&self, change: &Change, outcome: Option<String>) -> Event {
+        let peer = &self.context.peer;
+        Event::Change {
+            request_id: self.request_id.to_string(),
+            principal: peer.principal.clone(),
+            address: peer.address,
+            api: self.context.api.name,
+            resource_type: change.resource_type,
+            resource: change.resource.to_string(),
+            detail: change.detail.clone(),
+            part: 0,
+            outcome,
+        }
     }
 }
 
 impl Drop for Changes<'_> {
     fn drop(&mut self) {
-        let peer = &self.context.peer;
-        for change in self.changes.drain(..) {
-            self.services.security.audit.record(Event::Change {
-                principal: peer.principal.clone(),
-                address: peer.address,
-                api: self.context.api.name,
-                resource_type: change.resource_type,
-                resource: change.resource.to_string(),
-                detail: change.detail,
-                outcome: outcome(change.code),
-            });
+        for event in self.take_outcomes() {
+            self.services.security.audit.record(event);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
-use ottla_proto::metadata::Image;
+use ottla_proto::metadata::{DISCONNECT_MECHANISM, Image};
 use ottla_security::acl::{Operation, ResourceType};
 
 use super::{Audited, Change, list, set_codes};
@@ -119,10 +119,12 @@ impl Audited for AlterUserScramCredentialsRequest {
                 format!("{verb} the {mechanism} credential"),
             )
         };
-        let deleted = self
-            .deletions
-            .iter()
-            .map(|one| change(&one.name, "delete", one.mechanism));
+        let deleted = self.deletions.iter().map(|one| match one.mechanism {
+            DISCONNECT_MECHANISM => {
+                Change::new(ResourceType::User.name(), &one.name, "disconnect".into())
+            }
+            mechanism => change(&one.name, "delete", mechanism),
+        });
         let set = self
             .upsertions
             .iter()
