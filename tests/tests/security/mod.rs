@@ -4,6 +4,7 @@ mod access;
 mod acls;
 pub mod audit;
 mod certificates;
+mod disconnects;
 mod dynamic_stores;
 mod floods;
 mod http;

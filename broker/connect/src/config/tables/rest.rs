@@ -68,6 +68,12 @@ pub const REST: &[Definition] = &[
         "The password of ottla.rest.username.",
     ),
     medium(
+        "ottla.rest.scram.enable",
+        Kind::Boolean,
+        text("false"),
+        "Lets the cluster's SCRAM users log in to the REST API with Basic authentication.",
+    ),
+    medium(
         "ottla.rest.password.file",
         Kind::String,
         NULL,
@@ -158,6 +164,12 @@ pub const REST: &[Definition] = &[
         "The password of ottla.metrics.username.",
     ),
     medium(
+        "ottla.metrics.scram.enable",
+        Kind::Boolean,
+        text("false"),
+        "Lets the cluster's SCRAM users log in to the metrics listener with Basic authentication.",
+    ),
+    medium(
         "ottla.metrics.password.file",
         Kind::String,
         NULL,
@@ -210,6 +222,12 @@ pub const REST: &[Definition] = &[
         Kind::Password,
         NULL,
         "The password of ottla.ingest.username.",
+    ),
+    medium(
+        "ottla.ingest.scram.enable",
+        Kind::Boolean,
+        text("false"),
+        "Lets the cluster's SCRAM users log in to HTTP sources with Basic authentication.",
     ),
     medium(
         "ottla.ingest.password.file",
