@@ -407,6 +407,7 @@ async fn every_metrics_route_checks_every_caller() {
             open,
             [
                 ("/metrics", false),
+                ("/recoveries", false),
                 ("/health/live", true),
                 ("/health/ready", true)
             ]

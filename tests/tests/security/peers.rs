@@ -45,6 +45,8 @@ struct Control {
 struct Forwarded {
     #[prost(bytes = "bytes", tag = "1")]
     frame: Bytes,
+    #[prost(string, tag = "2")]
+    listener: String,
     #[prost(string, tag = "3")]
     address: String,
     #[prost(string, optional, tag = "4")]
@@ -297,6 +299,7 @@ async fn the_controller_authorizes_the_principal_of_a_forwarded_request() {
     for (principal, expected) in [(None, denied), (Some("bob"), denied), (Some("alice"), 0)] {
         let forwarded = Some(Forwarded {
             frame: request.slice(4..),
+            listener: "SASL_SSL".into(),
             address: "127.0.0.1".into(),
             principal: principal.map(str::to_owned),
         });
