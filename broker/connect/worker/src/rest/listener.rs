@@ -136,9 +136,9 @@ impl Listening {
             ("ingest", self.ingest.as_ref().map(|(_, policy)| policy)),
             ("metrics", self.metrics.as_ref().map(|(_, policy)| policy)),
         ];
-        let mut policies = policies.into_iter();
-        let Some((name, _)) = policies.find(|(_, p)| p.is_some_and(Policy::takes_scram_users))
-        else {
+        let takes_users = |policy: Option<&Policy>| policy.is_some_and(Policy::takes_scram_users);
+        let found = policies.into_iter().find(|(_, p)| takes_users(*p));
+        let Some(name) = found.map(|(name, _)| name) else {
             return Ok(());
         };
         let brokers = owners::brokers(self.worker.settings(), self.worker.props());
