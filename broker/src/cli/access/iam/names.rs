@@ -183,7 +183,10 @@ impl ClusterArn {
             ResourceType::Topic => rest.chars().all(is_in_topic),
             _ => {
                 let slashes_before = resource[..resource.len() - rest.len()].matches('/').count();
-                !(may_omit && rest.starts_with('*') && rest.contains('/') && slashes_before < 3)
+                !(may_omit
+                    && rest.starts_with(['*', '/'])
+                    && rest.contains('/')
+                    && slashes_before < 3)
             }
         };
         let rests = remainders(resource, &start).into_iter().filter(is_wanted);

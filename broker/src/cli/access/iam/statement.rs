@@ -55,12 +55,6 @@ pub fn actions() -> impl Iterator<Item = (Action, Operation)> {
         .map(|(name, kind, operation)| (Action { name, kind }, operation))
 }
 
-#[derive(Deserialize, PartialEq)]
-enum Effect {
-    Allow,
-    Deny,
-}
-
 /// Unknown elements are refused, because a misspelled one may have been meant to restrict.
 #[derive(Deserialize)]
 #[serde(
@@ -70,7 +64,7 @@ enum Effect {
 )]
 struct Elements {
     sid: Option<String>,
-    effect: Effect,
+    effect: Value,
     action: Option<Box<RawValue>>,
     not_action: Option<Box<RawValue>>,
     resource: Option<Box<RawValue>>,
@@ -116,7 +110,11 @@ impl Statement {
         cluster: &ClusterArn,
     ) -> Result<Statement, String> {
         let elements: Elements = parse(raw)?;
-        let is_deny = elements.effect == Effect::Deny;
+        let is_deny = match elements.effect.as_str() {
+            Some("Allow") => false,
+            Some("Deny") => true,
+            _ => return Err(r#"Effect must be "Allow" or "Deny""#.into()),
+        };
         let (globs, is_not_action) = either("Action", elements.action, elements.not_action)?;
         let all = || actions().map(|(action, _)| action).chain([CONNECT]);
         let is_named = |glob: &String, action: Action| {

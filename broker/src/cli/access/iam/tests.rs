@@ -217,7 +217,7 @@ fn a_mistake_is_named() {
             "\"Effect\":\"Deny\",\"Effect\"",
             "duplicate field `Effect`",
         ),
-        ("\"Allow\"", "\"allow\"", "expected `Allow` or `Deny`"),
+        ("\"Allow\"", "\"allow\"", "Effect must be"),
         (
             "\"Resource\"",
             "\"NotResource\":\"*\",\"Resource\"",
