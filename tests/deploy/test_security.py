@@ -266,6 +266,8 @@ def test_workers_have_the_acls_of_sql_rules(given):
     acls = json.loads(objects["ConfigMap", "ottla-access"]["data"]["users.json"])["users"]["ottla-connect"]["acls"]
     assert {"transactionalId": "connect-", "prefixed": True, "operations": ["Write"]} in acls
     assert {"topic": "connect-", "prefixed": True, "operations": ["Delete", "Alter"]} in acls
+    for of_replays in ("ottla-read-", "ottla-replay-"):
+        assert {"group": of_replays, "prefixed": True, "operations": ["Read"]} in acls
 
 
 @pytest.mark.parametrize(

@@ -123,3 +123,22 @@ async fn a_registry_stores_no_more_than_it_can_load() {
         .until("GET /subjects/s19/versions/1", "", "n19")
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_transforms_of_all_tasks_share_one_limit() {
+    let node = Node::start(Some(64)).await;
+    // Fits twice.
+    let mut config = json!({"connector.class": "WebhookSink", "topics": "in", "tasks.max": "3", "transforms": "t0,t1,t2,t3",
+        "http.url": format!("http://{}/", node.ingest.0), "http.authorization.type": "none"});
+    for n in 0..4 {
+        config[format!("transforms.t{n}.type")] = "RegexRouter".into();
+        config[format!("transforms.t{n}.regex")] = format!(r"\w{{1,64}}\.in{n}").into();
+        config[format!("transforms.t{n}.replacement")] = "x".into();
+    }
+    node.put("routed", config).await;
+    node.survives(
+        "transforms",
+        node.status_has("routed", "compiled rules are in use"),
+    )
+    .await;
+}

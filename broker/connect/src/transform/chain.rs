@@ -1,5 +1,7 @@
 //! The transforms of a connector, one after the other, each with the predicate it asks first.
 
+use ottla_budget::{COMPILED, Lease};
+
 use super::operand::Side;
 use super::registry::{self, TransformClass};
 use super::{Predicate, Transform};
@@ -42,7 +44,10 @@ struct Step {
 }
 
 #[derive(Default)]
-pub struct Chain(Vec<Step>);
+pub struct Chain {
+    steps: Vec<Step>,
+    _memory: Option<Lease>,
+}
 
 /// A transform that failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,19 +72,32 @@ impl Chain {
             }
         }
         if problems.is_empty() {
-            Ok(Chain(steps))
+            Ok(Chain {
+                steps,
+                _memory: None,
+            })
         } else {
             Err(problems)
         }
     }
 
+    /// As [`Chain::build`], for a task. Within a computation of the service budget, the chain counts until it is dropped.
+    pub fn build_counted(props: &Props) -> Result<Chain, Vec<Problem>> {
+        let memory = COMPILED.lease();
+        let steps = memory.keep(|| Chain::build(props))?.steps;
+        Ok(Chain {
+            steps,
+            _memory: Some(memory),
+        })
+    }
+
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.steps.is_empty()
     }
 
     /// `None` if a transform drops the record.
     pub fn apply(&mut self, mut record: SinkRecord) -> Result<Option<SinkRecord>, Failed> {
-        for step in &mut self.0 {
+        for step in &mut self.steps {
             let holds = step.predicate.as_ref().is_none_or(|p| p.test(&record));
             if holds == step.negate && (step.predicate.is_some() || step.negate) {
                 continue;

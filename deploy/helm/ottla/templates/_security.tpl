@@ -151,6 +151,7 @@ ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- $acls := dig "connectAcls" (list (dict "topic" "*" "operations" $data) $ofRules) .Values.security -}}
 {{- $acls = append $acls (dict "transactionalId" "connect-" "prefixed" true "operations" (list "Write")) -}}
 {{- $acls = append $acls (dict "group" "connect-" "prefixed" true "operations" (list "Read" "Delete")) -}}
+{{- range list "ottla-read-" "ottla-replay-" }}{{ $acls = append $acls (dict "group" . "prefixed" true "operations" (list "Read")) }}{{ end -}}
 {{- $acls = append $acls (dict "group" (get $worker "group.id") "operations" (list "Read")) -}}
 {{- if include "ottla.security.serviceAcls" . }}{{ $acls = append $acls (dict "cluster" true "operations" (list "Describe")) }}{{ end -}}
 {{- range list "config" "offset" "status" -}}

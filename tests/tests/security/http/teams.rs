@@ -271,6 +271,25 @@ async fn check_connectors(site: &Site, rest: SocketAddr, ingest: SocketAddr) {
         assert!(!status.contains(CANARY), "{status}");
     }
 
+    let forbidden = serve(|request| {
+        Some((
+            403,
+            format!(
+                "<Error><Code>AccessDenied</Code><Key>{}</Key></Error>",
+                request.path
+            ),
+        ))
+    });
+    let by_field = json!({"connector.class": "S3Sink", "topics": "b.in", "store.url": format!("http://{forbidden}"),
+        "s3.bucket.name": "bucket", "aws.access.key.id": "id", "aws.secret.access.key": "secret", "format.class": "JsonFormat",
+        "flush.size": "1", "partitioner.class": "FieldPartitioner", "partition.field.name": "v", "key.converter": "StringConverter",
+        "value.converter": "JsonConverter", "value.converter.schemas.enable": "false"});
+    bob.creates("b.fields", &by_field).await;
+    let status = bob
+        .sees("/connectors/b.fields/status", "AccessDenied")
+        .await;
+    assert!(!status.contains(CANARY), "{status}");
+
     let table = routes("broker/connect/worker/src/rest/routes.rs");
     assert!(table.len() > 30);
     for (method, path, _) in table {
@@ -322,6 +341,12 @@ async fn check_connectors(site: &Site, rest: SocketAddr, ingest: SocketAddr) {
             "extra-all",
             &with(&everything, secret("a.secrets", "token-of-a")),
         )
+        .await;
+    alice
+        .creates("a.none", &with(&everything, json!({"topics.regex": "b.*"})))
+        .await;
+    alice
+        .sees("/connectors/a.none/status", "matches no topic")
         .await;
     let count = "INSERT INTO `a.out` SELECT v, COUNT(*) OVER (PARTITION BY v ORDER BY ts RANGE INTERVAL '1' MINUTE PRECEDING) AS n FROM t";
     alice.creates("a.rule", &rule("a.in", count)).await;

@@ -167,6 +167,7 @@ impl Bucket {
             .with_client_options(ClientOptions::new().with_default_headers(upload_headers));
         Ok(Bucket {
             name: address.bucket.to_owned(),
+            concealment: Default::default(),
             uploads: Arc::new(uploads.build().map_err(wrong)?),
             store: Arc::new(builder.build().map_err(wrong)?),
             tagging: if aiven {

@@ -9,6 +9,7 @@ mod access;
 mod audit;
 mod avro;
 mod buffer;
+mod concealment;
 mod digest;
 mod evolution;
 mod format;
@@ -215,7 +216,8 @@ fn build(
     around: Surroundings,
 ) -> Result<Box<dyn SinkTask>, ConnectError> {
     let settings = settings(vendor, props)?;
-    let bucket = Bucket::of(vendor, &settings, &around.guard)?;
+    let mut bucket = Bucket::of(vendor, &settings, &around.guard)?;
+    bucket.concealment.is_on = !around.shows_records && concealment::names_have_contents(props);
     task(vendor, &settings, bucket, around)
 }
 

@@ -104,6 +104,7 @@ pub struct Bucket {
     pub(super) uploads: Arc<dyn ObjectStore>,
     pub(super) tagging: Option<Arc<Tagging>>,
     pub retries: Retries,
+    pub(super) concealment: super::concealment::Concealment,
 }
 
 impl Bucket {
@@ -115,6 +116,7 @@ impl Bucket {
             uploads: store.clone(),
             store,
             tagging: None,
+            concealment: Default::default(),
             retries: Retries {
                 most: u32::MAX,
                 first: pause,
@@ -169,7 +171,8 @@ impl Bucket {
             .tagging
             .as_ref()
             .map(|tagging| tagging.tags(object.first, object.last, records));
-        self.upload(&object, tags, more_marks, attempts).await
+        let created = self.upload(&object, tags, more_marks, attempts).await;
+        created.map_err(|error| self.concealment.error(&object.key, error))
     }
 
     async fn upload(
@@ -206,7 +209,8 @@ impl Bucket {
                 .put_opts(&path, object.body.clone(), options.clone());
             let Err(error) = digest::knowing(object.body.clone(), hash, request).await else {
                 if let Some(why) = tagging_error {
-                    tracing::warn!("object {key} was uploaded without tags: {why}");
+                    let warning = format!("object {key} was uploaded without tags: {why}");
+                    tracing::warn!("{}", self.concealment.text(key, &warning));
                 }
                 return Ok(Created::New { sha256 });
             };
@@ -234,7 +238,7 @@ impl Bucket {
                 }
                 error => later_or_never(key, error)?,
             };
-            pause(&mut pauses, key, &why).await?;
+            self.pause(&mut pauses, key, &why).await?;
         }
         Err(failed(format!("object {key}: the upload was withdrawn")))
     }
@@ -249,9 +253,17 @@ impl Bucket {
             match self.head_once(&path).await {
                 Ok(found) => return Ok(Some(found)),
                 Err(NotFound { .. } | PermissionDenied { .. }) => return Ok(None),
-                Err(error) => pause(&mut pauses, key, &later_or_never(key, error)?).await?,
+                Err(error) => {
+                    self.pause(&mut pauses, key, &later_or_never(key, error)?)
+                        .await?
+                }
             }
         }
+    }
+
+    async fn pause(&self, pauses: &mut Pauses, key: &str, why: &str) -> Result<(), ConnectError> {
+        let [key, why] = [key, why].map(|text| self.concealment.text(key, text));
+        pause(pauses, &key, &why).await
     }
 
     async fn head_once(&self, path: &Path) -> object_store::Result<Stored> {

@@ -26,6 +26,8 @@ pub struct Surroundings {
     pub retries: Arc<AtomicU64>,
     /// Whether records are dead letters that are sent again.
     pub is_replay: bool,
+    /// Whether statuses and logs may have the values of records.
+    pub shows_records: bool,
     /// Set for each task.
     pub kafka: Option<KafkaClients>,
 }
@@ -66,6 +68,7 @@ impl Surroundings {
             commit_interval_ms: 1000,
             retries: Arc::default(),
             is_replay: false,
+            shows_records: true,
             kafka: None,
         }
     }

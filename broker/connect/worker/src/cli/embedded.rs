@@ -82,6 +82,7 @@ impl Role {
         {
             role.props
                 .entry(PROTECTED.into())
+                .and_modify(|own| *own = format!("{own},{topics}"))
                 .or_insert_with(|| topics.to_owned());
         }
         Ok(role)

@@ -20,10 +20,11 @@ pub(super) fn run(file: &Path, strict: bool) -> Outcome {
     let keys = [
         ("key.converter", converter),
         ("value.converter", converter),
-        // The real worker is not known, so it is assumed to have what an HTTP source needs. Nothing listens.
+        // The real worker is not known, so it is assumed to have what an HTTP source and an owner need. Nothing listens.
         (INGEST_LISTENERS, "http://127.0.0.1:0"),
         ("ottla.ingest.username", "assumed-user"),
         ("ottla.ingest.password", "assumed-password"),
+        (ottla_security::acl::rights::ENABLE, "true"),
         (STRICT, if strict { "true" } else { "false" }),
     ];
     let keys = keys.map(|(key, value)| (key.to_owned(), value.to_owned()));

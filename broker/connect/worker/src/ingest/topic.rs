@@ -36,7 +36,7 @@ pub fn prepare(
     if !described.unknown.contains(topic) {
         return match described.leaders.is_empty() {
             true => Err(failed(
-                &"it has no leader, or the worker's user lacks the ACL to write to it",
+                &"it has no leader, or the connector's login or owner lacks the ACL to write to it",
             )),
             false => Ok(()),
         };

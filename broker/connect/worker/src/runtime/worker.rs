@@ -206,6 +206,7 @@ impl Worker {
             commit_interval_ms: settings.long("offset.flush.interval.ms"),
             retries: Arc::default(),
             is_replay: false,
+            shows_records: true,
             kafka: None,
         };
         let clients = [Role::Consumer, Role::Producer, Role::Admin].into_iter();
@@ -494,6 +495,7 @@ impl Worker {
         };
         let around = Surroundings {
             retries: Arc::default(),
+            shows_records: job.handler.policy.log_records,
             kafka: Some(job.kafka.clone()),
             ..around
         };
@@ -583,8 +585,11 @@ fn pipeline(connector: &Props, context: &Context) -> Result<Pipeline, ConnectErr
             value: converters::build("value.converter", connector, context)?,
             header: converter::build(header, &with_prefix(connector, "header.converter."), true)?,
         },
-        transforms: ottla_budget::run_with_retries(|| Chain::build(connector))
-            .map_err(|refusal| ConnectError::config(format!("transforms: {refusal}")))?
+        transforms: ottla_budget::run_with_retries(|| Chain::build_counted(connector))
+            .map_err(|refusal| match refusal.is_transient() {
+                true => ConnectError::retriable(format!("transforms: {refusal}")),
+                false => ConnectError::config(format!("transforms: {refusal}")),
+            })?
             .map_err(problems)?,
     })
 }

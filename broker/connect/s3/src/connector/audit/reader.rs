@@ -44,7 +44,6 @@ impl ArchiveReader {
             keys.add(Some(id), key.reveal().as_bytes())
                 .map_err(|e| ConnectError::config(format!("ottla.audit.key: {e}")))?;
         }
-        let given = |key: &str| props.get(key).map_or("", |value| value.trim());
         Ok(Some(ArchiveReader {
             archive: Archive {
                 bucket: Bucket::for_reading(vendor, &settings, guard)?,
@@ -52,8 +51,7 @@ impl ArchiveReader {
             },
             audit,
             keys,
-            names_have_contents: !given("partition.field.name").is_empty()
-                || given("file.name.template").contains("key"),
+            names_have_contents: crate::connector::concealment::names_have_contents(props),
         }))
     }
 

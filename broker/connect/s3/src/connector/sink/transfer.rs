@@ -81,7 +81,10 @@ impl Transfer {
     }
 
     async fn probe_one(&self, name: String, range: (i64, i64)) -> Result<(), SinkError> {
-        match self.bucket.head(&name).await.map_err(SinkError::Fatal)? {
+        let found = self.bucket.head(&name).await;
+        match found
+            .map_err(|error| SinkError::Fatal(self.bucket.concealment.error(&name, error)))?
+        {
             Some(found) if !self.has_records(&found, range) && !self.precedes_recovery(&found) => {
                 Err(self.taken(&name, &found, range))
             }
@@ -203,6 +206,7 @@ impl Transfer {
                 "the offsets were reset, the topic or cluster was replaced, or another connector writes here"
             }
         };
+        let name = self.bucket.concealment.text(name, name);
         SinkError::permanent(format!(
             "object {name} exists and does not match offsets {first} to {last} of {}-{}: {why}. Stop the \
              connector, give it another directory (topics.dir, aws.s3.prefix), set or reset its offsets to where \

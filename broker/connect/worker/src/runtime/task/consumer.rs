@@ -62,6 +62,8 @@ const FATAL: [RDKafkaErrorCode; 11] = [
     RDKafkaErrorCode::TopicAuthorizationFailed,
 ];
 
+pub const NO_TOPIC: &str = "topics.regex matches no topic yet, or none that the ACLs let the connector's login and owner describe";
+
 pub struct TaskConsumer {
     inner: Client<BaseConsumer<Context>>,
     group: String,
@@ -255,10 +257,7 @@ impl TaskConsumer {
             }
             *lock(&self.last_subscription) = Some(self.wanted.clone());
             if topics.is_empty() {
-                tracing::warn!(
-                    "{}: topics.regex matches no topic yet, or none that the ACLs let the connector describe",
-                    self.group
-                );
+                tracing::warn!("{}: {NO_TOPIC}", self.group);
             }
             self.unblock();
         }
@@ -270,6 +269,10 @@ impl TaskConsumer {
             self.subscribed = topics;
         }
         Ok(())
+    }
+
+    pub fn matches_no_topic(&self) -> bool {
+        self.next_look.is_some() && self.subscribed.is_empty()
     }
 
     /// Whether the topics were the same no longer than `age` ago. `needed`: records are waiting for the answer.

@@ -199,6 +199,12 @@ impl<'a> Running<'a> {
         if self.warned_at.elapsed() > WARNINGS_SHOWN {
             status.warnings.clear();
         }
+        status
+            .warnings
+            .retain(|warning| warning != super::consumer::NO_TOPIC);
+        if self.consumer.matches_no_topic() {
+            status.warnings.push(super::consumer::NO_TOPIC.into());
+        }
         status.counts = self.counts;
         status.counts.lag = self.paused_lag.0.unwrap_or_else(|| self.consumer.lag());
         status.counts.partitions = self.positions.len() as u64;
