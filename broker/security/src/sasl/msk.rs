@@ -3,7 +3,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-pub const MECHANISM: &str = "AWS_MSK_IAM";
 /// For the client and the log. It has no character that JSON escapes.
 pub const REMEDY: &str = "MSK IAM signatures can be verified only by Amazon MSK. To keep the IAM role, log in with \
     OAUTHBEARER and a token from sts:GetWebIdentityToken or an EKS service account; see docs/security-msk-iam.md";

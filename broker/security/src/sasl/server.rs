@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::oauth::{self, Validator};
 use super::scram::{self, ScramStore};
 use super::settings::{self, SERVER_CLASSES};
-use super::{Failure, Login, Mechanism, Step, msk, plain};
+use super::{Failure, Login, Mechanism, Step, aws_iam, msk, plain};
 use crate::{Lookup, SettingsError};
 
 const ENABLED: &str = "sasl.enabled.mechanisms";
@@ -86,7 +86,7 @@ impl Mechanisms {
 
     /// What to use instead of a mechanism that no listener can enable.
     pub fn remedy(name: &str) -> Option<&'static str> {
-        name.eq_ignore_ascii_case(msk::MECHANISM)
+        name.eq_ignore_ascii_case(aws_iam::MECHANISM)
             .then_some(msk::REMEDY)
     }
 

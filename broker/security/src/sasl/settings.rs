@@ -67,7 +67,8 @@ pub const CLIENT_CLASSES: &Classes = &[
     ),
 ];
 
-pub const MSK_ADVICE: &str = "On Amazon MSK, use SCRAM-SHA-512 on port 9096, or a TLS client certificate on port 9094, instead of IAM";
+const MSK_ADVICE: &str =
+    "Only clients of Amazon MSK can log in with IAM; see docs/security-msk-iam.md";
 
 /// A trimmed value. An empty one counts as unset.
 pub fn text(lookup: Lookup, key: &str) -> Option<String> {

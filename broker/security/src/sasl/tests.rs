@@ -234,7 +234,7 @@ fn unusable_client_settings_are_explained() {
         ),
         (
             "sasl.mechanism=OAUTHBEARER\nsasl.login.callback.handler.class=software.amazon.msk.X",
-            "instead of IAM",
+            "Only clients of Amazon MSK",
         ),
     ] {
         let error = Client::new(&lookup(properties)).err().expect(properties).0;

@@ -9,7 +9,7 @@ pub use login::Login;
 pub use validator::issuer;
 
 use super::endpoint::{CONNECT_TIMEOUT, Endpoint, READ_TIMEOUT, jaas_options};
-use crate::jaas::Entry;
+use crate::jaas::{self, Entry};
 use crate::sasl::settings;
 use crate::{Lookup, SettingsError};
 
@@ -140,11 +140,8 @@ fn is_unknown(name: &str) -> bool {
 fn of_process(name: &str) -> Option<String> {
     let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
     let java_options = variable("KAFKA_OPTS").unwrap_or_default();
-    let (flag, quotes) = (format!("-D{name}="), ['"', '\'']);
-    let mut words = java_options.split_whitespace().rev();
-    let property = words.find_map(|word| word.trim_matches(quotes).strip_prefix(&flag));
-    property
-        .map(|value| value.trim_matches(quotes).to_owned())
+    jaas::system_property(&java_options, name)
+        .map(str::to_owned)
         .or_else(|| variable(&name.to_ascii_uppercase().replace('.', "_")))
         .or_else(|| variable(name))
 }
