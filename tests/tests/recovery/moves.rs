@@ -23,6 +23,9 @@ async fn start(metrics: SocketAddr) -> Cluster {
     cluster
         .node(SOURCE)
         .set("ottla.metrics.listener", &metrics.to_string());
+    cluster
+        .node(SOURCE)
+        .set("leader.replication.throttled.rate", "10000");
     cluster.spawn_all();
     cluster.wait_until_whole().await;
     assign(&cluster.places(), TOPIC, &[SOURCE]).await;
@@ -64,12 +67,15 @@ async fn the_only_replica_is_recovered_and_its_move_finishes() {
         let mut cluster = start(free_address()).await;
         let (places, backup) = (cluster.places(), TempDir::new().expect("a directory"));
         cluster.node(SOURCE).snapshot(&backup.path().join("data"));
-        put(&places, "lost").await;
-        cluster.node(DESTINATION).terminate().await;
+        // The throttle keeps the copy of these from finishing.
+        for _ in 0..5 {
+            put(&places, &"lost".repeat(200_000)).await;
+        }
         reassign(&cluster, &[TOPIC]).await;
 
         let source = cluster.node(SOURCE);
-        source.terminate().await;
+        wait_for_log(source, r#""step":"Add("#).await;
+        source.kill9();
         if is_wiped {
             source.wipe();
             source.restart().await;
@@ -82,7 +88,6 @@ async fn the_only_replica_is_recovered_and_its_move_finishes() {
         }
         source.restart().await;
         put(&places, "second").await;
-        cluster.node(DESTINATION).restart().await;
         wait_until_moved(&cluster).await;
         assert_eq!(
             get(&places).await,

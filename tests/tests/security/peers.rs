@@ -56,7 +56,13 @@ struct Forwarded {
 #[derive(Clone, PartialEq, prost::Message)]
 struct ControlReply {
     #[prost(message, optional, tag = "5")]
-    forwarded: Option<Forwarded>,
+    forwarded: Option<ForwardedReply>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct ForwardedReply {
+    #[prost(bytes = "bytes", tag = "1")]
+    frame: Bytes,
 }
 
 /// Every `rpc` of the service, so that a new one is covered.
