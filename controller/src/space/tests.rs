@@ -70,6 +70,7 @@ impl World {
             partitions: partitions.collect(),
             held: self.held.get(&id).cloned(),
             is_failing: false,
+            corrupt: Default::default(),
         }
     }
 
