@@ -132,6 +132,10 @@ def commands(msk: Listener) -> None:
             assert code != 0 and error in output and not any(n.is_valid for n in msk.logins), (options, output)
         code, output = run(msk, client_file(msk, mechanism), "migrate", "check", "--source-config")
         assert code in (0, 1) and msk.logins, output
+        Path("rule.sql").write_text("SELECT * FROM events")
+        backtest = ["sql", "backtest", "rule.sql", "--input", "events=topic:events", "--bootstrap-server", msk.address]
+        code, output = run(msk, client_file(msk, mechanism), *backtest, "--command-config")
+        assert code == 0 and "librdkafka" in {n.software for n in msk.logins}, output
     del os.environ["AWS_ACCESS_KEY_ID"]
     for cause in ["there is no AWS_ACCESS_KEY_ID", "set AWS_REGION"]:
         code, output = run(msk, client_file(msk, "AWS_MSK_IAM"), "topic", "list", "--command-config")
