@@ -19,7 +19,7 @@ const LOGINS: &str =
     "ottla.rest.scram.enable=true\nottla.rest.admin.users=ann\nottla.rest.read.users=*\n";
 const SOURCE: &str =
     r#"{"connector.class":"HttpSourceConnector","kafka.topic":"events","http.auth.users":"*"}"#;
-const SINK: &str = r#"{"connector.class":"WebhookSink","topics":"salaries",
+const SINK: &str = r#"{"connector.class":"WebhookSink","topics":"salaries","http.authorization.type":"static",
     "http.url":"http://127.0.0.1:1/in?key=url-secret","http.headers.authorization":"Bearer header-secret"}"#;
 
 /// Creates ann and ben, one for each mechanism.
