@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::process::Command;
+use std::sync::Arc;
 
 use ottla_tests::broker::{Broker, binary, free_address};
 use ottla_tests::client::Connection;
 use ottla_tests::cluster::{Cluster, NODES, wait_for};
 use ottla_tests::http;
-use ottla_tests::security::{ADMIN, Authority, Identity, Login, Security};
+use ottla_tests::security::{ADMIN, Authority, Identity, Login, Security, set_default_login};
 
 use super::listeners::{metric, set_dynamic};
 
@@ -196,7 +197,7 @@ async fn nodes_change_their_ca_without_a_restart() {
     for address in addresses {
         until("the new CA", async || is_served(address, &early).await).await;
     }
-    let admin = Login::tls(&next).with_certificate(&client);
+    let admin = Arc::new(Login::tls(&next).with_certificate(&client));
     for (id, address) in NODES.into_iter().zip(addresses) {
         let identity = next.issue("CN=node", &[&address.ip().to_string()]);
         security.write(&format!("{id}.pem"), identity.pem());
@@ -204,7 +205,7 @@ async fn nodes_change_their_ca_without_a_restart() {
             presents(address, &admin, &identity).await
         })
         .await;
-        ottla_tests::security::set_default_login(address, &admin.clone().into());
+        set_default_login(address, &admin);
     }
     security.write("ca.pem", next.pem());
     let late = Login::tls(&next).with_certificate(&nodes.identities[0]);
@@ -214,7 +215,7 @@ async fn nodes_change_their_ca_without_a_restart() {
         })
         .await;
     }
-    nodes.cluster.node(1).set_login(admin);
+    nodes.cluster.node(1).set_login(Login::clone(&admin));
     nodes.restart(1).await;
 }
 

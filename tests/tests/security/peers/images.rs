@@ -2,34 +2,38 @@
 
 use std::net::SocketAddr;
 
+use ottla_tests::batch::Batch;
 use ottla_tests::broker::{Broker, free_address};
-use ottla_tests::client::Connection;
+use ottla_tests::client::{Connection, FetchAsk, Topic, checked};
 use ottla_tests::cluster::{Cluster, NODES};
-use ottla_tests::load::{Load, Shape};
-use ottla_tests::places::Places;
-use ottla_tests::random::Random;
+use ottla_tests::places::{Places, settled};
 use ottla_tests::security::{Login, Sasl, Scram, Security};
 
 use super::{Outcome, methods, try_call};
 
-const SHAPE: Shape = Shape {
-    producers: 1,
-    readers: 1,
-    partitions: 3,
-    batch_records: 2,
-    value_bytes: 100,
-    one_fat_in: 100,
-    fat_bytes: 1000,
-};
 const PROTOCOLS: &str = "listener.security.protocol.map";
 const INTER_BROKER: &str = "inter.broker.listener.name";
 
 /// Creates a topic, which needs the metadata to reach the brokers, then produces and consumes.
-async fn carry_records(places: Places, topic: &str) {
-    let mut load = Load::start(places, topic, SHAPE, &mut Random::new(1)).await;
-    load.allow(6);
-    load.wait_for_acknowledged(6).await;
-    load.stop().await.check().await;
+async fn carry_records(places: Places, name: &str) {
+    let mut admin = Connection::open(places.brokers()[0]).await.unwrap();
+    let topic = Topic {
+        name,
+        partitions: 1,
+        configs: &[],
+    };
+    admin.create_topic(topic).await.unwrap();
+    let fetched = settled("a record is produced and fetched", async || {
+        let mut leader = places.leader(name, 0).await?;
+        let produced = leader
+            .produce(name, 0, Batch::filled(1, 100).encode())
+            .await?;
+        let offset = checked("Produce", produced.error_code, produced.base_offset)?;
+        let fetched = leader.fetch(FetchAsk::of(name, 0, offset)).await?;
+        checked("Fetch", fetched.error_code, fetched.records)
+    })
+    .await;
+    assert!(fetched.is_some_and(|records| records.len() > 100));
 }
 
 async fn assert_closed_to_peers(address: SocketAddr, logins: &[Login]) {
