@@ -109,7 +109,7 @@ fn statements_become_acls_or_are_reported() {
         ("Allow *Cluster *", "u-1=DESCRIBE", "any ACL"),
         (
             "Allow DescribeTopic topic/shop/u-1/*_test",
-            "",
+            "_test=DESCRIBE",
             "\"*_test\"",
         ),
         (
