@@ -105,7 +105,8 @@ pub(crate) async fn offer(channel: &mut Channel) -> Result<impl Stream + use<>, 
     let ready = std::future::poll_fn(|cx| channel.poll_ready(cx)).await;
     ready.map_err(unreachable)?;
     let response = channel.call(request).await.map_err(unreachable)?;
-    if !response.status().is_success() {
+    // gRPC reports an error with status 200.
+    if !response.status().is_success() || response.headers().contains_key("grpc-status") {
         return Err(unreachable("the node declined the offered connection"));
     }
     let stream = hyper::upgrade::on(response).await.map_err(unreachable)?;
