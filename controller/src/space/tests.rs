@@ -1,4 +1,4 @@
-use ottla_proto::metadata::snapshot;
+use ottla_proto::metadata::{OTTLA_VERSION, snapshot};
 use ottla_proto::peer::DataSize;
 use proptest::prelude::*;
 
@@ -274,6 +274,9 @@ fn a_returning_broker_cancels_only_its_automatic_replacement() {
         ("complete", 4),
     ] {
         let mut world = World::new(&[500; 4], &[&[1, 2, 3]]);
+        world
+            .cluster
+            .replay(vec![crate::features::record(OTTLA_VERSION, 2)]);
         world.lose(3);
         if case == "manual" {
             world.cluster.reassign("t", [vec![1, 2, 4]]);
