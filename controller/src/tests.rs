@@ -204,7 +204,7 @@ impl ClusterImage {
         self.replay(records);
     }
 
-    fn replay(&mut self, records: Vec<MetadataRecord>) {
+    pub fn replay(&mut self, records: Vec<MetadataRecord>) {
         let offset = self.image.applied_offset() + 1;
         self.image = replay_all(&self.image, offset, &records).unwrap();
         self.history.extend(records);
