@@ -2,6 +2,7 @@
 
 import pytest
 from java_tools import kafka
+
 from ports import free_ports
 
 from .test_brokers import started
