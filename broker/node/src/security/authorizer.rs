@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::audit::{Audit, Event};
 
 /// The default topics of the roles and of the Helm chart. A node without the role serves them too.
-const OWN_TOPICS: [&str; 8] = [
+pub const OWN_TOPICS: [&str; 8] = [
     AUDIT_TOPIC,
     "_schemas",
     "connect-configs",

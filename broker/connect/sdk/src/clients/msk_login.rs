@@ -75,12 +75,20 @@ pub fn check(prefix: &str, inherited: &Props, merged: &Props) -> Result<(), Conn
         options.map(|options| options.identity)
     };
     let own = identity(merged).map_err(|error| ConnectError::config(error.0))?;
-    if matches!(own, Identity::Role { .. }) || identity(inherited).is_ok_and(|other| other == own) {
-        return Ok(());
+    match (own, identity(inherited).ok()) {
+        (own, Some(other)) if own == other => Ok(()),
+        (Identity::Role { keys: Some(_), .. }, _)
+        | (
+            Identity::Role { .. },
+            Some(Identity::DefaultChain | Identity::Role { keys: None, .. }),
+        ) => Ok(()),
+        (Identity::Role { .. }, _) => refuse(format!(
+            "the worker does not use the machine's default identity, so an {ROLE} needs keys of its own"
+        )),
+        _ => refuse(format!(
+            "a connector can set its own {ROLE}, but cannot select the worker's default identity or an {PROFILE}"
+        )),
     }
-    refuse(format!(
-        "a connector can set its own {ROLE}, but cannot select the worker's default identity or an {PROFILE}"
-    ))
 }
 
 #[cfg(test)]
@@ -202,6 +210,9 @@ mod tests {
                     "{overrides}: {found}"
                 );
             }
+            let limited = format!("{form}\n{}", jaas("awsProfileName=limited"));
+            let found = connector(&limited, &jaas("awsRoleArn=admin"));
+            assert!(found.contains("needs keys of its own"), "{found}");
             let found = connector(SCRAM, &format!("{other_servers}\n{form}"));
             assert!(
                 found.contains("only if the worker's client does"),

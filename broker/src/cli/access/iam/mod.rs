@@ -82,5 +82,7 @@ fn import(arguments: &Arguments) -> Result<Translation, String> {
     if arguments.role.is_some() && !policies.has_role {
         return Err("--role needs the output of aws iam get-account-authorization-details".into());
     }
-    Ok(translate::translate(&policies))
+    let mut translation = translate::translate(&policies);
+    translation.close_own_resources();
+    Ok(translation)
 }

@@ -159,6 +159,44 @@ fn statements_become_acls_or_are_reported() {
     }
 }
 
+#[test]
+fn a_wildcard_opens_none_of_ottlas_own_resources() {
+    let import = |lines: &str| {
+        let mut translation = translated(policy(lines).to_string().as_bytes()).unwrap();
+        translation.close_own_resources();
+        (
+            summary(&translation),
+            Vec::from_iter(translation.omissions).join("\n"),
+        )
+    };
+    let (acls, report) = import("Allow ReadData,DescribeTopic topic/*");
+    for name in [
+        "connect-configs",
+        "__security_audit",
+        "connector:*",
+        "secret:*",
+    ] {
+        assert!(
+            acls.contains(&format!("-{name}=ALL")) && report.contains(name),
+            "{acls}"
+        );
+    }
+    assert_eq!(
+        import("Allow DescribeTopic topic/shop/u-1/_schemas"),
+        ("_schemas=DESCRIBE".into(), String::new())
+    );
+    assert!(
+        import("Allow * topic/shop/u-1/a*")
+            .1
+            .contains("changing the connectors")
+    );
+    assert!(
+        import("Allow * topic/shop/u-2/*")
+            .1
+            .contains("--cluster-arn")
+    );
+}
+
 fn account() -> Value {
     let version =
         |lines, is_default| json!({"Document": policy(lines), "IsDefaultVersion": is_default});

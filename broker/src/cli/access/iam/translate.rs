@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_admin::acls::{Operation, ResourceType};
+use ottla_node::security::authorizer::OWN_TOPICS;
 use serde_json::{Value, json};
 
 use super::documents::Policies;
@@ -188,6 +189,43 @@ impl Translation {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// A wildcard in a policy does not mean Ottla's own topics, or the topic ACLs that stand for connectors, subjects and
+    /// secrets: MSK has none of them. Also reports what else the operator must check.
+    pub fn close_own_resources(&mut self) {
+        let allowed = self
+            .acls
+            .iter()
+            .filter(|((kind, _, is_deny), _)| *kind == ResourceType::Topic && !is_deny);
+        let allowed = Vec::from_iter(
+            allowed.map(|((_, pattern, _), operations)| (pattern.clone(), operations.clone())),
+        );
+        for name in OWN_TOPICS
+            .into_iter()
+            .chain(["connector:*", "subject:*", "secret:*"])
+        {
+            let own = Pattern::around(name);
+            let is_named = allowed.iter().any(|(pattern, _)| *pattern == own);
+            if !is_named && allowed.iter().any(|(pattern, _)| pattern.covers(&own)) {
+                self.omit(format!(
+                    "a wildcard would include Ottla's own {name}, which is denied instead"
+                ));
+                self.acls
+                    .insert((ResourceType::Topic, own, true), vec![Operation::All]);
+            }
+        }
+        for (pattern, operations) in &allowed {
+            if operations.contains(&Operation::AlterConfigs) && !pattern.text.is_empty() {
+                let topics = describe(ResourceType::Topic, pattern);
+                self.omit(format!(
+                    "AlterConfigs on {topics} also allows changing the connectors with such names"
+                ));
+            }
+        }
+        if self.acls.is_empty() && self.omissions.is_empty() {
+            self.omit("the user gets no ACLs, because the policies allow nothing on this cluster. Check --cluster-arn".into());
         }
     }
 

@@ -64,14 +64,28 @@ pub fn issuer(lookup: Lookup, entries: &[Entry]) -> Result<Option<Issuer>, Setti
     let options = Options::new(lookup, entries, UNSUPPORTED)?;
     let url = options.text(URL);
     let url = url.ok_or_else(|| SettingsError(format!("{URL} is required to validate tokens")))?;
-    for key in [validator::ISSUER, validator::AUDIENCE] {
-        if settings::text(lookup, key).is_some() {
-            tracing::warn!(
-                "{key} does not apply to a listener with Strimzi's handler, which reads oauth.* options"
-            );
-        }
-    }
     let (rules, refresh) = (rules(&options)?, refresh(&options)?);
+    for (key, option, is_checked) in [
+        (validator::ISSUER, ISSUER, rules.issuer.is_some()),
+        (
+            validator::AUDIENCE,
+            CHECK_AUDIENCE,
+            rules.audiences.is_some(),
+        ),
+    ] {
+        if settings::text(lookup, key).is_none() {
+            continue;
+        }
+        let message = format!(
+            "{key} does not apply to a listener with Strimzi's handler, which reads {option}"
+        );
+        if !is_checked {
+            return Err(SettingsError(format!(
+                "{message}. Set that option, or give the key an empty value for this listener"
+            )));
+        }
+        tracing::warn!("{message}");
+    }
     let keys = KeyCache::new(lookup, URL, options.endpoint(URL, &url)?, refresh)?;
     Ok(Some(Issuer { keys, rules }))
 }
@@ -88,6 +102,13 @@ fn refuse_checks(entries: &[Entry]) -> Result<(), SettingsError> {
     let is_on = |name: &&str| {
         settings::option(entries, name).is_some_and(|value| !value.eq_ignore_ascii_case("false"))
     };
+    // Another listener may have the handler.
+    let is_global = |name: &&str| {
+        super::of_process(name).is_some_and(|value| !value.eq_ignore_ascii_case("false"))
+    };
+    for name in checks.into_iter().filter(is_global) {
+        tracing::warn!("{name} does not apply to a listener without {HANDLER}={STRIMZI_VALIDATOR}");
+    }
     match checks.into_iter().find(is_on) {
         Some(name) => Err(SettingsError(format!(
             "the JAAS option {name} needs {HANDLER}={STRIMZI_VALIDATOR}"
