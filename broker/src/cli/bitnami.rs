@@ -89,10 +89,11 @@ pub fn expand(
     let java_options = environment.get("KAFKA_OPTS");
     let has_jaas_file = java_options.is_some_and(|o| o.contains("java.security.auth.login.config"));
     expansion.tls()?;
-    let warning = expansion.sasl(has_jaas_file)?;
+    let mut warnings = Vec::from_iter(expansion.sasl(has_jaas_file)?);
+    warnings.extend(expansion.unused_logins());
     let added = expansion.added.into_iter();
     environment.extend(added.map(|(key, value)| (variable_of(&key), value)));
-    Ok(Vec::from_iter(warning))
+    Ok(warnings)
 }
 
 /// The keys that have a value, in lower case.
@@ -198,6 +199,29 @@ impl Expansion {
         }
     }
 
+    fn is_controller_only(&self) -> bool {
+        items(&self.given, "process.roles") == ["CONTROLLER"]
+    }
+
+    /// Names the nodes' passwords that no listener asks for.
+    fn unused_logins(&self) -> Vec<String> {
+        let (listeners, controllers) = (
+            self.listeners_with("SASL"),
+            items(&self.given, "controller.listener.names"),
+        );
+        let logins = [(CONTROLLER[1], true), (INTER_BROKER[1], false)].into_iter();
+        logins
+            .filter(|(name, is_controller)| {
+                self.variables.contains_key(*name)
+                    && (*is_controller || !self.is_controller_only())
+                    && !listeners
+                        .iter()
+                        .any(|listener| controllers.contains(listener) == *is_controller)
+            })
+            .map(|(name, _)| format!("{name} is ignored, because its listener does not use SASL"))
+            .collect()
+    }
+
     fn listeners_with(&self, layer: &str) -> Vec<String> {
         let listeners = self.listeners.iter();
         let listeners =
@@ -219,7 +243,14 @@ impl Expansion {
     fn tls(&mut self) -> Result<(), String> {
         let listeners = self.listeners_with("SSL");
         if listeners.is_empty() {
-            return Ok(());
+            return match self.variable(CLIENT_AUTH) {
+                Some(mode) if !mode.eq_ignore_ascii_case("none") && !self.is_controller_only() => {
+                    Err(format!(
+                        "{CLIENT_AUTH} asks for client certificates, but no listener uses SSL or SASL_SSL"
+                    ))
+                }
+                _ => Ok(()),
+            };
         }
         let suffix = match self
             .variable(TLS_TYPE)
@@ -310,20 +341,20 @@ impl Expansion {
     fn sasl(&mut self, has_jaas_file: bool) -> Result<Option<String>, String> {
         let (listeners, clients) = (self.listeners_with("SASL"), self.clients()?);
         // A dedicated controller stores the SCRAM users for its brokers.
-        let is_controller_only = items(&self.given, "process.roles") == ["CONTROLLER"];
-        if listeners.is_empty() && !is_controller_only {
-            return match clients.is_empty() {
-                true => Ok(None),
-                false => Err(format!(
-                    "{CLIENT_USERS} is set, but no listener uses SASL_PLAINTEXT or SASL_SSL, so access would not be \
-                     restricted as it asks"
-                )),
-            };
+        let is_controller_only = self.is_controller_only();
+        let controllers = items(&self.given, "controller.listener.names");
+        if !is_controller_only
+            && !clients.is_empty()
+            && listeners.iter().all(|name| controllers.contains(name))
+        {
+            return Err(format!(
+                "{CLIENT_USERS} is set, but no listener uses SASL_PLAINTEXT or SASL_SSL for clients, so access would \
+                 not be restricted as it asks"
+            ));
         }
         let enabled = self.given.get(MECHANISMS).cloned();
         let enabled = enabled.unwrap_or_else(|| DEFAULT_MECHANISMS.to_owned());
         let defaults = Map::from([(MECHANISMS.to_owned(), enabled)]);
-        let controllers = items(&self.given, "controller.listener.names");
         let inter_broker = [
             "inter.broker.listener.name",
             "security.inter.broker.protocol",

@@ -68,7 +68,7 @@ pub fn check(
     if settings.crl_file.is_none() {
         let why = format!(
             "but revocation is checked only against CRL files, not distribution points or OCSP: set {CRL_LOCATION}, or \
-             remove the option"
+             remove the option. A process that runs connectors must remove it, because they cannot check CRLs"
         );
         refuse(CHECK_REVOCATION, &why)?;
     }

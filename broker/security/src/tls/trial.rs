@@ -174,9 +174,35 @@ pub fn fault(context: &Context, uses: &Uses) -> Option<SettingsError> {
 /// Fails if a handshake that works with `previous` fails with `new`. Other failures are no loss: the nodes' trust stores
 /// may differ, for example.
 pub fn check_replaces(new: &Context, previous: &Context, uses: &Uses) -> Result<(), SettingsError> {
-    uses.trials()
-        .try_for_each(|trial| match trial.run(new, uses) {
-            Err(cause) if trial.run(previous, uses).is_ok() => Err(trial.explain(new, &cause)),
-            _ => Ok(()),
-        })
+    // The other nodes still have the previous stores. A new CRL may well revoke the previous certificate.
+    let mixed = |presenting: &Context, trusting: &Context| {
+        let material = Material {
+            trusted: trusting.material.trusted.clone(),
+            identity: presenting.material.identity.clone(),
+        };
+        Context::new(new.settings.clone(), material, None).map_err(io::Error::other)
+    };
+    for trial in uses.trials() {
+        let explained = match trial.run(new, uses) {
+            Err(cause) => Some(trial.explain(new, &cause)),
+            Ok(()) if trial.uses_trust_store() => {
+                let run = |(presenting, trusting)| trial.run(&mixed(presenting, trusting)?, uses);
+                let cause = [(new, previous), (previous, new)]
+                    .into_iter()
+                    .try_for_each(run)
+                    .err();
+                cause.map(|cause| {
+                    SettingsError(format!(
+                        "this node and nodes with the previous stores would reject each other (test handshake: {cause}). \
+                         Add the new CA to all trust stores, then replace the certificates, and then remove the old CA"
+                    ))
+                })
+            }
+            Ok(()) => None,
+        };
+        if let Some(error) = explained.filter(|_| trial.run(previous, uses).is_ok()) {
+            return Err(error);
+        }
+    }
+    Ok(())
 }

@@ -93,9 +93,22 @@ fn settings(config: &Props) -> impl Iterator<Item = String> {
     config
         .iter()
         .map(|(key, value)| match masking::is_secret(key, value) {
+            false if may_hide_a_secret(key, value) => format!("set {key}={HIDDEN}"),
             false => format!("set {key}={value}"),
             true => format!("set {key}={}", servers(key, value).unwrap_or(HIDDEN.into())),
         })
+}
+
+/// The request is not validated yet, so it can have a malformed URL, or headers under a key that no connector has.
+fn may_hide_a_secret(key: &str, value: &str) -> bool {
+    let is_address = ["url", "uri", "endpoint"]
+        .iter()
+        .any(|end| key.ends_with(end));
+    let is_url =
+        value.trim_start().starts_with("http://") || value.trim_start().starts_with("https://");
+    let is_malformed = is_address && !is_url && value.contains(['/', '?', '@']);
+    !value.starts_with("${")
+        && (is_malformed || key.contains("header") && value.contains([':', '=']))
 }
 
 /// URLs that contain a secret keep their scheme, host and port, which say where the data goes.
@@ -109,6 +122,7 @@ fn servers(key: &str, value: &str) -> Option<String> {
         .split(',')
         .map(|url| Url::parse(url.trim()).ok())
         .collect();
+    let urls = urls.or_else(|| Some(vec![Url::parse(value.trim()).ok()?]));
     let urls = urls.filter(|urls| {
         urls.iter().filter(|url| has_user(url)).count() == value.matches('@').count()
     })?;
@@ -194,6 +208,13 @@ mod tests {
             ),
             ("connection.url", "https://me:123/w@b", HIDDEN),
             ("connection.url", "https://me:1,x://w@b", HIDDEN),
+            (
+                "http.url",
+                "https://a/in?ids=1,2&token=x",
+                "https://a/[hidden]",
+            ),
+            ("http.url", "a/services/pw", HIDDEN),
+            ("http.headers", "X-Key:pw", HIDDEN),
             ("connection.password", "https://pw", HIDDEN),
             ("connection.password", "${env:PW}", "${env:PW}"),
         ] {

@@ -196,6 +196,17 @@ fn strimzis_options_are_honoured_or_refused() {
     let entries = crate::jaas::parse(&format!("M required {REQUIRED};")).unwrap();
     let error = Validator::with_jaas(&lookup(""), &entries).err().unwrap().0;
     assert!(error.contains(STRIMZI_VALIDATOR), "{error}");
+    let keys = format!(
+        "sasl.server.callback.handler.class={STRIMZI_VALIDATOR}\nsasl.oauthbearer.expected.audience=kafka"
+    );
+    let error = Validator::with_jaas(&lookup(&keys), &entries)
+        .err()
+        .unwrap()
+        .0;
+    assert!(
+        error.contains("which reads oauth.check.audience"),
+        "{error}"
+    );
 }
 
 fn strimzi_client(options: &str) -> Result<Client, crate::SettingsError> {
