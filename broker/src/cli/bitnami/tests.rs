@@ -60,6 +60,17 @@ fn there_are_no_default_passwords() {
             "No such file",
         ),
         (format!("{TLS} {TLS_TYPE}=P12"), "JKS or PEM"),
+        (
+            format!("{SASL} {CLIENT_AUTH}=required"),
+            "no listener uses SSL",
+        ),
+        (
+            format!(
+                "KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,SASL_PLAINTEXT://:9093 KAFKA_CFG_CONTROLLER_LISTENER_NAMES=SASL_PLAINTEXT \
+                 {CLIENT_PASSWORDS}=hunter2"
+            ),
+            "no listener uses SASL",
+        ),
     ] {
         let error = load(&variables).unwrap_err();
         assert!(
@@ -80,6 +91,8 @@ fn keys_take_precedence() {
         "own"
     );
     assert!(warnings[0].contains("is ignored for PLAIN"), "{warnings:?}");
+    let (_, warnings) = load("KAFKA_CONTROLLER_PASSWORD=p").unwrap();
+    assert!(warnings[0].contains("does not use SASL"), "{warnings:?}");
 }
 
 #[test]

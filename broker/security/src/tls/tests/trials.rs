@@ -78,20 +78,21 @@ fn a_key_must_fit_the_cipher_suites() {
 }
 
 #[test]
-fn a_ca_is_replaced_in_three_steps_or_in_one() {
+fn a_ca_is_replaced_in_three_steps() {
     let [old, new] = ["old", "new"].map(Identity::root);
     let both = old.certificate_pem() + &new.certificate_pem();
     let first = keys().trusting(&old).presenting(&old.issue("node", HOSTS));
     let second = first.clone().with("ssl.truststore.certificates", both);
     let third = second.clone().presenting(&new.issue("node", HOSTS));
     let last = third.clone().trusting(&new);
-    for (from, to) in [
-        (&first, &second),
-        (&second, &third),
-        (&third, &last),
-        (&first, &last),
-    ] {
+    for (from, to) in [(&first, &second), (&second, &third), (&third, &last)] {
         assert_eq!(refusal(between_nodes(true), from, to), None);
+    }
+    for from in [&first, &second] {
+        assert_contains(
+            refusal(between_nodes(true), from, &last).unwrap(),
+            "previous stores",
+        );
     }
     let early = second.clone().trusting(&new);
     assert_contains(
