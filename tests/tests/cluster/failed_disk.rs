@@ -167,9 +167,6 @@ async fn librdkafka_commits_a_transaction_whose_coordinators_fail() {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", cluster.places().bootstrap());
         config.set("reconnect.backoff.max.ms", "500");
-        // librdkafka keeps a request that it has queued for a closed connection until this timeout, which by default
-        // ends together with the transaction's.
-        config.set("socket.timeout.ms", "10000");
         let consumer: BaseConsumer = config.clone().set("group.id", "g").create().unwrap();
         let producer: ThreadedProducer<DefaultProducerContext> =
             config.set("transactional.id", "t").create().unwrap();

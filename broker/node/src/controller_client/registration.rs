@@ -131,7 +131,9 @@ impl Registration {
 
     async fn beat(&self, controllers: &Controllers) {
         // An offline broker lets its session expire, so that it is replaced like a dead one.
-        if self.groups.disk().is_offline() && self.is_fenced.load(Ordering::Acquire) {
+        let has_failed = matches!(self.groups.trouble(), Some(Trouble::Failed(_)));
+        if self.groups.disk().is_offline() && (has_failed || self.is_fenced.load(Ordering::Acquire))
+        {
             return;
         }
         match self.heartbeat(controllers, false, self.interval * 2).await {
@@ -151,6 +153,10 @@ impl Registration {
 
     /// Asks to be fenced after a storage failure, so that nothing is placed here while the session lasts.
     pub async fn fence(self: Arc<Self>, controllers: Arc<Controllers>) {
+        // librdkafka keeps a cached group coordinator that leaves the metadata before a request to it has failed, and
+        // the transactions of that producer then stall.
+        const GRACE: Duration = Duration::from_secs(4);
+        tokio::time::sleep(GRACE).await;
         self.ready.store(false, Ordering::Release);
         let deadline = Instant::now() + Duration::from_millis(CONTROL_CALL_WAIT_MS);
         let mut backoff = Backoff::new(
