@@ -248,7 +248,10 @@ async fn wait_for_shortage(server: SocketAddr, mib: u32) {
 async fn a_reassignment_waits_for_disk_space_across_a_controller_failover() {
     const QUOTA: u64 = 2 << 30;
     alone(300, "a small destination", async |_| {
-        let mut cluster = Cluster::prepare(&[("ottla.disk.reserve.bytes", "67108864")]);
+        let mut cluster = Cluster::prepare(&[
+            ("ottla.disk.reserve.bytes", "67108864"),
+            ("broker.heartbeat.interval.ms", "500"),
+        ]);
         let (small, listener) = (cluster.add_broker(), free_address());
         let node = cluster.node(small);
         let (disk, server) = (Disk::new(&node.data()), node.address);
@@ -259,6 +262,18 @@ async fn a_reassignment_waits_for_disk_space_across_a_controller_failover() {
         }
         cluster.spawn_all();
         cluster.wait_until_whole().await;
+        let room = async || {
+            let scrape = scrape(listener).await.expect("metrics");
+            (scrape.value("ottla_disk_free_bytes", &[])
+                - scrape.value("ottla_disk_reserve_bytes", &[])) as u64
+        };
+        disk.set_quota(QUOTA - room().await + (8 << 20));
+        wait_for("a smaller disk", async || {
+            (room().await < 9 << 20).then_some(()).ok_or(String::new())
+        })
+        .await;
+        // The controller learns of it with a later report, which nothing shows.
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
         create(&cluster, 2, Some([1, 2, 3])).await;
         for index in [0, 1].repeat(12) {
             let mut leader = cluster
@@ -271,16 +286,6 @@ async fn a_reassignment_waits_for_disk_space_across_a_controller_failover() {
                 .await;
             assert_eq!(answer.expect("an answer").error_code, 0);
         }
-        let room = async || {
-            let scrape = scrape(listener).await.expect("metrics");
-            (scrape.value("ottla_disk_free_bytes", &[])
-                - scrape.value("ottla_disk_reserve_bytes", &[])) as u64
-        };
-        disk.set_quota(QUOTA - room().await + (8 << 20));
-        wait_for("a smaller disk", async || {
-            (room().await < 9 << 20).then_some(()).ok_or(String::new())
-        })
-        .await;
 
         // First one partition, then its whole group.
         reassign(&cluster, &[[1, 2, small]]).await;
