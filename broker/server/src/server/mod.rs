@@ -177,7 +177,7 @@ impl Server {
         };
         let mut registrations = Registrations::read(&*store)?;
         let load = async {
-            let quorum = Quorum::start(config_now, &identity, &groups, clock).await?;
+            let quorum = Quorum::start(config_now, &identity, &groups, clock, true).await?;
             if !config.roles.controller && is_only_voter() {
                 return Err(StartError::OnlyVoter(identity.node_id));
             }

@@ -72,16 +72,20 @@ pub struct Quorum {
 }
 
 impl Quorum {
+    /// `monitors_disk` is false only for a bug that the simulation must find.
     pub async fn start(
         config: Arc<ServerConfig>,
         identity: &Identity,
         groups: &Arc<Groups>,
         clock: Clock,
+        monitors_disk: bool,
     ) -> Result<Quorum, StartError> {
         let mut tasks = JoinSet::new();
         let metadata =
             start_metadata(config.clone(), groups, identity, clock.clone(), &mut tasks).await?;
-        tasks.spawn(storage_failure::monitor(groups.clone(), metadata.clone()));
+        if monitors_disk {
+            tasks.spawn(storage_failure::monitor(groups.clone(), metadata.clone()));
+        }
         let controller = Arc::new(Controller::new((*metadata).clone(), (*config).clone()));
         let control = Arc::new(ControlService::new(
             identity.cluster_id.clone(),

@@ -75,7 +75,14 @@ impl Process {
             world: Arc::downgrade(world),
             node: identity.node_id,
         };
-        let started = process.clone().run(config, identity, calls, store, clock);
+        let started = process.clone().run(
+            config,
+            identity,
+            calls,
+            store,
+            clock,
+            !world.broken.ignores_disks,
+        );
         process.tasks.spawn(started);
         process
     }
@@ -87,6 +94,7 @@ impl Process {
         calls: MemoryCalls,
         store: Arc<dyn Store>,
         clock: Clock,
+        monitors_disk: bool,
     ) {
         // So little that every idle consumer group and transactional id is evicted.
         let memory = MemoryShares {
@@ -95,7 +103,14 @@ impl Process {
             ..MemoryShares::of(MIN_MEMORY_BYTES)
         };
         let start = async {
-            let quorum = Quorum::start(Arc::new(config), &identity, &self.groups, clock).await?;
+            let quorum = Quorum::start(
+                Arc::new(config),
+                &identity,
+                &self.groups,
+                clock,
+                monitors_disk,
+            )
+            .await?;
             let _ = self.control.set(quorum.control.clone());
             let calls: Arc<dyn Calls> = Arc::new(calls);
             Node::start(
