@@ -174,11 +174,12 @@ pub fn fault(context: &Context, uses: &Uses) -> Option<SettingsError> {
 /// Fails if a handshake that works with `previous` fails with `new`. Other failures are no loss: the nodes' trust stores
 /// may differ, for example.
 pub fn check_replaces(new: &Context, previous: &Context, uses: &Uses) -> Result<(), SettingsError> {
-    // The other nodes still have the previous stores. A new CRL may well revoke the previous certificate.
-    let mixed = |presenting: &Context, trusting: &Context| {
+    // The other nodes may still have the previous trust store. The reverse is not tried: a node that sees the last two
+    // steps of a CA change together must follow them.
+    let among_previous = || {
         let material = Material {
-            trusted: trusting.material.trusted.clone(),
-            identity: presenting.material.identity.clone(),
+            trusted: previous.material.trusted.clone(),
+            identity: new.material.identity.clone(),
         };
         Context::new(new.settings.clone(), material, None).map_err(io::Error::other)
     };
@@ -186,14 +187,12 @@ pub fn check_replaces(new: &Context, previous: &Context, uses: &Uses) -> Result<
         let explained = match trial.run(new, uses) {
             Err(cause) => Some(trial.explain(new, &cause)),
             Ok(()) if trial.uses_trust_store() => {
-                let run = |(presenting, trusting)| trial.run(&mixed(presenting, trusting)?, uses);
-                let cause = [(new, previous), (previous, new)]
-                    .into_iter()
-                    .try_for_each(run)
+                let cause = among_previous()
+                    .and_then(|context| trial.run(&context, uses))
                     .err();
                 cause.map(|cause| {
                     SettingsError(format!(
-                        "this node and nodes with the previous stores would reject each other (test handshake: {cause}). \
+                        "nodes with the previous stores would reject the certificate (test handshake: {cause}). \
                          Add the new CA to all trust stores, then replace the certificates, and then remove the old CA"
                     ))
                 })

@@ -85,15 +85,18 @@ fn a_ca_is_replaced_in_three_steps() {
     let second = first.clone().with("ssl.truststore.certificates", both);
     let third = second.clone().presenting(&new.issue("node", HOSTS));
     let last = third.clone().trusting(&new);
-    for (from, to) in [(&first, &second), (&second, &third), (&third, &last)] {
+    for (from, to) in [
+        (&first, &second),
+        (&second, &third),
+        (&third, &last),
+        (&second, &last),
+    ] {
         assert_eq!(refusal(between_nodes(true), from, to), None);
     }
-    for from in [&first, &second] {
-        assert_contains(
-            refusal(between_nodes(true), from, &last).unwrap(),
-            "previous stores",
-        );
-    }
+    assert_contains(
+        refusal(between_nodes(true), &first, &last).unwrap(),
+        "previous stores",
+    );
     let early = second.clone().trusting(&new);
     assert_contains(
         refusal(between_nodes(true), &second, &early).unwrap(),
