@@ -192,7 +192,7 @@ chaos: setup-tests build ## three to seven brokers on hosts of their own, and fa
 sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=10000, or make sim SEED=72 for one history
 	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(TEST_FLAGS) $(SIM_FLAGS) --test cluster --lib simulation:: -- --nocapture
 
-bench-connect: setup-tests build ## what a task of the S3 sink costs, how late records are, OpenSearch beside a script; see docs/performance.md
+bench-connect: setup-tests build ## what a task of the S3 sink costs, how late records are, OpenSearch beside a script; see docs/reference/performance.md
 	$(call measure,--test e2e) --skip write_fixtures connect::
 
 bench-sql: setup-tests build-broker ## the SQL connector beside Flink, its latency, memory and restore time; one part: BENCH_SQL="--part latency"

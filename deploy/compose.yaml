@@ -2,7 +2,7 @@
 # Clients on this machine use localhost:9092, other containers of this file ottla:19092.
 #
 # With --profile sinks there is a worker for connectors (REST on localhost:8083) beside it, an S3 server (s3:8333 for the worker,
-# localhost:8333 here, any key) and OpenSearch (opensearch:9200). Make a bucket first; docs/connect.md says what connectors take:
+# localhost:8333 here, any key) and OpenSearch (opensearch:9200). Make a bucket first; docs/pipelines/workers.md says what connectors take:
 #   curl -X PUT localhost:8333/archive
 #   curl -X PUT localhost:8083/connectors/archive/config -H 'Content-Type: application/json' -d '{"connector.class": "S3SinkConnector", ...}'
 name: ottla

@@ -1,4 +1,4 @@
-"""The backups of docs/disaster-recovery.md can be restored."""
+"""The backups of docs/operate/recover.md can be restored."""
 
 import shutil
 import subprocess

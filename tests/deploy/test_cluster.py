@@ -239,7 +239,7 @@ def test_one_broker_becomes_three_and_its_topics_get_copies(cluster, tmp_path):
     assert first.process is process and process.poll() is None, "nobody had to restart it"
     assert holders(cluster) == {0}, "what was there stays where it was"
 
-    page = (tools.ROOT / "docs" / "operations.md").read_text().split("Topics of a broker that was alone")[1]
+    page = (tools.ROOT / "docs" / "operate" / "cluster.md").read_text().split("Topics of a broker that was alone")[1]
     script = page.split("```")[1].replace("HOST:9092", cluster.address(first))
     command = cluster.hosts.clients.within("bash", "-euc", script)
     done = subprocess.run(command, env=kafka_scripts(tmp_path / "kafka"), cwd=tmp_path, capture_output=True, text=True, timeout=300)

@@ -402,13 +402,13 @@ def test_without_volumes(release):
     assert release.records("ledger") == ["new"]
     release.api.helm("test", "ottla")
 
-    release.follow(" && ".join(commands("Run without volumes", "kubernetes.md")[1:]))
+    release.follow(" && ".join(commands("Run without volumes", "operate/kubernetes.md")[1:]))
     release.wait()
     assert "greetings" not in release.hosts.kcat(release.bootstrap, "-L")
     release.api.helm("test", "ottla")
 
 
-def commands(section, file="operations.md"):
+def commands(section, file="operate/cluster.md"):
     """Of a section of the operator's page, with what they read."""
     page = (tools.ROOT / "docs" / file).read_text()
     found = re.split(r"^##", page.split(f"## {section}\n")[1], maxsplit=1, flags=re.M)[0]
@@ -443,7 +443,7 @@ def test_a_lost_volume(release):
     release.install()
     release.hosts.kcat(release.bootstrap, "-t", "greetings", "-P", data="hello\n")
     before = release.volumes()
-    (command,) = re.findall(r"`(kubectl delete pvc .*)`", (tools.ROOT / "docs" / "operations.md").read_text())
+    (command,) = re.findall(r"`(kubectl delete pvc .*)`", (tools.ROOT / "docs" / "operate" / "cluster.md").read_text())
     release.follow(command)
     wait_for("another volume", lambda: release.volumes().keys() == before.keys() and release.volumes() != before, WAIT_S)
     release.wait()

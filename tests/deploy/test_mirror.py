@@ -1,4 +1,4 @@
-"""Follows docs/migration.md with the shipped mm2.properties, a real Kafka and a real MirrorMaker 2."""
+"""Follows docs/operate/migrate.md with the shipped mm2.properties, a real Kafka and a real MirrorMaker 2."""
 
 import re
 import subprocess
@@ -15,7 +15,7 @@ from harness.ports import wait_for
 from harness.prometheus import three_brokers
 
 PROPERTIES = tools.ROOT / "deploy" / "mirrormaker" / "mm2.properties"
-GUIDE = tools.ROOT / "docs" / "migration.md"
+GUIDE = tools.ROOT / "docs" / "operate" / "migrate.md"
 # The settings that the guide leaves until the copy is complete.
 LATE_SETTINGS = {
     "stamped": ("message.timestamp.type", "LogAppendTime"),

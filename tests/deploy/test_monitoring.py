@@ -15,7 +15,7 @@ from harness.prometheus import CLUSTER, Load, Prometheus, Worker, exported, rule
 shares_servers = pytest.mark.xdist_group("monitoring")
 
 DASHBOARDS = sorted((chart.CHART / "files" / "dashboards").glob("*.json"))
-WORKER_PAGES = ("connect-tasks.md", "sql.md", "connect-http-source.md")
+WORKER_PAGES = ("pipelines/errors.md", "pipelines/rules.md", "pipelines/http-source.md")
 RUNBOOKS = tools.ROOT / "docs" / "runbooks"
 ALERTS = chart.CHART / "files" / "alerts.yaml"
 
@@ -28,7 +28,7 @@ RULES = rules_of(rules()["groups"])
 METRIC = re.compile(r"\b(?:ottla|kafka)_[a-z0-9_]+\b")
 LABELS = {"ottla_cluster"}
 # These brokers are not secured. test_security.py checks the list against one that is.
-SECURITY_METRICS = set(METRIC.findall((tools.ROOT / "docs" / "security.md").read_text()))
+SECURITY_METRICS = set(METRIC.findall((tools.ROOT / "docs" / "secure" / "setup.md").read_text()))
 # Panels of what a healthy broker has none of, and of what a worker whose target is not there has not done: their queries
 # return nothing here.
 SILENT = {"Partitions answered with an error", "Age of what is delivered", "SQL watermark age"}
@@ -150,10 +150,10 @@ def test_each_alert_has_a_runbook_and_each_runbook_an_alert():
 
 
 def test_pages_speak_of_metrics_that_exist():
-    """docs/metrics.md is held against the endpoint by tests/telemetry.rs, the worker's in docs/connect-tasks.md here."""
-    pages = ("metrics.md", "security.md", *WORKER_PAGES)
+    """docs/reference/metrics.md is held against the endpoint by tests/telemetry.rs, the worker's in docs/pipelines/errors.md here."""
+    pages = ("reference/metrics.md", "secure/setup.md", *WORKER_PAGES)
     known = {name for page in pages for name in METRIC.findall((tools.ROOT / "docs" / page).read_text())}
-    for page in [*RUNBOOKS.glob("*.md"), tools.ROOT / "docs" / "operations.md"]:
+    for page in [*RUNBOOKS.glob("*.md"), tools.ROOT / "docs" / "operate" / "cluster.md"]:
         named = set(re.findall(r"`((?:ottla|kafka)_[a-z0-9_]+)", page.read_text())) - LABELS
         assert not named - known, page.name
 

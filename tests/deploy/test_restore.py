@@ -1,4 +1,4 @@
-"""`maintenance`, and the restore of a release from snapshots as docs/disaster-recovery.md describes it."""
+"""`maintenance`, and the restore of a release from snapshots as docs/operate/recover.md describes it."""
 
 import os
 import signal

@@ -111,12 +111,13 @@ async fn join(connection: &mut Connection) {
     assert_eq!(synced.error_code, 0, "{synced:?}");
 }
 
-/// The table in docs/metrics.md: name to type and labels.
+/// The table in docs/reference/metrics.md: name to type and labels.
 fn documented() -> BTreeMap<String, (String, String)> {
     // As cargo says when it runs the test: one target directory may serve several checkouts.
     let package = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo");
     let root = Path::new(&package).parent().unwrap();
-    let text = std::fs::read_to_string(root.join("docs/metrics.md")).expect("docs/metrics.md");
+    let text = std::fs::read_to_string(root.join("docs/reference/metrics.md"))
+        .expect("docs/reference/metrics.md");
     let row = |line: &str| {
         let mut cells = line
             .strip_prefix("| `")?

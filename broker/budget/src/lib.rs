@@ -2,7 +2,7 @@
 //!
 //! Memory that outlives a call is a [`Lease`] on a [`Pool`]. A computation goes through [`run`], which measures what
 //! its thread allocates. Past a limit, the next [`check`] or [`expect`] unwinds to `run`, so do not call them while
-//! holding a lock. Nothing is limited in a process without a service. See `docs/decisions/0050-service-budget.md`.
+//! holding a lock. Nothing is limited in a process without a service. See `docs/internals/decisions/0050-service-budget.md`.
 //!
 //! This crate is internal to Ottla: its items may change in any release.
 

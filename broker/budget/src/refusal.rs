@@ -8,8 +8,8 @@ use ottla_base::limits::Limit;
 
 use crate::KEY;
 
-static MEMORY: Limit = Limit::new("service_memory", "See docs/service-budget.md.");
-static CPU: Limit = Limit::new("service_cpu", "See docs/service-budget.md.");
+static MEMORY: Limit = Limit::new("service_memory", "See docs/reference/service-budget.md.");
+static CPU: Limit = Limit::new("service_cpu", "See docs/reference/service-budget.md.");
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {

@@ -1,4 +1,4 @@
-//! What the log alone can write: the floor under every produce figure in docs/performance.md.
+//! What the log alone can write: the floor under every produce figure in docs/reference/performance.md.
 //!
 //! `cargo bench --workspace --bench append -- [SECONDS] [BATCH_BYTES] [FOLDER]` writes entries of about a
 //! megabyte of batches, each with its raft row and synced, four in flight, as the broker does. It

@@ -1,4 +1,4 @@
-//! RocksDB's settings. Those of logs and flushes were measured together: docs/decisions/0032-short-logs-buffered-flushes.md.
+//! RocksDB's settings. Those of logs and flushes were measured together: docs/internals/decisions/0032-short-logs-buffered-flushes.md.
 
 use std::path::Path;
 use std::time::Duration;

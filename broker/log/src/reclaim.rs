@@ -1,4 +1,4 @@
-//! Frees the disk space of deleted batches, on a thread of its own. See docs/decisions/0006-disk-space.md.
+//! Frees the disk space of deleted batches, on a thread of its own. See docs/internals/decisions/0006-disk-space.md.
 //!
 //! A deletion only writes a tombstone. A *sweep* compacts the SST files of one column family, after which RocksDB
 //! removes the blob files that nothing refers to and knows the garbage in the others. *Relocation* (`relocate.rs`)

@@ -91,7 +91,7 @@ impl Role {
                 && !key.starts_with(STORE)
                 && ACCESS_WORDS.iter().any(|word| key.contains(word))
             {
-                return Err(format!("{key} is not supported. docs/schema-registry.md lists the keys for logins, such as ottla.rest.password.file").into());
+                return Err(format!("{key} is not supported. docs/use/schemas.md lists the keys for logins, such as ottla.rest.password.file").into());
             }
             warnings.push(format!("ottla.registry.config: {key} has no effect"));
         }

@@ -1,5 +1,5 @@
 # Every value has a default, so `helm install ottla deploy/helm/ottla` needs none. values.schema.json validates them.
-# docs/kubernetes.md explains them. As a dependency, the chart also accepts `enabled`, for the parent's condition, and
+# docs/operate/kubernetes.md explains them. As a dependency, the chart also accepts `enabled`, for the parent's condition, and
 # reads global.imagePullSecrets.
 
 # Number of brokers: 1, or 3 or more. When you lower it, set `helm upgrade --timeout` long enough to drain the removed
@@ -11,7 +11,7 @@ replicas: 3
 repair: false
 
 # Stops all brokers and controllers, and mounts each of their volumes in an idle pod, for `ottla doctor` and `ottla recover`.
-# See docs/disaster-recovery.md#restore-with-the-helm-chart.
+# See docs/operate/recover.md#restore-with-the-helm-chart.
 maintenance: false
 
 # The metadata quorum: 1, 3 or 5 controllers. The count can be raised but not lowered. A single broker is its own
@@ -45,7 +45,7 @@ fullnameOverride: ""
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 
-# Broker settings for server.properties: any key in docs/configuration.md that the chart does not set itself.
+# Broker settings for server.properties: any key in docs/reference/broker-keys.md that the chart does not set itself.
 #   config:
 #     log.retention.hours: 24
 #     num.partitions: 6
@@ -86,7 +86,7 @@ ports:
   external: 9094
   metrics: 9644
 
-# TLS, SCRAM logins and ACLs on all Kafka ports, and HTTPS with logins for the Connect REST API. See docs/security.md.
+# TLS, SCRAM logins and ACLs on all Kafka ports, and HTTPS with logins for the Connect REST API. See docs/secure/setup.md.
 security:
   enabled: false
   # A release that already runs in plaintext needs three upgrades: to prepare, to switch, and to done, where it stays.
@@ -96,7 +96,7 @@ security:
   tls:
     # A cert-manager issuer that provides ca.crt, such as { name: my-ca, kind: ClusterIssuer }.
     issuerRef: {}
-    # Or a Secret with tls.crt, tls.key and ca.crt. docs/security.md lists the host names that it needs.
+    # Or a Secret with tls.crt, tls.key and ca.crt. docs/secure/setup.md lists the host names that it needs.
     existingSecret: ""
     # More host names and IP addresses for the certificates.
     extraHosts: []
@@ -116,7 +116,7 @@ security:
   #         - { connector: payments-, prefixed: true, operations: [Alter] }
   #     former: { deleted: true }
   users: {}
-  # Applies ACLs to connectors and subjects (docs/security-teams.md). If null, it is on for a new release without
+  # Applies ACLs to connectors and subjects (docs/secure/teams.md). If null, it is on for a new release without
   # existingSecret, and an upgrade keeps the previous choice.
   serviceAcls: null
   # The topics that connectors may use. Workers also get their own topics, groups and transactional ids.
@@ -257,14 +257,14 @@ networkPolicy:
   extraIngress: []
   extraEgress: []
 
-# A schema registry in every broker, behind the brokers' Service. See docs/schema-registry.md.
+# A schema registry in every broker, behind the brokers' Service. See docs/use/schemas.md.
 registry:
   enabled: false
   port: 8081
   # Keys of schema-registry.properties, such as schema.compatibility.level. A change restarts the brokers.
   config: {}
 
-# The web console. See docs/console.md. All pod settings except probes are accepted here too.
+# The web console. See docs/use/console.md. All pod settings except probes are accepted here too.
 console:
   enabled: false
   port: 8080
@@ -285,7 +285,7 @@ console:
     labels: {}
     annotations: {}
 
-# Connect workers that run connectors against this release's brokers. See docs/connect.md. All pod settings are
+# Connect workers that run connectors against this release's brokers. See docs/pipelines/workers.md. All pod settings are
 # accepted here too.
 connect:
   enabled: false
@@ -332,7 +332,7 @@ connect:
   port: 8083
   # NetworkPolicyPeers that can reach the REST API, and therefore change connectors. Defaults to this namespace's pods.
   clients: []
-  # A port on every worker, and a Service, for HTTP source connectors. See docs/connect-http-source.md.
+  # A port on every worker, and a Service, for HTTP source connectors. See docs/pipelines/http-source.md.
   httpSource:
     enabled: false
     port: 8084

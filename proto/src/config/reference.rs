@@ -30,9 +30,9 @@ pub fn reference_markdown() -> String {
          | Environment | `KAFKA_NUM_PARTITIONS` or `KAFKA_CFG_NUM_PARTITIONS` sets `num.partitions`; the second form \
          wins. `__` stands for an underscore and `___` for a hyphen |\n\
          | Secrets | `KAFKA_SSL_*_FILENAME` and `KAFKA_SSL_*_CREDENTIALS` name \
-         [files in `/etc/kafka/secrets`](security-tls.md#container-images) |\n\
+         [files in `/etc/kafka/secrets`](../secure/tls.md#container-images) |\n\
          | Bitnami | `KAFKA_CLIENT_USERS`, `KAFKA_TLS_TYPE` and the other \
-         [security variables of Bitnami's image](security-tls.md#bitnamis-image) fill in keys that are not set |\n\
+         [security variables of Bitnami's image](../secure/tls.md#bitnamis-image) fill in keys that are not set |\n\
          | Cluster id | `CLUSTER_ID`, `KAFKA_CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID` names a new cluster. Without \
          one, the id is random |\n\n\
          An unknown or removed key, or a stray `KAFKA_*` variable, is ignored with a warning that suggests the \
@@ -46,7 +46,7 @@ pub fn reference_markdown() -> String {
          Set with CreateTopics, AlterConfigs or IncrementalAlterConfigs. A topic without a value of \
          its own takes the broker's. The last five are configs of other Kafka versions and of Amazon MSK; \
          DescribeConfigs lists them only where they are set. Settings that release 0.1.0 cannot read need \
-         [`ottla.version` 1](upgrades.md).\n\n\
+         [`ottla.version` 1](../operate/upgrade.md).\n\n\
          A config without effect is stored, and DescribeConfigs returns it. The broker warns once when it is set to \
          a value other than its default. The active controller logs each refused creation or alteration with its \
          reason, up to 20 different ones a minute.\n\n\

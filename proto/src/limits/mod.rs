@@ -25,7 +25,7 @@ pub use share::*;
 pub use storage::*;
 pub use transactions::*;
 
-/// The limits that users can reach. docs/limits.md lists them.
+/// The limits that users can reach. docs/reference/limits.md lists them.
 pub fn reachable() -> impl Iterator<Item = &'static Limit> {
     let areas = [
         clients::REACHABLE,
@@ -45,7 +45,7 @@ pub fn reachable() -> impl Iterator<Item = &'static Limit> {
 mod tests {
     #[test]
     fn the_limits_page_lists_every_reachable_limit() {
-        let page = include_str!("../../../docs/limits.md");
+        let page = include_str!("../../../docs/reference/limits.md");
         for limit in super::reachable() {
             assert!(
                 page.contains(&format!("| `{}` |", limit.name)),

@@ -10,7 +10,7 @@ pub(super) static REACHABLE: &[&Limit] = &[
 ];
 
 const RAISE_VERSION: &str =
-    "Raise the feature ottla.version to 1, which removes this limit; see docs/upgrades.md.";
+    "Raise the feature ottla.version to 1, which removes this limit; see docs/operate/upgrade.md.";
 
 pub static DESCRIBED_PRODUCERS_LIMIT: Limit = Limit::new(
     "described_producers",

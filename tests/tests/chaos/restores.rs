@@ -100,7 +100,7 @@ fn start_worker(hosts: &Hosts, receiver: &Receiver) -> Worker {
     worker
 }
 
-/// The procedure of docs/disaster-recovery.md.
+/// The procedure of docs/operate/recover.md.
 fn restore(hosts: &mut Hosts, scratch: &Path, lost: Option<i32>) {
     let plan = scratch.join("plan.json").display().to_string();
     let mut command = Command::new(binary());

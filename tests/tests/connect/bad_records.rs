@@ -1,4 +1,4 @@
-//! Bad records of every kind, with each setting for errors: what becomes of them is docs/bad-records.md.
+//! Bad records of every kind, with each setting for errors: what becomes of them is docs/reference/bad-records.md.
 //!
 //! `OTTLA_WRITE_DOCS=1` writes the page anew.
 
@@ -296,7 +296,7 @@ fn page(outcomes: &BTreeMap<(usize, &str, Tolerance), &str>) -> String {
                     (`tests/tests/connect/bad_records.rs`) sends each kind through each sink and writes this page.\n\n\
                     FAILED: the task stops and says why; after a restart it begins with the same record. skipped: it is left \
                     out. dead letter: it is in `errors.deadletterqueue.topic.name`, from where \
-                    [`ottla connector replay-dlq`](connect-tasks.md#errors) sends it again. All records behind it are delivered, but after \
+                    [`ottla connector replay-dlq`](../pipelines/errors.md#errors) sends it again. All records behind it are delivered, but after \
                     FAILED.\n"
         .to_owned();
     for (sink, title) in [
@@ -357,14 +357,14 @@ async fn what_goes_where_is_as_the_docs_say() {
             }
         }
         let text = page(&outcomes);
-        let path = ottla_tests::source_path("../docs/bad-records.md");
+        let path = ottla_tests::source_path("../docs/reference/bad-records.md");
         if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
             std::fs::write(&path, &text).expect("docs are writable");
         }
         let there = std::fs::read_to_string(&path).unwrap_or_default();
         assert_eq!(
             text, there,
-            "docs/bad-records.md is stale: run this test with OTTLA_WRITE_DOCS=1"
+            "docs/reference/bad-records.md is stale: run this test with OTTLA_WRITE_DOCS=1"
         );
         assert_eq!(worker.stop(), 0, "{}", worker.log());
     })

@@ -1,4 +1,4 @@
-//! Restored, missing and cloned volumes, and each procedure of docs/disaster-recovery.md.
+//! Restored, missing and cloned volumes, and each procedure of docs/operate/recover.md.
 
 mod addresses;
 mod controllers;
@@ -218,7 +218,7 @@ fn listing(directory: &Path) -> Vec<u8> {
 /// A broker without peers on a copy of node `id`'s directory, as "Read the records of one data directory" describes.
 async fn read_alone(id: i32, directory: &Path) -> Vec<String> {
     let page =
-        std::fs::read_to_string(source_path("../docs/disaster-recovery.md")).expect("the page");
+        std::fs::read_to_string(source_path("../docs/operate/recover.md")).expect("the page");
     let (_, section) = page
         .split_once("### Read the records")
         .expect("the section");

@@ -1,4 +1,4 @@
-//! Committed offsets and idempotent producers follow a recovery (docs/after-recovery.md).
+//! Committed offsets and idempotent producers follow a recovery (docs/operate/after-recovery.md).
 
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,

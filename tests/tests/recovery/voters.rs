@@ -1,4 +1,4 @@
-//! Controllers are added and removed while the cluster runs, as docs/controllers.md describes.
+//! Controllers are added and removed while the cluster runs, as docs/operate/controllers.md describes.
 
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::add_raft_voter_request::Listener;

@@ -1,4 +1,4 @@
-//! `ottla migrate`: checks a cluster before a migration and verifies the copy. See docs/migrate-commands.md.
+//! `ottla migrate`: checks a cluster before a migration and verifies the copy. See docs/reference/migrate.md.
 //!
 //! Both commands are ordinary Kafka clients, and send only requests that change nothing.
 

@@ -1,7 +1,7 @@
 //! Proof of delivery: for each topic-partition a chain of manifests, each naming the hash of the one before,
 //! and signed if there is a key. Who has the manifests and the objects can check, without any broker, that
 //! every offset of the range is accounted for, once, and no byte has changed.
-//! `docs/decisions/0017-manifest-chains.md` says what that proves and what it cannot.
+//! `docs/internals/decisions/0017-manifest-chains.md` says what that proves and what it cannot.
 //!
 //! - [`Manifest`] is what one link says, and how it is written, hashed and signed.
 //! - [`ChainCheck`] finds the first broken link of a chain.

@@ -1,6 +1,6 @@
 //! Converts Avro, Protobuf and JSON Schema payloads to Connect data, and Connect data to Avro.
 //!
-//! Framing and registries belong to the converters. `docs/connect-types.md` describes the mapping.
+//! Framing and registries belong to the converters. `docs/reference/types.md` describes the mapping.
 //!
 //! Recursive types and untyped JSON give [open](crate::data::Schema::open) schemas. Parquet must store their values
 //! as JSON text, schema projection must pass them on whole, and OpenSearch mappings must leave them out.

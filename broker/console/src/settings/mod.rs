@@ -66,7 +66,7 @@ impl Settings {
         let config = &options.config;
         if let Some(key) = config.keys().find(|key| !is_known(key)) {
             return Err(format!(
-                "--config: {key:?} is not a console key; docs/console.md lists them"
+                "--config: {key:?} is not a console key; docs/use/console.md lists them"
             ));
         }
         for url in &options.metrics_urls {

@@ -1,7 +1,7 @@
 //! Writes large batches once: straight to a blob file, with only a reference in the write-ahead log (WAL).
 //!
 //! RocksDB's `enable_blob_direct_write` is not crash-safe by itself. `files.rs` and `replay.rs` make it so; see
-//! docs/decisions/0040-direct-write.md.
+//! docs/internals/decisions/0040-direct-write.md.
 
 mod ffi;
 mod files;

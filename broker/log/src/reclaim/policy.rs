@@ -1,4 +1,4 @@
-//! Decides what to reclaim. No I/O. See docs/decisions/0006-disk-space.md for the reasons behind the numbers.
+//! Decides what to reclaim. No I/O. See docs/internals/decisions/0006-disk-space.md for the reasons behind the numbers.
 
 use std::time::Duration;
 

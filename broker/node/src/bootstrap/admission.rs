@@ -29,14 +29,14 @@ const LOG_EVERY: Duration = Duration::from_secs(300);
 pub enum AdmissionError {
     #[error(
         "another process at {}:{} runs as this node, on a copy of this data directory or on its original. Stop one of \
-         them. To start a backup beside its cluster, see docs/disaster-recovery.md",
+         them. To start a backup beside its cluster, see docs/operate/recover.md",
         .0.host, .0.port
     )]
     Cloned(HostPort),
     #[error(
         "this data directory is an old copy: node {0} knows of a later start of this broker, which may have \
          acknowledged records that the copy lacks. Mount the current volume, or run `ottla recover rejoin` on the copy; \
-         see docs/disaster-recovery.md"
+         see docs/operate/recover.md"
     )]
     Stale(NodeId),
     #[error(transparent)]

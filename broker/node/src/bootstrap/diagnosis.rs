@@ -98,7 +98,7 @@ fn log(cluster_id: &str, finding: &Finding) {
                 node,
                 "voter {node} and this node were not restored with the same plan: its cluster is {theirs:?}, this node's is \
              {cluster_id:?}. Stop the node that missed `ottla recover restore`; see \"Restore a cluster\" in \
-             docs/disaster-recovery.md"
+             docs/operate/recover.md"
             )
         }
         Finding::OtherCluster(node, theirs) => tracing::error!(
@@ -106,13 +106,13 @@ fn log(cluster_id: &str, finding: &Finding) {
             "voter {node} belongs to a different cluster: its cluster id is {theirs:?}, this node's is {cluster_id:?}. Voters that \
              all start without their volumes create a new cluster. Keep the data directories whose meta.properties has \
              the original cluster id, and do not erase this node's before you know which that is; see \
-             docs/disaster-recovery.md"
+             docs/operate/recover.md"
         ),
         Finding::OtherDirectory(node, wanted, found) => tracing::error!(
             node,
             "the metadata quorum has no leader and waits for voter {node} on the data directory whose directory.id \
              starts with {:08x}, but that node now runs on {:08x}. Mount the expected directory. If it is lost, keep \
-             this node's data directory and see `ottla recover survivor` in docs/disaster-recovery.md",
+             this node's data directory and see `ottla recover survivor` in docs/operate/recover.md",
             *wanted as u32,
             *found as u32
         ),
@@ -145,7 +145,7 @@ pub async fn watch_majorities(groups: Arc<Groups>, metadata: Arc<Metadata>) {
                 groups = list(&new),
                 "Raft groups have lost their majority and are offline: they need the replicas on the former data directory \
                  of node {lost}. Mount that directory again. If it is lost, stop this node, run `ottla recover survivor \
-                 DIR --lost {lost}` on its data directory and start it; see docs/disaster-recovery.md"
+                 DIR --lost {lost}` on its data directory and start it; see docs/operate/recover.md"
             );
         }
         seen = stuck.into_keys().collect();

@@ -34,7 +34,7 @@ pub enum FormationError {
     Identity(#[from] IdentityError),
     #[error(
         "the voters of controller.quorum.voters belong to different clusters: node {} to {}, node {} to {}. \
-         See docs/disaster-recovery.md",
+         See docs/operate/recover.md",
         .0.0, .0.1, .1.0, .1.1
     )]
     Torn((NodeId, String), (NodeId, String)),

@@ -66,7 +66,7 @@ async fn wait_for_controller(identity: &Identity, config: &ServerConfig, calls: 
                 voters = ?others,
                 "this node lost data and the metadata quorum has no leader; keeping the remaining data and \
                  waiting for the other controllers to elect a leader. If the cluster continues from a survivor \
-                 that is not among these voters, see docs/disaster-recovery.md"
+                 that is not among these voters, see docs/operate/recover.md"
             );
         }
         tokio::time::sleep(pause_after(round)).await;

@@ -22,7 +22,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Ends the log line of a relocated node that waits for its voters.
 pub const RELOCATED: &str = ". The voters' addresses have changed, so this node may be a copy and does not dial their \
     former ones. To move a cluster one node at a time, configure the address at which each voter listens now, and \
-    restart this node; see \"Change the voters' addresses\" in docs/disaster-recovery.md";
+    restart this node; see \"Change the voters' addresses\" in docs/operate/recover.md";
 
 #[derive(Clone)]
 pub struct Trust {

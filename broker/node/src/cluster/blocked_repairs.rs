@@ -76,7 +76,7 @@ fn describe(cause: Cause) -> (&'static str, &'static str) {
         Cause::NoMajority => (
             "no_majority",
             "Raft groups of this broker have lost their majority and cannot change members. Restart their brokers, \
-             or see docs/disaster-recovery.md",
+             or see docs/operate/recover.md",
         ),
         Cause::DiskFull => (
             "disk_full",

@@ -49,7 +49,7 @@ async fn attempt(
         tracing::warn!(
             group = %group.id,
             "group offsets and transactional ids do not follow this recovery, because ottla.version is below 2. \
-             See docs/after-recovery.md"
+             See docs/operate/after-recovery.md"
         );
     } else {
         let recoveries = recoveries(&image, group, pending.term, metadata.now_ms());

@@ -1,5 +1,5 @@
 //! `ottla recover`: offline changes to a data directory after a restore or the loss of other nodes. Each one can be
-//! interrupted and run again. docs/disaster-recovery.md says when to use which.
+//! interrupted and run again. docs/operate/recover.md says when to use which.
 
 mod contents;
 mod report;
@@ -95,7 +95,7 @@ enum RecoverError {
     #[error("the data directory holds no metadata, so there is nothing to recover from it")]
     Empty,
     #[error(
-        "this node is the only voter, so there is no quorum to rejoin. See \"Restore a cluster\" in docs/disaster-recovery.md"
+        "this node is the only voter, so there is no quorum to rejoin. See \"Restore a cluster\" in docs/operate/recover.md"
     )]
     OnlyVoter,
     #[error("--lost names node {0}, to which this data directory belongs")]
@@ -244,7 +244,7 @@ fn warn_of_dynamic_stores(directory: &Path, me: NodeId) {
     if !keys.is_empty() {
         say(&format!(
             "Warning: the copy keeps the original's dynamic TLS settings, which override its configuration file: {}.\n\
-             To delete them, see \"Start a copy\" in docs/disaster-recovery.md.\n",
+             To delete them, see \"Start a copy\" in docs/operate/recover.md.\n",
             Vec::from_iter(keys).join(", ")
         ));
     }

@@ -36,7 +36,7 @@ impl Directory {
                 group = %group.id, leader,
                 "stopping a Raft group because its leader has a different history: {why}. A node was probably \
                  restored from an old copy of its volume. This node's data directory may hold the only copy of \
-                 acknowledged records: keep it, and see docs/disaster-recovery.md"
+                 acknowledged records: keep it, and see docs/operate/recover.md"
             );
             tokio::spawn(self.clone().retire(group.clone()));
         }

@@ -285,7 +285,7 @@ impl Groups {
             self.directory.note_diverged(id);
             return Err(fail(
                 "this replica has diverged from its leader. The data directory may hold the only copy of \
-                 acknowledged records: keep it, and see docs/disaster-recovery.md"
+                 acknowledged records: keep it, and see docs/operate/recover.md"
                     .to_owned(),
             ));
         }

@@ -280,7 +280,7 @@ fn check_reversion(group: &Group, request: &AppendEntriesRequest<TypeConfig>, ac
         tracing::error!(
             group = %group.id, acknowledged = acknowledged.index, last = last.index,
             "this replica has lost entries that it acknowledged, and is fetching them again. Its volume was \
-             restored from an old copy or does not honour fsync; see docs/disaster-recovery.md"
+             restored from an old copy or does not honour fsync; see docs/operate/recover.md"
         );
     }
 }

@@ -1,5 +1,5 @@
 //! Derives the catch-up rate from the commit latency of this node's producers. See
-//! docs/decisions/0041-catch-up.md.
+//! docs/internals/decisions/0041-catch-up.md.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

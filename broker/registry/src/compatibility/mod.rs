@@ -1,4 +1,4 @@
-//! Decides whether a schema may follow an earlier version. docs/schema-compatibility.md lists the rules.
+//! Decides whether a schema may follow an earlier version. docs/reference/schema-compatibility.md lists the rules.
 
 mod avro;
 mod json;

@@ -34,7 +34,7 @@ impl Access {
         if policy.requires_login() && !settings.applies_acls {
             tracing::warn!(
                 "ACLs do not apply to the schema registry, so its users reach every subject. Set {ENABLE}=true in the \
-                 file of ottla.registry.config; see docs/security-teams.md"
+                 file of ottla.registry.config; see docs/secure/teams.md"
             );
         }
         let client = || RightsClient::new(settings.servers.clone(), settings.security.clone());

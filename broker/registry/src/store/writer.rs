@@ -1,4 +1,4 @@
-//! Appends to the topic by compare-and-set. docs/decisions/0042-registry-writes.md explains why this is safe.
+//! Appends to the topic by compare-and-set. docs/internals/decisions/0042-registry-writes.md explains why this is safe.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,6 +1,6 @@
 //! If a change is accepted, every value that is valid for the writer is valid for the reader.
 //!
-//! The generator avoids the exceptions in docs/schema-compatibility.md, which `json.txt` covers.
+//! The generator avoids the exceptions in docs/reference/schema-compatibility.md, which `json.txt` covers.
 
 use ottla_schema::{Format, Schema};
 use serde_json::{Value, json};

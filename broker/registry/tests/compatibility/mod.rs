@@ -1,4 +1,4 @@
-//! The rules of docs/schema-compatibility.md.
+//! The rules of docs/reference/schema-compatibility.md.
 
 mod avro;
 mod avro_oracle;

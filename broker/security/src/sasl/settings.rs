@@ -68,7 +68,7 @@ pub const CLIENT_CLASSES: &Classes = &[
 ];
 
 const MSK_ADVICE: &str =
-    "Only clients of Amazon MSK can log in with IAM; see docs/security-msk-iam.md";
+    "Only clients of Amazon MSK can log in with IAM; see docs/secure/msk-iam.md";
 
 /// A trimmed value. An empty one counts as unset.
 pub fn text(lookup: Lookup, key: &str) -> Option<String> {

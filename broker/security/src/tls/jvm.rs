@@ -87,7 +87,7 @@ pub fn check(
             let options = ignored.join("; ");
             tracing::warn!(
                 options,
-                "ignoring JVM options for TLS; see docs/security-tls.md"
+                "ignoring JVM options for TLS; see docs/secure/tls.md"
             );
         });
     }

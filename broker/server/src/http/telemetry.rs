@@ -20,7 +20,7 @@ use crate::kafka::api::APIS;
 
 pub const STANDARD_LEVELS: &str = "info,openraft=error";
 
-/// The counters without labels. docs/metrics.md says what each metric means.
+/// The counters without labels. docs/reference/metrics.md says what each metric means.
 const COUNTERS: &[&str] = &[
     "kafka_server_group_coordinator_metrics_consumer_group_rebalance_total",
     "kafka_server_group_coordinator_metrics_group_completed_rebalance_total",

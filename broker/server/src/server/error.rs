@@ -38,7 +38,7 @@ pub enum StartError {
     #[error(
         "node {0} is the only voter of the metadata quorum, but does not have the controller role. Set \
          process.roles=broker,controller, add a controller listener, and make this node the only entry of \
-         controller.quorum.voters on every node; see docs/disaster-recovery.md"
+         controller.quorum.voters on every node; see docs/operate/recover.md"
     )]
     OnlyVoter(NodeId),
     #[error(transparent)]

@@ -391,7 +391,7 @@ async fn exit_on_divergence(mut diverged: watch::Receiver<BTreeSet<GroupId>>) {
     {
         tracing::error!(
             "stopping: this node's metadata has diverged from the active controller's. Keep its data directory, and \
-             see docs/disaster-recovery.md"
+             see docs/operate/recover.md"
         );
         std::process::exit(1);
     }

@@ -133,7 +133,7 @@ pub fn warn_of_open_listeners(config: &ServerConfig, bound: &[Bound]) {
         tracing::warn!(
             listeners = open.join(","),
             "these listeners have no TLS, login or ACLs: anybody who can reach them can read, change and delete all \
-             data. See docs/security.md"
+             data. See docs/secure/setup.md"
         );
     }
     let names = config.listeners.bound().map(|l| l.name.as_str());

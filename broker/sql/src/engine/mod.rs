@@ -1,4 +1,4 @@
-//! Runs a plan over records. `docs/decisions/0038-stream-sql.md` has the semantics and the stored formats.
+//! Runs a plan over records. `docs/internals/decisions/0038-stream-sql.md` has the semantics and the stored formats.
 //!
 //! A [`Rule`] is shared by its parts. An [`Input`] turns the rows of one input partition into
 //! [`Event`]s. A [`State`] processes the events of its keys,

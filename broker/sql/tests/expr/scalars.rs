@@ -84,7 +84,7 @@ fn expressions_give_the_listed_results() {
 
 #[test]
 fn the_manual_lists_every_function() {
-    let manual = include_str!("../../../../docs/sql-functions.md");
+    let manual = include_str!("../../../../docs/reference/sql-functions.md");
     let is_listed = |name: &&str| {
         manual.contains(&format!("`{name}(")) || manual.contains(&format!("`{name}`"))
     };

@@ -99,7 +99,7 @@ fn payments() -> Vec<Value> {
 
 /// The statements of the reference page.
 fn documented() -> Vec<&'static str> {
-    let blocks = include_str!("../../../../docs/sql-reference.md")
+    let blocks = include_str!("../../../../docs/reference/sql.md")
         .split("```sql\n")
         .skip(1);
     blocks

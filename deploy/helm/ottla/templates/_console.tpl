@@ -41,7 +41,7 @@
 {{- range $key, $value := $console.config }}{{ $_ := set $config $key $value }}{{ end -}}
 {{- range $file, $entries := dict "client" $client "console" $config }}
 {{ $file }}.properties: |
-  # See docs/console.md.
+  # See docs/use/console.md.
   {{- range $key, $value := $entries }}
   {{ $key }}={{ include "ottla.property" (dict "name" (printf "console.config.%s" $key) "value" $value) }}
   {{- end }}

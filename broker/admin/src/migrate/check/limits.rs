@@ -1,4 +1,4 @@
-//! Compares a cluster's size with the limits of docs/limits.md.
+//! Compares a cluster's size with the limits of docs/reference/limits.md.
 
 use std::collections::BTreeMap;
 

@@ -177,7 +177,7 @@ fn of_broker(key: &str, value: &str) -> Verdict {
     if let Some(missing) = missing_mechanisms(key, value) {
         return differs(
             format!("{key}={value}, but Ottla does not support {missing}"),
-            "Move these clients to SCRAM, OAUTHBEARER or client certificates; see docs/migration.md.",
+            "Move these clients to SCRAM, OAUTHBEARER or client certificates; see docs/operate/migrate.md.",
         );
     }
     let late = after_the_copy(key, value);
@@ -244,7 +244,7 @@ fn controller_login(settings: &Settings) -> Option<Finding> {
     );
     let action = format!(
         "Unless the brokers accept the credentials of the controller listener, give the controllers a broker's values of \
-         {keys}. See docs/security-peers.md."
+         {keys}. See docs/secure/peers.md."
     );
     Some(Finding::difference("controller_login", message).action(action))
 }
@@ -254,7 +254,7 @@ fn listener(protocol: &str) -> Option<Finding> {
     let finding = Finding::difference("listener", message).with("protocol", protocol);
     (protocol != "PLAINTEXT").then(|| {
         finding.action(
-            "Configure one with a certificate that the clients trust; see docs/security.md.",
+            "Configure one with a certificate that the clients trust; see docs/secure/setup.md.",
         )
     })
 }

@@ -99,7 +99,7 @@ async fn acls(source: &Cluster) -> Found {
         counted(acls().count() as u64, "ACL")
     );
     let finding = Finding::difference("acls", message)
-        .action("Turn on the authorizer, and create them with kafka-acls.sh or `ottla access apply`; see docs/migration.md.");
+        .action("Turn on the authorizer, and create them with kafka-acls.sh or `ottla access apply`; see docs/operate/migrate.md.");
     if_any(
         finding,
         "principals",

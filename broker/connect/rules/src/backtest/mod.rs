@@ -1,4 +1,4 @@
-//! `ottla sql backtest`: runs a SQL rule over a file or a range of a topic. See `docs/sql-backtest.md`.
+//! `ottla sql backtest`: runs a SQL rule over a file or a range of a topic. See `docs/pipelines/backtest.md`.
 //!
 //! Every input becomes a sequence of JSON records, which go through the SQL connector's decoder and engine.
 //!

@@ -1,4 +1,4 @@
-//! The SQL connector: runs `ottla_sql`'s engine between topics, exactly once. `docs/sql.md` is its manual.
+//! The SQL connector: runs `ottla_sql`'s engine between topics, exactly once. `docs/pipelines/rules.md` is its manual.
 //!
 //! The unit of work is an index: that partition of the input, repartition and changelog topics. The consumer group
 //! distributes the indexes. Everything that a task writes for them commits in one transaction with the input offsets.

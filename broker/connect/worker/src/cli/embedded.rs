@@ -167,7 +167,7 @@ pub fn require_login(
     }
     Err(format!(
         "this broker is secured, but the REST API of its {role} role at {address} would require no login. In the file \
-         of ottla.{role}.config, set ottla.rest.scram.enable or another login (see docs/security-http.md), or \
+         of ottla.{role}.config, set ottla.rest.scram.enable or another login (see docs/secure/http.md), or \
          {ALLOW_UNAUTHENTICATED}=true"
     ))
 }

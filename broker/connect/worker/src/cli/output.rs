@@ -63,7 +63,7 @@ pub fn print_error(message: &str) {
     }
 }
 
-/// Reports an error with the kinds and exit codes of `ottla topic` and the other commands in docs/cli.md.
+/// Reports an error with the kinds and exit codes of `ottla topic` and the other commands in docs/use/cli.md.
 pub fn report_error(error: &RestError, as_json: bool) -> ExitCode {
     let (kind, code) = match error.status {
         Some(404) => ("not_found", 3),

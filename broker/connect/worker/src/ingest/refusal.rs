@@ -10,7 +10,7 @@ const MESSAGE_CHARS: usize = 500;
 
 static SIZE: Limit = Limit::new(
     "http_source_size",
-    "Send smaller requests, or see the limits in docs/connect-http-source.md.",
+    "Send smaller requests, or see the limits in docs/pipelines/http-source.md.",
 );
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

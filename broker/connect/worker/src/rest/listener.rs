@@ -57,9 +57,7 @@ impl Listening {
                 .any(|a| address.starts_with(a))
         };
         if let Some(address) = settings.open_listener().filter(|a| !is_local(a)) {
-            tracing::warn!(
-                "the REST API at {address} requires no login; see docs/security-http.md"
-            );
+            tracing::warn!("the REST API at {address} requires no login; see docs/secure/http.md");
         }
         let bind = |key: &str, bounds: Bounds, endpoint: Endpoint| {
             let (address, tls) = (endpoint.address, endpoint.tls);
@@ -82,7 +80,7 @@ impl Listening {
         if is_secured && worker.rights.is_none() {
             tracing::warn!(
                 "ACLs do not apply to the REST API, so its administrators reach every connector and every topic of the \
-                 worker. Set {ENABLE}=true; see docs/security-teams.md"
+                 worker. Set {ENABLE}=true; see docs/secure/teams.md"
             );
         }
         let admin = settings.admin.map(|all| bind_all("admin.listeners", all));

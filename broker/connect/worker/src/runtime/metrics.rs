@@ -1,4 +1,4 @@
-//! `/metrics` of a worker, in Prometheus' text format: docs/connect-tasks.md says what each one means.
+//! `/metrics` of a worker, in Prometheus' text format: docs/pipelines/errors.md says what each one means.
 
 use std::fmt::Write as _;
 

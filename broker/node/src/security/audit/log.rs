@@ -71,7 +71,7 @@ impl AuditLog {
         };
         if self.is_too_old() {
             tracing::warn!(
-                "the security audit log records nothing until {OTTLA_VERSION} is 1; see docs/upgrades.md"
+                "the security audit log records nothing until {OTTLA_VERSION} is 1; see docs/operate/upgrade.md"
             );
         }
         let streams = join_all(Stream::ALL.map(|stream| self.keep_delivering(shared, stream)));

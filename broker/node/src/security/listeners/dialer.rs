@@ -277,7 +277,7 @@ impl Dialer {
                 port = address.port,
                 cause,
                 advice,
-                "failed to authenticate to a peer; retrying. The peer's log has its side; see docs/security-peers.md"
+                "failed to authenticate to a peer; retrying. The peer's log has its side; see docs/secure/peers.md"
             );
         }
         ConnectError::Unreachable(cause)

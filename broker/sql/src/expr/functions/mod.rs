@@ -321,7 +321,7 @@ fn unknown(name: &str) -> TypeError {
     let known = function_names().chain(super::aggregate::Kind::names());
     match ottla_base::nearest(name, known) {
         Some(nearest) => error.hint(format!("did you mean {nearest}?")),
-        None => error.hint("docs/sql-functions.md lists the functions"),
+        None => error.hint("docs/reference/sql-functions.md lists the functions"),
     }
 }
 

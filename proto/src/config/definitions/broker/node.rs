@@ -340,12 +340,12 @@ pub(super) static DEFS: &[ConfigDef] = &[
     text_unset(
         "ottla.connect.config",
         "With the role `connect`: a properties file for a Kafka Connect distributed worker. Without it, the \
-         REST API listens on port 8083 and the defaults in docs/connect.md apply. Specific to Ottla.",
+         REST API listens on port 8083 and the defaults in docs/pipelines/workers.md apply. Specific to Ottla.",
     ),
     text_unset(
         "ottla.registry.config",
         "With the role `registry`: a properties file for the schema registry. Without it, the registry listens on \
-         port 8081 and the defaults in docs/schema-registry.md apply. Specific to Ottla.",
+         port 8081 and the defaults in docs/use/schemas.md apply. Specific to Ottla.",
     ),
     text(
         "ottla.log.format",

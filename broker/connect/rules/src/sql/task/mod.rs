@@ -1,5 +1,5 @@
 //! Processes the partitions of one assignment. All its I/O goes through [`Cluster`], [`Source`] and [`Sink`], so the
-//! model test runs it unchanged. `docs/decisions/0039-sql-connector-recovery.md` has the design.
+//! model test runs it unchanged. `docs/internals/decisions/0039-sql-connector-recovery.md` has the design.
 //!
 //! | module | contents |
 //! | --- | --- |

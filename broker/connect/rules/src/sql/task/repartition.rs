@@ -1,5 +1,5 @@
 //! The records of the repartition topic. One record carries many events, followed by the progress of their partitions.
-//! `docs/decisions/0039-sql-connector-recovery.md` has both formats.
+//! `docs/internals/decisions/0039-sql-connector-recovery.md` has both formats.
 
 use bytes::{Buf, BufMut, Bytes};
 use ottla_connect::data::{RawHeader, RawRecord};

@@ -1,6 +1,6 @@
 //! The few requests by which workers are a group, over one connection to the group's coordinator.
 //!
-//! The client library speaks this protocol for consumers only (docs/decisions/0021-workers-are-a-group.md).
+//! The client library speaks this protocol for consumers only (docs/internals/decisions/0021-workers-are-a-group.md).
 //! Every broker since Kafka 2.4 supports the highest version of each range used here.
 
 use std::time::Duration;
