@@ -300,7 +300,8 @@ impl Group {
             let (_, Some(matched)) = self.replicated() else {
                 return false;
             };
-            let has = |id: &&u64| **id == self.replica || matched.get(*id) >= Some(&wanted);
+            // The followers can commit an entry before the leader has synced it.
+            let has = |id: &&u64| matched.get(*id) >= Some(&wanted);
             if self.lasting_voters().iter().filter(has).count() >= copies {
                 return true;
             }

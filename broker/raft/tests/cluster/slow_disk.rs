@@ -89,6 +89,21 @@ async fn a_leader_limits_its_unwritten_entries() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_counts_as_a_copy_only_after_its_sync() {
+    let cluster = Cluster::start(1, 3).await;
+    let leader = cluster.leader().await;
+    let group = cluster.group(leader);
+    cluster.agree().await;
+    cluster.store(leader).stall();
+    assert!(append(&cluster, leader, 100).await);
+    assert!(group.wait_for_copies(2, WAIT).await);
+    let all = timeout(SECOND, group.wait_for_copies(3, WAIT)).await;
+    assert!(all.is_err(), "{all:?}");
+    cluster.store(leader).resume();
+    assert!(group.wait_for_copies(3, WAIT).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_follower_limits_its_unwritten_entries() {
     let mut cluster = Cluster::new(1);
     (cluster.memory.append_queue_bytes, cluster.memory.peer_bytes) = (MIB, 16 * MIB);
