@@ -9,7 +9,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
-use ottla_proto::limits::{GROUP_ENTRY_BYTES, RAFT_READ_BYTES};
+use ottla_proto::limits::RAFT_READ_BYTES;
 
 use crate::format::rows::Checkpoint;
 use crate::log::GroupLog;
@@ -24,6 +24,8 @@ use crate::off_reactor;
 pub(crate) struct LogStorage {
     pub log: Arc<GroupLog>,
     pub slow_election: Arc<SlowElection>,
+    /// The most that one append to a follower carries, unless a single entry is larger.
+    pub append_bytes: usize,
 }
 
 impl RaftLogReader<TypeConfig> for LogStorage {
@@ -61,12 +63,12 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        // What a follower is sent: about one entry at a time.
-        if let Ok(recent) = self.log.recent_entries(start, end, GROUP_ENTRY_BYTES) {
+        let max_bytes = self.append_bytes;
+        if let Ok(recent) = self.log.recent_entries(start, end, max_bytes) {
             return Ok(recent);
         }
         let log = self.log.clone();
-        let read = move || log.entries_with_data(start, end, GROUP_ENTRY_BYTES);
+        let read = move || log.entries_with_data(start, end, max_bytes);
         Ok(off_reactor(read).await?)
     }
 }

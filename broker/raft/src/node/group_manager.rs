@@ -9,6 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, EmptyNode, SnapshotPolicy};
 use ottla_log::{StateKey, Store, StoreError, Tag, Trouble};
 use ottla_proto::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId};
+use ottla_proto::limits::GROUP_ENTRY_BYTES;
 use ottla_proto::memory::MemoryShares;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
@@ -308,6 +309,7 @@ impl Groups {
         let storage = LogStorage {
             log: log.clone(),
             slow_election,
+            append_bytes: GROUP_ENTRY_BYTES.min(self.peers.in_flight_bytes),
         };
         let machine = StateMachine(log.clone());
         let lease = Arc::new(Lease::new(replica, self.tuning.lease));
@@ -362,7 +364,9 @@ impl Groups {
         &self,
         id: GroupId,
         (lease, room, throttle): (Arc<Lease>, Arc<Room>, Arc<GroupThrottle>),
-        LogStorage { log, slow_election }: LogStorage,
+        LogStorage {
+            log, slow_election, ..
+        }: LogStorage,
         raft: Raft,
         known: bool,
     ) -> Arc<Group> {
