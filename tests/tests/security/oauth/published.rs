@@ -159,6 +159,7 @@ async fn strimzi_with_variables() {
          OAUTH_VALID_ISSUER_URI={}
          OAUTH_JWKS_ENDPOINT_URI={}
          OAUTH_USERNAME_CLAIM=preferred_username
+         OAUTH_SERVICE_HOST=set-by-kubernetes
          OAUTH_CONNECT_TIMEOUT_SECONDS=20"#,
         provider.token_url(),
         provider.issuer,
@@ -186,6 +187,12 @@ async fn strimzi_with_variables() {
         log.contains("oauth.custom.claim.check is not supported"),
         "{log}"
     );
+    broker.set_environment("OAUTH_CHECK_AUDIANCE", "true");
+    let log = broker.refusal().await;
+    assert!(log.contains("did you mean oauth.check.audience?"), "{log}");
+    broker.set_environment("KAFKA_OPTS", "-Doauth.check.isuer=true");
+    let log = broker.refusal().await;
+    assert!(log.contains("did you mean oauth.check.issuer?"), "{log}");
 }
 
 /// Strimzi's README: the options are in the JAAS entry, and nodes log in to each other with tokens.

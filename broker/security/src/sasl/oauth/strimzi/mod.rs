@@ -75,6 +75,7 @@ impl<'a> Options<'a> {
                 hint.unwrap_or_default()
             )));
         }
+        refuse_misspelt_process_options()?;
         let is_set = |(name, _): &&(&str, &str)| options.text(name).is_some();
         if let Some((name, remedy)) = unsupported.iter().find(is_set) {
             return Err(SettingsError(format!("{name} is not supported: {remedy}")));
@@ -134,6 +135,30 @@ fn known() -> impl Iterator<Item = &'static str> {
 
 fn is_unknown(name: &str) -> bool {
     name.starts_with("oauth.") && !name.starts_with(EXTENSION) && known().all(|each| each != name)
+}
+
+/// Other programs share the environment, so an unknown name is refused only if it is close to a known one.
+fn refuse_misspelt_process_options() -> Result<(), SettingsError> {
+    let java_options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+    let properties = java_options.split_whitespace().filter_map(|word| {
+        let (name, _) = word
+            .trim_matches(['"', '\''])
+            .strip_prefix("-D")?
+            .split_once('=')?;
+        Some(name.to_owned())
+    });
+    let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    for given in properties.chain(variables) {
+        let name = given.to_ascii_lowercase().replace('_', ".");
+        if is_unknown(&name)
+            && let Some(nearest) = ottla_base::nearest(&name, known())
+        {
+            return Err(SettingsError(format!(
+                "{given} is not an option of Strimzi's handlers; did you mean {nearest}?"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// `-Doauth.client.id=` in `KAFKA_OPTS`, or else the variable `OAUTH_CLIENT_ID` or `oauth.client.id`.
