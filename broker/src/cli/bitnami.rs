@@ -60,6 +60,7 @@ struct User {
 }
 
 struct Expansion {
+    mounted: PathBuf,
     variables: Map,
     /// The keys of the file, the environment and the command line.
     given: Map,
@@ -74,13 +75,24 @@ pub fn expand(
     file: &str,
     overrides: &[String],
 ) -> Result<Vec<String>, String> {
+    expand_with_mount("/bitnami/kafka/config", environment, file, overrides)
+}
+
+fn expand_with_mount(
+    default_mount: &str,
+    environment: &mut Map,
+    file: &str,
+    overrides: &[String],
+) -> Result<Vec<String>, String> {
     let listeners = listeners(&given_keys(environment, file, overrides));
     keep_underscores(environment, &listeners);
     let variables = take_variables(environment, &listeners)?;
-    if variables.is_empty() {
-        return Ok(Vec::new());
-    }
     let mut expansion = Expansion {
+        mounted: PathBuf::from(
+            variables
+                .get(MOUNTED_DIRECTORY)
+                .map_or(default_mount, |path| path),
+        ),
         variables,
         given: given_keys(environment, file, overrides),
         added: Map::new(),
@@ -88,9 +100,16 @@ pub fn expand(
     };
     let java_options = environment.get("KAFKA_OPTS");
     let has_jaas_file = java_options.is_some_and(|o| o.contains("java.security.auth.login.config"));
-    expansion.tls()?;
-    let mut warnings = Vec::from_iter(expansion.sasl(has_jaas_file)?);
-    warnings.extend(expansion.unused_logins());
+    let has_variables = !expansion.variables.is_empty();
+    // The image requires client certificates even if none of its variables is set.
+    if has_variables || expansion.certificate_file("kafka.keystore.jks").exists() {
+        expansion.tls()?;
+    }
+    let mut warnings = Vec::new();
+    if has_variables {
+        warnings.extend(expansion.sasl(has_jaas_file)?);
+        warnings.extend(expansion.unused_logins());
+    }
     let added = expansion.added.into_iter();
     environment.extend(added.map(|(key, value)| (variable_of(&key), value)));
     Ok(warnings)
@@ -231,9 +250,7 @@ impl Expansion {
 
     /// The image copies the mounted directory over its own. A missing file is reported under the second path.
     fn certificate_file(&self, name: &str) -> PathBuf {
-        let mounted = self.variable(MOUNTED_DIRECTORY);
-        let mounted = Path::new(mounted.as_deref().unwrap_or("/bitnami/kafka/config"));
-        let mounted = mounted.join("certs").join(name);
+        let mounted = self.mounted.join("certs").join(name);
         match mounted.exists() {
             true => mounted,
             false => Path::new("/opt/bitnami/kafka/config/certs").join(name),

@@ -123,3 +123,17 @@ fn the_images_key_store_requires_client_certificates_by_default() {
         );
     }
 }
+
+#[test]
+fn the_images_key_store_requires_client_certificates_without_any_variable() {
+    let mount = tempfile::tempdir().unwrap();
+    let client_auth = || {
+        let mut environment = Map::from([("KAFKA_CFG_LISTENERS".into(), "SSL://:9092".into())]);
+        expand_with_mount(mount.path().to_str().unwrap(), &mut environment, "", &[]).unwrap();
+        environment.remove(&variable_of("ssl.client.auth"))
+    };
+    assert_eq!(client_auth(), None);
+    std::fs::create_dir(mount.path().join("certs")).unwrap();
+    std::fs::write(mount.path().join("certs/kafka.keystore.jks"), "").unwrap();
+    assert_eq!(client_auth().as_deref(), Some("required"));
+}

@@ -1,6 +1,6 @@
 //! A worker's IAM login at Amazon MSK, and what a connector may change about it.
 //!
-//! The token names no cluster: whoever receives it can use it at every cluster of the region for 15 minutes.
+//! The token names no cluster: any receiver can use it at every cluster of the region for 15 minutes.
 
 use ottla_connect::config::Props;
 use ottla_connect::error::ConnectError;
