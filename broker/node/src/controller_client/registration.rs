@@ -17,6 +17,10 @@ use uuid::Uuid;
 use crate::base::identity::Identity;
 use crate::controller_client::{ControlError, Controllers};
 
+/// How long an offline broker stays in the metadata. librdkafka keeps a cached group coordinator that leaves the
+/// metadata before a request to it has failed, and the transactions of that producer then stall.
+const FENCING_DELAY: Duration = Duration::from_secs(4);
+
 pub struct Registration {
     pub node_id: i32,
     epoch: AtomicI64,
@@ -153,10 +157,7 @@ impl Registration {
 
     /// Asks to be fenced after a storage failure, so that nothing is placed here while the session lasts.
     pub async fn fence(self: Arc<Self>, controllers: Arc<Controllers>) {
-        // librdkafka keeps a cached group coordinator that leaves the metadata before a request to it has failed, and
-        // the transactions of that producer then stall.
-        const GRACE: Duration = Duration::from_secs(4);
-        tokio::time::sleep(GRACE).await;
+        tokio::time::sleep(FENCING_DELAY).await;
         self.ready.store(false, Ordering::Release);
         let deadline = Instant::now() + Duration::from_millis(CONTROL_CALL_WAIT_MS);
         let mut backoff = Backoff::new(
@@ -189,7 +190,8 @@ impl Registration {
         let heartbeat = Heartbeat {
             broker_id: self.node_id,
             broker_epoch: self.epoch(),
-            want_fence: !self.ready.load(Ordering::Acquire) || self.groups.disk().is_offline(),
+            want_fence: !self.ready.load(Ordering::Acquire)
+                || self.groups.disk().offline_for() >= FENCING_DELAY,
             want_shut_down,
             // A degraded disk must get no new replicas either.
             disk_full: self.groups.trouble() == Some(Trouble::DiskFull)

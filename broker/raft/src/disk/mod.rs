@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ottla_proto::limits::DISK_SAMPLE_MS;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
 
 use crate::disk::report::DiskState;
 use crate::disk::stalls::{Sample, Stalls};
@@ -24,6 +25,7 @@ pub struct DiskHealth {
     state: watch::Sender<DiskState>,
     /// A copy of the state for the hot path.
     is_offline: AtomicBool,
+    offline_since: Mutex<Option<Instant>>,
     /// Writes that wait for space are not stalled.
     pub(crate) is_out_of_space: AtomicBool,
     pub(crate) stall_ms: AtomicU32,
@@ -54,12 +56,20 @@ impl DiskHealth {
     pub(crate) fn set_state(&self, state: DiskState) {
         self.is_offline
             .store(state == DiskState::Offline, Ordering::SeqCst);
+        let mut since = self.offline_since.lock().expect("never poisoned");
+        *since = (state == DiskState::Offline).then(|| since.unwrap_or_else(Instant::now));
         self.state.send_replace(state);
         self.room.notify_waiters();
     }
 
     pub fn is_offline(&self) -> bool {
         self.is_offline.load(Ordering::SeqCst)
+    }
+
+    /// Zero while the node is not offline.
+    pub fn offline_for(&self) -> Duration {
+        let since = *self.offline_since.lock().expect("never poisoned");
+        since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Waits until the node is offline.
