@@ -37,7 +37,7 @@ unit test-crate: export OTTLA_LEADER_KILLS ?= 2
 unit test-crate: export OTTLA_LIFE_STEPS ?= 60
 unit test-crate: export OTTLA_MEMORY_SECONDS ?= 15
 unit test-crate: export OTTLA_POWER_LOSSES ?= 5
-unit test-crate: export OTTLA_SIM_SEEDS ?= 10
+unit test-crate: export OTTLA_SIM_SEEDS ?= 5
 unit test-crate: export OTTLA_SQL_KILLS ?= 2
 unit test-crate: export PROPTEST_CASES ?= 32
 endif

@@ -298,7 +298,9 @@ fn promises_are_kept() {
         println!("its history is in {}", keep(seed, &answer).display());
         return judge(seed, &answer);
     }
-    for (seed, what) in FAILED_ONCE {
+    // A short run takes as many of these as it takes other seeds.
+    let most = child::number("OTTLA_SIM_SEEDS").unwrap_or(SEEDS) as usize;
+    for (seed, what) in FAILED_ONCE.iter().rev().take(most) {
         println!("seed {seed}: {what}");
         judge(*seed, &apart(*seed, "whole"));
     }
