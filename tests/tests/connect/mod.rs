@@ -28,7 +28,7 @@ mod once;
 mod opensearch;
 mod parquet;
 mod positions;
-mod published;
+pub(crate) mod published;
 pub mod receiver;
 pub mod recovery;
 mod released;

@@ -274,7 +274,7 @@ async fn old_worker_keys_and_other_vendors_http_sinks_run() {
     .await;
 }
 
-struct KillOnDrop(Child);
+pub(crate) struct KillOnDrop(pub Child);
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {

@@ -1,6 +1,7 @@
 //! Two teams share a cluster: alice owns the names `a.*` and bob `b.*`. No canary of team B may reach her.
 
 mod registry;
+mod tools;
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -125,7 +126,7 @@ fn worker(security: &Security, rest: SocketAddr, ingest: SocketAddr) -> Settings
 }
 
 impl Site {
-    async fn start(security: Security, role: Option<(&str, Settings)>) -> Site {
+    async fn start(security: Security, roles: impl IntoIterator<Item = (&str, Settings)>) -> Site {
         let mut keys = settings(&[
             ("node.id", "1"),
             ("transaction.state.log.replication.factor", "1"),
@@ -134,9 +135,11 @@ impl Site {
             ("ottla.protected.topics", "other-configs"),
             ("group.initial.rebalance.delay.ms", "0"),
         ]);
-        if let Some((role, own)) = role {
+        let mut names = String::from("broker,controller");
+        for (role, own) in roles {
             let file = String::from_iter(own.iter().map(|(key, value)| format!("{key}={value}\n")));
-            keys.push(("process.roles".into(), format!("broker,controller,{role}")));
+            names += &format!(",{role}");
+            keys.push(("process.roles".into(), names.clone()));
             keys.push((format!("ottla.{role}.config"), security.write(role, file)));
         }
         let mut broker = Broker::prepare(&borrowed(&keys));

@@ -1,0 +1,206 @@
+//! The CLI and the console act with their user's rights, and protected topics can be exported on purpose.
+
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex};
+
+use ottla_tests::broker::{binary, free_address};
+use ottla_tests::cluster::wait_for;
+use ottla_tests::http::{self, Answer};
+use ottla_tests::security::{ADMIN, Security, password};
+use serde_json::json;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+use super::{CANARY, Site, service, with, worker};
+use crate::connect::published::KillOnDrop;
+use crate::connect::scripted::serve;
+use crate::connect::search::wait_until;
+
+struct Services {
+    site: Site,
+    rest: SocketAddr,
+    registry: SocketAddr,
+}
+
+/// Each team has a connector and a subject.
+async fn start() -> Services {
+    let (security, rest, registry) = (Security::generate(), free_address(), free_address());
+    let roles = [
+        ("connect", worker(&security, rest, free_address())),
+        ("registry", service(&security, registry)),
+    ];
+    let site = Site::start(security, roles).await;
+    for (user, name) in [(1, "a.own"), (2, "b.canary")] {
+        let sink = json!({"connector.class": "WebhookSink", "http.url": format!("http://{}/", free_address()),
+            "topics": name, "key.converter": "StringConverter", "value.converter": "StringConverter"});
+        site.members(rest)[user].creates(name, &sink).await;
+        let schema = json!({"type": "enum", "name": "E", "symbols": [&name[2..]]});
+        let (request, body) = (
+            format!("POST /subjects/{name}/versions"),
+            json!({"schema": schema.to_string()}),
+        );
+        site.members(registry)[user]
+            .gets(&request, &body, 200, "")
+            .await;
+    }
+    Services {
+        site,
+        rest,
+        registry,
+    }
+}
+
+impl Services {
+    /// Whether the command succeeded, and its output.
+    fn run(&self, user: &str, command: &str) -> (bool, String) {
+        let (password, ca) = (password(user), self.site.security.trust_store());
+        let trust = |prefix| {
+            format!("{prefix}ssl.truststore.type=PEM\n{prefix}ssl.truststore.location={ca}\n")
+        };
+        let (url, file) = match command.starts_with("connector") {
+            true => (
+                format!("--url=https://{}", self.rest),
+                format!("username={user}\npassword={password}\n{}", trust("")),
+            ),
+            false => (
+                format!("--registry-url=https://{}", self.registry),
+                format!(
+                    "basic.auth.user.info={user}:{password}\n{}",
+                    trust("schema.registry.")
+                ),
+            ),
+        };
+        let output = Command::new(binary())
+            .args(command.split(' '))
+            .args([
+                &url,
+                "--command-config",
+                &self.site.security.write("cli", file),
+            ])
+            .output()
+            .unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.success(), text)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cli_has_its_users_rights() {
+    let services = start().await;
+    for command in [
+        "connector delete b.canary",
+        "connector pause b.canary",
+        "schema get b.canary",
+    ] {
+        let (is_ok, text) = services.run("alice", command);
+        assert!(!is_ok && text.contains("the right"), "{command}: {text}");
+    }
+    for command in ["connector list", "schema list"] {
+        let (_, text) = services.run("alice", command);
+        assert!(text.contains("a.own") && !text.contains(CANARY), "{text}");
+        let (_, text) = services.run("bob", command);
+        assert!(text.contains(CANARY) && !text.contains("a.own"), "{text}");
+    }
+}
+
+async fn ask(
+    console: SocketAddr,
+    cookie: &str,
+    request: &str,
+    body: &str,
+) -> std::io::Result<Answer> {
+    let request = format!(
+        "{request} HTTP/1.1\r\nhost: {console}\r\nconnection: close\r\nx-ottla-console: 1\r\ncookie: {cookie}\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mut stream = TcpStream::connect(console).await?;
+    stream.write_all(request.as_bytes()).await?;
+    http::read(stream, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_has_the_rights_of_the_user_who_signed_in() {
+    let (
+        Services {
+            site,
+            rest,
+            registry,
+        },
+        address,
+    ) = (start().await, free_address());
+    let ca = site.security.trust_store();
+    let trust = ["connect", "registry"].map(|service| {
+        format!("{service}.ssl.truststore.type=PEM\n{service}.ssl.truststore.location={ca}\n")
+    });
+    let console = Command::new(binary())
+        .args(["console", &format!("--listen={address}")])
+        .arg(format!("--bootstrap-server={}", site.broker.address))
+        .args(["--command-config", &site.security.java_properties(ADMIN)])
+        .args(["--config", &site.security.write("console", trust.concat())])
+        .arg(format!("--connect-url=https://{rest}"))
+        .arg(format!("--registry-url=https://{registry}"))
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn();
+    let _console = KillOnDrop(console.unwrap());
+    let sign_in = async |user: &str| {
+        let form = json!({"username": user, "password": password(user)}).to_string();
+        let attempt = async || {
+            ask(address, "", "POST /api/session", &form)
+                .await
+                .map_err(|e| e.to_string())
+        };
+        let answer = wait_for("the console", attempt).await;
+        let cookie = answer.header("set-cookie").expect(&answer.body);
+        cookie.split(';').next().unwrap().to_owned()
+    };
+    let (alice, bob) = (sign_in("alice").await, sign_in("bob").await);
+    for request in [
+        "GET /api/connector?name=b.canary",
+        "DELETE /api/connector?name=b.canary",
+        "GET /api/schemas/subject?subject=b.canary",
+        "DELETE /api/schemas/subject?subject=b.canary",
+    ] {
+        let answer = ask(address, &alice, request, "").await.unwrap();
+        assert_eq!(answer.status, 403, "{request}: {answer:?}");
+    }
+    for request in ["GET /api/pipelines", "GET /api/schemas"] {
+        let text = ask(address, &alice, request, "").await.unwrap().body;
+        assert!(text.contains("a.own") && !text.contains(CANARY), "{text}");
+        let text = ask(address, &bob, request, "").await.unwrap().body;
+        assert!(text.contains(CANARY) && !text.contains("a.own"), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_owner_with_the_acls_exports_the_audit_log_and_the_schemas() {
+    let Services { site, rest, .. } = start().await;
+    let received = Arc::new(Mutex::new(String::new()));
+    let bodies = received.clone();
+    let endpoint = serve(move |request| {
+        *bodies.lock().unwrap() += &request.body;
+        Some((200, String::new()))
+    });
+    let sink = json!({"connector.class": "WebhookSink", "http.url": format!("http://{endpoint}/"),
+        "key.converter": "StringConverter", "value.converter": "StringConverter"});
+    let [_, alice, _, carol] = site.members(rest);
+    for (topic, expected) in [
+        ("_schemas", "symbols"),
+        ("__security_audit", "/connectors/b.canary/config"),
+    ] {
+        let (name, sink) = (format!("a.{topic}"), with(&sink, json!({"topics": topic})));
+        alice.creates(&name, &sink).await;
+        alice
+            .sees(&format!("/connectors/{name}/status"), "uthoriz")
+            .await;
+        assert!(!received.lock().unwrap().contains(expected));
+        site.grant(
+            "carol",
+            json!([{"topic": topic, "operations": ["Read"]}, super::all("connector", "export")]),
+        );
+        carol.creates(&format!("export{topic}"), &sink).await;
+        wait_until(expected, || received.lock().unwrap().contains(expected)).await;
+    }
+}
