@@ -9,6 +9,7 @@ pub mod limits;
 pub mod loggers;
 pub mod metric_text;
 mod nearest;
+pub mod problems;
 pub mod progress;
 pub mod properties;
 pub mod time;

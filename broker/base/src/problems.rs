@@ -1,0 +1,244 @@
+//! Problems: work that is not progressing, since when, why, and what to do about it.
+//!
+//! Brokers and workers find problems and keep them in [`Problems`]. The CLI, the console and `/metrics` show them.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::sync::{Mutex, MutexGuard};
+
+use serde::{Deserialize, Serialize};
+
+use crate::metric_text::{begin, label};
+use crate::time::now_ms;
+
+/// A gauge with the labels `kind`, `subject_type` and `subject`. A series exists only while its problem does.
+pub const PROBLEM_METRIC: &str = "ottla_problem_age_seconds";
+
+/// Further subjects of one kind, and those with longer names, share one series.
+const SERIES_PER_KIND: usize = 200;
+const SUBJECT_LABEL_BYTES: usize = 256;
+const OTHER_SUBJECTS: &str = "(others)";
+
+/// The type of thing that has a problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum SubjectType {
+    Cluster,
+    Broker,
+    Worker,
+    Topic,
+    Group,
+    ShareGroup,
+    Connector,
+    Rule,
+    /// A type that a later release added.
+    #[serde(other)]
+    Other,
+}
+
+impl SubjectType {
+    /// The name in JSON and in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            SubjectType::Cluster => "cluster",
+            SubjectType::Broker => "broker",
+            SubjectType::Worker => "worker",
+            SubjectType::Topic => "topic",
+            SubjectType::Group => "group",
+            SubjectType::ShareGroup => "share_group",
+            SubjectType::Connector => "connector",
+            SubjectType::Rule => "rule",
+            SubjectType::Other => "other",
+        }
+    }
+}
+
+/// One reason why something is not working. Its texts never hold a record's values or a secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// A stable snake_case name, which alert rules match.
+    pub kind: String,
+    pub subject_type: SubjectType,
+    /// The name of the topic, group or connector, or the id of the broker.
+    pub subject: String,
+    /// The affected part of the subject, such as `task 0` or `partitions 1, 4`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part: Option<String>,
+    /// When it began, in milliseconds since 1970. `None` if that is unknown.
+    pub since_ms: Option<i64>,
+    pub cause: String,
+    /// What the operator can do.
+    pub remedy: String,
+}
+
+impl Problem {
+    /// A problem whose start is unknown. [`Problems`] dates it when it first sees it.
+    pub fn new(
+        kind: &str,
+        subject_type: SubjectType,
+        subject: impl Into<String>,
+        cause: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Problem {
+        Problem {
+            kind: kind.to_owned(),
+            subject_type,
+            subject: subject.into(),
+            part: None,
+            since_ms: None,
+            cause: cause.into(),
+            remedy: remedy.into(),
+        }
+    }
+
+    #[must_use]
+    pub fn in_part(mut self, part: impl Into<String>) -> Problem {
+        self.part = Some(part.into());
+        self
+    }
+
+    #[must_use]
+    pub fn since(mut self, since_ms: i64) -> Problem {
+        self.since_ms = Some(since_ms);
+        self
+    }
+
+    /// How long it has lasted at `now_ms`.
+    pub fn age_seconds(&self, now_ms: i64) -> Option<i64> {
+        Some(now_ms.saturating_sub(self.since_ms?).max(0) / 1000)
+    }
+
+    fn key(&self) -> Key {
+        let (subject, kind) = (self.subject.clone(), self.kind.clone());
+        (self.subject_type, subject, kind, self.part.clone())
+    }
+}
+
+/// `group billing, topic orders: CAUSE`
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject_type = self.subject_type.name().replace('_', " ");
+        write!(f, "{subject_type} {}", self.subject)?;
+        if let Some(part) = &self.part {
+            write!(f, ", {part}")?;
+        }
+        write!(f, ": {}", self.cause)
+    }
+}
+
+type Key = (SubjectType, String, String, Option<String>);
+
+/// The current problems of a process or of one of its tasks.
+///
+/// A problem is identified by its kind, subject and part. Reporting it again updates its texts and keeps its start.
+#[derive(Debug, Default)]
+pub struct Problems(Mutex<BTreeMap<Key, Problem>>);
+
+impl Problems {
+    /// Adds or updates a problem. Returns whether it is new.
+    pub fn report(&self, problem: Problem) -> bool {
+        let (mut current, key) = (self.lock(), problem.key());
+        let problem = dated(problem, current.get(&key));
+        current.insert(key, problem).is_none()
+    }
+
+    /// Removes every problem of this kind.
+    pub fn clear(&self, kind: &str) {
+        self.retain(|problem| problem.kind != kind);
+    }
+
+    pub fn retain(&self, mut keep: impl FnMut(&Problem) -> bool) {
+        self.lock().retain(|_, problem| keep(problem));
+    }
+
+    /// Makes `found` the current problems, for a caller that finds all of them at once.
+    pub fn replace(&self, found: impl IntoIterator<Item = Problem>) {
+        let found: Vec<_> = found.into_iter().collect();
+        let mut current = self.lock();
+        let before = std::mem::take(&mut *current);
+        for problem in found {
+            let key = problem.key();
+            let problem = dated(problem, before.get(&key));
+            current.insert(key, problem);
+        }
+    }
+
+    /// Ordered by subject, then by kind.
+    pub fn list(&self) -> Vec<Problem> {
+        self.lock().values().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Problem>> {
+        self.0.lock().expect("never poisoned")
+    }
+}
+
+fn dated(problem: Problem, before: Option<&Problem>) -> Problem {
+    let known = before.and_then(|before| before.since_ms);
+    let since_ms = known.or(problem.since_ms).unwrap_or_else(now_ms);
+    problem.since(since_ms)
+}
+
+/// Writes [`PROBLEM_METRIC`] in Prometheus's text format: the age of each subject's oldest problem of each kind.
+/// Call it once for each scrape, with all problems of the process.
+pub fn write_metric<'a>(text: &mut String, problems: impl IntoIterator<Item = &'a Problem>) {
+    let now_ms = now_ms();
+    let mut kinds: BTreeMap<&str, BTreeMap<(SubjectType, &str), i64>> = BTreeMap::new();
+    for problem in problems {
+        let series = kinds.entry(&problem.kind).or_default();
+        let mut key = (problem.subject_type, problem.subject.as_str());
+        let has_room = series.len() < SERIES_PER_KIND || series.contains_key(&key);
+        if !has_room || problem.subject.len() > SUBJECT_LABEL_BYTES {
+            key.1 = OTHER_SUBJECTS;
+        }
+        let oldest = series.entry(key).or_default();
+        *oldest = problem.age_seconds(now_ms).unwrap_or(0).max(*oldest);
+    }
+    begin(text, PROBLEM_METRIC, "gauge");
+    for (kind, series) in kinds {
+        for ((subject_type, subject), age) in series {
+            let (kind, subject_type, subject) = (label(kind), subject_type.name(), label(subject));
+            let _ = writeln!(
+                text,
+                "{PROBLEM_METRIC}{{kind=\"{kind}\",subject_type=\"{subject_type}\",subject=\"{subject}\"}} {age}"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stalled(group: &str) -> Problem {
+        Problem::new("stalled", SubjectType::Group, group, "cause", "remedy")
+    }
+
+    #[test]
+    fn the_start_survives_reports_until_the_problem_clears() {
+        let problems = Problems::default();
+        assert!(problems.report(stalled("a").since(5)));
+        assert!(!problems.report(stalled("a")));
+        problems.replace([stalled("a").since(9), stalled("b").since(9)]);
+        assert_eq!(
+            problems.list(),
+            [stalled("a").since(5), stalled("b").since(9)]
+        );
+        problems.clear("stalled");
+        assert!(problems.report(stalled("a").since(7)));
+        assert_eq!(problems.list(), [stalled("a").since(7)]);
+    }
+
+    #[test]
+    fn subjects_beyond_the_limit_share_a_series() {
+        let names = (0..SERIES_PER_KIND + 9).map(|n| format!("g\"{n}"));
+        let problems: Vec<_> = names.map(|name| stalled(&name)).collect();
+        let mut text = String::new();
+        write_metric(&mut text, &problems);
+        assert_eq!(text.lines().count(), 1 + SERIES_PER_KIND + 1);
+        assert!(text.contains(r#"subject="g\"0"} 0"#), "{text}");
+        assert!(text.contains(r#"subject="(others)"} 0"#), "{text}");
+    }
+}
