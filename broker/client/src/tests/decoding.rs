@@ -72,6 +72,16 @@ fn reencode_key(key: i16, version: i16, bytes: &[u8]) -> Result<Vec<u8>, ErrorKi
         ApiKey::DescribeShareGroupOffsets => reencode::<DescribeShareGroupOffsetsRequest>,
         ApiKey::AlterShareGroupOffsets => reencode::<AlterShareGroupOffsetsRequest>,
         ApiKey::InitProducerId => reencode::<InitProducerIdRequest>,
+        ApiKey::DeleteRecords => reencode::<DeleteRecordsRequest>,
+        ApiKey::WriteTxnMarkers => reencode::<WriteTxnMarkersRequest>,
+        ApiKey::ElectLeaders => reencode::<ElectLeadersRequest>,
+        ApiKey::AlterPartitionReassignments => reencode::<AlterPartitionReassignmentsRequest>,
+        ApiKey::OffsetDelete => reencode::<OffsetDeleteRequest>,
+        ApiKey::AlterClientQuotas => reencode::<AlterClientQuotasRequest>,
+        ApiKey::UpdateFeatures => reencode::<UpdateFeaturesRequest>,
+        ApiKey::DescribeProducers => reencode::<DescribeProducersRequest>,
+        ApiKey::DescribeTransactions => reencode::<DescribeTransactionsRequest>,
+        ApiKey::DeleteShareGroupOffsets => reencode::<DeleteShareGroupOffsetsRequest>,
         other => panic!("add {other:?} to this test"),
     };
     reencode(version, bytes)
@@ -108,7 +118,7 @@ fn every_schema_agrees_with_the_decoder() {
             // The encoder omits a tagged field that has its default value. Only these versions have any.
             let has_tags = matches!(
                 (ApiKey::try_from(key), version),
-                (Ok(ApiKey::ApiVersions), 3) | (Ok(ApiKey::CreateTopics), 5..)
+                (Ok(ApiKey::ApiVersions), 3..) | (Ok(ApiKey::CreateTopics), 5..)
             );
             if has_tags && again.as_ref().is_ok_and(|again| again.len() < body.len()) {
                 continue;

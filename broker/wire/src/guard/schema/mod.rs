@@ -11,6 +11,7 @@ mod data;
 mod group;
 mod legacy_responses;
 mod newer;
+mod operation_responses;
 mod responses;
 mod security;
 mod share;
@@ -322,8 +323,12 @@ pub fn find_newer(key: i16, version: i16) -> Option<&'static Api> {
 
 /// The response schema of an api key.
 pub fn find_response(key: i16) -> Option<&'static Api> {
-    let mut apis = responses::APIS.iter().chain(admin_responses::APIS);
-    apis.find(|api| api.key == key)
+    let tables = [
+        responses::APIS,
+        admin_responses::APIS,
+        operation_responses::APIS,
+    ];
+    tables.into_iter().flatten().find(|api| api.key == key)
 }
 
 /// The response schema of an api key whose responses differ between a legacy version and the one it is converted to.

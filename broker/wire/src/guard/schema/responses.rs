@@ -193,7 +193,7 @@ pub(super) const APIS: &[Api] = &[
         .of(&[int16("ErrorCode"), strings("Mechanisms")]),
     // Version 3 is the first flexible one, but keeps header version 0. The client adds the missing byte for the check.
     api(18, "ApiVersions")
-        .version_range(0, 3)
+        .version_range(0, 4)
         .flexible_since(3)
         .of(&[
             int16("ErrorCode"),
