@@ -1,5 +1,6 @@
 //! The tables as a page for people.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::definitions::broker::Recognised;
@@ -10,18 +11,18 @@ use super::nearest;
 /// A reference of every key, as Markdown.
 pub fn reference_markdown() -> String {
     let mut page = String::from(
-        "# Configuration reference\n\n\
-         Printed by `ottla config` from the tables that the server itself reads. Names, types, \
-         defaults and ranges are those of Kafka 4.1. The column *effect* says what Ottla does with a \
-         key:\n\n\
-         - *honoured*: what it says.\n\
-         - *in part*: this much of it. Any valid value is accepted.\n\
-         - *none*: nothing, for this reason. Any valid value is accepted, and the server says at \
-         its start which of these keys were set.\n\
-         - *only* these values are accepted, for this reason.\n\
-         - *not built*: the key asks for protection that Ottla would not give. Only the default or an empty \
-         value is accepted.\n\n\
-         A value that is malformed or out of range is refused whatever the effect.\n\n\
+        "# Broker and topic keys\n\n\
+         `ottla config` prints this page from the server's own tables, and `ottla config KEY` describes one key. \
+         Names, types, defaults and ranges are Kafka's.\n\n\
+         | Effect | Meaning |\n\
+         | --- | --- |\n\
+         | supported | The key works as described. |\n\
+         | partly supported | Any valid value is accepted. The table says what applies. |\n\
+         | only | The listed values are accepted, and others are rejected. |\n\
+         | ignored | Any valid value is accepted and has no effect. The server logs which of these keys are set. |\n\
+         | rejected | The key asks for protection that Ottla does not provide. Only its default or an empty value \
+         is accepted. |\n\n\
+         A value that is malformed or out of range is always an error.\n\n\
          ## Sources and checks\n\n\
          A broker reads its file, then the environment, then `--override` options; the last value of a key wins.\n\n\
          | Source | Rules |\n\
@@ -38,19 +39,18 @@ pub fn reference_markdown() -> String {
          An unknown or removed key, or a stray `KAFKA_*` variable, is ignored with a warning that suggests the \
          nearest key. With `--strict` it is an error. A misspelled key that asks for protection is always an error. \
          A file for Kafka with ZooKeeper needs `process.roles` and, for a cluster, `controller.quorum.voters`.\n\n\
-         ```\n\
+         ```sh\n\
          ottla config check server.properties    # check the file and the environment; start and write nothing\n\
          ottla config log.retention.ms           # describe one key\n\
          ```\n\n\
          ## Topic configs\n\n\
          Set with CreateTopics, AlterConfigs or IncrementalAlterConfigs. A topic without a value of \
          its own takes the broker's. The last five are configs of other Kafka versions and of Amazon MSK; \
-         DescribeConfigs lists them only where they are set. Settings that release 0.1.0 cannot read need \
-         [`ottla.version` 1](../operate/upgrade.md).\n\n\
-         A config without effect is stored, and DescribeConfigs returns it. The broker warns once when it is set to \
+         DescribeConfigs lists them only where they are set.\n\n\
+         An ignored config is stored, and DescribeConfigs returns it. The broker warns once when it is set to \
          a value other than its default. The active controller logs each refused creation or alteration with its \
          reason, up to 20 different ones a minute.\n\n\
-         | config | type | default | values | broker's default | effect | what it is |\n\
+         | config | type | default | values | broker's default | effect | description |\n\
          | --- | --- | --- | --- | --- | --- | --- |\n",
     );
     for def in topic_configs() {
@@ -59,11 +59,19 @@ pub fn reference_markdown() -> String {
     page.push_str(
         "\n## Keys of server.properties\n\n\
          A key marked *dynamic* may also be altered while the broker runs.\n\n\
-         | key | type | default | values | dynamic | effect | what it is |\n\
+         | key | type | default | values | dynamic | effect | description |\n\
          | --- | --- | --- | --- | --- | --- | --- |\n",
     );
+    let mut ignored: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for def in broker::all() {
-        row(&mut page, def, dynamic(def));
+        match def.effect {
+            Effect::NoEffect(why) => ignored.entry(why).or_default().push(name_and_type(def)),
+            _ => row(&mut page, def, dynamic(def)),
+        }
+    }
+    page.push_str("\n### Ignored keys\n\nThese keys have no effect, because:\n\n");
+    for (why, keys) in ignored {
+        writeln!(page, "- {why}.\n  {}", keys.join(", ")).expect("a String takes everything");
     }
     page
 }
@@ -130,6 +138,22 @@ fn dynamic(def: &ConfigDef) -> &'static str {
     }
 }
 
+fn name_and_type(def: &ConfigDef) -> String {
+    let [name, kind, _, valid, ..] = cells(def, "");
+    match valid.is_empty() {
+        true => format!("{name} ({kind})"),
+        false => format!("{name} ({kind}, {valid})"),
+    }
+}
+
+fn choices(known: &[&str]) -> String {
+    let named = known.iter().map(|&value| match value {
+        "" => "empty",
+        other => other,
+    });
+    named.collect::<Vec<_>>().join(", ")
+}
+
 fn row(page: &mut String, def: &ConfigDef, fifth: &str) {
     for cell in cells(def, fifth) {
         write!(page, "| {} ", cell.replace('|', "\\|")).expect("a String takes everything");
@@ -160,15 +184,15 @@ fn cells(def: &ConfigDef, fifth: &str) -> [String; 7] {
         Valid::AtLeast(least) => format!("at least {least}"),
         Valid::Between(least, most) => format!("{least} to {most}"),
         Valid::Ratio(least, most) => format!("{least} to {most}"),
-        Valid::OneOf(known) => format!("one of {}", known.join(", ")),
-        Valid::EachOf(known) => format!("any of {}", known.join(", ")),
+        Valid::OneOf(known) => format!("one of {}", choices(known)),
+        Valid::EachOf(known) => format!("any of {}", choices(known)),
     };
     let effect = match def.effect {
-        Effect::Honoured => "honoured".to_owned(),
-        Effect::Partly(what) => format!("in part: {what}"),
-        Effect::NoEffect(why) => format!("none: {why}"),
+        Effect::Honoured => "supported".to_owned(),
+        Effect::Partly(what) => format!("partly supported: {what}"),
+        Effect::NoEffect(why) => format!("ignored: {why}"),
         Effect::Only(accepted, why) => format!("only `{}`: {why}", accepted.join("`, `")),
-        Effect::NotBuilt(what) => format!("not built: {what}"),
+        Effect::NotBuilt(what) => format!("rejected: {what}"),
     };
     [
         format!("`{}`", def.name),
@@ -186,13 +210,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_has_its_row_with_all_cells() {
+    fn every_key_has_a_complete_row_or_is_listed_as_ignored() {
         let page = reference_markdown();
         let rows: Vec<_> = page
             .lines()
             .filter(|line| line.starts_with("| `"))
             .collect();
-        assert_eq!(rows.len(), topic_configs().count() + broker::all().count());
+        let (_, ignored) = page.split_once("### Ignored keys").expect("the list");
+        assert_eq!(
+            rows.len() + ignored.matches("` (").count(),
+            topic_configs().count() + broker::all().count()
+        );
         for row in rows {
             let cells = row.replace("\\|", "").matches('|').count();
             assert_eq!(cells, 8, "{row}");

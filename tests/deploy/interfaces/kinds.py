@@ -46,7 +46,8 @@ def commands(_servers: Servers, _listed: set[str]) -> set[str]:
 
 def reference_keys(heading: str) -> set[str]:
     section = ottla("config").split(f"\n## {heading}\n")[1].partition("\n## ")[0]
-    return set(re.findall(r"^\| `([^`]+)` \|", section, re.MULTILINE))
+    table, _, ignored = section.partition("### Ignored keys")
+    return {*re.findall(r"^\| `([^`]+)` \|", table, re.MULTILINE), *re.findall(r"`([^`]+)` \(", ignored)}
 
 
 def broker_keys(_servers: Servers, _listed: set[str]) -> set[str]:
