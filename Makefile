@@ -53,7 +53,7 @@ SOAK_POWER_LOSSES ?= 500
 SOAK_DAMAGES ?= 2000
 # Rounds of `make chaos`, half a minute each.
 ROUNDS ?= 30
-# Seeds of `make sim`, where they begin, and one of them alone.
+# Seeds of `make sim`, the first seed, and a single seed to run.
 SEEDS ?= 1000
 FIRST ?= 0
 SEED ?=
@@ -61,7 +61,7 @@ SEED ?=
 NAME ?= audit
 # Seconds per target of `make fuzz`.
 FUZZ_SECONDS ?= 600
-# Options of `ottla-loadtest compare` for `make bench`: the first comparison to take, twenty minutes.
+# Options of `ottla-loadtest compare` for `make bench`: the produce comparison, which takes twenty minutes.
 BENCH ?= --scenario produce --brokers 1,3 --kafka-fsync
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
@@ -74,10 +74,10 @@ measure = OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) $(1) -- --nocapture --ign
 
 .PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console example
 
-run: build-broker ## builds, starts Ottla, shows its main job on real input, stays up
+run: build-broker ## builds, starts a broker with the fraud demo, and keeps running
 	@deploy/demo $(OTTLA)
 
-cluster: build-broker ## three brokers on this machine, with replication, for a look
+cluster: build-broker ## starts three replicated brokers on this machine
 	@deploy/cluster $(OTTLA)
 
 build: setup ## the broker and the load harness
@@ -86,10 +86,10 @@ build: setup ## the broker and the load harness
 build-broker: setup
 	cargo build $(CARGO_FLAGS) --bin ottla
 
-setup: ## what the build needs from Debian, and a Rust compiler
+setup: ## installs the build's Debian packages and a Rust compiler
 	@.ci/setup
 
-setup-tests: ## and what the tests need
+setup-tests: ## also installs the tests' dependencies
 	@.ci/setup --tests
 
 test: build verify unit clients test-cluster test-console deploy ## every kind of test, with small counts: what CI runs
@@ -109,7 +109,7 @@ test-crate: setup-tests ## the tests of one crate, without the release build: ma
 test-api: setup-tests ## the public Rust items of the last release still exist, with the same signatures
 	tests/api/check 6d19166e
 
-clients: setup-tests build ## the daily Kafka clients, against a broker of their own
+clients: setup-tests build ## the common Kafka clients, against one broker
 	OTTLA_BIN=$(OTTLA) tests/clients/run
 
 test-cluster: setup-tests build ## clients against three brokers, every topic with three replicas; then over SASL_SSL
@@ -120,10 +120,10 @@ test-cluster: setup-tests build ## clients against three brokers, every topic wi
 test-console: setup-tests build ## the web console in Chromium, against real brokers
 	OTTLA_BIN=$(OTTLA) broker/console/ui/run test
 
-deploy: setup-tests build ## the chart, dashboards, alerts, image and unit; no cluster needed
+deploy: setup-tests build ## the chart, dashboards, alerts, image, systemd unit and the manual's examples; no cluster needed
 	OTTLA_BIN=$(OTTLA) tests/deploy/run -m "not full and not kubernetes"
 
-test-deploy: deb ## that, a real Kubernetes, the image, the Debian package, backups, the move from Kafka, aarch64; needs root
+test-deploy: deb ## the same, and Kubernetes, the image, the Debian package, backups, migration from Kafka, aarch64; needs root
 	@.ci/setup --test-deploy
 	OTTLA_TEST_FULL=1 OTTLA_BIN=$(DIST) OTTLA_DEB=$(DEB) tests/deploy/run
 	$(MAKE) test-aarch64
@@ -152,7 +152,7 @@ deb: dist ## a Debian package, at $(DEB)
 	mkdir -p $(dir $(DEB))
 	$(TOOLS)/bin/cargo-deb -p ottla-broker --profile dist --no-build --no-strip -o $(DEB)
 
-verify: setup-tests ## never writes
+verify: setup-tests ## checks formatting, lints and generated files; changes nothing
 	cargo fmt --all --check
 	cargo clippy $(CARGO_FLAGS) --all-targets -- -D warnings
 	@.ci/lint-python
@@ -178,7 +178,7 @@ fuzz fuzz-short: setup-tests
 		cargo fuzz run --fuzz-dir tests/fuzz --sanitizer none $$target -- -max_total_time=$(FUZZ) || exit 1; \
 	done
 
-soak: setup-tests build ## kill -9, loss of power, damage, topic life, compaction, memory, for as long as you like: SOAK_KILLS=20000 make soak
+soak: setup-tests build ## long runs of the kill -9, power loss, corruption, topic lifecycle, compaction and memory tests: SOAK_KILLS=20000 make soak
 	OTTLA_KILLS=$(SOAK_KILLS) $(E2E) kill9::
 	OTTLA_POWER_LOSSES=$(SOAK_POWER_LOSSES) OTTLA_DAMAGES=$(SOAK_DAMAGES) $(E2E) --test-threads=1 faults:: doctor:: $$(tests/skips)
 	OTTLA_CONNECT_KILLS=$(SOAK_CONNECT_KILLS) $(E2E) connect::once:: connect::search_once:: connect::replay::every_letter
@@ -186,28 +186,28 @@ soak: setup-tests build ## kill -9, loss of power, damage, topic life, compactio
 	OTTLA_COMPACTION_KILLS=$(SOAK_COMPACTION_KILLS) $(E2E) compaction::
 	OTTLA_MEMORY_SECONDS=$(SOAK_MEMORY_SECONDS) $(E2E) memory::
 
-chaos: setup-tests build ## three to seven brokers on hosts of their own, and faults drawn from a seed; needs root: make chaos ROUNDS=1000
+chaos: setup-tests build ## three to seven brokers in separate network namespaces, with seeded random faults; needs root: make chaos ROUNDS=1000
 	OTTLA_CHAOS_ROUNDS=$(ROUNDS) $(E2E) chaos::rounds
 
 sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=10000, or make sim SEED=72 for one history
 	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(TEST_FLAGS) $(SIM_FLAGS) --test cluster --lib simulation:: -- --nocapture
 
-bench-connect: setup-tests build ## what a task of the S3 sink costs, how late records are, OpenSearch beside a script; see docs/reference/performance.md
+bench-connect: setup-tests build ## CPU cost and delay of the S3 sink, and OpenSearch throughput; see docs/reference/performance.md
 	$(call measure,--test e2e) --skip write_fixtures connect::
 
-bench-sql: setup-tests build-broker ## the SQL connector beside Flink, its latency, memory and restore time; one part: BENCH_SQL="--part latency"
+bench-sql: setup-tests build-broker ## the SQL connector compared with Flink, and its latency, memory and restore time; one part: BENCH_SQL="--part latency"
 	python=$$(set -o pipefail; python3 tests/servers.py python-clients | tail -n 1) && "$$python" -B loadtest/sql.py $(OTTLA) $(BENCH_SQL)
 
 bench-console: setup-tests build ## page load times in a large cluster, and the memory of the console; needs 12 GB of disk
 	OTTLA_BIN=$(OTTLA) broker/console/ui/run test --config bench
 
-example: build-broker setup-tests ## a complete example, on servers of its own: make example NAME=fraud, or logs, audit, flink
+example: build-broker setup-tests ## runs a complete example with local servers: make example NAME=fraud, or logs, audit, flink
 	deploy/examples/run $(NAME) $(OTTLA)
 
 bench: setup-tests build ## real Apache Kafka and Ottla in one run, one broker and three; make bench BENCH=--all takes hours, BENCH=--list shows the rows
 	$(CARGO_TARGET_DIR)/release/ottla-loadtest compare --ottla-bin $(OTTLA) $(BENCH)
 
-figures: setup-tests build ## p99 while compaction works, a start after ten million commits, disk space, many producers, groups and topics, a host that vanishes
+figures: setup-tests build ## p99 during compaction, startup after ten million commits, disk space, many producers, groups and topics, host failure
 	$(call measure,--test e2e) figures:: chaos:: registry::load::
 	$(call measure,--lib) figures_
 	$(call measure,--test sql) cost::figures

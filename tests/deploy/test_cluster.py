@@ -11,7 +11,6 @@ import pytest
 
 from harness import FULL, chart, tools
 from harness.cluster import Cluster, Load, run
-from harness.java import java, with_jars
 from harness.pod import config_maps, isolated
 from harness.ports import wait_for
 
@@ -207,18 +206,8 @@ def test_a_lost_volume_comes_back_before_its_pod_is_ready(cluster, load):
     assert_nothing_shown_or_lost(clients.finish())
 
 
-def kafka_scripts(folder):
-    """Apache Kafka's programs under the names that pages use."""
-    folder.mkdir()
-    for name, main in {"topics": "TopicCommand", "reassign-partitions": "reassign.ReassignPartitionsCommand"}.items():
-        script = folder / f"kafka-{name}"
-        script.write_text("#!/bin/sh\nexec " + " ".join(java(f"org.apache.kafka.tools.{main}")) + ' "$@"\n')
-        script.chmod(0o755)
-    return with_jars() | {"PATH": f"{folder}:{os.environ['PATH']}"}
-
-
 @FULL_PROFILE
-def test_one_broker_becomes_three_and_its_topics_get_copies(cluster, tmp_path):
+def test_one_broker_becomes_three_and_its_topics_get_copies(cluster):
     """By the page's own commands."""
     first, *others = cluster.pods
     wanted = first.config_maps
@@ -240,9 +229,9 @@ def test_one_broker_becomes_three_and_its_topics_get_copies(cluster, tmp_path):
     assert holders(cluster) == {0}, "what was there stays where it was"
 
     page = (tools.ROOT / "docs" / "operate" / "cluster.md").read_text().split("Topics of a broker that was alone")[1]
-    script = page.split("```")[1].replace("HOST:9092", cluster.address(first))
-    command = cluster.hosts.clients.within("bash", "-euc", script)
-    done = subprocess.run(command, env=kafka_scripts(tmp_path / "kafka"), cwd=tmp_path, capture_output=True, text=True, timeout=300)
+    script = page.split("```")[1].removeprefix("sh\nottla").replace("HOST:9092", cluster.address(first))
+    command = cluster.hosts.clients.within(str(tools.ottla()), *script.split())
+    done = subprocess.run(command, capture_output=True, text=True, timeout=300)
     assert done.returncode == 0, done.stdout + done.stderr
     wait_for("three replicas in sync", lambda: is_whole(cluster))
     assert {"payments", "refunds", "__consumer_offsets"} <= {found["topic"] for found in json.loads(cluster.kcat("-L", "-J"))["topics"]}

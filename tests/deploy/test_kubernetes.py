@@ -402,15 +402,15 @@ def test_without_volumes(release):
     assert release.records("ledger") == ["new"]
     release.api.helm("test", "ottla")
 
-    release.follow(" && ".join(commands("Run without volumes", "operate/kubernetes.md")[1:]))
+    release.follow(" && ".join(commands("Run without volumes")[1:]))
     release.wait()
     assert "greetings" not in release.hosts.kcat(release.bootstrap, "-L")
     release.api.helm("test", "ottla")
 
 
-def commands(section, file="operate/cluster.md"):
+def commands(section):
     """Of a section of the operator's page, with what they read."""
-    page = (tools.ROOT / "docs" / file).read_text()
+    page = (tools.ROOT / "docs" / "operate" / "kubernetes.md").read_text()
     found = re.split(r"^##", page.split(f"## {section}\n")[1], maxsplit=1, flags=re.M)[0]
     return re.findall(r"^(?:kubectl|helm) .*$", found, re.M)
 

@@ -26,7 +26,7 @@ CONFIGS, GROUPS = "kafka.admin.ConfigCommand", "org.apache.kafka.tools.consumer.
 
 def broker_settings(version):
     """The guide's lines for Ottla's server.properties."""
-    block = re.search(r"```properties\n(auto\.create.*?)```", GUIDE.read_text(), re.S)[1]
+    block = re.search(r"```properties broker\n(auto\.create.*?)```", GUIDE.read_text(), re.S)[1]
     always, for_kafka_3 = block.split("# Only if the source is Kafka 3")
     lines = always + (for_kafka_3 if version == "kafka-3.9" else "")
     return dict(re.findall(r"^([a-z.]+)=(.*)$", lines, re.M))

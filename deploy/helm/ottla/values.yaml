@@ -1,5 +1,5 @@
 # Every value has a default, so `helm install ottla deploy/helm/ottla` needs none. values.schema.json validates them.
-# docs/operate/kubernetes.md explains them. As a dependency, the chart also accepts `enabled`, for the parent's condition, and
+# docs/reference/chart.md explains them. As a dependency, the chart also accepts `enabled`, for the parent's condition, and
 # reads global.imagePullSecrets.
 
 # Number of brokers: 1, or 3 or more. When you lower it, set `helm upgrade --timeout` long enough to drain the removed

@@ -223,7 +223,9 @@ async fn read_alone(id: i32, directory: &Path) -> Vec<String> {
         .split_once("### Read the records")
         .expect("the section");
     let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, section.split("```").nth(1).expect("its file")).expect("it is written");
+    let block = section.split("```").nth(1).expect("its file");
+    let (_label, settings) = block.split_once('\n').expect("several lines");
+    std::fs::write(&file, settings).expect("it is written");
     let mut alone = Broker::prepare(&[SETTINGS, &[("node.id", &id.to_string())]].concat());
     alone.set_file(file.path());
     alone.restore(directory);

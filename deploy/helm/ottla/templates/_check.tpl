@@ -96,7 +96,7 @@ free if rack.podLabel is empty; otherwise ottla.pod rejects the duplicate. */}}
 {{- fail "persistence.enabled: cannot be changed after the first install; install a new release" }}
 {{- end }}
 {{- if and $set.size (ne (include "ottla.bytes" $set.size) (include "ottla.bytes" (last $wanted))) }}
-{{- fail (printf "%s: the volumes of a StatefulSet cannot be changed by an upgrade (%s); see docs/operate/cluster.md#a-larger-volume" (first $wanted) $set.size) }}
+{{- fail (printf "%s: the volumes of a StatefulSet cannot be changed by an upgrade (%s); see docs/operate/kubernetes.md#a-larger-volume" (first $wanted) $set.size) }}
 {{- end }}
 {{- if and $set.size (ne $set.storageClass ($.Values.persistence.storageClass | default "" | trimPrefix "-")) }}
 {{- fail (printf "persistence.storageClass: the volumes of a StatefulSet cannot be changed by an upgrade (%s)" ($set.storageClass | default "the default class")) }}
@@ -122,6 +122,6 @@ to take away. .name is the StatefulSet's. */}}
 {{- $set := include "ottla.installed" .root | fromYaml | dig "sets" .name dict }}
 {{- $ready := dig "ready" 0 $set | int }}
 {{- if and $ready (lt $ready (int $set.replicas)) (ne $set.template .template) (not .root.Values.repair) }}
-{{- fail (printf "repair: %d of %d pods of %s are ready, and this upgrade restarts them all, so partitions could lose their majority. Wait for the other pods or, if this upgrade fixes them, pass --set repair=true (docs/operate/cluster.md#upgrade)" $ready (int $set.replicas) .name) }}
+{{- fail (printf "repair: %d of %d pods of %s are ready, and this upgrade restarts them all, so partitions could lose their majority. Wait for the other pods or, if this upgrade fixes them, pass --set repair=true (docs/operate/kubernetes.md#upgrade)" $ready (int $set.replicas) .name) }}
 {{- end }}
 {{- end -}}

@@ -1,5 +1,5 @@
 {{- /* Brokers that are to go are emptied first, and forgotten afterwards. Without an answer of the API server (`helm template`) there
-are none: docs/operate/cluster.md#scale has the commands. */}}
+are none: docs/operate/kubernetes.md#remove-brokers has the commands. */}}
 {{- $leaving := untilStep (int .Values.replicas) (include "ottla.installed" . | fromYaml | dig "replicas" 0 | int) 1 }}
 {{- if $leaving }}
 {{- range $hook, $words := dict "pre-upgrade" (list "drain" "--all-or-nothing") "post-upgrade" (list "forget") }}
