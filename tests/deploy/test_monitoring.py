@@ -15,7 +15,7 @@ from harness.prometheus import CLUSTER, Load, Prometheus, Worker, exported, rule
 shares_servers = pytest.mark.xdist_group("monitoring")
 
 DASHBOARDS = sorted((chart.CHART / "files" / "dashboards").glob("*.json"))
-WORKER_PAGES = ("pipelines/errors.md", "pipelines/rules.md", "pipelines/http-source.md")
+WORKER_PAGES = {"pipelines/errors.md": "## Metrics", "reference/metrics.md": "## Connect workers"}
 RUNBOOKS = tools.ROOT / "docs" / "runbooks"
 ALERTS = chart.CHART / "files" / "alerts.yaml"
 
@@ -27,8 +27,9 @@ def rules_of(groups):
 RULES = rules_of(rules()["groups"])
 METRIC = re.compile(r"\b(?:ottla|kafka)_[a-z0-9_]+\b")
 LABELS = {"ottla_cluster"}
+METRICS_PAGE = (tools.ROOT / "docs" / "reference" / "metrics.md").read_text()
 # These brokers are not secured. test_security.py checks the list against one that is.
-SECURITY_METRICS = set(METRIC.findall((tools.ROOT / "docs" / "secure" / "setup.md").read_text()))
+SECURITY_METRICS = set(METRIC.findall(METRICS_PAGE.split("\n## Secured nodes\n")[1].split("\n## ")[0]))
 # Panels of what a healthy broker has none of, and of what a worker whose target is not there has not done: their queries
 # return nothing here.
 SILENT = {"Partitions answered with an error", "Age of what is delivered", "SQL watermark age"}
@@ -151,16 +152,16 @@ def test_each_alert_has_a_runbook_and_each_runbook_an_alert():
 
 def test_pages_speak_of_metrics_that_exist():
     """docs/reference/metrics.md is held against the endpoint by tests/telemetry.rs, the worker's in docs/pipelines/errors.md here."""
-    pages = ("reference/metrics.md", "secure/setup.md", *WORKER_PAGES)
+    pages = ("reference/metrics.md", *WORKER_PAGES)
     known = {name for page in pages for name in METRIC.findall((tools.ROOT / "docs" / page).read_text())}
-    for page in [*RUNBOOKS.glob("*.md"), tools.ROOT / "docs" / "operate" / "cluster.md"]:
+    for page in [*RUNBOOKS.glob("*.md"), tools.ROOT / "docs" / "reference" / "replication.md"]:
         named = set(re.findall(r"`((?:ottla|kafka)_[a-z0-9_]+)", page.read_text())) - LABELS
         assert not named - known, page.name
 
 
 @shares_servers
 def test_a_workers_metrics_are_as_documented(prometheus, worker):
-    sections = [(tools.ROOT / "docs" / page).read_text().split("## Metrics")[1].split("\n## ")[0] for page in WORKER_PAGES]
+    sections = [(tools.ROOT / "docs" / page).read_text().split(title)[1].split("\n## ")[0] for page, title in WORKER_PAGES.items()]
     told = set(METRIC.findall("\n".join(sections)))
     assert told == exported(worker.metrics)
 

@@ -125,7 +125,13 @@ fn documented() -> BTreeMap<String, (String, String)> {
             .map(|cell| cell.trim().replace('`', ""));
         Some((cells.next()?, (cells.next()?, cells.next()?)))
     };
-    text.lines().filter_map(row).collect()
+    // Other tests check these sections, against a node that has the feature.
+    let optional = ["Secured nodes\n", "Schema registry\n", "Connect workers\n"];
+    text.split("\n## ")
+        .filter(|section| !optional.iter().any(|title| section.starts_with(title)))
+        .flat_map(str::lines)
+        .filter_map(row)
+        .collect()
 }
 
 /// What each of these does is counted where the documentation says, and nothing else is told.

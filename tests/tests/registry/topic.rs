@@ -68,7 +68,7 @@ async fn an_outage_serves_known_schemas_and_never_says_not_found() {
         .await;
     let (scraped, page) = (
         http::get(metrics, "/metrics").await.unwrap().body,
-        include_str!("../../../docs/use/schemas.md"),
+        std::fs::read_to_string(ottla_tests::source_path("../docs/reference/metrics.md")).unwrap(),
     );
     let exported: Vec<&str> = scraped
         .lines()

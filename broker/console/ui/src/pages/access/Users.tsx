@@ -120,7 +120,8 @@ function DeleteDialog({ name, onClose }: { name: string; onClose: () => void }) 
   }
   return (
     <Confirm title="Delete user" confirmLabel="Delete user" typeToConfirm={name} onConfirm={remove} onClose={onClose}>
-      <strong>{name}</strong> will no longer be able to log in with SCRAM. The user’s ACLs and open connections remain.
+      <strong>{name}</strong> will no longer be able to log in with SCRAM. The user’s SCRAM connections are closed
+      within 5 seconds. The user’s ACLs remain.
     </Confirm>
   )
 }
