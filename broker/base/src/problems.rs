@@ -208,6 +208,35 @@ pub fn write_metric<'a>(text: &mut String, problems: impl IntoIterator<Item = &'
     }
 }
 
+/// The tagged field of DescribeCluster that carries a [`Query`] in the request and a [`Report`] in the response, as
+/// JSON. Brokers that do not know the tag ignore it.
+pub const REPORT_TAG: i32 = 20_308;
+
+/// What a client wants in a broker's [`Report`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Query {
+    /// Only subjects of these types. Empty: all.
+    pub subject_types: Vec<SubjectType>,
+    /// Only the subject with this name.
+    pub subject: Option<String>,
+}
+
+/// What one broker knows and the client may see.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// Problems that every broker finds. The broker with the most `reachable_nodes` has the best view.
+    pub shared: Vec<Problem>,
+    pub reachable_nodes: usize,
+    /// Problems of the groups that this broker coordinates, and of the partitions that it leads.
+    pub own: Vec<Problem>,
+    /// By group: the age of the oldest record that waits for it. Absent if that is unknown.
+    pub lag_seconds: BTreeMap<String, i64>,
+    /// What the report does not cover.
+    pub warnings: Vec<String>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
