@@ -1,6 +1,7 @@
 """Validates every example block and link anchor of the manual. CONTRIBUTING.md describes the labels of blocks."""
 
 import dataclasses
+import itertools
 import json
 import os
 import re
@@ -75,7 +76,8 @@ def broker(text):
         return
     if "tls.crt" in text:
         request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-        issued = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost"
+        hosts = ",".join(f"DNS:{host}" for host in ["localhost", *re.findall(r"(?://|@)([\w.-]+):\d", text)])
+        issued = f"-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName={hosts}"
         for options in (
             "-subj /CN=ca -keyout ca.key -out ca.crt",
             f"-subj /CN=localhost -keyout tls.key -out tls.crt {issued}",
@@ -152,7 +154,7 @@ def shell(text):
             targets = re.findall(r"^([\w -]+):", (tools.ROOT / "Makefile").read_text(), re.M)
             assert {word for word in words[1:] if "=" not in word} <= set(" ".join(targets).split())
         elif words[:1] == ["helm"] and "--reuse-values" not in words:
-            settings = [f"{flag}={value}" for flag, value in zip(words, words[1:], strict=False) if flag == "--set"]
+            settings = [f"{flag}={value}" for flag, value in itertools.pairwise(words) if flag == "--set"]
             if settings:
                 chart.render(None, *settings)
 
