@@ -34,7 +34,7 @@ const KINDS: [(&str, &str); 6] = [
     ("conflict", "text where the field has numbers"),
     (
         "large",
-        "200 KB, of which OpenSearch and the endpoint take 100 here",
+        "200 KB, where OpenSearch, the endpoint and SNS accept only 100 KB",
     ),
 ];
 
@@ -294,10 +294,9 @@ async fn ended(worker: &Worker, case: &Case) -> bool {
 fn page(outcomes: &BTreeMap<(usize, &str, Tolerance), &str>) -> String {
     let mut text = "# Bad records\n\nWhat becomes of a record that cannot be delivered, by sink, kind and setting. A test \
                     (`tests/tests/connect/bad_records.rs`) sends each kind through each sink and writes this page.\n\n\
-                    FAILED: the task stops and says why; after a restart it begins with the same record. skipped: it is left \
-                    out. dead letter: it is in `errors.deadletterqueue.topic.name`, from where \
-                    [`ottla connector replay-dlq`](../pipelines/errors.md#errors) sends it again. All records behind it are delivered, but after \
-                    FAILED.\n"
+                    FAILED: the task stops with the cause, and reads the same record again after a restart. skipped: the record is \
+                    left out. dead letter: it is written to `errors.deadletterqueue.topic.name`, from where you can \
+                    [replay it](../pipelines/errors.md#replay-dead-letters). Later records are delivered unless the task fails.\n"
         .to_owned();
     for (sink, title) in [
         (Sink::S3, "S3"),
