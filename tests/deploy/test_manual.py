@@ -41,7 +41,7 @@ def blocks(page):
 
 def ottla(*arguments, text=""):
     """Runs in the current directory, with a value for each `${env:NAME}` of `text`. Returns the code and output."""
-    variables = dict.fromkeys(re.findall(r"\$\{env:(\w+)\}", text), "user:secret-of-the-example")
+    variables = dict.fromkeys(re.findall(r"\$\{env:(\w+)\}", text), "user:" + "secret" * 8)
     environment = {"PATH": os.environ["PATH"]} | variables
     done = subprocess.run([tools.ottla(), *arguments], env=environment, capture_output=True, text=True, timeout=60)
     return done.returncode, done.stdout + done.stderr
