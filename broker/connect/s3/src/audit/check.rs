@@ -180,6 +180,15 @@ fn archives_to_match(
     if let Target::Bucket { .. } = target {
         claimed.insert(normal(&target.to_string()));
     }
+    // A directory is either the archive itself or a copy.
+    if let (Target::Folder(folder), Some(topic)) = (target, &policy.topic) {
+        let paths = [std::path::absolute(folder), folder.canonicalize()];
+        let urls = paths
+            .into_iter()
+            .flatten()
+            .map(|path| normal(&format!("file://{}", path.display())));
+        claimed.extend(urls.filter(|url| topic.checkpoints.iter().any(|(_, c)| c.archive == *url)));
+    }
     if claimed.is_empty() {
         return Err(format!(
             "{target} has no checkpoint that names its archive: pass --archive s3://BUCKET/FOLDER"

@@ -64,7 +64,7 @@ pub enum AuditCommand {
 
 #[derive(Args)]
 pub struct Verify {
-    /// The directory that contains `_manifests`: `s3://BUCKET/TOPICS.DIR`, or a local copy of it.
+    /// The directory that contains `_manifests`: `s3://BUCKET/TOPICS.DIR`, or a local directory.
     target: String,
     #[command(flatten)]
     s3: S3Options,

@@ -14,7 +14,7 @@ use ottla_connect_sdk::clients::egress_policy::{Guard, trace};
 use sha2::{Digest, Sha256};
 
 use super::{Meter, S3Options};
-use crate::connector::{Address, ArchiveReader, builder};
+use crate::connector::{Address, ArchiveReader, bucket_url, builder};
 
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -38,7 +38,7 @@ impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Target::Folder(folder) => write!(f, "{}", folder.display()),
-            Target::Bucket { bucket, folder, .. } => write!(f, "s3://{bucket}/{folder}"),
+            Target::Bucket { bucket, folder, .. } => write!(f, "{}/{folder}", bucket_url(bucket)),
         }
     }
 }
@@ -46,7 +46,7 @@ impl fmt::Display for Target {
 impl Target {
     pub fn open(text: &str, options: &S3Options) -> Result<Target, String> {
         let Some(rest) = text.strip_prefix("s3://") else {
-            let folder = PathBuf::from(text);
+            let folder = PathBuf::from(text.strip_prefix("file://").unwrap_or(text));
             return match std::fs::read_dir(&folder) {
                 Ok(_) => Ok(Target::Folder(folder)),
                 Err(error) => Err(format!("{text}: {error}")),

@@ -15,6 +15,7 @@ use reqwest::Url;
 use reqwest::header::{HeaderMap, HeaderValue};
 
 use super::digest;
+use super::directory::{self, Directory};
 use super::keys::ASSUME_ROLE_PROVIDER;
 use super::store::Bucket;
 use super::tags::Tagging;
@@ -142,14 +143,41 @@ impl Bucket {
             )),
             retries,
         };
+        let retries = Retries {
+            most: u32::MAX,
+            first: pause(name("s3.retry.backoff.ms", "aws.s3.backoff.delay.ms")),
+            last: pause(name("retry.backoff.ms", "aws.s3.backoff.max.delay.ms")),
+            count: Arc::default(),
+            requests: Arc::default(),
+        };
+        let kms_key = confluent_only("s3.sse.kms.key.id");
+        let encryption = settings.required_text(name("s3.ssea.name", "aws.s3.sse.algorithm"));
+        if let Some(root) = address
+            .endpoint
+            .and_then(|url| url.strip_prefix(directory::SCHEME))
+        {
+            if !encryption.is_empty() {
+                return Err(ConnectError::config(
+                    "a local directory has no server-side encryption",
+                ));
+            }
+            let store = Arc::new(Directory::new(root, address.bucket, guard)?);
+            return Ok(Bucket {
+                name: directory::bucket_name(address.endpoint, address.bucket),
+                concealment: Default::default(),
+                uploads: store.clone(),
+                store,
+                tagging: None,
+                retries,
+            });
+        }
         let builder = builder(&address, guard)?.with_credentials(credentials(
             vendor,
             settings,
             address.region,
             guard,
         )?);
-        let kms_key = confluent_only("s3.sse.kms.key.id");
-        let builder = match settings.required_text(name("s3.ssea.name", "aws.s3.sse.algorithm")) {
+        let builder = match encryption {
             "" => builder,
             "aws:kms" if !kms_key.is_empty() => builder.with_sse_kms_encryption(kms_key),
             other => {
@@ -175,12 +203,7 @@ impl Bucket {
             } else {
                 Tagging::of(settings)?.map(Arc::new)
             },
-            retries: Retries {
-                most: u32::MAX,
-                first: pause(name("s3.retry.backoff.ms", "aws.s3.backoff.delay.ms")),
-                last: pause(name("retry.backoff.ms", "aws.s3.backoff.max.delay.ms")),
-                count: Arc::default(),
-            },
+            retries,
         })
     }
 }

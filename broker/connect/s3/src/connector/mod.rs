@@ -11,6 +11,7 @@ mod avro;
 mod buffer;
 mod concealment;
 mod digest;
+mod directory;
 mod evolution;
 mod format;
 mod keys;
@@ -25,6 +26,7 @@ mod tags;
 pub use access::{Address, builder};
 pub use audit::ArchiveReader;
 pub(crate) use audit::rewinds;
+pub(crate) use directory::bucket_url;
 use ottla_connect_sdk::sinks::Descriptor;
 
 use audit::Audit;
@@ -253,5 +255,6 @@ fn task(
         config.policy.idle_ms = Some(around.commit_interval_ms);
     }
     bucket.retries.count = around.retries.clone();
+    bucket.retries.requests = around.requests.clone();
     Ok(Box::new(sink::S3Sink::new(config, bucket, around)))
 }

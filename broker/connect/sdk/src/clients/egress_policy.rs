@@ -15,12 +15,14 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, ClientBuilder, Url};
 use tokio::sync::OnceCell;
 
-/// `ottla.connect.allow.link.local` and `ottla.connect.allowed.hosts`.
+/// `ottla.connect.allow.link.local`, `ottla.connect.allowed.hosts` and `ottla.connect.archive.dirs`.
 #[derive(Clone, Debug, Default)]
 pub struct Guard {
     pub allow_link_local: bool,
     /// Any if empty.
     pub allowed_hosts: Vec<String>,
+    /// The local directories that can hold buckets. None if empty.
+    pub archive_directories: Vec<String>,
 }
 
 impl Guard {
@@ -226,8 +228,8 @@ mod tests {
         let bytes = 4 << 20;
         let address = slow_server(bytes, Duration::from_millis(5)).await;
         let restricted = HttpClient::new(GuardedClient::new(Guard {
-            allow_link_local: false,
             allowed_hosts: vec!["localhost".into()],
+            ..Guard::default()
         }));
         let refused = restricted.execute(request(&format!("http://{address}/"), 0));
         let error = refused.await.unwrap_err();
@@ -242,8 +244,8 @@ mod tests {
     #[test]
     fn only_named_hosts_where_some_are_named() {
         let guard = Guard {
-            allow_link_local: false,
             allowed_hosts: vec!["s3.example.com".into()],
+            ..Guard::default()
         };
         assert!(guard.check("https://S3.example.com/x").is_ok());
         let refused = guard.check("https://s3.example.com.evil.org").unwrap_err();

@@ -328,6 +328,12 @@ medium(ottla_budget::KEY, Kind::Long, NULL,
         text(""),
         "Hosts that connectors may talk to; any if empty.",
     ),
+    medium(
+        "ottla.connect.archive.dirs",
+        Kind::List,
+        text(""),
+        "Absolute paths of the directories that an S3 sink may name in store.url=file://PATH; none if empty.",
+    ),
 ];
 
 fn listeners(text: &str) -> Result<(), String> {

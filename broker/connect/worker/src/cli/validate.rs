@@ -17,10 +17,17 @@ pub(super) fn run(file: &Path, strict: bool) -> Outcome {
     let contents = files::read_all(&[(&name, &text)]).map_err(|e| e.to_string())?;
     let runtime = runtime()?;
     let converter = "org.apache.kafka.connect.converters.ByteArrayConverter";
+    let values = contents
+        .connectors
+        .iter()
+        .flat_map(|connector| connector.config.values());
+    let directories =
+        Vec::from_iter(values.filter_map(|value| value.trim().strip_prefix("file://"))).join(",");
     let keys = [
         ("key.converter", converter),
         ("value.converter", converter),
-        // The real worker is not known, so it is assumed to have what an HTTP source and an owner need. Nothing listens.
+        // The real worker is not known, so it is assumed to have what the connectors need. Nothing listens.
+        ("ottla.connect.archive.dirs", directories.as_str()),
         (INGEST_LISTENERS, "http://127.0.0.1:0"),
         ("ottla.ingest.username", "assumed-user"),
         ("ottla.ingest.password", "assumed-password"),

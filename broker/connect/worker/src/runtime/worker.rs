@@ -36,7 +36,7 @@ use tokio::runtime::Handle;
 use crate::ingest;
 use crate::registry::{Class, any_class};
 use crate::runtime::flow::Flow;
-use crate::runtime::task::{LastSubscription, Spec, Work};
+use crate::runtime::task::{LastSubscription, Monitor, Spec, Work};
 use crate::runtime::{classes, owners};
 
 pub use ottla_connect_sdk::base::error::WorkerError;
@@ -199,12 +199,14 @@ impl Worker {
             guard: Guard {
                 allow_link_local: settings.boolean("ottla.connect.allow.link.local"),
                 allowed_hosts: settings.list("ottla.connect.allowed.hosts").to_vec(),
+                archive_directories: settings.list("ottla.connect.archive.dirs").to_vec(),
             },
             held_bytes: Arc::new(AtomicUsize::new(0)),
             memory_bytes: for_records(settings.long("ottla.connect.memory.bytes") as usize),
             spool: Arc::new(spool),
             commit_interval_ms: settings.long("offset.flush.interval.ms"),
             retries: Arc::default(),
+            requests: Arc::default(),
             is_replay: false,
             shows_records: true,
             kafka: None,
@@ -495,6 +497,7 @@ impl Worker {
         };
         let around = Surroundings {
             retries: Arc::default(),
+            requests: Arc::default(),
             shows_records: job.handler.policy.log_records,
             kafka: Some(job.kafka.clone()),
             ..around
@@ -523,6 +526,7 @@ impl Worker {
             last_subscription: LastSubscription::default(),
             storage_topics: StorageTopics::of(&self.props),
             retries: around.retries.clone(),
+            monitor: Monitor::of(class, &job, &around),
             replayed: None,
             pipeline: Box::new(move || pipeline(&with_converters, &context)),
             work: owners::guard(work(class, job.clone(), around), self.rights.clone(), &job),

@@ -30,6 +30,7 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::partition::Naming;
 use sha2::{Digest, Sha256};
 
+use super::directory::{bucket_name, bucket_url};
 pub use auditor::{Auditor, Opening};
 pub use chain::Chain;
 pub use reader::ArchiveReader;
@@ -40,7 +41,7 @@ pub struct Audit {
     connector: String,
     /// The folder that has the objects and the manifests: empty, or with a slash at its end.
     folder: String,
-    /// `s3://BUCKET/FOLDER`
+    /// `s3://BUCKET/FOLDER` or `file:///DIRECTORY/BUCKET/FOLDER`
     url: String,
     archive_tag: u64,
     key: Option<Arc<SigningKey>>,
@@ -83,7 +84,8 @@ impl Audit {
             Vendor::Confluent | Vendor::Ottla => ("s3.bucket.name", "store.url"),
         };
         let folder = folder(vendor, settings);
-        let url = format!("s3://{}/{folder}", settings.required_text(bucket));
+        let bucket = bucket_name(settings.text(endpoint), settings.required_text(bucket));
+        let url = format!("{}/{folder}", bucket_url(&bucket));
         let url = url.trim_end_matches('/').to_owned();
         let checkpoint_topic = settings.text("ottla.audit.checkpoint.topic");
         Ok(Some(Audit {

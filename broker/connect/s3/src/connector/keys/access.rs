@@ -59,7 +59,7 @@ pub const CONFLUENT: &[Definition] = &[
         "store.url",
         Kind::String,
         NULL,
-        "Address of an S3-compatible store; Amazon's if not set.",
+        "Address of an S3-compatible store, or file:// and a directory that the worker allows; Amazon's if not set.",
     ),
     key(
         "s3.path.style.access.enabled",
@@ -202,7 +202,7 @@ pub const AIVEN: &[Definition] = &[
         "aws.s3.endpoint",
         Kind::String,
         NULL,
-        "Address of an S3-compatible store; Amazon's if not set.",
+        "Address of an S3-compatible store, or file:// and a directory that the worker allows; Amazon's if not set.",
     )
     .formerly("aws_s3_endpoint"),
     key(

@@ -97,7 +97,7 @@ fn without_logs<F: Future>(future: F) -> impl Future<Output = F::Output> {
 fn unrestricted() -> Guard {
     Guard {
         allow_link_local: true,
-        allowed_hosts: Vec::new(),
+        ..Guard::default()
     }
 }
 

@@ -271,7 +271,7 @@ fn container_url(address: &str, guard: &Guard) -> Result<Url, String> {
     }
     let any_host = Guard {
         allow_link_local: guard.allow_link_local,
-        allowed_hosts: Vec::new(),
+        ..Guard::default()
     };
     any_host.check(address).map_err(refused)
 }
