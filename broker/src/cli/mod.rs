@@ -9,6 +9,7 @@ mod console;
 mod data_directory;
 mod image_secrets;
 mod migrate;
+mod profile;
 mod providers;
 mod registry;
 mod settings;
@@ -21,13 +22,13 @@ use std::path::PathBuf;
 use std::process::{self, ExitCode};
 use std::sync::Arc;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use futures_util::FutureExt;
 use ottla_base::progress::Progress;
 use ottla_connect_worker::audit::{self, AuditCommand};
 use ottla_connect_worker::backtest::{self, SqlCommand};
-use ottla_connect_worker::cli::ConnectorCommand;
+use ottla_connect_worker::cli::AnyConnectorCommand;
 use ottla_connect_worker::role::{Role, Running};
 use ottla_node::security::audit::worker_queues;
 use ottla_offline::doctor;
@@ -38,7 +39,6 @@ use ottla_server::server::node::is_clustered;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::cli::broker::BrokerCommand;
 use crate::cli::migrate::MigrateCommand;
 use crate::cli::settings::{ConfigCommand, Loaded, Settings};
 use crate::logs::start_logs;
@@ -86,8 +86,10 @@ enum Command {
     /// Manage the brokers of a running cluster.
     Broker {
         #[command(subcommand)]
-        command: BrokerCommand,
+        command: Box<admin::broker::Command>,
     },
+    /// Save the connection settings of clusters under names, for --profile.
+    Profile(profile::Command),
     /// Apply users and ACLs from a file to a running cluster, or create the file from IAM policies.
     Access {
         #[command(subcommand)]
@@ -121,13 +123,18 @@ enum Command {
     /// Validate connector configurations and manage running connectors.
     Connector {
         #[command(subcommand)]
-        command: ConnectorCommand,
+        command: AnyConnectorCommand,
     },
     /// Test stream SQL rules on recorded data.
     Sql {
         #[command(subcommand)]
         command: Box<SqlCommand>,
     },
+    /// Show the records that contributed to an alert of a SQL rule, and verify them in their archives.
+    ///
+    /// Exit code 0: the records reproduce the alert, and each is verified in every archive of the topic; 1: the output
+    /// says what is not proven.
+    Evidence(Box<ottla_connect_worker::cli::evidence::EvidenceCommand>),
     /// Verify offline what connectors have delivered.
     Audit {
         #[command(subcommand)]
@@ -138,14 +145,23 @@ enum Command {
 }
 
 pub fn run() -> ExitCode {
-    match Cli::parse().command {
+    let cli = match profile::matches(Cli::command()) {
+        Ok(matches) => Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()),
+        Err(error) => {
+            let as_json = std::env::args_os().any(|word| word == "--json");
+            return admin::output::finish(Err::<(), _>(error), as_json);
+        }
+    };
+    match cli.command {
         Command::Server(settings) => serve(&settings),
         Command::Admin(command) => admin::run(*command),
         Command::Console(command) => {
             start_logs(LogFormat::Auto);
             console::run(*command)
         }
-        Command::Completions { shell } => admin::completions(shell, Cli::command()),
+        Command::Completions { shell } => {
+            admin::completions(shell, profile::with_option(Cli::command()))
+        }
         Command::Config(command) => settings::run(command),
         Command::Doctor {
             dir,
@@ -157,7 +173,8 @@ pub fn run() -> ExitCode {
             None => doctor::run(&dir, all, json),
         },
         Command::Recover { command } => recover::run(command),
-        Command::Broker { command } => broker::run(command),
+        Command::Broker { command } => admin::broker::run(*command),
+        Command::Profile(command) => profile::run(command),
         Command::Access { command } => access::run(command),
         Command::Migrate { command } => migrate::run(command),
         Command::ConnectStandalone {
@@ -172,8 +189,9 @@ pub fn run() -> ExitCode {
             start_logs(LogFormat::Auto);
             ottla_connect_worker::cli::distributed(worker.as_deref(), strict, worker_queues())
         }
-        Command::Connector { command } => ottla_connect_worker::cli::connector(command),
+        Command::Connector { command } => command.run(),
         Command::Sql { command } => backtest::run(*command),
+        Command::Evidence(command) => command.run(),
         Command::Audit { command } => {
             let progress = Progress::new(io::stderr().is_terminal());
             audit::run(command, Arc::new(progress))

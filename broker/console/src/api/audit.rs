@@ -1,6 +1,5 @@
 //! The archives of S3 sinks. The Connect worker reads them, because only it has their credentials.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::Query;
@@ -9,12 +8,10 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::stream;
 use ottla_client::rest_client::Method;
-use ottla_connect::config::classes::{SinkKind, connector};
-use ottla_connect_worker::connectors::{Flow, config_of, elements};
-use serde::{Deserialize, Serialize};
+use ottla_connect_worker::connectors::{ArchiveSink, archive_sinks};
+use serde::Deserialize;
 use serde_json::Value;
 
-use super::pipelines::subscription;
 use crate::error::{ApiError, ApiResult};
 use crate::ndjson::ndjson;
 use crate::session::Session;
@@ -49,34 +46,12 @@ struct Topic {
     topic: String,
 }
 
-#[derive(Serialize)]
-struct Sink {
-    name: String,
-    audited: bool,
-    running: bool,
-}
-
-/// The S3 sinks that read a topic.
-async fn sinks(session: Session, Query(Topic { topic }): Query<Topic>) -> ApiResult<Vec<Sink>> {
-    let expand = ["info", "status", "flow"].map(|part| ("expand", part));
+async fn sinks(
+    session: Session,
+    Query(Topic { topic }): Query<Topic>,
+) -> ApiResult<Vec<ArchiveSink>> {
     let worker = session.connect()?;
-    let all: BTreeMap<String, Value> = worker
-        .request(Method::GET, &["connectors"], &expand, None)
-        .await?;
-    let sinks = all.into_iter().filter_map(|(name, entry)| {
-        let config = config_of(&entry["info"]["config"]);
-        let is_s3 = connector(config.get("connector.class")?)?.sink == SinkKind::S3;
-        let flow = Flow::deserialize(&entry["flow"]).unwrap_or_else(|_| Flow::of(&name, &config));
-        let reads = subscription(&flow)(&topic);
-        let audit = config.get("ottla.audit.enable");
-        let tasks = elements(&entry["status"]["tasks"]);
-        (is_s3 && reads).then(|| Sink {
-            name,
-            audited: audit.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false")),
-            running: !tasks.is_empty() && tasks.iter().all(|task| task["state"] == "RUNNING"),
-        })
-    });
-    Ok(Json(sinks.collect()))
+    Ok(Json(archive_sinks(&worker, &topic).await?))
 }
 
 #[derive(Deserialize)]
@@ -85,15 +60,17 @@ struct Position {
     topic: String,
     partition: String,
     offset: String,
+    topic_id: Option<String>,
 }
 
 async fn record(session: Session, Query(position): Query<Position>) -> ApiResult<Value> {
     let path = ["connectors", &position.name, "audit", "record"];
-    let query = [
+    let mut query = vec![
         ("topic", position.topic.as_str()),
         ("partition", position.partition.as_str()),
         ("offset", position.offset.as_str()),
     ];
+    query.extend(position.topic_id.as_deref().map(|id| ("topic_id", id)));
     Ok(Json(
         session
             .connect()?

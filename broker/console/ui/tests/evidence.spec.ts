@@ -7,6 +7,7 @@ import type { Page } from '@playwright/test'
 import { ADMIN, CSRF, expect, FULL, GUEST, screenshot, signIn, Stack, test as base } from './support'
 import { Bucket } from './support/s3'
 
+const RULE = 'INSERT INTO alerts SELECT payment, amount FROM payments WHERE amount > 1000'
 const newKey = () => generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
 const objectKey = (directory: string, offset: number) =>
   `${directory}/payments/partition=0/payments+0+${`${offset}`.padStart(10, '0')}.json`
@@ -28,7 +29,7 @@ const test = base.extend<object, { bucket: Bucket; bank: Stack }>({
           'config.providers': 'env',
           'config.providers.env.class': 'org.apache.kafka.common.config.provider.EnvVarConfigProvider',
         },
-        workerEnvironment: { RULE: 'INSERT INTO alerts SELECT payment, amount FROM payments WHERE amount > 1000' },
+        workerEnvironment: { RULE },
       })
       bank.write('users', { [ADMIN.username]: ADMIN.password, [GUEST.username]: GUEST.password })
       return bank.run(use)
@@ -106,7 +107,11 @@ test('an alert leads to its record and its object, and tampering shows', async (
   await screenshot(page, 'audit')
 
   await openEvidence(page, 'pay-3')
-  await expect(step(page, 'Source record')).toContainText(/pay-3.*card-4111/s)
+  const source = step(page, 'Source records')
+  await expect(source).toContainText(/Only the worker can read the rule's statement.*pay-3.*card-4111/s)
+  await page.getByLabel('Statement that raised this alert').fill(RULE)
+  await page.getByRole('button', { name: 'Find its records' }).click()
+  await expect(source).toContainText(/Reproduced\..*pay-3/s)
   const key = objectKey('signed', 2)
   const stored = await bucket.request('GET', key)
   expect(stored).toContain('pay-3')
@@ -121,6 +126,31 @@ test('an alert leads to its record and its object, and tampering shows', async (
   await screenshot(page, 'evidence-damaged')
   await expect(await verify(page)).toContainText(/Damaged\..*0000000002.json has been changed/s)
   await bucket.request('PUT', key, stored)
+})
+
+test('every record of a frame is shown and verified', async ({ page, bank, bucket }) => {
+  await bank.connect('PUT', '/connectors/sums/config', {
+    'connector.class': 'SqlConnector',
+    topics: 'payments',
+    sql: `INSERT INTO alerts SELECT payment, SUM(amount) OVER (PARTITION BY card ORDER BY _timestamp ROWS 4 PRECEDING) AS total
+          FROM payments QUALIFY payment = 'pay-5'`,
+  })
+  await signIn(page, bank)
+  await page.goto('/#/rules/sums')
+  await page.getByRole('row', { name: 'pay-5' }).getByRole('link', { name: 'Evidence' }).click()
+  const [source, archived] = [step(page, 'Source records'), step(page, 'Archived objects')]
+  await expect(source).toContainText('Reproduced. The rule computes this alert from these 5 records.')
+  await expect(source.getByRole('link')).toHaveText([1, 2, 3, 4, 5].map((offset) => `partition 0, offset ${offset}`))
+  await expect(archived).toContainText('5 of 5 records verified')
+  await screenshot(page, 'evidence-frame')
+
+  const key = objectKey('signed', 0)
+  const stored = await bucket.request('GET', key)
+  await bucket.request('PUT', key, stored.replace('30', '31'))
+  await archived.getByRole('button', { name: 'Check again' }).click()
+  await expect(archived).toContainText(/4 of 5 records verified.*Damaged\..*Partition 0, offset 1\./s)
+  await bucket.request('PUT', key, stored)
+  await bank.connect('DELETE', '/connectors/sums')
 })
 
 test('a deleted or modified file affects only its own records', async ({ bank, bucket }) => {
@@ -225,4 +255,15 @@ test('the object is found after retention has removed the record', async ({ page
   await openEvidence(page, 'pay-3')
   await expect(step(page, 'Source record')).toContainText('no longer in Kafka')
   await expect(step(page, 'Archived object')).toContainText('Verified.')
+})
+
+test('a re-created topic shows none of its records', async ({ page, bank }) => {
+  await bank.cli(['topic', 'delete', 'payments', '--yes'])
+  await bank.cli(['topic', 'create', 'payments'])
+  await bank.cli(['topic', 'produce', 'payments'], '{"payment":"stranger","amount":1}\n'.repeat(5))
+  await signIn(page, bank)
+  await openEvidence(page, 'pay-3')
+  await expect(step(page, 'Source records')).toContainText('Replaced. Topic payments was re-created')
+  await expect(step(page, 'Archived objects')).toContainText('1 of 1 record verified')
+  await expect(page.locator('body')).not.toContainText('stranger')
 })

@@ -61,7 +61,7 @@ QUALIFY recent >= ${threshold}`
   await rows.last().scrollIntoViewIfNeeded()
   await screenshot(page, 'rule-backtest')
   await button(page, 'Evidence').first().click()
-  await expect(page.getByRole('dialog')).toContainText('card_payments, partition 0, offset 3')
+  await expect(page.getByRole('dialog')).toContainText('Reproduced. The rule computes this alert from these 3 records.')
   await expect(page.getByRole('dialog')).toContainText('This topic is not archived')
   await screenshot(page, 'rule-backtest-evidence')
   await page.getByRole('link', { name: 'offset 3' }).click()

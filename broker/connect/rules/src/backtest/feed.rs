@@ -25,18 +25,19 @@ const PLAUSIBLE: Range<i64> = 315_532_800_000..4_102_444_800_000;
 const BAD_ROW_BYTES: usize = 256;
 
 pub fn backtest(setup: &Setup, host: &dyn Host) -> Result<(), Stop> {
-    let bad = BadRecords::new(setup.rule.settings().skips_bad_records, host);
-    let feed = Feed { host, setup, bad };
-    let mut lookups = Lookups::new(&setup.rule);
-    for (index, source) in setup.lookups.iter().enumerate() {
-        let loaded = feed.load_table(index, source, &mut lookups);
-        loaded.map_err(|stop| stop.within(source))?;
-    }
+    let feed = Feed::new(setup, host);
+    let lookups = feed.lookups()?;
     let outcome = match &setup.input {
         Source::File(path) => feed.file(path, lookups),
         Source::Topic(name) => feed.topic(name, lookups),
     };
     outcome.map_err(|stop| stop.within(&setup.input))
+}
+
+/// The loaded lookup tables, and the converter of the input topic.
+pub fn prepare(setup: &Setup, host: &dyn Host) -> Result<(Lookups, ToJson), Stop> {
+    let feed = Feed::new(setup, host);
+    Ok((feed.lookups()?, feed.input_converter()?))
 }
 
 struct Feed<'a> {
@@ -45,7 +46,28 @@ struct Feed<'a> {
     bad: BadRecords<'a>,
 }
 
-impl Feed<'_> {
+impl<'a> Feed<'a> {
+    fn new(setup: &'a Setup, host: &'a dyn Host) -> Feed<'a> {
+        let bad = BadRecords::new(setup.rule.settings().skips_bad_records, host);
+        Feed { host, setup, bad }
+    }
+
+    fn lookups(&self) -> Result<Lookups, Stop> {
+        let mut lookups = Lookups::new(&self.setup.rule);
+        for (index, source) in self.setup.lookups.iter().enumerate() {
+            let loaded = self.load_table(index, source, &mut lookups);
+            loaded.map_err(|stop| stop.within(source))?;
+        }
+        Ok(lookups)
+    }
+
+    fn input_converter(&self) -> Result<ToJson, Stop> {
+        match is_plain_json(&self.setup.keys) {
+            true => Ok(ToJson::default()),
+            false => self.converter("value.converter"),
+        }
+    }
+
     fn open(&self, source: &Source, path: &Path, wanted: &Wanted) -> Result<DataFile, Stop> {
         let file = DataFile::open(path, wanted, self.setup.conventions)?;
         for note in &file.notes {
@@ -206,10 +228,7 @@ impl Feed<'_> {
         let records = Records::new(self.setup, self.setup.label.as_deref());
         let mut survey = Survey::default();
         let mut sorter = Sorter::new(self.setup.sort_memory);
-        let mut converter = match is_plain_json(&self.setup.keys) {
-            true => ToJson::default(),
-            false => self.converter("value.converter")?,
-        };
+        let mut converter = self.input_converter()?;
         self.host.read_input(name, &mut |raw| {
             // The connector ignores tombstones too.
             let Some(json) = awaiting(|| converter.value(raw))?.transpose() else {

@@ -59,6 +59,15 @@ pub fn run_on_topics(
     limits: &Limits,
     host: &dyn Host,
 ) -> Result<(), Stop> {
+    feed::backtest(&setup(keys, label, limits, host)?, host)
+}
+
+pub(super) fn setup(
+    keys: &Props,
+    label: Option<&str>,
+    limits: &Limits,
+    host: &dyn Host,
+) -> Result<Setup, Stop> {
     reject_transforms(keys)?;
     for warning in unknown_keys(keys) {
         host.note(&warning);
@@ -67,7 +76,7 @@ pub fn run_on_topics(
     statement.settings.skips_bad_records = true;
     let state_max_bytes = Settings::read(KEYS, keys)?.long("sql.state.max.bytes") as usize;
     let tables = statement.tables.into_iter();
-    let setup = Setup {
+    Ok(Setup {
         input: Source::Topic(statement.settings.topic.clone()),
         lookups: tables.map(|table| Source::Topic(table.topic)).collect(),
         rule: rule(statement.plan, statement.settings, keys),
@@ -80,6 +89,5 @@ pub fn run_on_topics(
         conventions: Conventions::default(),
         keeps_file_order: false,
         has_options: false,
-    };
-    feed::backtest(&setup, host)
+    })
 }

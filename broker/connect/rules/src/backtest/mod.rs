@@ -9,9 +9,11 @@
 //! | `file`, `topic` | readers |
 //! | `feed`, `sort` | the checks before a run, and the order of records |
 //! | `run`, `score`, `console` | the engine, precision and recall, standard error |
+//! | [`evidence`] | the records behind an alert |
 
 mod console;
 mod converters;
+pub mod evidence;
 mod feed;
 mod file;
 mod host;
@@ -87,6 +89,15 @@ impl Stop {
             Stop::Setup(message) => Stop::Setup(format!("{name}: {message}")),
             Stop::Failed(message) => Stop::Failed(format!("{name}: {message}")),
             output => output,
+        }
+    }
+}
+
+impl fmt::Display for Stop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Stop::Setup(message) | Stop::Failed(message) => f.write_str(message),
+            Stop::Output(error) => write!(f, "{error}"),
         }
     }
 }

@@ -139,7 +139,7 @@ impl Setup {
     }
 }
 
-fn is_connector_file(path: &Path, text: &str) -> bool {
+pub fn is_connector_file(path: &Path, text: &str) -> bool {
     let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
     match extension.to_str() {
         Some("sql") => false,
@@ -148,7 +148,7 @@ fn is_connector_file(path: &Path, text: &str) -> bool {
     }
 }
 
-fn connector_keys(file: &str, text: &str) -> Result<Props, Stop> {
+pub fn connector_keys(file: &str, text: &str) -> Result<Props, Stop> {
     let connector =
         files::parse_file(file, text).map_err(|error| Stop::Setup(error.to_string()))?;
     let mut keys = connector.config;

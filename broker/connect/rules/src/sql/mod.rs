@@ -44,8 +44,12 @@ use self::keys::Config;
 use self::session::Session;
 pub use self::tables::Newest;
 use ottla_connect_sdk::base::job::{Counts, Job, ROUND};
+use ottla_connect_sdk::base::problems::{Problem, STATE_NEAR_LIMIT, TASK_BLOCKED};
 use ottla_connect_sdk::clients::converters;
 use ottla_connect_sdk::sinks::context::JobContext;
+
+/// The header of an output row with the id of the input topic. It tells that topic from a later one of the same name.
+pub const TOPIC_ID_HEADER: &str = "__connect.sql.topic.id";
 
 /// A task fails when it has been unable to work for this long. The worker then restarts it.
 const BLOCKED_MAX: Duration = Duration::from_secs(120);
@@ -201,6 +205,25 @@ impl Job for SqlJob {
             .iter()
             .flat_map(|session| session.warnings(&self.decoder));
         blocked.chain(session).collect()
+    }
+
+    fn problems(&self, counts: &Counts) -> Vec<Problem> {
+        let session = self.session.as_ref();
+        let mut all = session.map_or(Vec::new(), |session| session.problems(&self.decoder));
+        // Even after a single error, `blocked` lasts that long.
+        if let Some((since, cause)) = &self.blocked
+            && since.elapsed() > HEALTHY_AFTER
+        {
+            all.push(TASK_BLOCKED.because(cause));
+        }
+        let sql = counts.sql.unwrap_or_default();
+        if sql.state_bytes > sql.state_max_bytes / 4 * 3 {
+            all.push(STATE_NEAR_LIMIT.because(format!(
+                "the state and the lookup tables take {} of {} bytes, at which the task fails",
+                sql.state_bytes, sql.state_max_bytes
+            )));
+        }
+        all
     }
 
     fn stop(&mut self, counts: &mut Counts) -> Result<(), ConnectError> {

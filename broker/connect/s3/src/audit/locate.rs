@@ -24,6 +24,8 @@ pub struct Position {
     pub topic: String,
     partition: i32,
     offset: i64,
+    /// If it is given, the checkpoints must show that the archive holds the topic with this id.
+    topic_id: Option<String>,
 }
 
 impl Position {
@@ -58,6 +60,8 @@ pub struct Finding {
     objects: Vec<Object>,
     /// Whether the manifest shows that the only object has the record, and not just offsets around it.
     exact: bool,
+    /// The finding also holds for the later offsets of the partition up to this one.
+    applies_until: Option<i64>,
 }
 
 impl Finding {
@@ -68,6 +72,14 @@ impl Finding {
             manifest: None,
             objects: Vec::new(),
             exact: false,
+            applies_until: None,
+        }
+    }
+
+    fn with_later_offsets(self) -> Finding {
+        Finding {
+            applies_until: Some(i64::MAX),
+            ..self
         }
     }
 
@@ -94,14 +106,27 @@ struct Object {
 pub async fn locate(archive: &ArchiveReader, position: &Position) -> Result<Finding, String> {
     // Read first, so that every manifest that it attests exists during the search.
     let heads = archive.heads().await.map_err(|e| e.to_string())?;
-    let mut heads = heads.into_iter().map(|known| known.head);
+    let mut heads = Vec::from_iter(heads.into_iter().map(|known| known.head));
+    heads.retain(|head| head.topic == position.topic);
+    let is_other = |id: &String| {
+        heads
+            .iter()
+            .any(|head| !head.topic_id.is_empty() && head.topic_id != *id)
+    };
+    if position.topic_id.as_ref().is_some_and(is_other) {
+        let reason = "The archive holds another topic with this name.";
+        return Ok(Finding::new(Verdict::NotCovered, reason).with_later_offsets());
+    }
+    let is_unidentified = position.topic_id.is_some() && heads.is_empty();
     let mut search = Search {
         archive,
         target: Arc::new(Target::of(archive)?),
         position,
         head: heads
-            .find(|head| head.topic == position.topic && head.partition == position.partition),
+            .into_iter()
+            .find(|head| head.partition == position.partition),
         corrupt: BTreeMap::new(),
+        has_rewinds: false,
     };
     let (mut low, mut high) = search.bounds().await?;
     let mut later = None;
@@ -115,6 +140,11 @@ pub async fn locate(archive: &ArchiveReader, position: &Position) -> Result<Find
             Some(manifest) if manifest.first_offset > position.offset => {
                 (high, later) = (middle, Some(manifest))
             }
+            Some(_) if is_unidentified => {
+                let reason =
+                    "No checkpoint shows yet which topic with this name the archive holds.";
+                return Ok(Finding::new(Verdict::Pending, reason).with_later_offsets());
+            }
             Some(manifest) => return search.verify(&manifest).await,
         }
     }
@@ -127,6 +157,7 @@ struct Search<'a> {
     position: &'a Position,
     head: Option<Head>,
     corrupt: BTreeMap<u64, Fault>,
+    has_rewinds: bool,
 }
 
 impl Search<'_> {
@@ -172,6 +203,7 @@ impl Search<'_> {
             topic,
             partition,
             offset,
+            ..
         } = self.position;
         let directory = rewinds::entry_name(&format!("{MANIFESTS}/{topic}/{partition}"));
         let (mut name, mut low) = (rewinds::entry_name(&self.position.manifest(0)), 0);
@@ -185,6 +217,7 @@ impl Search<'_> {
             {
                 low = sequence;
             }
+            self.has_rewinds = true;
             name = next;
         }
         // Every manifest covers at least one offset.
@@ -237,7 +270,8 @@ impl Search<'_> {
             None if attested <= self.position.offset => Finding::new(
                 Verdict::Pending,
                 "No manifest or checkpoint in the bucket covers this offset yet.",
-            ),
+            )
+            .with_later_offsets(),
             _ if sequence == 0 => Finding::new(
                 Verdict::Missing,
                 "The manifests up to this offset have expired or were deleted.",
@@ -301,10 +335,15 @@ impl Search<'_> {
         } else {
             self.judge_intact(manifest, !entries.is_empty())
         };
+        // After a recovery, a newer object can have the later offsets.
+        let only = entries
+            .first()
+            .filter(|entry| exact && !self.has_rewinds && is_dense(entry));
         Ok(Finding {
             manifest: Some(self.url(&self.position.manifest(manifest.sequence))),
             objects,
             exact,
+            applies_until: only.map(|entry| entry.last_offset),
             ..finding
         })
     }
@@ -336,6 +375,11 @@ impl Search<'_> {
     }
 }
 
+/// Whether an object with records has one for each offset of its range.
+fn is_dense(entry: &ObjectEntry) -> bool {
+    entry.last_offset.abs_diff(entry.first_offset) == entry.records - 1
+}
+
 /// The objects that can have the record, and whether it is certain that the only one does.
 fn candidates(manifest: &Manifest, offset: i64) -> (Vec<&ObjectEntry>, bool) {
     let mut entries: Vec<&ObjectEntry> = manifest.objects.iter().collect();
@@ -343,8 +387,7 @@ fn candidates(manifest: &Manifest, offset: i64) -> (Vec<&ObjectEntry>, bool) {
         entry.records > 0 && (entry.first_offset..=entry.last_offset).contains(&offset)
     });
     let certain = entries.iter().copied().find(|entry| {
-        let is_dense = entry.last_offset.abs_diff(entry.first_offset) == entry.records - 1;
-        is_dense || offset == entry.first_offset || offset == entry.last_offset
+        is_dense(entry) || offset == entry.first_offset || offset == entry.last_offset
     });
     if let Some(entry) = certain {
         return (vec![entry], true);

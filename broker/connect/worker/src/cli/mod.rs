@@ -3,7 +3,9 @@
 mod apply;
 mod broker_login;
 pub mod embedded;
+pub mod evidence;
 mod follow;
+mod offsets;
 mod output;
 mod remote;
 mod table;
@@ -47,12 +49,12 @@ pub enum ConnectorCommand {
     },
     /// Print CREATE EXTERNAL TABLE for the output of an S3 sink, for Athena and Glue.
     Table(table::TableCommand),
-    /// List a worker's connectors and their states.
+    /// List a worker's connectors with their states and problems.
     List {
         #[command(flatten)]
         worker: Rest,
     },
-    /// Show the state and errors of a connector and its tasks. Exit code 1: a task has failed.
+    /// Show the state and problems of a connector and its tasks. Exit code 1: there is a problem.
     Status {
         name: String,
         #[command(flatten)]
@@ -114,6 +116,35 @@ pub enum ConnectorCommand {
         #[command(flatten)]
         worker: Rest,
     },
+}
+
+/// All of `ottla connector`.
+#[derive(Subcommand)]
+#[non_exhaustive]
+pub enum AnyConnectorCommand {
+    #[command(flatten)]
+    Basic(ConnectorCommand),
+    /// Stop a connector's tasks, so that its offsets can be changed. `resume` starts them again.
+    Stop {
+        name: String,
+        #[command(flatten)]
+        worker: Rest,
+    },
+    /// Show, set or reset a connector's offsets.
+    #[command(subcommand)]
+    Offsets(offsets::OffsetsCommand),
+}
+
+impl AnyConnectorCommand {
+    pub fn run(self) -> ExitCode {
+        match self {
+            AnyConnectorCommand::Basic(command) => connector(command),
+            AnyConnectorCommand::Stop { name, worker } => {
+                worker.run(async |w| remote::stop(w, &name, worker.json).await)
+            }
+            AnyConnectorCommand::Offsets(command) => command.run(),
+        }
+    }
 }
 
 /// The options of the commands that call a worker.

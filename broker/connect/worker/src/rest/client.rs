@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use ottla_base::problems::Problem;
 use ottla_client::Backoff;
 use ottla_connect::config::Props;
 use ottla_connect::config::files::InitialState;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub use super::archive_client::{ArchiveSink, archive_sinks};
 pub use super::config_json;
 use super::review::changed_keys;
 pub use super::review::{Finding, Review};
@@ -27,6 +30,23 @@ pub fn config_of(object: &Value) -> Props {
 /// The elements of a JSON array; none for any other value.
 pub fn elements(array: &Value) -> &[Value] {
     array.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The problems in the `connector` of a status, or in one of its `tasks`.
+pub fn problems_of(part: &Value) -> Vec<Problem> {
+    let problems = elements(&part["problems"]).iter();
+    problems
+        .filter_map(|problem| Problem::deserialize(problem).ok())
+        .collect()
+}
+
+/// The offset at which a connector continues in one partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Offset {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
 }
 
 /// One connector of a worker. It need not exist yet.
@@ -130,6 +150,71 @@ impl<'a> Connector<'a> {
 
     pub async fn pause(self) -> Result<(), RestError> {
         self.act(Method::PUT, &["pause"], &[]).await
+    }
+
+    /// Returns once the worker shows the connector as stopped, so that its offsets can be changed.
+    pub async fn stop(self) -> Result<(), RestError> {
+        self.act(Method::PUT, &["stop"], &[]).await?;
+        let deadline = Instant::now() + REBALANCE_WAIT;
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+        while !self.is_stopped().await? {
+            if Instant::now() >= deadline {
+                return Err(RestError {
+                    status: Some(408),
+                    code: None,
+                    message: format!(
+                        "connector {} is still stopping. Check its status later",
+                        self.name
+                    ),
+                });
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+        Ok(())
+    }
+
+    pub async fn is_stopped(self) -> Result<bool, RestError> {
+        Ok(self.status().await?["connector"]["state"] == "STOPPED")
+    }
+
+    /// Sorted by topic and partition.
+    pub async fn offsets(self) -> Result<Vec<Offset>, RestError> {
+        let body: Value = self
+            .worker
+            .get(&["connectors", self.name, "offsets"])
+            .await?;
+        let offsets = elements(&body["offsets"]).iter().map(|entry| {
+            let partition = &entry["partition"];
+            Some(Offset {
+                topic: partition["kafka_topic"].as_str()?.to_owned(),
+                partition: partition["kafka_partition"].as_i64()?.try_into().ok()?,
+                offset: entry["offset"]["kafka_offset"].as_i64()?,
+            })
+        });
+        let mut offsets: Vec<_> = offsets.collect::<Option<_>>().ok_or_else(|| {
+            RestError::invalid(format!(
+                "the offsets of connector {} are not those of topics",
+                self.name
+            ))
+        })?;
+        offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        Ok(offsets)
+    }
+
+    pub async fn set_offsets(self, offsets: &[Offset]) -> Result<(), RestError> {
+        let entries = offsets.iter().map(|at| {
+            let partition = json!({"kafka_topic": at.topic, "kafka_partition": at.partition});
+            json!({"partition": partition, "offset": {"kafka_offset": at.offset}})
+        });
+        let body = json!({"offsets": entries.collect::<Vec<_>>()});
+        let path = ["connectors", self.name, "offsets"];
+        self.change::<Value>(Method::PATCH, &path, &[], Some(body))
+            .await
+            .map(drop)
+    }
+
+    pub async fn reset_offsets(self) -> Result<(), RestError> {
+        self.act(Method::DELETE, &["offsets"], &[]).await
     }
 
     pub async fn resume(self) -> Result<(), RestError> {

@@ -1,6 +1,7 @@
 //! Kafka Connect's REST API: its paths, answers and statuses.
 
 mod archive;
+mod archive_client;
 pub mod audit_topic;
 mod budget;
 mod changes;
@@ -112,7 +113,11 @@ impl Api {
                     *text = masking::scrub(&info.config, text);
                 }
             }
-            info.config = masking::mask(&info.config);
+            let config = info.config.clone();
+            for problem in info.problems_mut() {
+                problem.cause = masking::scrub(&config, &problem.cause);
+            }
+            info.config = masking::mask(&config);
         }
         Ok(info)
     }
@@ -241,7 +246,7 @@ fn info_json(info: &Info) -> Value {
 }
 
 fn status_json(info: &Info) -> Value {
-    json!({
+    let mut body = json!({
         "name": info.name,
         "connector": {
             "state": info.state,
@@ -250,7 +255,11 @@ fn status_json(info: &Info) -> Value {
         },
         "tasks": info.tasks.iter().map(task_json).collect::<Vec<_>>(),
         "type": kind(&info.config).name(),
-    })
+    });
+    if !info.problems.is_empty() {
+        body["connector"]["problems"] = json!(info.problems);
+    }
+    body
 }
 
 fn task_json(task: &TaskInfo) -> Value {
@@ -265,6 +274,9 @@ fn task_json(task: &TaskInfo) -> Value {
     }
     if !task.warnings.is_empty() {
         body["warnings"] = json!(task.warnings);
+    }
+    if !task.problems.is_empty() {
+        body["problems"] = json!(task.problems);
     }
     body
 }

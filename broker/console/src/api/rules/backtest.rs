@@ -13,6 +13,7 @@ use ottla_admin::records::{Bound, Event, Reader, Selection};
 use ottla_connect::config::{Props, with_prefix};
 use ottla_connect::converter::registry::{RegistryClass, RegistryConverter};
 use ottla_connect::converter::{self, Converter};
+use ottla_connect_worker::backtest::evidence::{self, Alert, Span, Topics, Trace};
 use ottla_connect_worker::backtest::{Each, Host, Limits, Phase, Stop, Summary, run_on_topics};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Handle};
@@ -31,6 +32,8 @@ const LIMITS: Limits = Limits {
 /// Further rows are only counted.
 const ROWS_MAX: usize = 1000;
 const ROW_BYTES_MAX: usize = 8 << 20;
+/// The most records in an alert's evidence.
+const EVIDENCE_RECORDS_MAX: usize = 10_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// Long enough for a leader election.
 const RETRY_TIME: Duration = Duration::from_secs(30);
@@ -43,6 +46,15 @@ pub struct Request {
     from: Option<i64>,
     to: Option<i64>,
     label: Option<String>,
+    /// Set by [`trace`]: the job finds this alert's records instead.
+    alert: Option<Alert>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TraceRequest {
+    config: BTreeMap<String, String>,
+    alert: Alert,
 }
 
 #[derive(Serialize)]
@@ -57,6 +69,7 @@ enum Line {
         total: Option<u64>,
     },
     Summary(Summary),
+    Trace(Trace),
 }
 
 pub async fn start(session: Session, Json(request): Json<Request>) -> Result<Response, ApiError> {
@@ -72,7 +85,26 @@ pub async fn start(session: Session, Json(request): Json<Request>) -> Result<Res
     {
         return Err(ApiError::invalid("name one input topic"));
     }
-    let job = Job::Backtest(request, Box::new(Access::of(&session)));
+    launch(&session, request).await
+}
+
+/// Streams progress, and then the records that contributed to an alert.
+pub async fn trace(
+    session: Session,
+    Json(request): Json<TraceRequest>,
+) -> Result<Response, ApiError> {
+    let request = Request {
+        config: request.config,
+        from: None,
+        to: None,
+        label: None,
+        alert: Some(request.alert),
+    };
+    launch(&session, request).await
+}
+
+async fn launch(session: &Session, request: Request) -> Result<Response, ApiError> {
+    let job = Job::Backtest(Box::new(request), Box::new(Access::of(session)));
     let mut lines = job.start().await?;
     Ok(ndjson(stream::poll_fn(move |context| {
         lines.poll_recv(context)
@@ -97,7 +129,12 @@ pub fn run(request: Request, access: Access, output: Output) -> io::Result<()> {
         progress_due: Cell::new(Instant::now()),
         rows_seen: Cell::new((0, 0)),
     };
-    let error = match run_on_topics(&run.keys, request.label.as_deref(), &LIMITS, &run) {
+    let outcome = match &request.alert {
+        None => run_on_topics(&run.keys, request.label.as_deref(), &LIMITS, &run),
+        Some(alert) => evidence::trace(&run.keys, alert, &LIMITS, EVIDENCE_RECORDS_MAX, &run)
+            .and_then(|trace| run.send(Line::Trace(trace))),
+    };
+    let error = match outcome {
         Err(Stop::Setup(why) | Stop::Failed(why)) => Some(ApiError::invalid(why)),
         Err(Stop::Output(error)) => Some(ApiError::unavailable(error.to_string())),
         Ok(()) => None,
@@ -148,8 +185,15 @@ impl Run {
     }
 
     /// An incomplete read is an error, because it would give wrong counts.
-    fn read(&self, topic: &str, start: Bound, end: Bound, each: Each) -> Result<(), Stop> {
+    fn read(
+        &self,
+        topic: &str,
+        partitions: Vec<i32>,
+        (start, end): (Bound, Bound),
+        each: Each,
+    ) -> Result<(), Stop> {
         let selection = Selection {
+            partitions,
             start,
             end,
             retry_time: RETRY_TIME,
@@ -168,13 +212,30 @@ impl Run {
     }
 }
 
+impl Topics for Run {
+    fn read_span(&self, topic: &str, span: Span, each: Each) -> Result<(), Stop> {
+        let (partitions, bounds) = match span {
+            Span::All => (Vec::new(), (Bound::Start, Bound::End)),
+            Span::Times(since, until) => (Vec::new(), (Bound::Time(since), Bound::Time(until))),
+            Span::Record { partition, offset } => (
+                vec![partition],
+                (
+                    Bound::Offset(offset),
+                    Bound::Offset(offset.saturating_add(1)),
+                ),
+            ),
+        };
+        self.read(topic, partitions, bounds, each)
+    }
+}
+
 impl Host for Run {
     fn read_input(&self, topic: &str, each: Each) -> Result<(), Stop> {
-        self.read(topic, self.start, self.end, each)
+        self.read(topic, Vec::new(), (self.start, self.end), each)
     }
 
     fn read_table(&self, topic: &str, each: Each) -> Result<(), Stop> {
-        self.read(topic, Bound::Start, Bound::End, each)
+        self.read_span(topic, Span::All, each)
     }
 
     fn topic_id(&self, topic: &str) -> Result<String, Stop> {

@@ -1,7 +1,7 @@
 //! Checks and backtests SQL rules. Neither needs Connect; the connector routes deploy them.
 
 mod backtest;
-mod process;
+pub(super) mod process;
 mod schemas;
 
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ pub fn routes() -> Router {
     Router::new()
         .route("/rules/check", post(check))
         .route("/rules/backtest", post(backtest::start))
+        .route("/rules/evidence", post(backtest::trace))
 }
 
 #[derive(Serialize, Deserialize)]

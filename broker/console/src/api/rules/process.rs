@@ -21,12 +21,12 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::{Draft, backtest};
+use crate::api::search;
 use crate::error::ApiError;
 use crate::session::Access;
 
 /// The hidden flag of `ottla console` that calls [`run_sql_job`].
 pub const SQL_JOB_FLAG: &str = "sql-job";
-const RUNS_MAX: usize = 2;
 /// How long a job waits for another of its kind to end.
 const SLOT_WAIT: Duration = Duration::from_secs(10);
 /// Lines are buffered up to this size, so that a slow client does not hold a slot.
@@ -34,6 +34,7 @@ const OUTPUT_BYTES_MAX: u64 = 32 << 20;
 
 struct Limits {
     name: &'static str,
+    runs: usize,
     slots: Semaphore,
     memory_mib: u64,
     seconds: u64,
@@ -42,17 +43,27 @@ struct Limits {
 
 static CHECKS: Limits = Limits {
     name: "SQL check",
-    slots: Semaphore::const_new(RUNS_MAX),
+    runs: 2,
+    slots: Semaphore::const_new(2),
     memory_mib: 256,
     seconds: 30,
     advice: "Use shorter constants or fewer regular expressions",
 };
 static BACKTESTS: Limits = Limits {
     name: "backtest",
-    slots: Semaphore::const_new(RUNS_MAX),
+    runs: 2,
+    slots: Semaphore::const_new(2),
     memory_mib: 768,
     seconds: 600,
     advice: "Choose a shorter range, or use `ottla sql backtest`",
+};
+static SEARCHES: Limits = Limits {
+    name: "SQL filter",
+    runs: 4,
+    slots: Semaphore::const_new(4),
+    memory_mib: 384,
+    seconds: 600,
+    advice: "Narrow the search, or use `ottla topic consume --where`",
 };
 
 impl Limits {
@@ -67,7 +78,8 @@ impl Limits {
 #[derive(Serialize, Deserialize)]
 pub enum Job {
     Check(Draft),
-    Backtest(backtest::Request, Box<Access>),
+    Backtest(Box<backtest::Request>, Box<Access>),
+    Search(search::Request, Box<Access>),
 }
 
 /// An error is an HTTP status and a message.
@@ -79,18 +91,19 @@ impl Job {
         match self {
             Job::Check(_) => &CHECKS,
             Job::Backtest(..) => &BACKTESTS,
+            Job::Search(..) => &SEARCHES,
         }
     }
 
     /// Dropping the receiver kills the process.
     pub async fn start(self) -> Result<mpsc::UnboundedReceiver<Line>, ApiError> {
         let limits = self.limits();
-        let name = limits.name;
+        let (name, runs) = (limits.name, limits.runs);
         let slot = timeout(SLOT_WAIT, limits.slots.acquire())
             .await
             .map_err(|_| {
                 ApiError::unavailable(format!(
-                    "{RUNS_MAX} {name}s are running. Try again when one has ended"
+                    "{runs} {name}s are running. Try again when one has ended"
                 ))
             })?;
         let (lines, receiver) = mpsc::unbounded_channel();
@@ -196,6 +209,7 @@ pub fn run_sql_job() -> io::Result<()> {
     let output = Output(socket);
     match job {
         Job::Check(draft) => output.send(Ok(super::compile(draft))),
-        Job::Backtest(request, access) => backtest::run(request, *access, output),
+        Job::Backtest(request, access) => backtest::run(*request, *access, output),
+        Job::Search(request, access) => search::run(request, *access, output),
     }
 }

@@ -1,6 +1,6 @@
 //! What one input record does to a partition, and the rows that a state produces.
 
-use ottla_connect::data::RawRecord;
+use ottla_connect::data::{RawHeader, RawRecord};
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::base::job::Counts;
 use ottla_sql::engine::{Event, Format, Lookups, Origin, Output, Timing};
@@ -366,7 +366,13 @@ impl Processor<'_> {
                 partition: None,
                 key: output.key.as_deref().map(str::as_bytes),
                 value: Some(&output.json),
-                headers: &[chain::header(self.setup, time, self.completed)],
+                headers: &[
+                    chain::header(self.setup, time, self.completed),
+                    RawHeader {
+                        key: crate::sql::TOPIC_ID_HEADER.to_owned(),
+                        value: Some(self.setup.topics.input.id.clone().into()),
+                    },
+                ],
             })?;
             self.counts.sent += 1;
             partition.is_dirty = true;

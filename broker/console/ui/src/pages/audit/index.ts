@@ -1,2 +1,2 @@
-export { ArchivedRecord } from './ArchivedRecord'
+export { ArchivedRecords } from './ArchivedRecords'
 export { AuditStatus } from './AuditStatus'

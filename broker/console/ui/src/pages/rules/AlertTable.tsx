@@ -38,7 +38,7 @@ export function AlertTable<T extends Alert>({ alerts, leading, ...table }: Props
       <Table {...table} columns={[...leading, ...columns]} rows={alerts} rowKey={({ id }) => id} />
       {names.length > COLUMNS_MAX && (
         <p class="muted">
-          Showing {COLUMNS_MAX} of {names.length} columns. An alert's evidence has all of them.
+          Showing {COLUMNS_MAX} of {names.length} columns. Open a row to see all of them.
         </p>
       )}
     </>

@@ -1,9 +1,12 @@
-import { useLayoutEffect, useState } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useState } from 'preact/hooks'
 import { Button, Empty, ErrorState, Loading, Notice, type Column } from '../../components'
-import { formatNumber, formatTime, href, plural, sentence, useStream } from '../../lib'
+import { formatNumber, formatTime, href, plural, sentence, stream, useStream } from '../../lib'
 import type { KafkaRecord } from '../records'
 import { AlertTable, type Alert } from './AlertTable'
 import { fieldsOf, textOf } from './fields'
+
+const REFRESH_MS = 5000
+const REFRESH_MAX_MS = 60_000
 
 interface Page {
   records: KafkaRecord[]
@@ -23,11 +26,36 @@ export function Alerts({ name, topic }: { name: string; topic: string }) {
   const [cursors, setCursors] = useState<unknown[]>([])
   const [page, setPage] = useState<Page>()
   const { start, cancel, running, status, error } = useStream<Page>()
+  const search = { topic, filter: `"_rule":${JSON.stringify(name)}`, cursor: cursors.at(-1) }
   useLayoutEffect(() => {
     setPage(undefined)
-    const search = { topic, filter: `"_rule":${JSON.stringify(name)}`, cursor: cursors.at(-1) }
     void start('/api/records/search', search, (updates) => setPage((old) => updates.reduce(append, old)))
   }, [cursors])
+  // The newest page is replaced only by a complete search. A slow or failed one delays the next.
+  useEffect(() => {
+    if (cursors.length || !(status === 'done' || error?.kind === 'not_found')) return
+    const controller = new AbortController()
+    const refresh = async (delay: number) => {
+      const began = Date.now()
+      let fresh: Page | undefined
+      try {
+        if (!document.hidden) {
+          const collect = (updates: Page[]) => (fresh = updates.reduce(append, fresh))
+          await stream('/api/records/search', search, collect, controller.signal)
+          if (!controller.signal.aborted) setPage(fresh)
+        }
+        delay = Math.max(REFRESH_MS, 10 * (Date.now() - began))
+      } catch {
+        delay = Math.min(REFRESH_MAX_MS, 2 * delay)
+      }
+      if (!controller.signal.aborted) timer = setTimeout(() => void refresh(delay), delay)
+    }
+    let timer = setTimeout(() => void refresh(REFRESH_MS), REFRESH_MS)
+    return () => {
+      controller.abort()
+      clearTimeout(timer)
+    }
+  }, [cursors, status])
   // The rule creates its topic when it starts.
   if (error && error.kind !== 'not_found') return <ErrorState error={error} onRetry={() => setCursors([...cursors])} />
 
@@ -83,7 +111,7 @@ export function Alerts({ name, topic }: { name: string; topic: string }) {
           running ? (
             <Loading />
           ) : (
-            <Empty title={cursors.length ? 'No older alerts' : 'No alerts so far'}>Refresh to look for new ones.</Empty>
+            <Empty title={cursors.length ? 'No older alerts' : 'No alerts so far'}>New ones appear here.</Empty>
           )
         }
       />

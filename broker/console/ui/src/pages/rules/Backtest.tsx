@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks'
 import { Button, Card, Dialog, Empty, ErrorNotice, Notice, SelectField, Stat, Stats, TextField } from '../../components'
-import { formatNumber, plural, sentence, UNKNOWN, useStream } from '../../lib'
+import { formatNumber, fromLocalTime, plural, sentence, timeZone, UNKNOWN, useStream } from '../../lib'
 import { AlertTable, type Alert } from './AlertTable'
 import { Evidence } from './Evidence'
 import { fieldsOf } from './fields'
@@ -15,6 +15,9 @@ const RANGES = [
   { value: 'custom', label: 'Custom' },
 ]
 
+interface Row extends Alert {
+  json: string
+}
 interface Summary {
   counts: { read: number; filtered: number; late: number; bad: number; rows: number }
   labels: { positives: number; covered: number; true_rows: number } | null
@@ -32,14 +35,18 @@ interface Line {
 }
 interface Result {
   config: Config
-  alerts: Alert[]
+  alerts: Row[]
   notes: string[]
   progress?: Progress
   summary?: Summary
 }
 
 function add(result: Result, { row, note, ...latest }: Line): Result {
-  if (row) return { ...result, alerts: [...result.alerts, { id: `${result.alerts.length}`, fields: fieldsOf(row) }] }
+  if (row)
+    return {
+      ...result,
+      alerts: [...result.alerts, { id: `${result.alerts.length}`, fields: fieldsOf(row), json: row }],
+    }
   return note ? { ...result, notes: [...result.notes, note] } : { ...result, ...latest }
 }
 
@@ -71,12 +78,12 @@ function Totals({ counts, labels }: Summary) {
 }
 
 function Outcome({ config, alerts, notes, summary }: Result) {
-  const [open, setOpen] = useState<Alert>()
+  const [open, setOpen] = useState<Row>()
   const { rows = 0, bad = 0, read = 0 } = summary?.counts ?? {}
   const evidence = {
     title: 'Trace',
     class: 'alert-lead',
-    render: (alert: Alert) => (
+    render: (alert: Row) => (
       <Button small onClick={() => setOpen(alert)}>
         Evidence
       </Button>
@@ -111,7 +118,7 @@ function Outcome({ config, alerts, notes, summary }: Result) {
       )}
       {open && (
         <Dialog wide title="Evidence" onClose={() => setOpen(undefined)}>
-          <Evidence fields={open.fields} />
+          <Evidence alert={{ json: open.json }} config={config} />
         </Dialog>
       )}
     </>
@@ -128,7 +135,7 @@ export function Backtest({ config }: { config?: Config }) {
   const { start, cancel, running, status, error } = useStream<Line>()
 
   const bounds = () => {
-    const time = (text: string) => (text ? new Date(text).getTime() : null)
+    const time = (text: string) => (text ? fromLocalTime(text) : null)
     if (range === 'custom') return { from: time(from), to: time(to) }
     return range === 'all' ? {} : { from: Date.now() - Number(range) * HOUR_MS }
   }
@@ -147,8 +154,8 @@ export function Backtest({ config }: { config?: Config }) {
         <SelectField label="Time range" options={RANGES} value={range} onChange={setRange} />
         {range === 'custom' && (
           <>
-            <TextField label="From" type="datetime-local" step={1} value={from} onChange={setFrom} />
-            <TextField label="Until" type="datetime-local" step={1} value={to} onChange={setTo} />
+            <TextField label={`From (${timeZone()})`} type="datetime-local" step={1} value={from} onChange={setFrom} />
+            <TextField label={`Until (${timeZone()})`} type="datetime-local" step={1} value={to} onChange={setTo} />
           </>
         )}
         <TextField label="Label column" placeholder="For precision and recall" value={label} onChange={setLabel} />

@@ -1,6 +1,7 @@
 import { Empty, Loaded, Notice, PageHeader, Tabs } from '../../components'
 import { href, url, useQuery } from '../../lib'
-import { connectorHref, healthOf, isRule, CLASS, reads, type Detail } from '../pipelines/connector'
+import { connectorHref, healthOf, isRule, CLASS, otherWarnings, reads, type Detail } from '../pipelines/connector'
+import { ConnectorProblems } from '../pipelines/ConnectorProblems'
 import { Alerts } from './Alerts'
 import { EvidenceAt } from './Evidence'
 import { RuleEditor } from './RuleEditor'
@@ -38,7 +39,7 @@ export function RulePage({ name, tab, query }: { name: string; tab?: string; que
     return (
       <>
         <PageHeader title="Evidence" parent={{ label: name, href: href(['rules', name]) }} />
-        <EvidenceAt query={query} />
+        <EvidenceAt name={name} query={query} />
       </>
     )
   }
@@ -57,8 +58,9 @@ export function RulePage({ name, tab, query }: { name: string; tab?: string; que
           )
         }
       />
-      {rule?.error && <Notice tone={healthOf(rule).tone}>{rule.error}</Notice>}
-      {rule?.warnings.map((text, index) => (
+      <ConnectorProblems problems={rule?.problems ?? []} />
+      {rule?.error && !rule.problems.length && <Notice tone={healthOf(rule).tone}>{rule.error}</Notice>}
+      {otherWarnings(rule?.warnings ?? [], rule?.problems ?? []).map((text, index) => (
         <Notice key={index} tone="warning">
           {text}
         </Notice>

@@ -1,0 +1,335 @@
+//! Reads the events of an alert's key, and finds those from which the engine computes the alert.
+
+use std::collections::BTreeMap;
+
+use ottla_base::time::iso_timestamp;
+use ottla_connect::data::RawRecord;
+use ottla_sql::engine::{Event, Input, Lookups, Origin, Output, State};
+use ottla_sql::value::Decoder;
+
+use super::frames::{can_read, order, reads};
+use super::{CLOCK_SKEW_MS, Finding, Question, SourceRecord, Span, Topics, Verdict, only_last};
+use crate::backtest::converters::awaiting;
+use crate::backtest::rule::Setup;
+use crate::backtest::{Phase, Stop, feed};
+use crate::sql::ToJson;
+
+/// A topic up to this size is searched completely.
+const SMALL_TOPIC_BYTES: u64 = 32 << 20;
+/// In a larger one, a Kafka timestamp is first assumed to be this close to where the event time suggests.
+const SLACK_MS: i64 = 60_000;
+/// Each further pass reads this much more on both sides of the frame. The last one reads everything.
+const MARGINS_MS: [Option<i64>; 4] = [
+    Some(2 * SLACK_MS),
+    Some(2 * 3_600_000),
+    Some(7 * 86_400_000),
+    None,
+];
+/// The most records that are left out, one by one, because they may have arrived after the alert.
+const LATECOMERS_MAX: usize = 32;
+
+struct Entry {
+    event: Event,
+    record: SourceRecord,
+    bytes: usize,
+}
+
+/// The events that the alert's row can read, in order.
+struct Events {
+    entries: Vec<Entry>,
+    /// The latest time of those that exceeded a limit.
+    dropped: Option<i64>,
+}
+
+/// The result for one choice of events.
+struct Attempt<'a> {
+    verdict: Verdict,
+    read: Vec<&'a Entry>,
+    since: i64,
+}
+
+struct Search<'a> {
+    question: &'a Question<'a>,
+    setup: &'a Setup,
+    host: &'a dyn Topics,
+    lookups: Lookups,
+    converter: ToJson,
+    decoder: Decoder,
+    input: Input,
+}
+
+pub(super) fn find(
+    question: &Question,
+    setup: &Setup,
+    record: &RawRecord,
+    host: &dyn Topics,
+) -> Result<Finding, Stop> {
+    let plan = setup.rule.plan();
+    let (lookups, converter) = feed::prepare(setup, host)?;
+    let mut search = Search {
+        question,
+        setup,
+        host,
+        lookups,
+        converter,
+        decoder: Decoder::new(&plan.input.columns, plan.input.keep_all),
+        input: Input::new(&setup.rule),
+    };
+    let mut finding = match search.entry(record, |_| true)? {
+        Some(last) => search.widen(record, &last.event)?,
+        None => only_last(
+            Verdict::Differs,
+            "The rule now filters or rejects this record.",
+            record,
+        ),
+    };
+    if !plan.lookups.is_empty() {
+        finding.1 +=
+            " The rule's lookup tables are read as they are now, and their rows are not listed.";
+    }
+    Ok(finding)
+}
+
+impl Search<'_> {
+    /// `None` if the record is bad, filtered or not wanted.
+    fn entry(
+        &mut self,
+        record: &RawRecord,
+        wanted: impl Fn(&Event) -> bool,
+    ) -> Result<Option<Entry>, Stop> {
+        let Ok(Some(json)) = awaiting(|| self.converter.value(record))? else {
+            return Ok(None);
+        };
+        let origin = Origin {
+            partition: record.partition,
+            offset: record.offset,
+            timestamp: record.timestamp.unwrap_or(-1),
+        };
+        let row = self.decoder.json(&json).ok();
+        let read = row.and_then(|row| self.input.read(row, origin, i64::MAX, &self.lookups).ok());
+        let event = read.and_then(|(_, event)| event).filter(wanted);
+        Ok(event.map(|event| Entry {
+            event,
+            record: SourceRecord::new(record, &json),
+            bytes: json.len(),
+        }))
+    }
+
+    /// Reads more of the topic until the result no longer depends on what precedes it.
+    fn widen(&mut self, record: &RawRecord, last: &Event) -> Result<Finding, Stop> {
+        let written = last.origin().timestamp;
+        let (anchor, history) = (
+            written.min(last.time()),
+            self.setup.rule.plan().history.millis,
+        );
+        let raised = written.max(self.question.alert.timestamp.unwrap_or(written));
+        let limit = self.question.limits.input;
+        let passes = [(None, SMALL_TOPIC_BYTES.min(limit))]
+            .into_iter()
+            .chain(MARGINS_MS.map(|margin| (margin, limit)));
+        let mut records = None;
+        for (margin, bytes_max) in passes {
+            let range = margin.map(|ms| {
+                (
+                    anchor.saturating_sub(history).saturating_sub(ms),
+                    raised.saturating_add(ms),
+                )
+            });
+            let range = range.filter(|(since, _)| *since > 0);
+            let Some(events) = self.collect(record, last, range, bytes_max)? else {
+                if bytes_max < limit {
+                    continue;
+                }
+                break;
+            };
+            let Some(attempt) = self.choose(&events.entries, last) else {
+                return Ok(only_last(Verdict::Incomplete, &self.limit_reason(), record));
+            };
+            let found = Vec::from_iter(attempt.read.iter().map(|entry| entry.record.clone()));
+            if attempt.verdict == Verdict::Replaced {
+                let reason = "Another record is now at the alert's offset, after a recovery or a re-creation of the topic.";
+                return Ok(Finding(Verdict::Replaced, reason.to_owned(), Vec::new()));
+            }
+            if events.dropped.is_some_and(|time| time >= attempt.since) {
+                let reason = format!("{} Only the latest are shown.", self.limit_reason());
+                return Ok(Finding(Verdict::Incomplete, reason, found));
+            }
+            let needed = anchor.saturating_sub(last.time().saturating_sub(attempt.since));
+            let is_covered =
+                range.is_none_or(|(since, _)| since <= needed.saturating_sub(SLACK_MS));
+            if attempt.verdict == Verdict::Reproduced && is_covered {
+                let mut reason = match found.len() {
+                    1 => "The rule computes this alert from this record.".to_owned(),
+                    count => format!("The rule computes this alert from these {count} records."),
+                };
+                if let Some((since, until)) = range {
+                    let (since, until) = (iso_timestamp(since), iso_timestamp(until));
+                    reason += &format!(
+                        " The search covered the Kafka timestamps from {since} to {until}."
+                    );
+                }
+                return Ok(Finding(Verdict::Reproduced, reason, found));
+            }
+            if range.is_none() {
+                let reason = "The rule does not compute this alert from the records that it would read now. Retention may \
+                              have removed some, or the rule skipped some, or its settings have changed.";
+                return Ok(Finding(Verdict::Differs, reason.to_owned(), found));
+            }
+            records = Some(found);
+        }
+        let why = format!(
+            "The search stopped after {} MiB of the topic. `ottla evidence` has no such limit.",
+            limit >> 20
+        );
+        Ok(match records {
+            Some(records) => Finding(Verdict::Incomplete, why, records),
+            None => only_last(Verdict::Incomplete, &why, record),
+        })
+    }
+
+    fn limit_reason(&self) -> String {
+        format!(
+            "The alert can depend on more than {} records or {} MiB. `ottla evidence --max-records` raises the number of records.",
+            self.question.records_max,
+            self.setup.state_max_bytes >> 20
+        )
+    }
+
+    /// `None` if the range has more than `bytes_max`.
+    fn collect(
+        &mut self,
+        record: &RawRecord,
+        last: &Event,
+        range: Option<(i64, i64)>,
+        bytes_max: u64,
+    ) -> Result<Option<Events>, Stop> {
+        let (host, setup, question) = (self.host, self.setup, self.question);
+        let (mut kept, mut kept_bytes, mut dropped) =
+            (BTreeMap::<_, Entry>::new(), 0_usize, None::<i64>);
+        let (mut scanned, mut scanned_bytes) = (0_u64, 0_u64);
+        let mut each = |record: &RawRecord| {
+            scanned += 1;
+            scanned_bytes += record.size_bytes() as u64;
+            if scanned_bytes > bytes_max {
+                return Err(Stop::Failed("the range is too large".to_owned()));
+            }
+            host.progress(Phase::Checked, scanned, None)?;
+            let wanted = |event: &Event| {
+                event.origin() == last.origin() || can_read(&setup.rule, last, event)
+            };
+            if let Some(entry) = self.entry(record, wanted)? {
+                kept_bytes += entry.bytes;
+                kept_bytes -= kept
+                    .insert(order(&entry.event), entry)
+                    .map_or(0, |same| same.bytes);
+            }
+            while (kept.len() > question.records_max || kept_bytes > setup.state_max_bytes)
+                && let Some((_, oldest)) = kept.pop_first()
+            {
+                kept_bytes -= oldest.bytes;
+                dropped = dropped.max(Some(oldest.event.time()));
+            }
+            Ok(())
+        };
+        let mut outcome = each(record);
+        if outcome.is_ok() && setup.rule.is_stateful() {
+            let span = range.map_or(Span::All, |(since, until)| Span::Times(since, until));
+            outcome = host.read_span(&question.source.topic, span, &mut each);
+        }
+        if scanned_bytes > bytes_max {
+            return Ok(None);
+        }
+        outcome.map(|()| {
+            Some(Events {
+                entries: kept.into_values().collect(),
+                dropped,
+            })
+        })
+    }
+
+    /// A record that arrived after the alert is in its frame now, but did not contribute. `None` if `last` was dropped.
+    fn choose<'e>(&self, entries: &'e [Entry], last: &Event) -> Option<Attempt<'e>> {
+        let own = last.origin();
+        let may_be_later = |entry: &Entry| match entry.event.origin() {
+            other if other.partition == own.partition => other.offset > own.offset,
+            other => other.timestamp >= own.timestamp.saturating_sub(CLOCK_SKEW_MS),
+        };
+        let raised = self.question.alert.timestamp.unwrap_or(i64::MAX);
+        let is_later =
+            |entry: &Entry| may_be_later(entry) && entry.event.origin().timestamp > raised;
+        let earlier = Vec::from_iter(entries.iter().filter(|entry| !is_later(entry)));
+        let first = self.attempt(&earlier, last)?;
+        if first.verdict != Verdict::Differs {
+            return Some(first);
+        }
+        // The clocks can be wrong, and a rule reads partitions at different speeds.
+        for mut chosen in [earlier, entries.iter().collect()] {
+            for _ in 0..=LATECOMERS_MAX {
+                let attempt = self.attempt(&chosen, last)?;
+                if attempt.verdict != Verdict::Differs {
+                    return Some(attempt);
+                }
+                let later = attempt.read.iter().filter(|entry| may_be_later(entry));
+                let origins = later.map(|entry| entry.event.origin());
+                let Some(latest) = origins.max_by_key(|origin| (origin.timestamp, origin.offset))
+                else {
+                    break;
+                };
+                chosen.retain(|entry| entry.event.origin() != latest);
+            }
+        }
+        Some(first)
+    }
+
+    fn attempt<'e>(&self, entries: &[&'e Entry], last: &Event) -> Option<Attempt<'e>> {
+        let position = entries
+            .iter()
+            .position(|entry| entry.event.origin() == last.origin())?;
+        let times = Vec::from_iter(entries.iter().map(|entry| entry.event.time()));
+        let reads = reads(&self.setup.rule, &times, position);
+        let (alert, id) = (self.question.alert, &self.question.source.id);
+        // The ids of a rule that an older release started do not depend on the topic's id.
+        let mut rows = self.rows(&entries[reads.first..], last, self.question.current_id);
+        if !rows.is_empty() && rows.iter().all(|row| row.id != *id) {
+            rows = self.rows(&entries[reads.first..], last, "");
+        }
+        let row = rows.iter().find(|row| row.id == *id);
+        let verdict = match row {
+            Some(row) if selected(&String::from_utf8_lossy(&row.json)) == selected(&alert.json) => {
+                Verdict::Reproduced
+            }
+            None if rows.iter().any(|row| row.window.is_none()) => Verdict::Replaced,
+            _ => Verdict::Differs,
+        };
+        let start = row
+            .and_then(|row| row.window)
+            .map_or(i64::MIN, |(start, _)| start);
+        let read =
+            (0..entries.len()).filter(|&index| reads.is_read[index] && times[index] >= start);
+        Some(Attempt {
+            verdict,
+            read: read.map(|index| entries[index]).collect(),
+            since: reads.since,
+        })
+    }
+
+    /// The rows that name `last`.
+    fn rows(&self, entries: &[&Entry], last: &Event, id_scope: &str) -> Vec<Output> {
+        let (mut state, mut rows) = (State::new(&self.setup.rule, &[0]), Vec::new());
+        state.set_id_scope(id_scope);
+        for entry in entries {
+            // The rule has skipped such a record too, or else it has raised no alert.
+            let _ = state.process(entry.event.clone(), &self.lookups, &mut rows);
+            rows.retain(|row| row.origin == last.origin());
+        }
+        state.finish(&self.lookups, &mut rows);
+        rows.retain(|row| row.origin == last.origin());
+        rows
+    }
+}
+
+/// The part of a row before the fields that the engine adds.
+fn selected(json: &str) -> &str {
+    json.rsplit_once("\"_alert_id\":")
+        .map_or(json, |(columns, _)| columns)
+}
