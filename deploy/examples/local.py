@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import re
 import shutil
 import socket
 import subprocess
@@ -16,7 +17,8 @@ from ports import free_port
 
 HERE = pathlib.Path(__file__).resolve().parent
 OPENSEARCH = HERE.parent.parent / "tests" / "opensearch"
-PORTS = {"broker": 9092, "connect": 8083, "s3": 8333, "opensearch": 9200, "alerts": 8084, "ingest": 8085}
+PORTS = {"broker": 9092, "connect": 8083, "s3": 8333, "opensearch": 9200, "alerts": 8084, "ingest": 8085,
+         "console": 8080, "metrics": 9644}
 INNER = ("master", "volume", "filer", "transport")
 # SeaweedFS serves gRPC this far above each of its HTTP ports.
 GRPC_OFFSET = 10_000
@@ -72,6 +74,7 @@ class Servers:
         self.ottla, self.directory, self.stores = ottla, directory, stores
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="ottla-example-"))
         self.processes = []
+        self.logs = {}
         self.port = {} if any_port else dict(PORTS)
         for name in (*PORTS, *INNER):
             self.port.setdefault(name, free_port(GRPC_OFFSET))
@@ -117,26 +120,38 @@ class Servers:
             process = subprocess.Popen([str(c) for c in command], stdout=out, stderr=out, stdin=subprocess.DEVNULL,
                                        env=environment, cwd=cwd or self.folder)
         self.processes.append(process)
+        self.logs[process] = log
         return process, log
 
-    def up(self, name, spawned, condition):
-        process, log = spawned
+    def check_running(self, process: subprocess.Popen[bytes]) -> None:
+        """The error has the end of the process's log, because the log is deleted afterwards."""
+        if process.poll() is not None:
+            log = self.logs[process]
+            raise Failed(f"{log.stem} has ended with status {process.returncode}:\n{log.read_text(errors='replace')[-3000:]}")
 
+    def up(self, name, spawned, condition):
         def check():
-            if process.poll() is not None:
-                raise Failed(f"{name} has ended:\n{log.read_text(errors='replace')[-3000:]}")
+            self.check_running(spawned[0])
             return condition()
 
         wait_for(name, check)
 
     def start(self):
-        for name in PORTS:
-            if not is_free(self.port[name]):
-                raise Failed(f"something listens on 127.0.0.1:{self.port[name]}, where the example's {name} would")
+        needed = {name: self.port[name] for name in PORTS}
+        if self.stores:
+            needed["S3 server's gRPC service"] = self.port["s3"] + GRPC_OFFSET
+        for name, port in needed.items():
+            if not is_free(port):
+                raise Failed(f"another process listens on 127.0.0.1:{port}, which the example needs for its {name}")
         if self.stores:
             self.start_stores()
         broker = self.spawn("broker", self.ottla, "server", *self.broker_options(), cwd=self.directory)
         self.up("the broker", broker, lambda: ask("GET", f"{self.connect}/connectors")[0] == 200)
+        console = self.spawn("console", self.ottla, "console", "--listen", f"127.0.0.1:{self.port['console']}",
+                             "--bootstrap-server", f"127.0.0.1:{self.port['broker']}", "--connect-url", self.connect,
+                             "--metrics-url", f"http://127.0.0.1:{self.port['metrics']}/metrics")
+        self.up("the console", console, lambda: ask("GET", f"{self.console}/api/audit/sinks?topic=none")[0] == 200)
+        print(f"The console is at {self.console}", flush=True)
 
     def start_stores(self):
         print("Starting an S3 server, OpenSearch, and a broker that runs connectors", flush=True)
@@ -178,7 +193,7 @@ class Servers:
             "num.partitions": 3,
             "offsets.topic.replication.factor": 1,
             "transaction.state.log.replication.factor": 1,
-            "ottla.metrics.listener": "",
+            "ottla.metrics.listener": f"127.0.0.1:{self.port['metrics']}",
             # On by default only in a secured cluster.
             "ottla.security.audit.enable": "true",
         }
@@ -188,13 +203,21 @@ class Servers:
     def connect(self):
         return f"http://127.0.0.1:{self.port['connect']}"
 
+    @property
+    def console(self) -> str:
+        return f"http://127.0.0.1:{self.port['console']}"
+
     def search(self, method, path, body=None):
         return ask(method, f"{self.environment['OPENSEARCH_URL']}/{path}", body)
 
     def connector(self, file):
         """Starts the connector of a file, and waits until it runs."""
         name = file.stem
-        status, said = wait_for("the workers' group", lambda: self.answered("PUT", f"/connectors/{name}/config", json.loads(file.read_text())))
+        config = json.loads(file.read_text())
+        # The console resolves no references, and needs the statement for backtests and evidence.
+        if reference := re.fullmatch(r"\$\{directory:(.+):(.+)\}", config.get("sql", "")):
+            config["sql"] = self.directory.joinpath(*reference.groups()).read_text()
+        status, said = wait_for("the workers' group", lambda: self.answered("PUT", f"/connectors/{name}/config", config))
         if status not in (200, 201):
             raise Failed(f"{file}: {said}")
 

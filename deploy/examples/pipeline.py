@@ -72,8 +72,7 @@ class Pipeline(Servers):
 
         def checked() -> T | Literal[False] | None:
             for process in self.processes:
-                if process.poll() is not None:
-                    raise Failed(f"{process.args} has ended with status {process.returncode}")
+                self.check_running(process)
             status, answer = ask("GET", f"{self.worker_url}/connectors?expand=status")
             for name, connector in answer.items() if status == 200 else ():
                 if any(task["state"] == "FAILED" for task in connector["status"]["tasks"]):

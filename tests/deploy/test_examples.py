@@ -14,7 +14,7 @@ FULL_PROFILE = pytest.mark.skipif(os.environ.get("OTTLA_TEST_FULL") != "1", reas
 @pytest.mark.parametrize("name, shown", [
     ("audit", ["5000 documents linked to their objects", "Ed25519 signatures are valid. Every partition is complete",
                "and its evidence"]),
-    pytest.param("fraud", ["came by webhook", "lead to the payment in s3://archive/payments/", "Alerts by rule",
+    pytest.param("fraud", ["came by webhook", "2 of 2 records verified", "Alerts by rule",
                            "Cards by flagged amount", "labels are generated", "raised every one of their alerts",
                            "All rules together: precision"], marks=FULL_PROFILE),
     pytest.param("logs", ["are in Parquet objects", "Errors per minute", "the SNS topic got 2 alerts"], marks=FULL_PROFILE),
@@ -23,5 +23,5 @@ FULL_PROFILE = pytest.mark.skipif(os.environ.get("OTTLA_TEST_FULL") != "1", reas
 def test_an_example_plays_to_its_end(name, shown):
     done = subprocess.run([EXAMPLES / "run", name, tools.ottla(), "--once"], capture_output=True, text=True, timeout=900)
     assert done.returncode == 0, done.stdout + done.stderr
-    for words in shown:
+    for words in ["The console is at http://127.0.0.1:", *shown]:
         assert words in done.stdout, f"{words!r} is not in:\n{done.stdout}"

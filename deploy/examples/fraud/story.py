@@ -3,7 +3,6 @@
 import base64
 import hashlib
 import hmac
-import itertools
 import json
 import pathlib
 
@@ -78,7 +77,7 @@ def receive_webhooks(servers: Pipeline) -> set[str]:
 
 
 def show_evidence(servers: Pipeline, count: int) -> None:
-    """Follows a search hit to the archived alert, and from there to the archived payment."""
+    """Follows a search hit to the archived alert, and from there to the archived payments."""
     servers.audit(["link", "s3://archive/alerts", f"{servers.url('opensearch')}/alerts"], f"{count} documents")
     servers.search("POST", "alerts/_refresh")
     query = {"size": 1, "query": {"term": {"_rule": "impossible-travel"}}, "sort": {"amount": "desc"}}
@@ -89,25 +88,21 @@ def show_evidence(servers: Pipeline, count: int) -> None:
     if digest != evidence["sha256"] or hit not in servers.read_records(evidence["object"]):
         raise Failed(f"the alert {hit} is not in {evidence}")
     print(f"Its evidence: the alert is a line of {evidence['object']},")
-    key, payment = archived_payment(servers, hit["_partition"], hit["_offset"])
-    if payment["payment"] != hit["payment"]:
-        raise Failed(f"the alert {hit} leads to another payment: {payment}")
-    print(f"and its _partition and _offset lead to the payment in s3://archive/{key}:\n ", json.dumps(payment))
+    command = ["evidence", "impossible-travel", hit["_alert_id"]]
+    addresses = ["--bootstrap-server", servers.bootstrap, "--url", servers.connect]
+
+    def verified() -> str | None:
+        done = servers.run(*command, *addresses, codes=(0, 1))
+        return done.stdout if done.returncode == 0 else None
+
+    print("and its id leads to both ends of the journey:\n\n$ ottla", *command)
+    print(servers.wait_for("the alert's payments in the archive", verified), end="")
     # The auditor gets only the public key, which cannot sign.
     public_key = servers.folder / "audit.pub"
     public_key.write_text(openssl("pkey", "-pubout", given=servers.environment["AUDIT_KEY"]))
     options = ["--key", str(public_key), "--bootstrap-server", servers.bootstrap]
     for topic in ("alerts", "payments"):
         servers.audit(["verify", f"s3://archive/{topic}", *options], f"\n{topic} ")
-
-
-def archived_payment(servers: Pipeline, partition: int, offset: int) -> tuple[str, Record]:
-    """Finds a payment and its object through the manifests. The topic has no gaps in its offsets."""
-    keys = (f"payments/_manifests/payments/{partition}/{number:020}.json" for number in itertools.count())
-    objects = (item for key in keys for item in servers.read_records(key)[0]["objects"])
-    found = next(item for item in objects if offset <= item["last_offset"])
-    key = f"payments/{found['key']}"
-    return key, servers.read_records(key)[offset - found["first_offset"]]
 
 
 def backtest(servers: Pipeline, labelled: list[Record], wanted: list[tuple[str, str]]) -> None:
