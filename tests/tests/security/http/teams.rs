@@ -85,7 +85,7 @@ fn service(security: &Security, address: SocketAddr) -> Settings {
     let mut keys = rest_settings(security, address);
     keys.retain(|(key, _)| key.starts_with("listeners"));
     let users = USERS
-        .map(|name| format!("{name}={name}-password\n"))
+        .map(|name| format!("{name}={}\n", password(name)))
         .concat();
     keys.extend(settings(&[
         ("ottla.rest.password.file", &security.write("teams", users)),
@@ -182,7 +182,7 @@ impl Site {
     fn members(&self, address: SocketAddr) -> [Member; 4] {
         USERS.map(|name| Member {
             name,
-            caller: user(&self.security, name),
+            caller: user(&self.security, name).basic(name, &password(name)),
             address,
         })
     }

@@ -165,6 +165,7 @@ async fn the_console_has_the_rights_of_the_user_who_signed_in() {
     ] {
         let answer = ask(address, &alice, request, "").await.unwrap();
         assert_eq!(answer.status, 403, "{request}: {answer:?}");
+        assert!(answer.body.contains("the right"), "{request}: {answer:?}");
     }
     for request in ["GET /api/pipelines", "GET /api/schemas"] {
         let text = ask(address, &alice, request, "").await.unwrap().body;
