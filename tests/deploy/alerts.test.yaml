@@ -749,3 +749,115 @@ tests:
             exp_annotations:
               summary: "The schema registry on a:9404 cannot listen or cannot read its topic"
               runbook_url: docs/runbooks/OttlaRegistryUnavailable.md
+
+  - name: the problem move_blocked lasts, and then clears
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="move_blocked", subject_type="cluster", subject="c1"}'
+        values: '0+60x12 stale'
+    alert_rule_test:
+      - { alertname: OttlaClusterUnhealthy, eval_time: 10m, exp_alerts: [] }
+      - alertname: OttlaClusterUnhealthy
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, kind: move_blocked }
+            exp_annotations:
+              summary: "Cluster x has had the problem move_blocked for 10 minutes"
+              runbook_url: docs/runbooks/OttlaClusterUnhealthy.md
+      - { alertname: OttlaClusterUnhealthy, eval_time: 14m, exp_alerts: [] }
+
+  - name: the problem group_never_committed lasts, and then clears
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="group_never_committed", subject_type="group", subject="billing"}'
+        values: '0+60x7 stale'
+    alert_rule_test:
+      - { alertname: OttlaConsumersStalled, eval_time: 5m, exp_alerts: [] }
+      - alertname: OttlaConsumersStalled
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, kind: group_never_committed, subject: billing }
+            exp_annotations:
+              summary: "Group billing makes no progress while records wait (group_never_committed)"
+              runbook_url: docs/runbooks/OttlaConsumersStalled.md
+      - { alertname: OttlaConsumersStalled, eval_time: 9m, exp_alerts: [] }
+
+  - name: the problem group_without_members lasts, and then clears
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="group_without_members", subject_type="share_group", subject="billing"}'
+        values: '0+60x62 stale'
+    alert_rule_test:
+      - { alertname: OttlaConsumersMissing, eval_time: 60m, exp_alerts: [] }
+      - alertname: OttlaConsumersMissing
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, subject: billing }
+            exp_annotations:
+              summary: "Records have waited an hour for group billing, which has no members"
+              runbook_url: docs/runbooks/OttlaConsumersMissing.md
+      - { alertname: OttlaConsumersMissing, eval_time: 64m, exp_alerts: [] }
+
+  - name: the problem transaction_open lasts, and then clears
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="transaction_open", subject_type="topic", subject="orders"}'
+        values: '0+60x12 stale'
+    alert_rule_test:
+      - { alertname: OttlaTransactionOpen, eval_time: 10m, exp_alerts: [] }
+      - alertname: OttlaTransactionOpen
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, subject: orders }
+            exp_annotations:
+              summary: "A transaction has blocked topic orders for 10 minutes"
+              runbook_url: docs/runbooks/OttlaTransactionOpen.md
+      - { alertname: OttlaTransactionOpen, eval_time: 14m, exp_alerts: [] }
+
+  - name: the problem access_denied lasts, and then clears
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="access_denied", subject_type="topic", subject="orders"}'
+        values: '0+60x7 stale'
+    alert_rule_test:
+      - { alertname: OttlaAccessDenied, eval_time: 5m, exp_alerts: [] }
+      - alertname: OttlaAccessDenied
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, subject_type: topic, subject: orders }
+            exp_annotations:
+              summary: "A client keeps being denied access to topic orders"
+              runbook_url: docs/runbooks/OttlaAccessDenied.md
+      - { alertname: OttlaAccessDenied, eval_time: 9m, exp_alerts: [] }
+
+  - name: the problem destination_unavailable lasts, and then clears
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="destination_unavailable", subject_type="connector", subject="notify"}'
+        values: '0+60x7 stale'
+    alert_rule_test:
+      - { alertname: OttlaConnectorProblem, eval_time: 5m, exp_alerts: [] }
+      - alertname: OttlaConnectorProblem
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, ottla_cluster: x, kind: destination_unavailable, subject: notify }
+            exp_annotations:
+              summary: "Connector notify has had the problem destination_unavailable for 5 minutes"
+              runbook_url: docs/runbooks/OttlaConnectorProblem.md
+      - { alertname: OttlaConnectorProblem, eval_time: 9m, exp_alerts: [] }
+
+  - name: the problem column_missing lasts, and then clears
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="column_missing", subject_type="rule", subject="large"}'
+        values: '0+60x7 stale'
+    alert_rule_test:
+      - { alertname: OttlaRuleProblem, eval_time: 5m, exp_alerts: [] }
+      - alertname: OttlaRuleProblem
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, ottla_cluster: x, kind: column_missing, subject: large }
+            exp_annotations:
+              summary: "Rule large has had the problem column_missing for 5 minutes"
+              runbook_url: docs/runbooks/OttlaRuleProblem.md
+      - { alertname: OttlaRuleProblem, eval_time: 9m, exp_alerts: [] }

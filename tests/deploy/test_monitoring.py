@@ -15,7 +15,7 @@ from harness.prometheus import CLUSTER, Load, Prometheus, Worker, exported, rule
 shares_servers = pytest.mark.xdist_group("monitoring")
 
 DASHBOARDS = sorted((chart.CHART / "files" / "dashboards").glob("*.json"))
-WORKER_PAGES = {"pipelines/errors.md": "## Metrics", "reference/metrics.md": "## Connect workers"}
+WORKER_PAGES = {"reference/metrics.md": "## Connect workers"}
 RUNBOOKS = tools.ROOT / "docs" / "runbooks"
 ALERTS = chart.CHART / "files" / "alerts.yaml"
 
@@ -30,6 +30,8 @@ LABELS = {"ottla_cluster"}
 METRICS_PAGE = (tools.ROOT / "docs" / "reference" / "metrics.md").read_text()
 # These brokers are not secured. test_security.py checks the list against one that is.
 SECURITY_METRICS = set(METRIC.findall(METRICS_PAGE.split("\n## Secured nodes\n")[1].split("\n## ")[0]))
+# It has samples only during a problem. The client suite `health` checks them against the alerts.
+PROBLEMS = "ottla_problem_age_seconds"
 # Panels of what a healthy broker has none of, and of what a worker whose target is not there has not done: their queries
 # return nothing here.
 SILENT = {"Partitions answered with an error", "Age of what is delivered", "SQL watermark age"}
@@ -101,7 +103,7 @@ def test_panel(prometheus, known, title, expression):
 @shares_servers
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
 def test_alert_asks_for_what_there_is(prometheus, known, rule):
-    assert not metrics_of(rule["expr"]) - known() - SECURITY_METRICS
+    assert not metrics_of(rule["expr"]) - known() - SECURITY_METRICS - {PROBLEMS}
     prometheus.query(rule["expr"])
 
 
@@ -151,7 +153,7 @@ def test_each_alert_has_a_runbook_and_each_runbook_an_alert():
 
 
 def test_pages_speak_of_metrics_that_exist():
-    """docs/reference/metrics.md is held against the endpoint by tests/telemetry.rs, the worker's in docs/pipelines/errors.md here."""
+    """docs/reference/metrics.md is held against the endpoint by tests/telemetry.rs, its section on workers here."""
     pages = ("reference/metrics.md", *WORKER_PAGES)
     known = {name for page in pages for name in METRIC.findall((tools.ROOT / "docs" / page).read_text())}
     for page in [*RUNBOOKS.glob("*.md"), tools.ROOT / "docs" / "reference" / "replication.md"]:
@@ -163,7 +165,8 @@ def test_pages_speak_of_metrics_that_exist():
 def test_a_workers_metrics_are_as_documented(prometheus, worker):
     sections = [(tools.ROOT / "docs" / page).read_text().split(title)[1].split("\n## ")[0] for page, title in WORKER_PAGES.items()]
     told = set(METRIC.findall("\n".join(sections)))
-    assert told == exported(worker.metrics)
+    # This one has samples only while there is a problem.
+    assert told == exported(worker.metrics) | {"ottla_problem_age_seconds"}
 
 
 def test_dashboards_are_what_grafana_expects():

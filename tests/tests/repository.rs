@@ -19,7 +19,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("broker/wire", ""),
     ("broker/security", "base"),
     ("broker/client", "base wire security"),
-    ("broker/coordinator", ""),
+    ("broker/coordinator", "base"),
     ("broker/log", "base proto"),
     ("broker/raft", "base proto log simulation"),
     ("broker/peer", "proto raft log"),
@@ -58,7 +58,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "broker/admin",
-        "base client connect proto schema security wire",
+        "base client connect proto schema security sql wire",
     ),
     (
         "broker/console",
@@ -124,7 +124,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 const LAYERS: &[(&str, &str)] = &[
     (
         "broker/node/src",
-        "base metadata partitions cleanup controller_client coordinator transactions share security bootstrap cluster",
+        "base metadata partitions cleanup controller_client coordinator transactions share security health bootstrap cluster",
     ),
     ("broker/server/src", "kafka http server simulation"),
     ("broker/offline/src", "doctor recover"),

@@ -238,6 +238,10 @@ async fn metrics_are_as_documented_and_move() {
             let labels: Vec<_> = match name.strip_prefix("ottla_raft_follower_") {
                 // Nobody follows a broker that is alone.
                 Some(_) => vec!["follower"],
+                // A healthy broker has no sample.
+                None if name == "ottla_problem_age_seconds" => {
+                    vec!["kind", "subject_type", "subject"]
+                }
                 None => after.labels_of(name).into_iter().collect(),
             };
             (name.clone(), (kind.clone(), labels.join(", ")))

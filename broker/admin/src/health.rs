@@ -22,6 +22,7 @@ use crate::{Cluster, Error, ErrorKind, Result, Warnings, log_dirs};
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 /// A voter is out of sync if it last had the whole log longer ago than this.
 const VOTER_LAG_MS: i64 = 10_000;
+pub(crate) const NO_QUORUM_LEADER: &str = "the metadata quorum has no leader";
 
 #[derive(Debug, Default, Serialize)]
 pub struct Health {
@@ -78,7 +79,7 @@ impl Disk {
     }
 
     /// Ottla refuses writes at its reserve, so this is true from twice the default reserve at the latest.
-    fn is_nearly_full(&self) -> bool {
+    pub(crate) fn is_nearly_full(&self) -> bool {
         let factor = if self.free_bytes < 2 * DISK_RESERVE_BYTES_MAX as i64 {
             2
         } else {
@@ -112,6 +113,11 @@ pub struct UnhealthyPartition {
 
 /// Fails only if no broker returns metadata.
 pub async fn check(cluster: &Cluster) -> Result<Health> {
+    Ok(check_with_moves(cluster).await?.0)
+}
+
+/// Also returns why moves are blocked.
+pub(crate) async fn check_with_moves(cluster: &Cluster) -> Result<(Health, Vec<String>)> {
     let metadata = cluster.metadata().await?;
     let (directories, registered, quorum, moves) = tokio::join!(
         log_dirs::describe(cluster, &metadata.brokers, Vec::new()),
@@ -121,8 +127,8 @@ pub async fn check(cluster: &Cluster) -> Result<Health> {
     );
     let mut health = assess(&metadata, directories, &registered, quorum);
     health.healthy &= moves.is_empty();
-    health.problems.extend(moves);
-    Ok(health)
+    health.problems.extend(moves.iter().cloned());
+    Ok((health, moves))
 }
 
 /// Why moves are blocked, which only Ottla reports. The quorum check needs the same controller and the same right, and
@@ -208,7 +214,7 @@ fn assess(
         topic_count: metadata.topics.len(),
         ..Health::default()
     };
-    let mut brokers = BTreeMap::new();
+    let mut brokers = BTreeMap::<i32, BrokerHealth>::new();
     for broker in registered.iter().chain(&metadata.brokers) {
         let entry = entry(&mut brokers, broker.id);
         entry.address = Some(broker.address.clone());
@@ -225,6 +231,12 @@ fn assess(
     for (name, topic) in &metadata.topics {
         health.partition_count += topic.partitions.len();
         for state in &topic.partitions {
+            // Without a quorum, the metadata keeps naming leaders that are gone.
+            let responds = |id: &i32| brokers.get(id).is_some_and(|b| b.state == BrokerState::Up);
+            let state = Partition {
+                leader: state.leader.filter(responds),
+                ..state.clone()
+            };
             for &id in &state.replicas {
                 let entry = entry(&mut brokers, id);
                 entry.replicas += 1;
@@ -287,7 +299,7 @@ fn problems(health: &Health, quorum_has_no_leader: bool) -> Vec<String> {
     };
     let mut problems = Vec::new();
     if quorum_has_no_leader {
-        problems.push("the metadata quorum has no leader".to_owned());
+        problems.push(NO_QUORUM_LEADER.to_owned());
     }
     problems.extend(partitions(&health.offline_partitions, "offline"));
     for broker in &health.brokers {

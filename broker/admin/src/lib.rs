@@ -12,6 +12,12 @@ pub mod metadata;
 pub mod migrate;
 mod names;
 pub mod offsets;
+#[doc(hidden)]
+pub mod operations;
+#[doc(hidden)]
+pub mod own_topics;
+#[doc(hidden)]
+pub mod problems;
 pub mod records;
 mod rights;
 pub mod schemas;

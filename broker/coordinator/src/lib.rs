@@ -95,5 +95,6 @@ pub use recovery::{Position, Recoveries};
 pub use response::*;
 pub use scan::successor;
 pub use shard::{Shard, TopicIds};
+pub use subscription::assigned_partitions;
 pub use timers::Now;
 pub use usage::{ConsumerStates, States, Usage};

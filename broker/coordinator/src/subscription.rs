@@ -72,6 +72,11 @@ impl ClassicAssignment {
     }
 }
 
+/// The partitions of a classic consumer's assignment. None if it is malformed.
+pub fn assigned_partitions(assignment: &[u8]) -> Vec<TopicPartitions> {
+    ClassicAssignment::decode(assignment).map_or_else(|_| Vec::new(), |decoded| decoded.topics)
+}
+
 /// An assignment in the version of the member's subscription.
 pub(crate) fn encode_assignment(subscription: &[u8], topics: &[AssignedTopic]) -> Bytes {
     let version = version(&mut Reader::new(subscription)).unwrap_or(0);

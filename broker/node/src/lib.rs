@@ -8,6 +8,7 @@ pub mod cleanup;
 pub mod cluster;
 pub mod controller_client;
 pub mod coordinator;
+pub mod health;
 pub mod metadata;
 pub mod partitions;
 pub mod security;

@@ -131,5 +131,6 @@ SUITES = [
     Suite("security", 240, _with_java_tools("test_security.py"), count_pytest, plaintext=False),
     Suite("registry", 240, _registry, count_pytest, secure=False),
     Suite("cli", 600, _pytest("cli", limit_s=180), count_pytest),
+    Suite("health", 900, _pytest("health", limit_s=400), count_pytest, shards=2, secure=False),
     Suite("kcat", 60, _kcat, count_pytest),
 ]

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use super::CONSUMER;
 use super::committed::{self, Committed};
+use super::{CONSUMER, SHARE};
 use crate::offsets::{self, Offsets, Position};
 use crate::{Cluster, ErrorKind, Result, Warnings, retry};
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Lag {
-    /// The sum over the partitions with an offset. `None` if there are none, or if one's end offset is unknown.
+    /// The sum over the partitions. `None` if there are none, or if the lag of one is unknown. A share group's partitions
+    /// count once they have a start offset.
     #[serde(rename = "lag")]
     pub total: Option<i64>,
     pub partitions: Vec<PartitionLag>,
@@ -26,6 +27,7 @@ pub struct PartitionLag {
     /// The committed offset, or a share group's start offset.
     pub offset: Option<i64>,
     pub end_offset: Option<i64>,
+    /// Before a consumer group's first commit, it counts from the start of the log.
     pub lag: Option<i64>,
 }
 
@@ -49,13 +51,20 @@ pub async fn lags(cluster: &Cluster, groups: &[String]) -> Result<BTreeMap<Strin
     }
     let readable: Vec<_> = found.iter().flat_map(|(_, committed)| committed).collect();
     let ends = EndOffsets::read(cluster, &readable, &[]).await?;
-    let lags = found
-        .into_iter()
-        .map(|(name, committed)| (name.to_owned(), committed.map(|offsets| ends.lag(&offsets))));
+    let lags = found.into_iter().map(|(name, committed)| {
+        (
+            name.to_owned(),
+            committed.map(|offsets| ends.lag(CONSUMER, &offsets)),
+        )
+    });
     Ok(lags.collect())
 }
 
-pub(super) struct EndOffsets(Offsets);
+pub(super) struct EndOffsets {
+    ends: Offsets,
+    /// Only of partitions in which a group has no offset.
+    starts: Offsets,
+}
 
 impl EndOffsets {
     /// Reads each partition once, however many groups use it. Does not wait again for the `unreachable` brokers.
@@ -65,8 +74,12 @@ impl EndOffsets {
         unreachable: &[i32],
     ) -> Result<EndOffsets> {
         let mut used: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+        let mut uncommitted = BTreeSet::new();
         for (topic, offsets) in groups.iter().copied().flatten() {
             used.entry(topic).or_default().extend(offsets.keys());
+            for (number, offset) in offsets {
+                uncommitted.extend(offset.is_none().then(|| (topic.clone(), *number)));
+            }
         }
         let topics = Vec::from_iter(used.keys().copied());
         let metadata = cluster.metadata_of(&topics).await?;
@@ -79,23 +92,30 @@ impl EndOffsets {
                 .leader(topic, *number)
                 .is_ok_and(|leader| unreachable.contains(&leader.id))
         });
-        Ok(EndOffsets(
-            offsets::list(cluster, &metadata, &partitions, Position::End).await,
-        ))
+        let mut unstarted = partitions.clone();
+        unstarted.retain(|partition| uncommitted.contains(partition));
+        let (ends, starts) = tokio::join!(
+            offsets::list(cluster, &metadata, &partitions, Position::End),
+            offsets::list(cluster, &metadata, &unstarted, Position::Start),
+        );
+        Ok(EndOffsets { ends, starts })
     }
 
-    pub fn lag(&self, committed: &Committed) -> Lag {
+    /// `kind` is the group's type.
+    pub fn lag(&self, kind: &str, committed: &Committed) -> Lag {
         let mut result = Lag::default();
         for (topic, offsets) in committed {
             for (&partition, &offset) in offsets {
                 let key = (topic.clone(), partition);
-                let end_offset = match self.0.get(&key) {
+                let end_offset = match self.ends.get(&key) {
                     // Offsets outlive a deleted topic for a while.
                     Some(Err(error)) if error.kind == ErrorKind::NotFound => continue,
                     end => end.and_then(|end| result.warnings.keep(end.clone())),
                 };
+                let start = self.starts.get(&key).filter(|_| kind != SHARE);
+                let next = offset.or_else(|| result.warnings.keep(start?.clone()));
                 let lag = end_offset
-                    .zip(offset)
+                    .zip(next)
                     .map(|(end, offset)| end.saturating_sub(offset).max(0));
                 result.partitions.push(PartitionLag {
                     topic: key.0,
@@ -109,7 +129,7 @@ impl EndOffsets {
         let lags = result
             .partitions
             .iter()
-            .filter(|p| p.offset.is_some())
+            .filter(|p| p.offset.is_some() || kind != SHARE)
             .map(|p| p.lag);
         result.total = lags
             .reduce(|sum, lag| Some(sum?.saturating_add(lag?)))
@@ -123,16 +143,18 @@ mod tests {
     use super::*;
     use crate::Error;
 
-    /// Each partition is an offset and an end offset.
-    fn lag(partitions: &[(Option<i64>, Result<i64>)]) -> Lag {
+    /// Each partition is an offset and an end offset. Logs start at 4.
+    fn lag(kind: &str, partitions: &[(Option<i64>, Result<i64>)]) -> Lag {
         let numbered = || (0..).zip(partitions.iter().cloned());
         let ends = numbered().map(|(number, (_, end))| (("t".into(), number), end));
         let offsets = numbered().map(|(number, (offset, _))| (number, offset));
-        EndOffsets(ends.collect()).lag(&[("t".into(), offsets.collect())].into())
+        let starts = numbered().map(|(number, _)| (("t".into(), number), Ok(4)));
+        let (ends, starts) = (ends.collect(), starts.collect());
+        EndOffsets { ends, starts }.lag(kind, &[("t".into(), offsets.collect())].into())
     }
 
     #[test]
-    fn the_total_covers_existing_partitions_with_an_offset() {
+    fn the_total_covers_existing_partitions() {
         let deleted = Err(Error::not_found("deleted"));
         let partitions = [
             (Some(2), Ok(9)),
@@ -140,13 +162,17 @@ mod tests {
             (None, Ok(9)),
             (Some(1), deleted),
         ];
-        assert_eq!(lag(&partitions).total, Some(7));
-        assert_eq!(lag(&[(None, Ok(9))]).total, None);
+        assert_eq!(lag(CONSUMER, &partitions).total, Some(12));
+        assert_eq!(lag(SHARE, &partitions).total, Some(7));
+        assert_eq!(lag(SHARE, &[(None, Ok(9))]).total, None);
     }
 
     #[test]
     fn an_unknown_end_offset_never_lowers_the_total() {
-        let lag = lag(&[(Some(2), Ok(9)), (Some(2), Err(Error::unavailable("down")))]);
+        let lag = lag(
+            CONSUMER,
+            &[(Some(2), Ok(9)), (Some(2), Err(Error::unavailable("down")))],
+        );
         assert_eq!((lag.total, lag.partitions[0].lag), (None, Some(7)));
         assert_eq!(*lag.warnings, ["down"]);
     }

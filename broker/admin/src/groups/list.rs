@@ -80,7 +80,7 @@ pub async fn list(cluster: &Cluster) -> Result<Listing> {
 impl Row {
     fn summary(self, ends: &EndOffsets, warnings: &mut Warnings) -> Summary {
         let committed = warnings.keep(self.committed).unwrap_or_default();
-        let lag = ends.lag(&committed);
+        let lag = ends.lag(&self.group.kind, &committed);
         for warning in lag.warnings.iter() {
             warnings.add(warning.clone());
         }

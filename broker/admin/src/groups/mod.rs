@@ -4,6 +4,7 @@ mod assignment;
 mod batch;
 mod commit;
 mod committed;
+mod connector;
 mod lag;
 mod list;
 mod members;
@@ -20,6 +21,7 @@ use crate::metadata::Broker;
 use crate::{Cluster, Error, Result, check, names, retry};
 
 pub use assignment::Assignment;
+pub use connector::check_not_of_connector;
 pub use lag::{Lag, PartitionLag, lags};
 pub use list::{Listing, Summary, list};
 pub use members::Member;
@@ -75,7 +77,7 @@ pub async fn describe(cluster: &Cluster, name: &str) -> Result<Description> {
     }
     let mut lag = EndOffsets::read(cluster, &[&committed], &[])
         .await?
-        .lag(&committed);
+        .lag(&group.kind, &committed);
     let membership = lag.warnings.keep(membership.ok_or_else(|| {
         Error::invalid(format!(
             "the members of a {} group are not shown",

@@ -6,8 +6,10 @@ mod configs;
 use serde::Serialize;
 
 pub use change::{Alteration, Created, NewTopic, alter, check_deletable, create, delete};
+pub(crate) use change::{submit, wait_until};
 pub use configs::{ConfigEntry, ConfigSource, configs};
 
+use crate::error::Cause;
 use crate::metadata::{Metadata, Partition};
 use crate::offsets::{self, Position};
 use crate::{Cluster, Result, Warnings, log_dirs};
@@ -99,8 +101,13 @@ async fn describe_partitions(
     for (name, topic) in &metadata.topics {
         let partitions = topic.partitions.iter().map(|state| {
             let key = (name.clone(), state.partition);
+            // Without a quorum, the metadata keeps naming leaders that are gone.
+            let is_silent = matches!(ends.get(&key), Some(Err(e)) if e.cause == Cause::Connection);
             PartitionDescription {
-                state: state.clone(),
+                state: Partition {
+                    leader: state.leader.filter(|_| !is_silent),
+                    ..state.clone()
+                },
                 start_offset: starts.remove(&key).and_then(|offset| warnings.keep(offset)),
                 end_offset: ends.remove(&key).and_then(|offset| warnings.keep(offset)),
                 size_bytes: sizes.get(&key).copied(),

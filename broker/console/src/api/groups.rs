@@ -5,7 +5,8 @@ use std::time::UNIX_EPOCH;
 use axum::extract::Query;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
-use ottla_admin::groups::{self, Description, Listing, Plan, Selection, Target};
+use ottla_admin::groups::{self, Description, Plan, Selection, Target};
+use ottla_admin::problems::{self, CheckedGroup, GroupListing};
 use serde::{Deserialize, Serialize};
 
 use crate::error::ApiResult;
@@ -28,7 +29,7 @@ struct Name {
 #[derive(Serialize)]
 struct Group {
     #[serde(flatten)]
-    description: Description,
+    description: CheckedGroup<Description>,
     history: Series,
 }
 
@@ -44,21 +45,22 @@ fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
 
-async fn list(session: Session) -> ApiResult<Listing> {
-    let listing = groups::list(session.cluster()).await?;
+async fn list(session: Session) -> ApiResult<GroupListing> {
+    let listing = problems::list_groups(session.cluster()).await?;
     let lags = listing
         .groups
         .iter()
+        .map(|checked| &checked.group)
         .filter_map(|row| Some((row.group.name.as_str(), row.lag?)));
     session.lag_history().record_list(now_ms(), lags);
     Ok(Json(listing))
 }
 
 async fn describe(session: Session, Query(Name { name }): Query<Name>) -> ApiResult<Group> {
-    let description = groups::describe(session.cluster(), &name).await?;
+    let description = problems::describe_group(session.cluster(), &name).await?;
     let history = session
         .lag_history()
-        .record(now_ms(), &name, description.lag.total);
+        .record(now_ms(), &name, description.group.lag.total);
     Ok(Json(Group {
         description,
         history,
@@ -66,6 +68,7 @@ async fn describe(session: Session, Query(Name { name }): Query<Name>) -> ApiRes
 }
 
 async fn delete(session: Session, Query(Name { name }): Query<Name>) -> ApiResult<()> {
+    groups::check_not_of_connector(session.cluster(), &name).await?;
     groups::delete(session.cluster(), &name).await?;
     session.lag_history().forget(&name);
     Ok(Json(()))

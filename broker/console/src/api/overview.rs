@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
-use ottla_admin::health::{self, Health};
+use ottla_admin::problems::{self, Diagnosis, Scope};
 
 use crate::error::{ApiError, ApiResult};
 use crate::metrics::{Sampler, Series};
@@ -16,8 +17,13 @@ pub fn routes() -> Router {
         .route("/metrics", get(metrics))
 }
 
-async fn overview(session: Session) -> ApiResult<Health> {
-    Ok(Json(health::check(session.cluster()).await?))
+async fn overview(session: Session) -> ApiResult<Diagnosis> {
+    let worker = match session.connect() {
+        Err(error) if error.status == StatusCode::NOT_FOUND => None,
+        worker => Some(worker?),
+    };
+    let scope = Scope::All(worker.as_ref());
+    Ok(Json(problems::diagnose(session.cluster(), scope).await?))
 }
 
 async fn metrics(

@@ -3,6 +3,8 @@
 use axum::extract::Query;
 use axum::routing::get;
 use axum::{Json, Router};
+use ottla_admin::own_topics::{self, Marked};
+use ottla_admin::problems::{CheckedTopics, of_topics};
 use ottla_admin::topics::{self, Alteration, Created, NewTopic, TopicDescription, TopicList};
 use serde::Deserialize;
 
@@ -20,18 +22,22 @@ pub fn routes() -> Router {
         .route("/topic", get(describe).patch(alter).delete(delete))
 }
 
-async fn list(session: Session) -> ApiResult<TopicList> {
-    Ok(Json(topics::list(session.cluster()).await?))
+async fn list(session: Session) -> ApiResult<CheckedTopics<Marked<TopicList>>> {
+    let listed = own_topics::list(session.cluster());
+    Ok(Json(of_topics(session.cluster(), None, listed).await?))
 }
 
 async fn create(session: Session, Json(topic): Json<NewTopic>) -> ApiResult<Created> {
     Ok(Json(topics::create(session.cluster(), &topic).await?))
 }
 
-async fn describe(session: Session, topic: Query<Topic>) -> ApiResult<TopicDescription> {
-    Ok(Json(
-        topics::describe(session.cluster(), &topic.name).await?,
-    ))
+async fn describe(
+    session: Session,
+    topic: Query<Topic>,
+) -> ApiResult<CheckedTopics<Marked<TopicDescription>>> {
+    let (cluster, name) = (session.cluster(), topic.name.as_str());
+    let described = own_topics::describe(cluster, name);
+    Ok(Json(of_topics(cluster, Some(name), described).await?))
 }
 
 async fn alter(
@@ -39,11 +45,13 @@ async fn alter(
     topic: Query<Topic>,
     Json(alteration): Json<Alteration>,
 ) -> ApiResult<()> {
+    own_topics::guard_alteration(session.cluster(), &topic.name, &alteration).await?;
     topics::alter(session.cluster(), &topic.name, &alteration).await?;
     Ok(Json(()))
 }
 
 async fn delete(session: Session, topic: Query<Topic>) -> ApiResult<()> {
+    own_topics::guard(session.cluster(), &topic.name, "delete").await?;
     topics::delete(session.cluster(), &topic.name).await?;
     Ok(Json(()))
 }

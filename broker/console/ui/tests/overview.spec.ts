@@ -42,3 +42,23 @@ test('old data is marked while the server is unreachable', async ({ page, stack 
   await expect(page.getByText('Healthy.')).toBeHidden()
   await screenshot(page, 'overview-stale')
 })
+
+test('a stalled group is a problem on every page until it is gone', async ({ page, cluster }) => {
+  await cluster.cli(['topic', 'create', 'unread', '--partitions', '1'])
+  await cluster.cli(['topic', 'produce', 'unread'], 'record\n')
+  await cluster.cli(['group', 'seek', 'sleeper', '--topic', 'unread', '--to', 'start', '--yes'])
+  await page.goto(cluster.url)
+  const problems = page.getByRole('table', { name: 'Problems' })
+  await expect(problems).toContainText('Group without members', { timeout: 90_000 })
+  await expect(page.getByText('Healthy.')).toBeHidden()
+  await screenshot(page, 'overview-problems')
+
+  await problems.getByRole('link', { name: 'sleeper' }).click()
+  await expect(page.getByRole('group', { name: 'Lag time' })).toContainText(/\d (s|min)/)
+  await expect(problems).toContainText('records wait in partition 0')
+  await screenshot(page, 'group-problems')
+
+  await cluster.cli(['group', 'delete', 'sleeper', '--yes'])
+  await page.goto(cluster.url)
+  await expect(page.getByText('Healthy.')).toBeVisible()
+})

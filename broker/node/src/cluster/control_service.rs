@@ -30,6 +30,7 @@ use crate::cluster::preferred_leader;
 use crate::controller_client::{
     ForwardedClient, LocalController, features_from_wire, features_to_wire,
 };
+use crate::health::Health;
 use crate::metadata::Metadata;
 use crate::security::audit::AuditLog;
 use crate::share::ShareGroups;
@@ -92,6 +93,7 @@ pub struct ControlService {
     transactions: OnceLock<Weak<Transactions>>,
     share_groups: OnceLock<Weak<ShareGroups>>,
     audit_log: OnceLock<Weak<AuditLog>>,
+    health: OnceLock<Weak<Health>>,
     /// Counts refusals of others because this node runs alone.
     refused_others: watch::Sender<u64>,
     /// Voters that are about to stop.
@@ -116,6 +118,7 @@ impl ControlService {
             transactions: OnceLock::new(),
             share_groups: OnceLock::new(),
             audit_log: OnceLock::new(),
+            health: OnceLock::new(),
             refused_others: watch::Sender::new(0),
             leaving: Mutex::default(),
         }
@@ -158,6 +161,11 @@ impl ControlService {
     pub fn serve_audit(&self, audit_log: Weak<AuditLog>) {
         let first = self.audit_log.set(audit_log);
         assert!(first.is_ok(), "the audit log is served once");
+    }
+
+    pub fn serve_health(&self, health: Weak<Health>) {
+        let first = self.health.set(health);
+        assert!(first.is_ok(), "probes are served once");
     }
 
     fn transactions(&self) -> Result<Arc<Transactions>, Refused> {
@@ -290,6 +298,11 @@ impl ControlService {
         use peer::extension::Kind;
         if let Some(Kind::FindTransactions(asked)) = request.kind {
             return Ok(error_codes(self.transactions()?.find_open(asked).await));
+        }
+        if let Some(Kind::Probe(probe)) = request.kind {
+            let health = self.health.get().and_then(Weak::upgrade);
+            let health = health.ok_or_else(|| refused("the node is starting or stopping"))?;
+            return Ok(control_reply::Kind::carrying(&health.answer(probe).await));
         }
         self.require_active()?;
         match request.kind {

@@ -370,6 +370,18 @@ impl Controllers {
         }
     }
 
+    /// A node that is starting, or runs an older release, refuses.
+    pub(crate) async fn probe(
+        &self,
+        node: NodeId,
+        probe: peer::Probe,
+        wait_ms: u64,
+    ) -> Result<peer::Probed, ControlError> {
+        let kind = peer::extension::Kind::Probe(probe).into();
+        let reply = self.ask_node(node, kind, wait_ms).await?;
+        reply.carried().ok_or_else(|| unexpected(&reply))
+    }
+
     /// Asks a node for what it answers whether or not it is the active controller.
     async fn ask_node(
         &self,
@@ -389,7 +401,10 @@ impl Controllers {
             let calls = self.calls.as_ref();
             let calls =
                 calls.ok_or_else(|| ControlError::Unknown("this node runs alone".into()))?;
-            let failed = |error: CallError| ControlError::Unknown(error.to_string());
+            let failed = |error: CallError| match error {
+                CallError::Unsupported { .. } => ControlError::Refused(error.to_string()),
+                _ => ControlError::Unknown(error.to_string()),
+            };
             let answer = calls.call(node, request, deadline).await;
             Ok(answer.map_err(failed)?.kind)
         };

@@ -7,13 +7,11 @@
 //! - `group_shard.rs`: consumer groups as such a shard.
 //! - `catalog.rs`: the topics and group configs that a shard sees.
 //! - `markers.rs`: ends transactions that have committed offsets.
-//! - `lag.rs`: the lag metric.
 //! - `internal_topic.rs`: creates a coordinator's topic when it is first needed.
 
 mod catalog;
 mod group_shard;
 pub(crate) mod internal_topic;
-pub mod lag;
 mod markers;
 pub mod runtime;
 #[cfg(test)]
@@ -208,12 +206,12 @@ impl Coordinators {
         self.shards.shutdown().await;
     }
 
-    async fn ask_partition(&self, index: i32, command: Command) -> Answer {
+    pub(crate) async fn ask_partition(&self, index: i32, command: Command) -> Answer {
         self.shards.ask_partition(index, command).await
     }
 
     /// The non-empty partitions that this broker leads, in ascending order.
-    fn stored_partitions(&self) -> Vec<i32> {
+    pub(crate) fn stored_partitions(&self) -> Vec<i32> {
         let shards = self.shards.stored().into_iter();
         shards.map(|(index, _)| index).collect()
     }

@@ -79,7 +79,7 @@ impl StateStore {
     }
 
     /// One attempt. Creates `__share_group_state` if it does not exist.
-    pub(super) async fn call(
+    pub(crate) async fn call(
         &self,
         group_id: &str,
         operation: Operation,

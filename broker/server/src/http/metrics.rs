@@ -11,7 +11,7 @@ use ottla_base::metric_text::begin;
 use ottla_node::base::counters::{RequestCounts, TopicCounts};
 use ottla_node::base::identity::list;
 use ottla_node::cluster::quorum_readiness::Voting;
-use ottla_node::coordinator::lag::Lags;
+use ottla_node::health::Health;
 use ottla_node::metadata::Metadata;
 use ottla_node::metadata::replicas::{awaits_leader, is_behind};
 use ottla_node::partitions::topics::{Topics, Unavailable};
@@ -37,7 +37,7 @@ const FIRST_ELECTIONS_WAIT: Duration = Duration::from_secs(30);
 pub struct Board {
     pub topics: Arc<Topics>,
     pub metadata: Arc<Metadata>,
-    pub lags: Arc<Lags>,
+    pub health: Arc<Health>,
     pub groups: Arc<Groups>,
     pub voting: Arc<Voting>,
     pub started: Instant,
@@ -51,7 +51,7 @@ impl Board {
         self.write_partitions(text);
         self.write_quorum(text);
         self.write_followers(text);
-        self.lags.write(text);
+        self.health.write(text);
     }
 
     /// What others count on and this node does not have yet.

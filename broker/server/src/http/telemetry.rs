@@ -192,10 +192,10 @@ impl Telemetry {
             metrics::gauge!("ottla_tail_cache_bytes").set(groups.tail_cache_bytes() as f64);
         }
         let mut text = self.handle.render();
-        if let Some(board) = self.board.get()
-            && state != DiskState::Offline
-        {
-            board.write(&mut text);
+        match self.board.get() {
+            Some(board) if state == DiskState::Offline => board.health.write_offline(&mut text),
+            Some(board) => board.write(&mut text),
+            None => {}
         }
         text
     }

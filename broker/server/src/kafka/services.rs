@@ -7,6 +7,7 @@ use ottla_node::base::memory_quota::{FetchRoom, RequestRoom};
 use ottla_node::cluster::voter_changes::VoterChanges;
 use ottla_node::controller_client::Controllers;
 use ottla_node::coordinator::Coordinators;
+use ottla_node::health::Health;
 use ottla_node::metadata::Metadata;
 use ottla_node::partitions::max_timestamp_cache::Newest;
 use ottla_node::partitions::topics::Topics;
@@ -47,6 +48,7 @@ pub struct Services {
     pub transactions: Arc<Transactions>,
     /// Share sessions, records in flight, and stored share state.
     pub share_groups: Arc<ShareGroups>,
+    pub health: Arc<Health>,
     pub fetch_sessions: FetchSessions,
     pub guard_limits: GuardLimits,
     /// Newest records of partitions whose log had to be searched for them.

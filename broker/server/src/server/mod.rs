@@ -26,7 +26,6 @@ use ottla_node::cleanup::scrub;
 use ottla_node::cluster::storage_failure;
 use ottla_node::controller_client::LateMetadata;
 use ottla_node::controller_client::rpc::{Calls, GrpcCalls};
-use ottla_node::coordinator::lag::Lags;
 use ottla_node::security::credentials::Credentials;
 use ottla_node::security::listeners::offer_connections;
 use ottla_peer::{GrpcTransport, PeerServer};
@@ -249,11 +248,10 @@ impl Server {
         services.transactions.evict_to(groups.store().clone()).await;
         let (topics, metadata) = (services.topics.clone(), services.metadata.clone());
         identity_file.update().await;
-        let lags = Arc::new(Lags::default());
         telemetry.set_board(Board {
             topics: topics.clone(),
             metadata: metadata.clone(),
-            lags: lags.clone(),
+            health: services.health.clone(),
             groups: groups.clone(),
             voting: node.voting.clone(),
             started: std::time::Instant::now(),
@@ -265,8 +263,7 @@ impl Server {
             store.clone(),
             node.stopping.subscribe(),
         ));
-        let coordinators = services.coordinators.clone();
-        tokio::spawn(lags.run(coordinators, topics.clone(), node.stopping.subscribe()));
+        tokio::spawn(services.health.clone().run(node.stopping.subscribe()));
         let cleaner = Cleaner::start(
             store.clone(),
             topics,

@@ -27,6 +27,7 @@ use ottla_node::controller_client::registration::Registration;
 use ottla_node::controller_client::rpc::Calls;
 use ottla_node::controller_client::{ControlError, Controllers};
 use ottla_node::coordinator::Coordinators;
+use ottla_node::health::{Health, Sources};
 use ottla_node::metadata::Metadata;
 use ottla_node::metadata::voters::KnownVoters;
 use ottla_node::partitions::max_timestamp_cache::Newest;
@@ -322,6 +323,16 @@ impl Node {
             tasks.spawn(registration.clone().keep_alive(controllers.clone()));
         }
 
+        let health = Health::new(Sources {
+            topics: topics.clone(),
+            metadata: metadata.clone(),
+            controller: controller.clone(),
+            controllers: controllers.clone(),
+            coordinators: coordinators.clone(),
+            transactions: transactions.clone(),
+            share_groups: share_groups.clone(),
+        });
+        control.serve_health(Arc::downgrade(&health));
         let services = Arc::new(Services {
             security: Security {
                 authorizer,
@@ -338,6 +349,7 @@ impl Node {
             coordinators,
             transactions,
             share_groups,
+            health,
             fetch_sessions: FetchSessions::new(&config, memory),
             guard_limits: GuardLimits::default(),
             newest: Newest::default(),

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use ottla_admin::health::{self, BrokerState, Health};
+use ottla_admin::problems::Diagnosis;
 use ottla_admin::{Result, controllers};
 use ottla_proto::config::QuorumVoter;
 use serde_json::json;
@@ -15,8 +16,8 @@ const PARTITIONS_SHOWN: usize = 20;
 
 #[derive(Subcommand)]
 pub enum Command {
-    /// Check brokers, the metadata quorum, partitions and disks. Exit code 0: healthy; 1: unhealthy.
-    Health,
+    /// List the problems of brokers, topics, groups, connectors and rules. Exit code 0: none; 1: at least one.
+    Health(super::health::Options),
     /// Show the cluster's id, controllers and brokers.
     Info,
     /// Make a running controller a voter of the metadata quorum.
@@ -39,12 +40,19 @@ fn voter(text: &str) -> std::result::Result<QuorumVoter, &'static str> {
 
 pub async fn run(command: Command, context: &Context) -> Result<ExitCode> {
     match command {
-        Command::Health => {
-            if !show(context, report).await?.healthy {
+        Command::Health(options) => {
+            let diagnosis = super::health::diagnose(options, context).await?;
+            output::warn(&diagnosis.health.warnings);
+            context.show(&diagnosis, || report(&diagnosis))?;
+            if !diagnosis.health.healthy {
                 return Ok(ExitCode::FAILURE);
             }
         }
-        Command::Info => drop(show(context, info).await?),
+        Command::Info => {
+            let health = health::check(&context.cluster).await?;
+            output::warn(&health.warnings);
+            context.show(&health, || info(&health))?;
+        }
         Command::AddController { controller } => {
             controllers::add(&context.cluster, &controller).await?;
             let id = controller.id;
@@ -62,14 +70,11 @@ pub async fn run(command: Command, context: &Context) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn show(context: &Context, text: fn(&Health) -> String) -> Result<Health> {
-    let health = health::check(&context.cluster).await?;
-    output::warn(&health.warnings);
-    context.show(&health, || text(&health))?;
-    Ok(health)
-}
-
-fn report(health: &Health) -> String {
+fn report(
+    Diagnosis {
+        health, details, ..
+    }: &Diagnosis,
+) -> String {
     if health.healthy {
         return format!(
             "Healthy: {}, {}, {}.",
@@ -78,11 +83,9 @@ fn report(health: &Health) -> String {
             count(health.partition_count, "partition")
         );
     }
-    let mut text = format!(
-        "Unhealthy: {}.\n\n{}",
-        health.problems.join("; "),
-        brokers(health)
-    );
+    let headline = output::safe(&health.problems.join("; "));
+    let details = super::problems::paragraphs(details, &headline);
+    let mut text = format!("Unhealthy: {headline}.\n{details}\n{}", brokers(health));
     let offline = health.offline_partitions.iter();
     let partitions: Vec<_> = offline.chain(&health.under_replicated_partitions).collect();
     if !partitions.is_empty() {

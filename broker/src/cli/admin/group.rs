@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use clap::{ArgGroup, Args, Subcommand};
 use ottla_admin::Result;
 use ottla_admin::groups::{self, Description, Group, Member, Plan, Selection, Summary, Target};
+use ottla_admin::problems::{CheckedGroup, describe_group, list_groups};
 use serde_json::json;
 
 use super::Context;
 use super::output::{self, Table, count, list, optional};
+use super::problems::{appendix, duration, kinds};
 
 #[derive(Subcommand)]
 pub enum Command {
-    /// List groups with their state and lag.
+    /// List groups with their state, lag and problems.
     List,
     /// Show a group's members, and its lag in each partition.
     Describe { group: String },
@@ -22,10 +24,15 @@ pub enum Command {
     Delete {
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
+        /// Also delete the group of a connector, which may then deliver duplicates.
+        #[arg(long)]
+        force: bool,
         /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
     },
+    #[command(flatten)]
+    Settings(super::group_settings::Command),
 }
 
 #[derive(Args)]
@@ -60,17 +67,18 @@ pub struct Seek {
 pub async fn run(command: Command, context: &Context) -> Result<()> {
     match command {
         Command::List => {
-            let listing = groups::list(&context.cluster).await?;
+            let listing = list_groups(&context.cluster).await?;
             output::warn(&listing.warnings);
             context.show(&listing, || list_text(&listing.groups))
         }
         Command::Describe { group } => {
-            let description = groups::describe(&context.cluster, &group).await?;
-            output::warn(&description.lag.warnings);
+            let description = describe_group(&context.cluster, &group).await?;
+            output::warn(&description.group.lag.warnings);
             context.show(&description, || describe_text(&description))
         }
+        Command::Settings(command) => super::group_settings::run(command, context).await,
         Command::Seek(options) => seek(options, context).await,
-        Command::Delete { groups, yes } => delete(groups, yes, context).await,
+        Command::Delete { groups, force, yes } => delete(groups, force, yes, context).await,
     }
 }
 
@@ -89,6 +97,10 @@ async fn seek(options: Seek, context: &Context) -> Result<()> {
         .or(options.to_time.map(Target::Time))
         .or(options.shift_by.map(Target::Shift));
     let target = target.expect("clap requires one");
+    if let Some(time) = options.to_time {
+        let time = ottla_base::time::utc_text(time);
+        output::note(&format!("Seeking to the first record at or after {time}."));
+    }
     let name = &options.group;
     let plan = groups::plan_seek(&context.cluster, name, &options.topic, target).await?;
     if !plan.exists {
@@ -107,11 +119,14 @@ async fn seek(options: Seek, context: &Context) -> Result<()> {
     context.show(&plan, || output::safe(&format!("Set {offsets}.")))
 }
 
-async fn delete(mut names: Vec<String>, yes: bool, context: &Context) -> Result<()> {
+async fn delete(mut names: Vec<String>, force: bool, yes: bool, context: &Context) -> Result<()> {
     names.sort();
     names.dedup();
     for name in &names {
         groups::check_deletable(&context.cluster, name).await?;
+        if !force {
+            groups::check_not_of_connector(&context.cluster, name).await?;
+        }
     }
     let action = match &names[..] {
         [name] => format!("delete group {name} and its offsets"),
@@ -140,9 +155,12 @@ fn type_of(group: &Group) -> String {
     }
 }
 
-fn list_text(groups: &[Summary]) -> String {
-    let mut table = Table::new(["group", "type", "state", "members", "lag", "topics"]);
-    for row in groups {
+fn list_text(groups: &[CheckedGroup<Summary>]) -> String {
+    let mut table = Table::new([
+        "group", "type", "state", "members", "lag", "topics", "lag-time", "problem",
+    ]);
+    for checked in groups {
+        let row = &checked.group;
         table.row([
             &row.group.name,
             &type_of(&row.group),
@@ -150,12 +168,15 @@ fn list_text(groups: &[Summary]) -> String {
             &optional(row.members),
             &optional(row.lag),
             &list(&row.topics),
+            &duration(checked.lag_seconds),
+            &kinds(checked.problems.iter().flatten()),
         ]);
     }
     table.to_string()
 }
 
-fn describe_text(description: &Description) -> String {
+fn describe_text(checked: &CheckedGroup<Description>) -> String {
+    let description = &checked.group;
     let Description {
         group,
         assignor,
@@ -172,10 +193,11 @@ fn describe_text(description: &Description) -> String {
         &optional(Some(assignor).filter(|name| !name.is_empty())),
     ]);
     summary.row([&"Lag", &optional(lag.total)]);
+    summary.row([&"Lag time", &duration(checked.lag_seconds)]);
     let mut sections = vec![summary.to_string()];
     sections.extend((!lag.partitions.is_empty()).then(|| partitions_text(description)));
     sections.extend((!members.is_empty()).then(|| members_text(members)));
-    sections.join("\n")
+    sections.join("\n") + &appendix(checked.problems.as_deref(), &checked.open_transactions)
 }
 
 fn partitions_text(description: &Description) -> String {

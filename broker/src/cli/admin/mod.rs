@@ -1,14 +1,26 @@
 //! The commands that operate a running cluster: one module for each noun.
 
 mod acl;
+pub mod broker;
+mod change;
 mod cluster;
+mod configs;
+mod debug;
+mod delete_records;
+mod feature;
 mod group;
+mod group_settings;
+mod health;
 pub mod output;
+mod partition;
+mod problems;
+mod quota;
 mod records;
 mod registry;
 mod schema;
 mod time;
 mod topic;
+mod transaction;
 mod user;
 
 use std::collections::BTreeMap;
@@ -30,6 +42,16 @@ pub enum Command {
     Group(Noun<group::Command>),
     /// Show the state of a cluster, and add or remove controllers.
     Cluster(Noun<cluster::Command>),
+    /// List partitions, move their replicas, and elect their leaders.
+    Partition(Noun<partition::Command>),
+    /// Inspect transactions, and abort those that block consumers.
+    Transaction(Noun<transaction::Command>),
+    /// Show feature levels, and raise them to finish an upgrade.
+    Feature(Noun<feature::Command>),
+    /// Manage client quotas.
+    Quota(Noun<quota::Command>),
+    /// Collect information for a bug report.
+    Debug(Noun<debug::Command>),
     /// Manage SCRAM users.
     User(Noun<user::Command>),
     /// Manage ACLs.
@@ -43,6 +65,11 @@ pub fn run(command: Command) -> ExitCode {
         Command::Topic(noun) => noun.run(topic::run),
         Command::Group(noun) => noun.run(group::run),
         Command::Cluster(noun) => noun.run(cluster::run),
+        Command::Partition(noun) => noun.run(partition::run),
+        Command::Transaction(noun) => noun.run(transaction::run),
+        Command::Feature(noun) => noun.run(feature::run),
+        Command::Quota(noun) => noun.run(quota::run),
+        Command::Debug(noun) => noun.run(debug::run),
         Command::User(noun) => noun.run(user::run),
         Command::Acl(noun) => noun.run(acl::run),
         Command::Schema(command) => schema::run(command),
@@ -69,27 +96,49 @@ pub struct Noun<V: Subcommand> {
 }
 
 impl<V: Subcommand> Noun<V> {
-    /// `command` returns `()` or an exit code.
     fn run<T: Termination>(self, command: impl AsyncFnOnce(V, &Context) -> Result<T>) -> ExitCode {
-        let Noun {
-            verb,
-            options,
-            json,
-        } = self;
-        let result = options.file().and_then(|file| {
-            let context = Context {
-                cluster: options.cluster_with(&file)?,
-                properties: file.properties,
-                json,
-            };
-            let runtime = runtime()?;
-            let result = runtime.block_on(command(verb, &context));
-            // A blocked read of standard input or a slow DNS lookup must not delay the exit.
-            runtime.shutdown_background();
-            result
-        });
-        output::finish(result, json)
+        execute(self.verb, &self.options, self.json, command)
     }
+}
+
+// A verb's own options and the common ones, for a noun that takes none.
+#[derive(Args)]
+pub struct Leaf<A: Args> {
+    #[command(flatten)]
+    arguments: A,
+    #[command(flatten)]
+    options: ClientOptions,
+    /// Print JSON instead of text.
+    #[arg(long, help_heading = "Common options")]
+    json: bool,
+}
+
+impl<A: Args> Leaf<A> {
+    fn run(self, command: impl AsyncFnOnce(A, &Context) -> Result<()>) -> ExitCode {
+        execute(self.arguments, &self.options, self.json, command)
+    }
+}
+
+/// `command` returns `()` or an exit code.
+fn execute<V, T: Termination>(
+    verb: V,
+    options: &ClientOptions,
+    json: bool,
+    command: impl AsyncFnOnce(V, &Context) -> Result<T>,
+) -> ExitCode {
+    let result = options.file().and_then(|file| {
+        let context = Context {
+            cluster: options.cluster_with(&file)?,
+            properties: file.properties,
+            json,
+        };
+        let runtime = runtime()?;
+        let result = runtime.block_on(command(verb, &context));
+        // A blocked read of standard input or a slow DNS lookup must not delay the exit.
+        runtime.shutdown_background();
+        result
+    });
+    output::finish(result, json)
 }
 
 pub struct Context {

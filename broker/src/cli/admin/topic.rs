@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
+use ottla_admin::own_topics::{self, Marked};
+use ottla_admin::problems::{Problem, of_topics};
 use ottla_admin::topics::{
     self, Alteration, ConfigEntry, ConfigSource, NewTopic, TopicDescription, TopicSummary,
 };
 use ottla_admin::{ErrorKind, Result};
 use serde_json::json;
 
-use super::Context;
 use super::output::{self, Table, count, optional, size};
+use super::problems::{appendix, kinds};
 use super::records::{consume, produce};
+use super::{Context, delete_records};
 
 /// A change of these keys can delete records.
 const DESTRUCTIVE_KEYS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
@@ -20,7 +23,7 @@ const DESTRUCTIVE_KEYS: [&str; 3] = ["cleanup.policy", "retention.bytes", "reten
 pub enum Command {
     /// List topics with their sizes.
     List {
-        /// Include the brokers' internal topics.
+        /// Include the topics in which brokers, registries, workers and rules keep their state.
         #[arg(long)]
         internal: bool,
     },
@@ -37,6 +40,8 @@ pub enum Command {
     Alter(Alter),
     /// Delete topics and all their records.
     Delete(Delete),
+    /// Delete the oldest records of a topic.
+    DeleteRecords(delete_records::Options),
     /// Write each line of standard input as a record.
     Produce(produce::Options),
     /// Print records, by default from the beginning to the current end.
@@ -73,6 +78,9 @@ pub struct Alter {
     /// Return a configuration key to its default. Can be repeated.
     #[arg(long, group = "change", value_name = "KEY")]
     unset: Vec<String>,
+    /// Allow a topic that holds Ottla's own state.
+    #[arg(long)]
+    force: bool,
     /// Do not ask before changing retention or the cleanup policy.
     #[arg(short, long)]
     yes: bool,
@@ -85,12 +93,15 @@ pub struct Delete {
     /// Skip topics that do not exist.
     #[arg(long)]
     if_exists: bool,
+    /// Allow a topic that holds Ottla's own state.
+    #[arg(long)]
+    force: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
 }
 
-fn key_value(text: &str) -> Result<(String, String), &'static str> {
+pub fn key_value(text: &str) -> Result<(String, String), &'static str> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err("expected KEY=VALUE, such as retention.ms=86400000"),
@@ -102,11 +113,17 @@ pub async fn run(command: Command, context: &Context) -> Result<()> {
         Command::List { internal } => list(internal, context).await,
         Command::Create(options) => create(options, context).await,
         Command::Describe { topic, all } => {
-            let topic = topics::describe(&context.cluster, &topic).await?;
-            output::warn(&topic.warnings);
-            context.show(&topic, || description(&topic, all))
+            let described = own_topics::describe(&context.cluster, &topic);
+            let checked = of_topics(&context.cluster, Some(&topic), described).await?;
+            let problems = checked.problems.as_deref();
+            output::warn(&checked.topics.value.warnings);
+            context.show(&checked, || {
+                description(&checked.topics, problems, all)
+                    + &appendix(problems, &checked.open_transactions)
+            })
         }
         Command::Alter(options) => alter(options, context).await,
+        Command::DeleteRecords(options) => delete_records::run(options, context).await,
         Command::Delete(options) => delete(options, context).await,
         Command::Produce(options) => produce::run(options, context).await,
         Command::Consume(options) => consume::run(options, context).await,
@@ -114,10 +131,18 @@ pub async fn run(command: Command, context: &Context) -> Result<()> {
 }
 
 async fn list(internal: bool, context: &Context) -> Result<()> {
-    let mut list = topics::list(&context.cluster).await?;
-    list.topics.retain(|topic| internal || !topic.internal);
+    let listed = own_topics::list(&context.cluster);
+    let mut checked = of_topics(&context.cluster, None, listed).await?;
+    let marked = &mut checked.topics;
+    marked
+        .value
+        .topics
+        .retain(|topic| internal || !topic.internal);
+    marked.purposes.retain(|_, _| internal);
+    let marked = &checked.topics;
+    let list = &marked.value;
     output::warn(&list.warnings);
-    context.show(&list, || {
+    context.show(&checked, || {
         let mut table = Table::new([
             "topic",
             "partitions",
@@ -133,15 +158,26 @@ async fn list(internal: bool, context: &Context) -> Result<()> {
                 &topic.replication_factor,
                 &optional(topic.records),
                 &size(topic.size_bytes),
-                &state(topic),
+                &state(topic, checked.problems.as_deref()),
             ]);
         }
-        table.to_string()
+        if marked.purposes.is_empty() {
+            return table.to_string();
+        }
+        let mut purposes = Table::new(["internal-topic", "holds"]);
+        for (name, purpose) in &marked.purposes {
+            purposes.row([name, purpose]);
+        }
+        format!("{table}\n{purposes}")
     })
 }
 
-fn state(topic: &TopicSummary) -> String {
+fn state(topic: &TopicSummary, problems: Option<&[Problem]>) -> String {
+    let all = problems.unwrap_or_default().iter();
+    let own = all.filter(|problem| problem.subject == topic.name);
     match (topic.offline_partitions, topic.under_replicated_partitions) {
+        (0, 0) if own.clone().next().is_some() => kinds(own),
+        (0, 0) if topic.records.is_none() => "unknown".to_owned(),
         (0, 0) => "healthy".to_owned(),
         (0, under_replicated) => format!("{under_replicated} under-replicated"),
         (offline, _) => format!("{offline} offline"),
@@ -172,15 +208,23 @@ async fn create(options: Create, context: &Context) -> Result<()> {
     })
 }
 
-fn description(topic: &TopicDescription, all: bool) -> String {
+fn description(
+    marked: &Marked<TopicDescription>,
+    problems: Option<&[Problem]>,
+    all: bool,
+) -> String {
+    let topic = &marked.value;
     let summary = &topic.summary;
     let mut fields = Table::default();
     fields.row([&"Topic", &summary.name]);
+    if let Some(purpose) = marked.purposes.get(&summary.name) {
+        fields.row([&"Internal", &format!("holds {purpose}")]);
+    }
     fields.row([&"Partitions", &summary.partition_count]);
     fields.row([&"Replicas", &summary.replication_factor]);
     fields.row([&"Records", &optional(summary.records)]);
     fields.row([&"Size", &size(summary.size_bytes)]);
-    fields.row([&"State", &state(summary)]);
+    fields.row([&"State", &state(summary, problems)]);
     let mut partitions = Table::new([
         "partition",
         "leader",
@@ -227,17 +271,24 @@ fn config_table(configs: &[&ConfigEntry]) -> Table<3> {
 
 async fn alter(options: Alter, context: &Context) -> Result<()> {
     let name = options.topic;
-    let set = options.config.iter().map(|(key, _)| key);
-    let is_destructive = |key: &&String| DESTRUCTIVE_KEYS.contains(&key.as_str());
-    if let Some(key) = set.chain(&options.unset).find(is_destructive) {
-        let action = format!("change {key} of topic {name}, which can delete records");
-        output::confirm(options.yes, &action)?;
-    }
     let alteration = Alteration {
         partitions: options.partitions,
         set: options.config.into_iter().collect(),
         unset: options.unset,
     };
+    if !options.force {
+        own_topics::guard_alteration(&context.cluster, &name, &alteration).await?;
+    }
+    let is_destructive = |key: &&String| DESTRUCTIVE_KEYS.contains(&key.as_str());
+    if let Some(key) = alteration
+        .set
+        .keys()
+        .chain(&alteration.unset)
+        .find(is_destructive)
+    {
+        let action = format!("change {key} of topic {name}, which can delete records");
+        output::confirm(options.yes, &action)?;
+    }
     topics::alter(&context.cluster, &name, &alteration).await?;
     context.show(&json!({ "altered": name }), || {
         format!("Altered topic {name}.")
@@ -260,6 +311,9 @@ async fn delete(options: Delete, context: &Context) -> Result<()> {
             Err(error) if options.if_exists && error.kind == ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
+    }
+    for name in existing.iter().filter(|_| !options.force) {
+        own_topics::guard(&context.cluster, name, "delete").await?;
     }
     let action = match existing[..] {
         [name] => format!("delete topic {name} and all its records"),

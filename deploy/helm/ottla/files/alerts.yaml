@@ -303,3 +303,67 @@ groups:
         annotations:
           summary: "The schema registry on {{ $labels.instance }} cannot listen or cannot read its topic"
           runbook_url: docs/runbooks/OttlaRegistryUnavailable.md
+
+      # The problems of `ottla cluster health`. The value is their age, so these rules need no `for`.
+      - alert: OttlaClusterUnhealthy
+        expr: >-
+          max by (ottla_cluster, kind)
+          (ottla_problem_age_seconds{subject_type=~"cluster|broker|topic", kind!="transaction_open", kind!="access_denied"}) > 600
+        labels: { severity: warning }
+        annotations:
+          summary: "Cluster {{ $labels.ottla_cluster }} has had the problem {{ $labels.kind }} for 10 minutes"
+          runbook_url: docs/runbooks/OttlaClusterUnhealthy.md
+
+      - alert: OttlaConsumersStalled
+        expr: >-
+          max by (ottla_cluster, kind, subject)
+          (ottla_problem_age_seconds{kind=~"group_stalled|group_never_committed|group_blocked"}) > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.subject }} makes no progress while records wait ({{ $labels.kind }})"
+          runbook_url: docs/runbooks/OttlaConsumersStalled.md
+
+      - alert: OttlaConsumersMissing
+        expr: >-
+          max by (ottla_cluster, subject)
+          (ottla_problem_age_seconds{kind="group_without_members"}) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "Records have waited an hour for group {{ $labels.subject }}, which has no members"
+          runbook_url: docs/runbooks/OttlaConsumersMissing.md
+
+      - alert: OttlaTransactionOpen
+        expr: >-
+          max by (ottla_cluster, subject)
+          (ottla_problem_age_seconds{kind="transaction_open"}) > 600
+        labels: { severity: warning }
+        annotations:
+          summary: "A transaction has blocked topic {{ $labels.subject }} for 10 minutes"
+          runbook_url: docs/runbooks/OttlaTransactionOpen.md
+
+      - alert: OttlaAccessDenied
+        expr: >-
+          max by (ottla_cluster, subject_type, subject)
+          (ottla_problem_age_seconds{kind="access_denied"}) > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "A client keeps being denied access to {{ $labels.subject_type }} {{ $labels.subject }}"
+          runbook_url: docs/runbooks/OttlaAccessDenied.md
+
+      - alert: OttlaConnectorProblem
+        expr: >-
+          max by (ottla_cluster, kind, subject)
+          (ottla_problem_age_seconds{subject_type=~"connector|worker"}) > 300
+        labels: { severity: critical }
+        annotations:
+          summary: "Connector {{ $labels.subject }} has had the problem {{ $labels.kind }} for 5 minutes"
+          runbook_url: docs/runbooks/OttlaConnectorProblem.md
+
+      - alert: OttlaRuleProblem
+        expr: >-
+          max by (ottla_cluster, kind, subject)
+          (ottla_problem_age_seconds{subject_type="rule"}) > 300
+        labels: { severity: critical }
+        annotations:
+          summary: "Rule {{ $labels.subject }} has had the problem {{ $labels.kind }} for 5 minutes"
+          runbook_url: docs/runbooks/OttlaRuleProblem.md

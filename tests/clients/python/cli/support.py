@@ -64,7 +64,7 @@ def wait_for_problems(ottla: Ottla, expected: set[str]) -> Any:
     """Returns the health once it has the expected problems, or none at all. This machine's disk does not count."""
 
     def check() -> Any:
-        health = ottla.json("cluster", "health", code=None)
+        health = ottla.json("cluster", "health", "--brokers-only", code=None)
         problems = {problem for problem in health["problems"] if "disk" not in problem}
         return (expected <= problems if expected else not problems) and health
 

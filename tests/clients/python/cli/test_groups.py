@@ -50,10 +50,13 @@ def listed(ottla, group):
 
 
 def test_list_and_describe_show_the_lag(ottla, topic, group):
-    assert [group, "classic", "Empty", "0", "11", topic] in rows(ottla("group", "list"))
+    assert [group, "classic", "Empty", "0", "11", topic] in [row[:6] for row in rows(ottla("group", "list"))]
     text = rows(ottla("group", "describe", group))
     assert ["Lag", "11"] in text
-    assert text[-2:] == [[topic, "0", "2", "10", "8", "-"], [topic, "1", "7", "10", "3", "-"]]
+    assert [row for row in text if row[:1] == [topic]] == [
+        [topic, "0", "2", "10", "8", "-"],
+        [topic, "1", "7", "10", "3", "-"],
+    ]
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
@@ -69,8 +72,8 @@ def test_an_active_group_is_shown_and_protected(ottla, admin, topic, group, prot
             "reader",
             {topic: [0, 1, 2]},
         )
-        assert (found["type"], [p["lag"] for p in found["partitions"]]) == (protocol, [8, 3, None])
-        assert listed(ottla, group).items() >= {"type": protocol, "members": 1, "lag": 11}.items()
+        assert (found["type"], [p["lag"] for p in found["partitions"]]) == (protocol, [8, 3, 10])
+        assert listed(ottla, group).items() >= {"type": protocol, "members": 1, "lag": 21}.items()
         assert "active members" in ottla.run("group", "seek", group, "--to", "end", "--dry-run").stderr
         assert "Stop its consumers" in ottla.fails(CONFLICT, "group", "seek", group, "--to", "end", "--yes")
         assert "Stop its consumers" in ottla.fails(CONFLICT, "group", "delete", group, "--yes")

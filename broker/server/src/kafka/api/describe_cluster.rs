@@ -1,10 +1,13 @@
 //! DescribeCluster v0 to v2 (KIP-700, KIP-919, KIP-1073). The voters of the metadata quorum are described on
 //! the listeners that `controller.listener.names` names.
+//!
+//! A request with the tagged field [`REPORT_TAG`] also gets this broker's health report.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_base::problems::REPORT_TAG;
 use ottla_proto::config::QuorumVoter;
 
 use super::RequestContext;
@@ -38,13 +41,20 @@ pub(super) async fn handle(
             brokers::controller_id(services, &image),
         ),
     };
-    response(
+    let mut response = response(
         request.endpoint_type,
         brokers::cluster_id(&image),
         controller_id,
         told,
         request.include_cluster_authorized_operations,
-    )
+    );
+    if let Some(query) = request.unknown_tagged_fields.get(&REPORT_TAG) {
+        context.wait_for_place(services).await;
+        if let Some(report) = services.health.report(&context.access(services), query) {
+            response.unknown_tagged_fields.insert(REPORT_TAG, report);
+        }
+    }
+    response
 }
 
 pub(super) fn is_controller_listener(services: &Services, context: &RequestContext) -> bool {

@@ -1,6 +1,6 @@
 import { Empty, Loaded, PageHeader, Table, type Column, Warnings } from '../../components'
 import { href, useQuery } from '../../lib'
-import { abbreviate, StateBadge, typeOf } from './common'
+import { abbreviate, lagTime, StateBadge, typeOf } from './common'
 import type { Listing, Summary } from './types'
 
 const COLUMNS: Column<Summary>[] = [
@@ -9,11 +9,12 @@ const COLUMNS: Column<Summary>[] = [
     value: ({ name }) => name,
     render: ({ name }) => <a href={href(['groups', name])}>{name || '(no name)'}</a>,
   },
-  { title: 'State', value: ({ state }) => state, render: ({ state }) => <StateBadge state={state} /> },
+  { title: 'State', value: ({ state }) => state, render: (group) => <StateBadge group={group} /> },
   { title: 'Type', value: typeOf, class: 'nowrap' },
   { title: 'Topics', value: ({ topics }) => topics.join(', ') || null, render: ({ topics }) => abbreviate(topics, 3) },
   { title: 'Members', value: ({ members }) => members, numeric: true },
   { title: 'Lag', value: ({ lag }) => lag, numeric: true },
+  { title: 'Lag time', value: ({ lag_seconds }) => lag_seconds, render: lagTime, numeric: true },
 ]
 
 export function GroupList() {

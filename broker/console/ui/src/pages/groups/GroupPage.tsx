@@ -6,6 +6,7 @@ import {
   Loaded,
   Notice,
   PageHeader,
+  ProblemTable,
   Stat,
   Stats,
   Tabs,
@@ -13,7 +14,7 @@ import {
   Warnings,
 } from '../../components'
 import { api, formatNumber, href, navigate, plural, UNKNOWN, url, useQuery } from '../../lib'
-import { StateBadge, typeOf } from './common'
+import { lagTime, StateBadge, typeOf } from './common'
 import { ResetDialog } from './ResetDialog'
 import { Members, Partitions } from './tables'
 import type { Group } from './types'
@@ -36,7 +37,7 @@ export function GroupPage({ name, tab }: { name: string; tab: string }) {
       <PageHeader
         title={name}
         parent={{ label: 'Groups', href: href(['groups']) }}
-        badges={group && <StateBadge state={group.state} />}
+        badges={group && <StateBadge group={group} />}
         actions={group && actions}
       />
       <Loaded query={query}>{(group) => <Details group={group} tab={tab} />}</Loaded>
@@ -55,8 +56,10 @@ function Details({ group, tab }: { group: Group; tab: string }) {
   return (
     <>
       <Warnings warnings={group.warnings} />
+      <ProblemTable problems={group.problems} open_transactions={group.open_transactions} />
       <Stats>
         <Stat label="Lag" value={formatNumber(group.lag)} hint={`in ${plural(group.partitions.length, 'partition')}`} />
+        <Stat label="Lag time" value={lagTime(group)} hint="of the oldest record" />
         <Stat label="Members" value={formatNumber(group.members.length)} />
         <Stat label="Type" value={typeOf(group)} />
         <Stat label="Assignor" value={group.assignor || UNKNOWN} />

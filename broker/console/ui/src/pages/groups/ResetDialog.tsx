@@ -10,7 +10,7 @@ import {
   toast,
   type Column,
 } from '../../components'
-import { api, plural, useAction } from '../../lib'
+import { api, fromLocalTime, plural, timeZone, useAction } from '../../lib'
 import { partitionKey } from './common'
 import type { Change, Group, Plan } from './types'
 
@@ -24,7 +24,7 @@ const TARGETS = [
 
 const VALUE_FIELDS: Record<string, { label: string; type: string; step?: number; min?: number; placeholder?: string }> =
   {
-    time: { label: 'Local time', type: 'datetime-local', step: 1 },
+    time: { label: 'Time', type: 'datetime-local', step: 1 },
     offset: { label: 'Offset', type: 'number', min: 0 },
     shift: { label: 'Shift by', type: 'number', placeholder: '-100 goes back' },
   }
@@ -42,7 +42,7 @@ const INITIAL = { target: 'start', value: '', topic: '', partitions: '' }
 type Form = typeof INITIAL
 
 function request({ target, value, topic, partitions }: Form) {
-  const number = target === 'time' ? new Date(value).getTime() : Number(value)
+  const number = target === 'time' ? fromLocalTime(value) : Number(value)
   if (!Number.isSafeInteger(number)) throw new Error(`${value} is out of range.`)
   return {
     target: target in VALUE_FIELDS ? { [target]: number } : target,
@@ -89,7 +89,13 @@ function Fields({ group, form, onChange }: { group: Group; form: Form; onChange:
         onChange={(target) => onChange({ ...form, target, value: '' })}
       />
       {valueField && (
-        <TextField {...valueField} required value={form.value} onChange={(value) => onChange({ ...form, value })} />
+        <TextField
+          {...valueField}
+          label={form.target === 'time' ? `Time (${timeZone()})` : valueField.label}
+          required
+          value={form.value}
+          onChange={(value) => onChange({ ...form, value })}
+        />
       )}
       <datalist id={suggestions}>
         {topics.map((topic) => (

@@ -1,10 +1,23 @@
-import { Badge, type Tone } from '../../components'
-import { formatNumber, UNKNOWN } from '../../lib'
+import { Badge, problemName, type Tone } from '../../components'
+import { formatDuration, formatNumber, UNKNOWN } from '../../lib'
 import type { Group, Summary } from './types'
 
 const TONES: Record<string, Tone> = { Stable: 'ok', Empty: 'neutral', Dead: 'danger' }
 
-export const StateBadge = ({ state }: { state: string }) => <Badge tone={TONES[state] ?? 'warning'}>{state}</Badge>
+/** The state of a group with a problem is never green. */
+export function StateBadge({ group: { state, problems } }: { group: Group | Summary }) {
+  const problem = problemName(problems)
+  return (
+    <>
+      <Badge tone={problem ? 'neutral' : (TONES[state] ?? 'warning')}>{state}</Badge>{' '}
+      {problem && <Badge tone="warning">{problem}</Badge>}
+    </>
+  )
+}
+
+export function lagTime({ lag_seconds }: Group | Summary): string {
+  return lag_seconds === 0 ? '0 s' : formatDuration(lag_seconds && lag_seconds * 1000)
+}
 
 /** Connect workers and schema registries also form classic groups. */
 export function typeOf({ type, protocol_type }: Group | Summary): string {

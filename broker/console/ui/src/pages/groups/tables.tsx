@@ -18,7 +18,7 @@ function clientsByPartition(members: Member[]): Map<string, string[]> {
 }
 
 function nextRecord({ topic, partition, offset, lag }: PartitionLag) {
-  if (!lag) return formatNumber(offset)
+  if (!lag || offset === null) return formatNumber(offset)
   return (
     <a href={href(['topics', topic, 'records'], { partition, offset })} title="Show the next record">
       {formatNumber(offset)}

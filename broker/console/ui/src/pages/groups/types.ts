@@ -1,10 +1,13 @@
-interface Identity {
+import type { Checked } from '../../components'
+
+interface Identity extends Checked {
   name: string
   type: string
   protocol_type: string
   state: string
   coordinator: number
   lag: number | null
+  lag_seconds: number | null
 }
 
 export interface Summary extends Identity {

@@ -1,3 +1,4 @@
+import type { Problem } from '../../components'
 import type { Replication } from '../topics/topic'
 
 export interface Broker {
@@ -17,6 +18,7 @@ export interface UnhealthyPartition extends Replication {
 export interface Health {
   healthy: boolean
   problems: string[]
+  details: Problem[]
   cluster_id: string | null
   brokers: Broker[]
   quorum: { leader: number } | null

@@ -1,4 +1,4 @@
-import { Loaded, Notice, PageHeader, Stat, Stats, Warnings } from '../../components'
+import { Loaded, Notice, PageHeader, ProblemTable, Stat, Stats, Warnings } from '../../components'
 import { formatNumber, sentence, useQuery } from '../../lib'
 import { Charts } from './Charts'
 import type { Health } from './health'
@@ -24,6 +24,7 @@ export function OverviewPage() {
           <>
             {!query.error && <HealthLine health={health} />}
             <Warnings warnings={health.warnings} />
+            <ProblemTable problems={health.details} />
             <Counts health={health} />
             <Brokers health={health} />
             <UnhealthyPartitions health={health} />
@@ -51,7 +52,7 @@ function HealthLine({ health }: { health: Health }) {
     )
   return (
     <Notice tone="ok">
-      <strong>Healthy.</strong> All brokers are up and all partitions are in sync.
+      <strong>Healthy.</strong> All brokers are up, all partitions are in sync, and no work is stalled.
     </Notice>
   )
 }

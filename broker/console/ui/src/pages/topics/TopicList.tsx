@@ -1,5 +1,16 @@
 import { useState } from 'preact/hooks'
-import { Button, Checkbox, Empty, Loaded, PageHeader, Table, Warnings, type Column } from '../../components'
+import {
+  Badge,
+  Button,
+  Checkbox,
+  Empty,
+  Loaded,
+  PageHeader,
+  Table,
+  Warnings,
+  type Checked,
+  type Column,
+} from '../../components'
 import { formatBytes, href, plural, useQuery } from '../../lib'
 import { CreateTopic } from './CreateTopic'
 import { topicStatus, TopicStatus } from './status'
@@ -9,10 +20,13 @@ const COLUMNS: Column<TopicSummary>[] = [
   {
     title: 'Name',
     value: ({ name }) => name,
-    render: ({ name }) => (
-      <a href={href(['topics', name])} title={name}>
-        {name}
-      </a>
+    render: ({ name, internal }) => (
+      <>
+        <a href={href(['topics', name])} title={name}>
+          {name}
+        </a>{' '}
+        {internal && <Badge>Internal</Badge>}
+      </>
     ),
     class: 'truncate',
   },
@@ -29,10 +43,12 @@ const COLUMNS: Column<TopicSummary>[] = [
 ]
 
 export function TopicList() {
-  const query = useQuery<{ topics: TopicSummary[]; warnings: string[] }>('/api/topics', { interval: 10_000 })
+  const query = useQuery<Checked & { topics: TopicSummary[]; warnings: string[] }>('/api/topics', { interval: 10_000 })
   const [creating, setCreating] = useState(false)
   const [showInternal, setShowInternal] = useState(false)
-  const topics = query.data?.topics.filter(({ internal }) => showInternal || !internal) ?? []
+  const problems = new Map(query.data?.problems?.map((problem) => [problem.subject, [problem]]))
+  const shown = query.data?.topics.filter(({ internal }) => showInternal || !internal) ?? []
+  const topics = shown.map((topic) => ({ ...topic, problems: problems.get(topic.name) }))
   const partitions = topics.reduce((sum, topic) => sum + topic.partition_count, 0)
   return (
     <>

@@ -1,5 +1,18 @@
 import { useState } from 'preact/hooks'
-import { Badge, Button, Confirm, Loaded, PageHeader, Stat, Stats, Tabs, toast, Warnings } from '../../components'
+import {
+  Badge,
+  Button,
+  Confirm,
+  Loaded,
+  Notice,
+  PageHeader,
+  ProblemTable,
+  Stat,
+  Stats,
+  Tabs,
+  toast,
+  Warnings,
+} from '../../components'
 import { api, formatBytes, formatNumber, href, navigate, UNKNOWN, useQuery } from '../../lib'
 import { RecordBrowser } from '../records'
 import { readable } from './config'
@@ -45,6 +58,13 @@ export function TopicPage({ name, tab }: { name: string; tab?: string }) {
         {(topic) => (
           <>
             <Warnings warnings={topic.warnings} />
+            {topic.internal && (
+              <Notice>
+                This topic holds {topic.purposes?.[name] ?? 'internal state'}. The console does not write to it or
+                delete it.
+              </Notice>
+            )}
+            <ProblemTable problems={topic.problems} open_transactions={topic.open_transactions} />
             <Summary topic={topic} />
             <Tabs tabs={tabs} current={current} />
             {current === 'records' && <RecordBrowser topic={name} readOnly={topic.internal} />}

@@ -1,15 +1,17 @@
-import { Badge, type Column } from '../../components'
+import { Badge, problemName, type Column } from '../../components'
 import { formatNumber, UNKNOWN } from '../../lib'
 import type { Replication, TopicSummary } from './topic'
 
-export function topicStatus({ offline_partitions: offline, under_replicated_partitions: behind }: TopicSummary) {
+export function topicStatus(topic: TopicSummary) {
+  const { offline_partitions: offline, under_replicated_partitions: behind } = topic
   if (offline) return `${formatNumber(offline)} offline`
-  return behind ? `${formatNumber(behind)} under-replicated` : 'Healthy'
+  if (behind) return `${formatNumber(behind)} under-replicated`
+  return problemName(topic.problems) ?? (topic.records === null ? 'Unknown' : 'Healthy')
 }
 
 export function TopicStatus({ topic }: { topic: TopicSummary }) {
-  const tone = topic.offline_partitions ? 'danger' : topic.under_replicated_partitions ? 'warning' : 'ok'
-  return <Badge tone={tone}>{topicStatus(topic)}</Badge>
+  const status = topicStatus(topic)
+  return <Badge tone={topic.offline_partitions ? 'danger' : status === 'Healthy' ? 'ok' : 'warning'}>{status}</Badge>
 }
 
 const TONES = { Offline: 'danger', 'Under-replicated': 'warning', 'In sync': 'ok' } as const

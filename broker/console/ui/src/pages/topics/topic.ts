@@ -1,6 +1,7 @@
+import type { Checked } from '../../components'
 import { api, url } from '../../lib'
 
-export interface TopicSummary {
+export interface TopicSummary extends Checked {
   name: string
   internal: boolean
   partition_count: number
@@ -35,6 +36,8 @@ export interface ConfigEntry {
 export interface Topic extends TopicSummary {
   partitions: Partition[]
   configs: ConfigEntry[] | null
+  /** What an internal topic holds, by its name. */
+  purposes?: Record<string, string>
   warnings: string[]
 }
 

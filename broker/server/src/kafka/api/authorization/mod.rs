@@ -25,6 +25,7 @@ mod transactions;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::Request;
+use ottla_base::problems::SubjectType;
 use ottla_node::security::authorizer::Access;
 use ottla_security::acl::{CLUSTER_NAME, Operation, ResourceType};
 
@@ -108,12 +109,23 @@ impl<'a> Checks<'a> {
 
     pub fn topic(&self, operation: Operation, name: &str) -> Result<(), Refusal> {
         let allowed = self.access.allows(operation, ResourceType::Topic, name);
+        if !allowed {
+            self.note_denial(SubjectType::Topic, name, operation);
+        }
         require(allowed, ResponseError::TopicAuthorizationFailed, "Topic")
     }
 
     fn group(&self, operation: Operation, id: &str) -> Result<(), Refusal> {
         let allowed = self.access.allows(operation, ResourceType::Group, id);
+        if !allowed {
+            self.note_denial(SubjectType::Group, id, operation);
+        }
         require(allowed, ResponseError::GroupAuthorizationFailed, "Group")
+    }
+
+    fn note_denial(&self, subject: SubjectType, name: &str, operation: Operation) {
+        let denials = &self.services.health.denials;
+        denials.note(subject, name, operation, &self.context.peer.principal);
     }
 
     fn transactional_id(&self, operation: Operation, id: &str) -> Result<(), Refusal> {

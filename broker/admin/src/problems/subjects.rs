@@ -1,0 +1,146 @@
+//! Topics and groups with their problems.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use ottla_base::problems::{Problem, Query, SubjectType};
+use serde::Serialize;
+
+use super::brokers::{self, Reports};
+use crate::groups::{self, Description, Group, Summary};
+use crate::records::{Selection, open_transactions};
+use crate::{Cluster, Result, Warnings};
+
+/// Of a group's topics with lag, this many are searched for open transactions.
+const TOPICS_SEARCHED: usize = 20;
+
+/// A listing or a description of topics.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct CheckedTopics<T> {
+    #[serde(flatten)]
+    pub topics: T,
+    /// `None` if no broker reports problems.
+    pub problems: Option<Vec<Problem>>,
+    /// Only in a description: what read_committed consumers cannot pass at the moment.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub open_transactions: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct CheckedGroup<T> {
+    #[serde(flatten)]
+    pub group: T,
+    /// The age of the oldest record that waits for the group.
+    pub lag_seconds: Option<i64>,
+    /// `None` if its coordinator does not report problems.
+    pub problems: Option<Vec<Problem>>,
+    /// Only in a description: the open transactions in partitions where the group has lag.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub open_transactions: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct GroupListing {
+    /// Ordered by name.
+    pub groups: Vec<CheckedGroup<Summary>>,
+    pub warnings: Warnings,
+}
+
+/// Adds the problems of the topic `name`, or of all topics, to the result of `topics`.
+pub async fn of_topics<T>(
+    cluster: &Cluster,
+    name: Option<&str>,
+    topics: impl Future<Output = Result<T>>,
+) -> Result<CheckedTopics<T>> {
+    let open = async {
+        match name {
+            Some(name) => open_transactions(cluster, &Selection::all(name)).await,
+            None => Vec::new(),
+        }
+    };
+    let (topics, reports, open) = tokio::try_join!(
+        topics,
+        reports(cluster, &[SubjectType::Topic], name),
+        async { Ok(open.await) }
+    )?;
+    Ok(CheckedTopics {
+        topics,
+        problems: (!reports.reporters.is_empty()).then_some(reports.problems),
+        open_transactions: open.iter().map(ToString::to_string).collect(),
+    })
+}
+
+pub async fn list_groups(cluster: &Cluster) -> Result<GroupListing> {
+    let (listing, reports) =
+        tokio::try_join!(groups::list(cluster), reports(cluster, &GROUPS, None))?;
+    let groups = listing.groups.into_iter().map(|summary| {
+        let (group, lag) = (summary.group.clone(), summary.lag);
+        reports.check(summary, &group, lag)
+    });
+    Ok(GroupListing {
+        groups: groups.collect(),
+        warnings: listing.warnings,
+    })
+}
+
+pub async fn describe_group(cluster: &Cluster, name: &str) -> Result<CheckedGroup<Description>> {
+    let (description, reports) = tokio::try_join!(
+        groups::describe(cluster, name),
+        reports(cluster, &GROUPS, Some(name))
+    )?;
+    let mut lagging: BTreeMap<&str, Selection> = BTreeMap::new();
+    for row in description
+        .lag
+        .partitions
+        .iter()
+        .filter(|p| p.lag > Some(0))
+    {
+        let selection = lagging.entry(&row.topic);
+        let selection = selection.or_insert_with(|| Selection::all(&row.topic));
+        selection.partitions.push(row.partition);
+    }
+    let mut searches = Vec::new();
+    for selection in lagging.values().take(TOPICS_SEARCHED) {
+        searches.push(open_transactions(cluster, selection));
+    }
+    let found = join_all(searches).await;
+    let mut open = Vec::new();
+    for (topic, found) in lagging.keys().zip(found) {
+        open.extend(found.iter().map(|one| format!("in topic {topic}, {one}")));
+    }
+    let (group, lag) = (description.group.clone(), description.lag.total);
+    Ok(CheckedGroup {
+        open_transactions: open,
+        ..reports.check(description, &group, lag)
+    })
+}
+
+const GROUPS: [SubjectType; 2] = [SubjectType::Group, SubjectType::ShareGroup];
+
+async fn reports(cluster: &Cluster, types: &[SubjectType], name: Option<&str>) -> Result<Reports> {
+    let query = Query {
+        subject_types: types.to_vec(),
+        subject: name.map(str::to_owned),
+    };
+    Ok(brokers::collect(cluster, query).await)
+}
+
+impl Reports {
+    /// `lag` is newer than the reports.
+    fn check<T>(&self, value: T, group: &Group, lag: Option<i64>) -> CheckedGroup<T> {
+        let problems = self.problems.iter().filter(|p| p.subject == group.name);
+        let is_checked = self.reporters.contains(&group.coordinator);
+        CheckedGroup {
+            group: value,
+            lag_seconds: lag.and_then(|lag| match lag {
+                0 => Some(0),
+                _ => self.lag_seconds.get(&group.name).copied(),
+            }),
+            problems: is_checked.then(|| problems.cloned().collect()),
+            open_transactions: Vec::new(),
+        }
+    }
+}

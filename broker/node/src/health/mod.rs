@@ -1,0 +1,134 @@
+//! Finds what is not working on this node and in the cluster: the source of `ottla cluster health`, the console's
+//! problems and the metrics of problems and lag.
+//!
+//! - `probe.rs`: asks other nodes, and answers them.
+//! - `node.rs`: the problems that only this node can see.
+//! - `cluster.rs`: nodes that do not respond, and partitions that lack a leader or replicas.
+//! - `transactions.rs`: transactions that stay open.
+//! - `positions.rs`, `progress.rs`, `groups.rs`: where groups are, whether they advance, and the check that joins both.
+//! - `denials.rs`: clients that keep being denied.
+//! - `finding.rs`, `output.rs`: who may see a problem; the report and the metrics.
+
+mod cluster;
+mod denials;
+mod finding;
+mod groups;
+mod node;
+mod output;
+mod positions;
+mod probe;
+mod progress;
+mod transactions;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ottla_base::problems::Problems;
+use ottla_controller::Controller;
+use ottla_proto::limits::GROUP_LAG_LOOK_MS;
+use tokio::sync::watch;
+use tokio::time::{Instant, Interval, MissedTickBehavior};
+
+use crate::controller_client::Controllers;
+use crate::coordinator::Coordinators;
+use crate::metadata::Metadata;
+use crate::partitions::topics::Topics;
+use crate::share::ShareGroups;
+use crate::transactions::Transactions;
+pub use denials::Denials;
+use finding::Finding;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(GROUP_LAG_LOOK_MS);
+/// An older result counts as unknown.
+const RESULT_LIFETIME: Duration = Duration::from_secs(30);
+
+/// The services that the checks read.
+pub struct Sources {
+    pub topics: Arc<Topics>,
+    pub metadata: Arc<Metadata>,
+    pub controller: Arc<Controller<Metadata>>,
+    pub controllers: Arc<Controllers>,
+    pub coordinators: Arc<Coordinators>,
+    pub transactions: Arc<Transactions>,
+    pub share_groups: Arc<ShareGroups>,
+}
+
+pub struct Health {
+    sources: Sources,
+    pub denials: Denials,
+    node_problems: Problems,
+    cluster: Latest<cluster::View>,
+    open_transactions: Latest<Vec<Finding>>,
+    groups: Latest<groups::View>,
+}
+
+impl Health {
+    pub fn new(sources: Sources) -> Arc<Health> {
+        Arc::new(Health {
+            sources,
+            denials: Denials::default(),
+            node_problems: Problems::default(),
+            cluster: Latest::new(),
+            open_transactions: Latest::new(),
+            groups: Latest::new(),
+        })
+    }
+
+    /// Runs the checks until `stopping`. They are independent, so one that waits for a disk delays no other.
+    pub async fn run(self: Arc<Self>, mut stopping: watch::Receiver<bool>) {
+        let sources = &self.sources;
+        let cluster = async {
+            let (mut ticks, check) = (ticks(), cluster::Check::default());
+            loop {
+                ticks.tick().await;
+                self.cluster.set(check.run(sources).await);
+            }
+        };
+        let transactions = async {
+            let mut ticks = ticks();
+            loop {
+                ticks.tick().await;
+                self.open_transactions
+                    .set(transactions::check(sources).await);
+            }
+        };
+        let groups = async {
+            let (mut ticks, mut check) = (ticks(), groups::Check::default());
+            loop {
+                ticks.tick().await;
+                self.groups.set(check.run(sources).await);
+            }
+        };
+        tokio::select! {
+            _ = stopping.changed() => {}
+            () = cluster => {}
+            () = transactions => {}
+            () = groups => {}
+        }
+    }
+}
+
+fn ticks() -> Interval {
+    let mut ticks = tokio::time::interval(CHECK_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+/// The result of a check's last run.
+struct Latest<T>(Mutex<(Instant, Arc<T>)>);
+
+impl<T: Default> Latest<T> {
+    fn new() -> Latest<T> {
+        Latest(Mutex::new((Instant::now(), Arc::default())))
+    }
+
+    fn set(&self, result: T) {
+        *self.0.lock().expect("never poisoned") = (Instant::now(), Arc::new(result));
+    }
+
+    /// `None` if the check is overdue.
+    fn get(&self) -> Option<Arc<T>> {
+        let (at, result) = &*self.0.lock().expect("never poisoned");
+        (at.elapsed() < RESULT_LIFETIME).then(|| result.clone())
+    }
+}

@@ -1,0 +1,85 @@
+//! The problems that only this node can see: its disk, its replicas and, on the active controller, voters and moves.
+
+use ottla_base::problems::{Problem, SubjectType};
+use ottla_log::Trouble;
+use ottla_raft::{DiskState, node_of};
+
+use super::Health;
+use super::finding::named;
+
+impl Health {
+    /// Does not touch the disk.
+    pub(super) fn check_node(&self) -> Vec<Problem> {
+        let found = self.storage_problems().into_iter();
+        self.node_problems
+            .replace(found.chain(self.controller_problems()));
+        self.node_problems.list()
+    }
+
+    fn storage_problems(&self) -> Vec<Problem> {
+        let groups = self.sources.topics.groups();
+        let id = self.sources.metadata.node_id().to_string();
+        let problem = |kind: &str, cause: &str, remedy: &str| {
+            Problem::new(kind, SubjectType::Broker, &id, cause, remedy)
+        };
+        let mut found = Vec::new();
+        match groups.trouble() {
+            Some(Trouble::Failed(reason)) => {
+                let cause = format!("its storage has failed and takes no writes: {reason}");
+                let remedy = "Repair or replace the disk, then restart the broker.";
+                return vec![problem("disk_failed", &cause, remedy)];
+            }
+            Some(Trouble::DiskFull) => found.push(problem(
+                "disk_full",
+                "its disk is full, so it refuses new records",
+                "Enlarge the volume, delete topics, or lower their retention.",
+            )),
+            None => {}
+        }
+        let stall = match groups.disk().state() {
+            DiskState::Healthy => None,
+            DiskState::Slow | DiskState::Degraded => Some("its disk is very slow"),
+            _ => Some("its disk does not respond"),
+        };
+        let remedy =
+            "Check the volume and its throughput limit. The broker recovers when the disk does.";
+        found.extend(stall.map(|cause| problem("disk_stalled", cause, remedy)));
+        let stopped = Vec::from_iter(groups.stopped_groups());
+        if !stopped.is_empty() {
+            found.push(problem(
+                "replica_stopped",
+                &format!("it has stopped {}", named("Raft group", &stopped)),
+                "Keep its data directory, and read the cause in its log.",
+            ));
+        }
+        found
+    }
+
+    fn controller_problems(&self) -> Vec<Problem> {
+        let metadata = &self.sources.metadata;
+        if !metadata.is_leader() {
+            return Vec::new();
+        }
+        let voters = metadata.voters().into_iter().flatten();
+        let behind = voters.filter(|voter| !voter.in_sync).map(|voter| {
+            Problem::new(
+                "controller_out_of_sync",
+                SubjectType::Broker,
+                node_of(voter.replica).to_string(),
+                "it is a voter of the metadata quorum and is out of sync",
+                "Start it, or check its disk and network. Do not stop another controller meanwhile.",
+            )
+        });
+        let moves = self.sources.controller.space_problems();
+        let blocked = (!moves.is_empty()).then(|| {
+            Problem::new(
+                "move_blocked",
+                SubjectType::Cluster,
+                metadata.current().cluster_id().unwrap_or_default(),
+                moves.join("; "),
+                "Remove the obstacle, or cancel the reassignment.",
+            )
+        });
+        behind.chain(blocked).collect()
+    }
+}

@@ -1,0 +1,259 @@
+"""Each fault is a context manager: it is injected on entry and repaired on exit. It names its topics and groups `name`."""
+
+import contextlib
+import http.server
+import json
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
+from conftest import wait_for
+
+from ports import free_port
+
+from .deployment import Deployment, request
+
+WAIT_S = 120
+
+
+def topic(site: Deployment, name: str, *values: str, replicas: int = 1) -> None:
+    """With one replica, the leader is often not the group's coordinator."""
+    site.ottla("topic", "create", name, "-p", 1, "-r", replicas, "--if-not-exists")
+    if values:
+        site.ottla("topic", "produce", name, input="\n".join(values))
+
+
+def commit(site: Deployment, name: str, offset: object) -> None:
+    site.ottla("group", "seek", name, "--topic", name, "--to", offset, "--yes")
+
+
+def transactional(site: Deployment, name: str) -> Producer:
+    producer = Producer(site.client | {"transactional.id": f"{name}-writer", "transaction.timeout.ms": 600_000})
+    producer.init_transactions(WAIT_S)
+    return producer
+
+
+def begin(producer: Producer, name: str) -> None:
+    producer.begin_transaction()
+    producer.produce(name, "{}")
+    assert producer.flush(WAIT_S) == 0
+
+
+@contextlib.contextmanager
+def repeating(action: Callable[[], object]) -> Iterator[None]:
+    stop = threading.Event()
+
+    def repeat() -> None:
+        while not stop.wait(1):
+            action()
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+@contextlib.contextmanager
+def denial(site: Deployment, operation: str, resource: str, name: str) -> Iterator[None]:
+    """A resource with any ACL is closed to everything that is not allowed."""
+    fields = ("--principal", "User:app", f"--{resource}", name)
+    site.ottla("acl", "create", *fields, "--operation", operation, "--deny")
+    site.ottla("acl", "create", *fields, "--operation", "all")
+    yield
+    site.ottla("acl", "delete", *fields, "--operation", operation, "--deny", "--yes")
+
+
+@contextlib.contextmanager
+def stuck_member(site: Deployment, name: str, protocol: str = "classic", offset: int | None = 1) -> Iterator[None]:
+    topic(site, name, "a", "b", "c")
+    settings = {"group.id": name, "group.protocol": protocol, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+    with contextlib.closing(Consumer(site.client | settings)) as consumer:
+        consumer.subscribe([name])
+        wait_for(lambda: consumer.poll(0.2), "a record", WAIT_S)
+        if offset:
+            consumer.commit(offsets=[TopicPartition(name, 0, offset)], asynchronous=False)
+        yield
+        consumer.commit(offsets=[TopicPartition(name, 0, 3)], asynchronous=False)
+
+
+@contextlib.contextmanager
+def stopped_group(site: Deployment, name: str) -> Iterator[None]:
+    topic(site, name)
+    producer = Producer(site.client)
+    producer.produce(name, "an hour old", timestamp=int(time.time() - 3600) * 1000)
+    assert producer.flush(WAIT_S) == 0
+    commit(site, name, 0)
+    yield
+    commit(site, name, "end")
+
+
+@contextlib.contextmanager
+def stuck_share_member(site: Deployment, name: str, leaves: bool = False) -> Iterator[None]:
+    topic(site, name)
+    with contextlib.ExitStack() as stack:
+        consumer = stack.enter_context(contextlib.closing(ShareConsumer(site.client | {"group.id": name})))
+        consumer.subscribe([name])
+        with repeating(lambda: topic(site, name, "early")):
+            wait_for(lambda: list(consumer.poll(0.2)), "a record", WAIT_S)
+        if leaves:
+            stack.close()
+        topic(site, name, "late")
+        yield
+    wait_for(lambda: site.ottla.run("group", "delete", name, "--yes", code=None).returncode == 0, "the deletion", WAIT_S)
+
+
+@contextlib.contextmanager
+def open_transaction(site: Deployment, name: str) -> Iterator[None]:
+    """Also has a group. After the abort, only the aborted record and the marker follow its offset."""
+    topic(site, name)
+    commit(site, name, 0)
+    begin(producer := transactional(site, name), name)
+    yield
+    producer.abort_transaction(WAIT_S)
+
+
+@contextlib.contextmanager
+def denied_client(site: Deployment, name: str, operation: str, resource: str) -> Iterator[None]:
+    topic(site, name, "a")
+    words = {
+        ("write", "topic"): ("topic", "produce", name),
+        ("read", "topic"): ("topic", "consume", name),
+        ("read", "group"): ("group", "seek", name, "--topic", name, "--to", "end", "--yes"),
+    }[operation, resource]
+    with denial(site, operation, resource, name), repeating(lambda: site.ottla.run(*words, input="b", code=None)):
+        yield
+
+
+@contextlib.contextmanager
+def connector(site: Deployment, name: str, config: dict[str, Any]) -> Iterator[None]:
+    request(f"{site.worker}/connectors/{name}/config", "PUT", {"topics": name} | config)
+    yield
+    request(f"{site.worker}/connectors/{name}", "DELETE")
+
+
+@contextlib.contextmanager
+def destination(port: int, status: int) -> Iterator[Any]:
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            self.send_response(server.status)
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+    server: Any = http.server.ThreadingHTTPServer(("127.0.0.1", port), Handler)
+    server.status = status
+    with server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
+def webhook_keys(port: int) -> dict[str, str]:
+    return {"connector.class": "io.ottla.connect.WebhookSinkConnector", "http.url": f"http://127.0.0.1:{port}/"}
+
+
+@contextlib.contextmanager
+def failing_destination(site: Deployment, name: str) -> Iterator[None]:
+    """The connector stays, so its problem must clear by itself."""
+    topic(site, name, "{}")
+    with destination(port := free_port(), 503) as server:
+        request(f"{site.worker}/connectors/{name}/config", "PUT", {"topics": name} | webhook_keys(port))
+        yield
+        server.status = 200
+        lag = ("group", "describe", f"connect-{name}")
+        wait_for(lambda: site.ottla.json(*lag)["lag"] == 0, "the delivery", WAIT_S)
+
+
+@contextlib.contextmanager
+def webhook(site: Deployment, name: str, status: int | None, keys: dict[str, str] | None = None) -> Iterator[None]:
+    """Without a status, nothing listens. The topic gets a record that is not JSON every second."""
+    topic(site, name)
+    port = free_port()
+    with (
+        destination(port, status) if status else contextlib.nullcontext(),
+        connector(site, name, webhook_keys(port) | (keys or {})),
+        repeating(lambda: site.ottla.run("topic", "produce", name, input="text", code=None)),
+    ):
+        yield
+
+
+@contextlib.contextmanager
+def denied_sink(site: Deployment, name: str) -> Iterator[None]:
+    topic(site, name, "{}")
+    with denial(site, "read", "topic", name), connector(site, name, webhook_keys(free_port())):
+        yield
+
+
+@contextlib.contextmanager
+def blocked_sink(site: Deployment, name: str) -> Iterator[None]:
+    keys = webhook_keys(free_port()) | {"consumer.override.isolation.level": "read_committed"}
+    with open_transaction(site, name), connector(site, name, keys):
+        yield
+
+
+@contextlib.contextmanager
+def rule(site: Deployment, name: str, select: str, timestamps: list[int]) -> Iterator[None]:
+    topic(site, name)
+    topic(site, f"{name}-out")
+    producer = Producer(site.client)
+    for timestamp in timestamps:
+        producer.produce(name, json.dumps({"card": "c", "amount": 5}), "c", timestamp=timestamp)
+    assert producer.flush(WAIT_S) == 0
+    sql = f'INSERT INTO "{name}-out" {select}'
+    with connector(site, name, {"connector.class": "io.ottla.connect.SqlConnector", "sql": sql}):
+        yield
+
+
+@contextlib.contextmanager
+def killed(site: Deployment, name: str, *nodes: int) -> Iterator[None]:
+    topic(site, name, replicas=3)
+    site.ottla("topic", "create", f"{name}-single", "-p", 3, "-r", 1)
+    wait_for(lambda: not any(site.views().values()), "leaders", WAIT_S)
+    for node in nodes:
+        site.cluster.nodes[node].kill9()
+    yield
+    site.cluster.start()
+
+
+@contextlib.contextmanager
+def full_disk(site: Deployment, name: str, node: int) -> Iterator[None]:
+    """The reserve exceeds any disk."""
+    topic(site, name)
+
+    def restart(reserve: int | None) -> None:
+        site.cluster.nodes[node].kill9()
+        site.configure(node, "ottla.disk.reserve.bytes", reserve)
+        site.cluster.nodes[node].start()
+
+    restart(1 << 50)
+    yield
+    restart(None)
+
+
+def add_idle_groups(site: Deployment) -> None:
+    """Groups with lag that consists only of offsets which no consumer receives."""
+    for name in ("idle-committed", "idle-aborted"):
+        topic(site, name)
+        begin(producer := transactional(site, name), name)
+        producer.commit_transaction(WAIT_S)
+        if name == "idle-aborted":
+            begin(producer, name)
+            producer.abort_transaction(WAIT_S)
+        commit(site, name, 1)
+    name = "idle-compacted"
+    configs = ("cleanup.policy=compact", "delete.retention.ms=0", "segment.ms=100", "min.cleanable.dirty.ratio=0")
+    site.ottla("topic", "create", name, "-p", 1, *(word for config in configs for word in ("-c", config)))
+    commit(site, name, 0)
+    producer = transactional(site, name)
+    producer.begin_transaction()
+    producer.produce(name, "value", "key")
+    producer.produce(name, None, "key")
+    producer.commit_transaction(WAIT_S)
+    wait_for(lambda: not site.ottla("topic", "consume", name), "the compaction", WAIT_S)
