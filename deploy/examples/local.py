@@ -232,7 +232,7 @@ class Servers:
         print(f"  connector {name} runs ({file.relative_to(HERE.parent.parent)})", flush=True)
 
     def answered(self, method, path, body):
-        """Not while the workers are finding together."""
+        """The status and body, or None while the workers are unreachable or rebalancing."""
         status, said = ask(method, self.connect + path, body)
         return (status, said) if status not in (0, 409) else None
 
@@ -256,5 +256,5 @@ class Servers:
         return done
 
     def read(self, key):
-        """An object, by the store's own door."""
+        """Reads an object through the SeaweedFS filer."""
         return ask("GET", f"http://127.0.0.1:{self.port['filer']}/buckets/{BUCKET}/{key}", kind="")[1]
