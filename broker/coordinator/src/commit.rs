@@ -4,6 +4,8 @@
 //! TxnOffsetCommit (KIP-98, KIP-447) is the same with a producer: its offsets are pending until the
 //! transaction ends. Old producers name no member, and may commit while there are members.
 
+use ottla_base::connector_offsets::kept_metadata;
+
 use crate::durable_group::DurableGroup;
 use crate::group::Group;
 use crate::memory::{OFFSET_BYTES, PENDING_PARTITION_BYTES, TOPIC_BYTES};
@@ -67,6 +69,7 @@ impl Shard {
         let expire_timestamp_ms = retention_ms.map(|ms| now.wall_ms.saturating_add(ms));
         let mut room = self.offset_room(&request.group_id);
         let pends = request.producer.is_some();
+        let is_by_tool = request.generation_id < 0 && !pends;
         let group = request.group_id;
         let stored = self.durable.get(&group);
         let mut results = Vec::with_capacity(request.topics.len());
@@ -77,8 +80,15 @@ impl Shard {
                 false => TOPIC_BYTES + topic.name.len(),
             };
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for commit in topic.partitions {
+            for mut commit in topic.partitions {
                 let index = commit.partition;
+                // Kafka's tools commit no metadata, which would change the ids of what a connector delivers again.
+                if is_by_tool
+                    && commit.metadata.is_empty()
+                    && let Some(old) = stored.and_then(|group| group.offset(&topic.name, index))
+                {
+                    commit.metadata = kept_metadata(&old.metadata).to_owned();
+                }
                 let checked = match refused {
                     Some(error) => Err(error),
                     None => self.check_offset(stored, &topic.name, &commit, pends, &mut room),

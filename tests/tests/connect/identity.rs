@@ -479,7 +479,9 @@ async fn opensearch_indexes_the_new_records_of_a_migrated_topic() {
         // Redelivery changes nothing, even if the metadata is lost.
         assert_eq!(worker.stop(), 0, "{}", worker.log());
         for (name, _) in kinds {
-            commit(&new, name, "t", (20, -1, "")).await;
+            for metadata in ["overwritten", ""] {
+                commit(&new, name, "t", (20, -1, metadata)).await;
+            }
         }
         worker.start();
         check(113).await;

@@ -76,7 +76,8 @@ pub async fn outcome(worker: &Worker, name: &str, offset: usize) -> Result<(), S
             .1
         };
         let status = get("status");
-        if let Some(trace) = status["tasks"][0]["trace"].as_str() {
+        let task = &status["tasks"][0];
+        if let Some(trace) = task["trace"].as_str().filter(|_| task["state"] == "FAILED") {
             return Err(trace.to_owned());
         }
         if get("lag")[0]["committed"] == offset {

@@ -8,6 +8,7 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, OffsetCommitRequest};
 
+use super::connector::Marks;
 use super::{Change, Plan, explain, group_id};
 use crate::metadata::topic_name;
 use crate::{Cluster, Result, check, retry};
@@ -21,11 +22,15 @@ pub async fn write(cluster: &Cluster, plan: &Plan, is_share_group: bool) -> Resu
     let requests: Vec<_> = topics
         .flat_map(|topic| topic.chunks(PARTITIONS_PER_REQUEST))
         .collect();
+    let marks = match is_share_group {
+        true => Marks::default(),
+        false => Marks::read(cluster, &plan.group).await?,
+    };
     let mut written = 0;
     for changes in requests {
         let result = match is_share_group {
             true => retry(|| alter_start_offsets(cluster, &plan.group, changes)).await,
-            false => retry(|| commit(cluster, &plan.group, changes)).await,
+            false => retry(|| commit(cluster, &plan.group, changes, &marks)).await,
         };
         if let Err(error) = result {
             let mut error = explain(error, &plan.group);
@@ -48,11 +53,14 @@ fn action(group: &str, changes: &[Change]) -> String {
     )
 }
 
-async fn commit(cluster: &Cluster, group: &str, changes: &[Change]) -> Result<()> {
+async fn commit(cluster: &Cluster, group: &str, changes: &[Change], marks: &Marks) -> Result<()> {
     let partition = |change: &Change| {
+        let key = (change.topic.clone(), change.partition);
+        let metadata = marks.metadata(&key, change.current_offset.is_some());
         OffsetCommitRequestPartition::default()
             .with_partition_index(change.partition)
             .with_committed_offset(change.new_offset)
+            .with_committed_metadata(Some(metadata.to_owned().into()))
     };
     let topic = OffsetCommitRequestTopic::default()
         .with_name(topic_name(&changes[0].topic))

@@ -4,12 +4,13 @@
 //! | key | value |
 //! | --- | --- |
 //! | `status-connector-NAME` | `{"state", "trace", "worker_id", "generation", "version"}`; none: it is deleted |
-//! | `status-task-NAME-N` | the same, and `"warnings"` if there are any: an extension that other readers ignore |
+//! | `status-task-NAME-N` | the same, and `"warnings"` and `"problems"` if there are any: extensions that other readers ignore |
 //!
 //! `status-topic-TOPIC:connector-NAME` (KIP-558) says nothing to this runtime, and stays as it is.
 
 use std::collections::BTreeMap;
 
+use ottla_base::problems::Problem;
 use serde_json::{Value, json};
 
 use super::{Entry, Unit};
@@ -29,7 +30,7 @@ pub struct Status {
 /// What the topic says.
 #[derive(Clone, Debug, Default)]
 pub struct Statuses {
-    units: BTreeMap<Unit, (Status, Vec<String>)>,
+    units: BTreeMap<Unit, (Status, Vec<String>, Vec<Problem>)>,
 }
 
 impl Statuses {
@@ -59,16 +60,24 @@ impl Statuses {
         };
         let warnings = value["warnings"].as_array().into_iter().flatten();
         let warnings = warnings.filter_map(Value::as_str).map(str::to_owned);
-        self.units.insert(unit, (status, warnings.collect()));
+        let problems = serde_json::from_value(value["problems"].clone()).unwrap_or_default();
+        self.units
+            .insert(unit, (status, warnings.collect(), problems));
         Ok(())
     }
 
     pub fn get(&self, unit: &Unit) -> Option<&Status> {
-        self.units.get(unit).map(|(status, _)| status)
+        self.units.get(unit).map(|(status, ..)| status)
     }
 
     pub fn warnings(&self, unit: &Unit) -> &[String] {
-        self.units.get(unit).map_or(&[], |(_, warnings)| warnings)
+        self.units
+            .get(unit)
+            .map_or(&[], |(_, warnings, _)| warnings)
+    }
+
+    pub fn problems(&self, unit: &Unit) -> &[Problem] {
+        self.units.get(unit).map_or(&[], |(.., problems)| problems)
     }
 
     /// All that there is of a connector.
@@ -94,10 +103,15 @@ fn key(unit: &Unit) -> String {
 }
 
 pub fn entry(unit: &Unit, status: &Status) -> Entry {
-    entry_with_warnings(unit, status, &[])
+    task_entry(unit, status, &[], &[])
 }
 
-pub fn entry_with_warnings(unit: &Unit, status: &Status, warnings: &[String]) -> Entry {
+pub fn task_entry(
+    unit: &Unit,
+    status: &Status,
+    warnings: &[String],
+    problems: &[Problem],
+) -> Entry {
     let mut value = json!({
         "state": status.state,
         "trace": status.trace,
@@ -107,6 +121,9 @@ pub fn entry_with_warnings(unit: &Unit, status: &Status, warnings: &[String]) ->
     });
     if !warnings.is_empty() {
         value["warnings"] = json!(warnings);
+    }
+    if !problems.is_empty() {
+        value["problems"] = json!(problems);
     }
     Entry::set(key(unit), &value)
 }

@@ -7,7 +7,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use ottla_connect::config::files::{self, InitialState};
 use ottla_connect::config::{HIDDEN, Props};
-use ottla_connect_worker::connectors::{Connector, Review, config_json, config_of};
+use ottla_connect_worker::connectors::{Connector, Offset, Review, config_json, config_of};
 use ottla_connect_worker::masking;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -24,6 +24,10 @@ pub fn routes() -> Router {
         .route("/connector", get(describe).put(save).delete(delete))
         .route("/connector/validate", post(validate))
         .route("/connector/action", post(act))
+        .route(
+            "/connector/offsets",
+            get(offsets).put(set_offsets).delete(reset_offsets),
+        )
         .route(
             "/connector/replay",
             post(replay).layer(DefaultBodyLimit::max(SELECTION_BYTES_MAX)),
@@ -50,8 +54,10 @@ async fn describe(session: Session, query: Query<Named>) -> ApiResult<Value> {
 }
 
 fn scrub_traces(config: &Props, status: &mut Value) {
-    if let Some(Value::String(trace)) = status.get_mut("trace") {
-        *trace = masking::scrub(config, trace);
+    for key in ["trace", "cause"] {
+        if let Some(Value::String(text)) = status.get_mut(key) {
+            *text = masking::scrub(config, text);
+        }
     }
     if let Some(Value::Array(warnings)) = status.get_mut("warnings") {
         for warning in warnings {
@@ -158,6 +164,7 @@ async fn delete(session: Session, query: Query<Named>) -> ApiResult<()> {
 enum Action {
     Pause,
     Resume,
+    Stop,
     Restart { task: Option<u32> },
 }
 
@@ -167,9 +174,34 @@ async fn act(session: Session, query: Query<Named>, Json(action): Json<Action>) 
     match action {
         Action::Pause => connector.pause().await?,
         Action::Resume => connector.resume().await?,
+        Action::Stop => connector.stop().await?,
         Action::Restart { task: None } => connector.restart(false).await?,
         Action::Restart { task: Some(task) } => connector.restart_task(task).await?,
     }
+    Ok(Json(()))
+}
+
+/// The committed and the end offset of every partition.
+async fn offsets(session: Session, query: Query<Named>) -> ApiResult<Vec<Value>> {
+    let worker = session.connect()?;
+    Ok(Json(Connector::new(&worker, &query.name).lag().await?))
+}
+
+async fn set_offsets(
+    session: Session,
+    query: Query<Named>,
+    Json(offsets): Json<Vec<Offset>>,
+) -> ApiResult<()> {
+    let worker = session.connect()?;
+    Connector::new(&worker, &query.name)
+        .set_offsets(&offsets)
+        .await?;
+    Ok(Json(()))
+}
+
+async fn reset_offsets(session: Session, query: Query<Named>) -> ApiResult<()> {
+    let worker = session.connect()?;
+    Connector::new(&worker, &query.name).reset_offsets().await?;
     Ok(Json(()))
 }
 

@@ -10,10 +10,10 @@ use ottla_admin::{Cluster, Error, Warnings, groups};
 use ottla_client::rest_client::Method;
 use ottla_connect::config::classes::Class;
 use ottla_connect::config::whole_regex;
-use ottla_connect_worker::connectors::{Flow, config_of, elements};
+use ottla_connect_worker::connectors::{Flow, config_of, elements, problems_of};
 use ottla_connect_worker::masking;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::error::ApiResult;
 use crate::session::Session;
@@ -40,10 +40,12 @@ struct Summary {
     class: String,
     state: Value,
     task_states: Vec<Value>,
-    /// The root cause in the first trace.
+    /// The root cause in the first trace, or else the cause of the first problem.
     error: Option<String>,
     /// The distinct warnings of the tasks.
     warnings: BTreeSet<String>,
+    /// Of the connector and its tasks.
+    problems: Value,
     lag: Option<i64>,
     #[serde(flatten)]
     flow: Flow,
@@ -56,10 +58,13 @@ impl Summary {
         let (status, config) = (&entry["status"], config_of(&entry["info"]["config"]));
         let class = config.get("connector.class").cloned().unwrap_or_default();
         let tasks = elements(&status["tasks"]);
-        let trace = [&status["connector"]]
-            .into_iter()
-            .chain(tasks)
-            .find_map(|part| part["trace"].as_str());
+        let parts = || [&status["connector"]].into_iter().chain(tasks);
+        let trace = parts().find_map(|part| part["trace"].as_str());
+        let error = trace.map(|trace| root_cause(&masking::scrub(&config, trace)).to_owned());
+        let mut problems: Vec<_> = parts().flat_map(problems_of).collect();
+        for problem in &mut problems {
+            problem.cause = masking::scrub(&config, &problem.cause);
+        }
         let warnings = tasks
             .iter()
             .flat_map(|task| elements(&task["warnings"]))
@@ -72,7 +77,8 @@ impl Summary {
             },
             state: status["connector"]["state"].clone(),
             task_states: tasks.iter().map(|task| task["state"].clone()).collect(),
-            error: trace.map(|trace| root_cause(&masking::scrub(&config, trace)).to_owned()),
+            error: error.or_else(|| problems.first().map(|problem| problem.cause.clone())),
+            problems: json!(problems),
             warnings: warnings.map(|text| masking::scrub(&config, text)).collect(),
             lag: None,
             // Kafka Connect ignores `expand=flow`.

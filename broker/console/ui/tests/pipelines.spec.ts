@@ -9,18 +9,21 @@ const TOKEN = 'Bearer a-secret-token'
 
 interface Hook {
   url: string
+  status: number
   received: { body: string; authorization?: string }[]
 }
 
 const test = base.extend<{ hook: Hook }>({
   hook: async ({}, use) => {
-    const received: Hook['received'] = []
+    const hook: Hook = { url: '', status: 200, received: [] }
     const server = createServer(async (request, response) => {
-      received.push({ body: (await request.toArray()).join(''), authorization: request.headers.authorization })
+      response.statusCode = hook.status
+      hook.received.push({ body: (await request.toArray()).join(''), authorization: request.headers.authorization })
       response.end()
     })
     await once(server.listen(0, '127.0.0.1'), 'listening')
-    await use({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/hook`, received })
+    hook.url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/hook`
+    await use(hook)
     server.close().closeAllConnections()
   },
 })
@@ -133,6 +136,72 @@ test('a connector is created with validation, paused, resumed, restarted and del
   await button(page, 'Delete connector').click()
   await expect(page).toHaveURL(/#\/pipelines$/)
   expect(await stack.connect('GET', '/connectors')).not.toContain(name)
+})
+
+test('a sink with a dead destination and a rule with a misspelt column count as errors', async ({
+  page,
+  stack,
+  hook,
+}) => {
+  await stack.cli(['topic', 'create', 'parcels'])
+  await stack.cli(['topic', 'produce', 'parcels'], '{"weight":3}\n')
+  hook.status = 503
+  await create(stack, 'parcels-hook', { ...sink(hook, 'parcels'), 'value.converter': 'StringConverter' })
+  const sql = 'INSERT INTO heavy_parcels SELECT * FROM parcels WHERE Weight > 1'
+  await create(stack, 'parcels-heavy', { ...rule('parcels', ''), sql })
+  await page.goto('/#/rules/parcels-heavy')
+  const missing = page.getByRole('table', { name: 'Problems' })
+  await expect(missing).toContainText(/Column missing.*task 0.*did you mean `weight`.*case-sensitive/)
+  await screenshot(page, 'rule-problem')
+
+  await page.goto('/#/pipelines')
+  await page.getByLabel('Only errors and dead letters').check()
+  const node = (name: string) => page.locator('.flow-connector').filter({ hasText: name })
+  await expect(node('parcels-hook')).toContainText('Waiting', { timeout: 60_000 })
+  await expect(node('parcels-heavy')).toContainText('Warning')
+  await expect(page.locator('.flow-connector.ok')).toHaveCount(0)
+  await screenshot(page, 'pipelines-problems')
+  await node('parcels-hook').click()
+  const unavailable = page.getByRole('row', { name: 'Destination unavailable' })
+  await expect(unavailable).toContainText(/status 503.*keeps retrying/)
+  await screenshot(page, 'connector-problem')
+  hook.status = 200
+  await expect(unavailable).toHaveCount(0, { timeout: 60_000 })
+  await expect(page.getByRole('table', { name: 'Tasks' })).toContainText('Running')
+  for (const name of ['hook', 'heavy']) await change(stack, 'DELETE', `/connectors/parcels-${name}`)
+})
+
+test('a stopped connector has its offsets set and reset, and its group is not deleted', async ({
+  page,
+  stack,
+  hook,
+}) => {
+  await stack.cli(['topic', 'create', 'pallets'])
+  await stack.cli(['topic', 'produce', 'pallets'], 'a\nb\nc\n')
+  await create(stack, 'pallets', { ...sink(hook, 'pallets'), 'value.converter': 'StringConverter' })
+  const offset = async () => stack.connect('GET', '/connectors/pallets/lag')
+  await expect.poll(offset).toMatchObject([{ committed: 3 }])
+  await page.goto('/#/pipelines/pallets/offsets')
+  await expect(button(page, 'Set pallets-0')).toBeDisabled()
+  await button(page, 'Stop').click()
+  await button(page, 'Set pallets-0').click()
+  await field(page, 'Offset').fill('4')
+  await expect(button(page, 'Set offset')).toBeDisabled()
+  await field(page, 'Offset').fill('1')
+  await expect(page.getByText('reads 2 offsets again')).toBeVisible()
+  await screenshot(page, 'connector-offsets')
+  await button(page, 'Set offset').click()
+  await expect.poll(offset).toMatchObject([{ committed: 1 }])
+  const headers = { 'X-Ottla-Console': '1' }
+  const refused = await page.request.delete(`${stack.url}/api/group?name=connect-pallets`, { headers })
+  expect(await refused.text()).toContain('ottla connector offsets reset pallets')
+
+  await button(page, 'Reset offsets').click()
+  await button(page, 'Reset all offsets').click()
+  await expect.poll(offset).toMatchObject([{ committed: null }])
+  await button(page, 'Resume').click()
+  await expect.poll(() => hook.received.map(({ body }) => body).join('')).toBe('abcabc')
+  await change(stack, 'DELETE', '/connectors/pallets')
 })
 
 async function editWithSecret(page: Page, stack: Stack, hook: Hook) {

@@ -9,6 +9,7 @@ import pathlib
 import subprocess
 import threading
 import urllib.request
+from collections.abc import Iterator
 
 import pytest
 from confluent_kafka import Producer
@@ -33,6 +34,8 @@ def write(path, content):
 
 
 class Worker:
+    process: subprocess.Popen[bytes]
+
     def __init__(self, directory):
         self.directory = directory
         self.url = f"http://127.0.0.1:{free_port()}"
@@ -57,11 +60,11 @@ class Worker:
         return Ottla("--url", self.url, "--command-config", login)
 
 
-@pytest.fixture(scope="module")
-def worker(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("worker")
+@contextlib.contextmanager
+def running_worker(directory: pathlib.Path, mode: str = "standalone", **more: object) -> Iterator[Worker]:
+    """`more` has further keys. Its `bootstrap.servers` applies to all clients."""
     worker = Worker(directory)
-    client = dict(LIBRDKAFKA)
+    client = LIBRDKAFKA | {key: value for key, value in more.items() if key in LIBRDKAFKA}
     if authority := client.pop("ssl.ca.location", None):
         client |= {"ssl.truststore.type": "PEM", "ssl.truststore.location": authority}
     keys = {role + key: value for role in ("", "admin.", "consumer.", "producer.") for key, value in client.items()}
@@ -76,14 +79,21 @@ def worker(tmp_path_factory):
         "ottla.rest.admin.users": "admin",
         "ottla.rest.read.users": "viewer",
     }
-    command = [BINARY, "connect-standalone", write(directory / "worker.properties", properties(keys))]
+    command = [BINARY, f"connect-{mode}", write(directory / "worker.properties", properties(keys | more))]
     with (directory / "log").open("w") as log, subprocess.Popen(command, cwd=directory, stderr=log) as process:
         try:
             wait_for(lambda: process.poll() is not None or worker.is_up(), "the worker", TIMEOUT_S)
             assert process.poll() is None, (directory / "log").read_text()
+            worker.process = process
             yield worker
         finally:
             process.kill()
+
+
+@pytest.fixture(scope="module")
+def worker(tmp_path_factory):
+    with running_worker(tmp_path_factory.mktemp("worker")) as worker:
+        yield worker
 
 
 @pytest.fixture

@@ -40,14 +40,14 @@ async fn late_warning(api: Api) -> String {
 }
 
 /// Standard output and standard error of `ottla connector`.
-fn connector(api: Api, arguments: &[&str]) -> [String; 2] {
+fn connector(api: Api, arguments: &[&str], code: i32) -> [String; 2] {
     let output = Command::new(binary())
         .arg("connector")
         .args(arguments)
         .args(["--url", &format!("http://{}", api.0)])
         .output()
         .unwrap();
-    assert!(output.status.success(), "{output:?}");
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
     [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
@@ -56,14 +56,23 @@ async fn a_late_record_shows_in_the_status_the_commands_and_the_metrics() {
     let Scene { kafka, api, .. } = &Scene::start(1).await;
     pay_late(kafka, *api).await;
     let warning = late_warning(*api).await;
-    let [status, _] = connector(*api, &["status", "rule"]);
-    assert_eq!(
-        status,
-        format!("rule\tRUNNING\ntask 0\tRUNNING\n  warning: {warning}\n")
-    );
-    let [table, notes] = connector(*api, &["list"]);
+    wait_for("the problem", async || {
+        let task = task(*api).await;
+        let is_shown = task["problems"][0]["cause"] == warning;
+        is_shown.then_some(()).ok_or(task.to_string())
+    })
+    .await;
+    let [status, _] = connector(*api, &["status", "rule"], 1);
+    let head = "rule\tRUNNING\ntask 0\tRUNNING\n  problem: late_records_dropped since ";
+    assert!(status.starts_with(head), "{status}");
+    assert_eq!(status.matches(&warning).count(), 1, "{status}");
+    let [table, notes] = connector(*api, &["list"], 0);
     assert_eq!(table, "rule\tRUNNING\tRUNNING\n");
-    assert_eq!(notes, format!("warning: rule, task 0: {warning}\n"));
+    assert!(
+        notes.starts_with("problem: rule, task 0: late_records_dropped since "),
+        "{notes}"
+    );
+    assert!(notes.ends_with(&format!(" UTC: {warning}\n")), "{notes}");
     assert_eq!(api.metric(WARNINGS).await, 1.0);
 
     kafka.put(0, "not JSON").await;

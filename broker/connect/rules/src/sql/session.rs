@@ -10,6 +10,7 @@ use ottla_connect::config::Start;
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::TopicPartition;
 use ottla_connect_sdk::base::job::{Counts, ROUND};
+use ottla_connect_sdk::base::problems::{COLUMN_MISSING, Problem, REGISTRY_UNAVAILABLE};
 use ottla_connect_sdk::clients::brokers::Brokers;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::converters;
@@ -240,12 +241,27 @@ impl Session {
             _ => Vec::new(),
         };
         all.extend(self.tables.warnings());
-        let missing = decoder
-            .missing_columns()
-            .into_iter()
-            .chain(self.tables.missing_columns());
-        all.extend(missing.map(|column| column.to_string()));
+        all.extend(self.missing_columns(decoder));
         all
+    }
+
+    pub fn problems(&self, decoder: &RecordDecoder) -> Vec<Problem> {
+        let waiting = self.waiting().map(ConnectError::to_string);
+        let mut all = Vec::from_iter(waiting.map(|cause| REGISTRY_UNAVAILABLE.because(cause)));
+        let missing = self.missing_columns(decoder);
+        if !missing.is_empty() {
+            all.push(COLUMN_MISSING.because(missing.join("; ")));
+        }
+        if let Phase::Active(task) = &self.phase {
+            all.extend(task.problems(&self.setup));
+        }
+        all
+    }
+
+    fn missing_columns(&self, decoder: &RecordDecoder) -> Vec<String> {
+        let input = decoder.missing_columns().into_iter();
+        let all = input.chain(self.tables.missing_columns());
+        all.map(|column| column.to_string()).collect()
     }
 
     pub fn commit(

@@ -122,6 +122,7 @@ impl Bucket {
                 first: pause,
                 last: pause,
                 count: Arc::default(),
+                requests: Arc::default(),
             },
         }
     }
@@ -207,7 +208,9 @@ impl Bucket {
             let request = self
                 .uploads
                 .put_opts(&path, object.body.clone(), options.clone());
-            let Err(error) = digest::knowing(object.body.clone(), hash, request).await else {
+            let request = digest::knowing(object.body.clone(), hash, request);
+            let bytes = object.body.content_length();
+            let Err(error) = self.retries.requests.attempt(bytes, request).await else {
                 if let Some(why) = tagging_error {
                     let warning = format!("object {key} was uploaded without tags: {why}");
                     tracing::warn!("{}", self.concealment.text(key, &warning));
@@ -271,7 +274,8 @@ impl Bucket {
             head: true,
             ..GetOptions::default()
         };
-        let found = self.store.get_opts(path, options).await?;
+        let request = self.store.get_opts(path, options);
+        let found = self.retries.requests.attempt(0, request).await?;
         let marks = found
             .attributes
             .iter()

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
 
+use super::problems::Problem;
+
 /// How long a round waits for work.
 pub const ROUND: Duration = Duration::from_millis(100);
 
@@ -21,6 +23,11 @@ pub trait Job {
 
     /// Sentences for the task's status, the most important first. Called about once a second.
     fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// At most one problem of each kind. Called about once a second.
+    fn problems(&self, _counts: &Counts) -> Vec<Problem> {
         Vec::new()
     }
 

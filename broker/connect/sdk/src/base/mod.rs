@@ -4,6 +4,7 @@ pub mod arguments;
 pub mod error;
 pub mod job;
 pub mod masking;
+pub mod problems;
 pub mod record_errors;
 pub mod secrets;
 pub mod spool;

@@ -59,15 +59,20 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
+/// A router with the addresses and credentials of this client.
+pub fn router(client: &KafkaConfig, failover: Failover) -> Result<Router, String> {
+    let config = Config {
+        client_id: client.client_id(),
+        security: client.security()?,
+        max_response_bytes: RESPONSE_BYTES_MAX,
+    };
+    Ok(Router::new(client.servers(), config, failover, WAIT))
+}
+
 impl Brokers {
     /// Uses the addresses and credentials of this client. Connects on the first request.
     pub fn new(client: &KafkaConfig, runtime: Handle) -> Result<Brokers, String> {
-        let config = Config {
-            client_id: client.client_id(),
-            security: client.security()?,
-            max_response_bytes: RESPONSE_BYTES_MAX,
-        };
-        let router = Router::new(client.servers(), config, Failover::RoundRobin, WAIT);
+        let router = router(client, Failover::RoundRobin)?;
         Ok(Brokers { router, runtime })
     }
 

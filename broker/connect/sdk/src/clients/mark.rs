@@ -6,17 +6,7 @@
 
 use std::ops::Range;
 
-/// The prefix alone marks an offset that no task has committed.
-pub const MARK_PREFIX: &str = "source1:";
-
-/// Replaces the metadata of a SQL rule whose alert ids lack the topic id, when its offset is altered or reset.
-pub const UNSCOPED_IDS: &str = "sql-unscoped-ids";
-
-/// Whether this offset metadata belongs to a SQL rule whose alert ids lack the topic id.
-pub fn has_unscoped_ids(metadata: &str) -> bool {
-    metadata == UNSCOPED_IDS
-        || metadata.starts_with("sql1:") && !metadata.contains(r#""scoped":true"#)
-}
+pub use ottla_base::connector_offsets::{MARK_PREFIX, UNSCOPED_IDS, has_unscoped_ids};
 
 /// Whether the destination holds records of another log under this partition's offsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use crate::base::spool::Spool;
 use crate::clients::client::KafkaConfig;
 use crate::clients::egress_policy::Guard;
+use crate::clients::http::Requests;
 
 /// What a worker lends to its sinks.
 #[derive(Clone)]
@@ -24,6 +25,8 @@ pub struct Surroundings {
     pub commit_interval_ms: i64,
     /// Of one task: how often its sink has tried a request again.
     pub retries: Arc<AtomicU64>,
+    /// Of one task: the requests of its sink that have not succeeded yet.
+    pub requests: Arc<Requests>,
     /// Whether records are dead letters that are sent again.
     pub is_replay: bool,
     /// Whether statuses and logs may have the values of records.
@@ -67,6 +70,7 @@ impl Surroundings {
             spool: Arc::new(Spool::begin(folder.path(), 0).expect("a folder")),
             commit_interval_ms: 1000,
             retries: Arc::default(),
+            requests: Arc::default(),
             is_replay: false,
             shows_records: true,
             kafka: None,

@@ -166,11 +166,8 @@ impl Bulk {
         let mut refused = Vec::new();
         for target in wanted {
             loop {
-                match self
-                    .indices
-                    .prepare(&self.cluster, &batch.targets[target])
-                    .await
-                {
+                let prepared = self.indices.prepare(&self.cluster, &batch.targets[target]);
+                match self.retries.requests.attempt(0, prepared).await {
                     Prepared::Ready => break,
                     Prepared::Refused(why) => {
                         refused.push((target, why));
@@ -199,10 +196,11 @@ impl Bulk {
     }
 
     async fn try_once(&self, body: Bytes, items: usize) -> Result<Tried, ConnectError> {
+        let bytes = body.len();
         let sent = self
             .cluster
             .send(Method::POST, response::PATH, typed(TYPE), body);
-        let answer = match sent.await {
+        let answer = match self.retries.requests.attempt(bytes, sent).await {
             Ok(answer) => answer,
             Err(unanswered) if unanswered.permanent => return Err(fatal(unanswered.to_string())),
             Err(unanswered) => return Ok(Tried::Later(unanswered.to_string())),

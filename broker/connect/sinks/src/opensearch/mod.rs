@@ -450,6 +450,7 @@ pub(crate) fn build(
         )),
         retries: Retries {
             count: around.retries.clone(),
+            requests: around.requests.clone(),
             ..parts.retries
         },
         connector: props.get("name").cloned().unwrap_or_default(),

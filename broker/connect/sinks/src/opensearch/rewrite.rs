@@ -128,7 +128,7 @@ async fn read(
             typed("application/json"),
             body.clone(),
         );
-        let why = match sent.await {
+        let why = match bulk.retries.requests.attempt(body.len(), sent).await {
             Ok(answer) if matches!(answer.status, 408 | 429 | 500..) || is_throttled(&answer) => {
                 answer.reason()
             }

@@ -142,6 +142,7 @@ fn build(props: &Props, around: Surroundings) -> Result<Box<dyn SinkTask>, Conne
     let settings = context::settings(&tables(), props)?;
     let mut publisher = publisher(props, &settings, &around.guard)?;
     publisher.retries.count = around.retries.clone();
+    publisher.retries.requests = around.requests.clone();
     let limits = Limits {
         // The publisher sends concurrent requests itself, where that keeps the order.
         in_flight: 1,

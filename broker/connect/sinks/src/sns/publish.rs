@@ -145,7 +145,8 @@ impl Publisher {
     async fn request(&self, batch: &[usize], pending: &[Pending]) -> Vec<Verdict> {
         let body = self.form(batch, pending).into();
         let headers = typed("application/x-www-form-urlencoded; charset=utf-8");
-        match self.endpoint.send(Method::POST, "", headers, body).await {
+        let sent = self.endpoint.send(Method::POST, "", headers, body);
+        match self.retries.requests.attempt(0, sent).await {
             Ok(answer) => verdicts(&answer, batch.len()),
             Err(error) if error.permanent => vec![Verdict::Fatal(error.to_string()); batch.len()],
             Err(error) => vec![Verdict::Retry(error.to_string()); batch.len()],

@@ -167,7 +167,7 @@ impl Delivery {
             }
             let headers = self.signed(headers.clone(), &post.id, &body);
             let sent = self.endpoint.send(Method::POST, "", headers, body.clone());
-            let (why, asked) = match sent.await {
+            let (why, asked) = match self.retries.requests.attempt(body.len(), sent).await {
                 Ok(answer) => {
                     let (found, why) = match self.form {
                         Form::Firehose => firehose_verdict(&answer, &post.id),

@@ -203,6 +203,7 @@ pub(crate) fn build(
     let settings = context::settings(&tables(), props)?;
     let mut delivery = delivery(props, &settings, &around.guard)?;
     delivery.retries.count = around.retries.clone();
+    delivery.retries.requests = around.requests.clone();
     let limits = Limits {
         in_flight: settings.long("max.in.flight.requests") as usize,
         buffered_records: settings.long("max.outstanding.records") as usize,

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use ottla_base::problems::Problem;
+use ottla_base::time::utc_text;
 use ottla_client::rest_client::{Credentials, Method, RestClient, RestError};
 use ottla_connect_sdk::base::terminal::confirm;
 use ottla_connect_sdk::base::terminal::note;
@@ -12,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::output::{print_json, print_line, print_rows};
 use super::{Connection, runtime};
-use crate::rest::client::{Connector, elements};
+use crate::rest::client::{Connector, elements, problems_of};
 
 pub type Reply = Result<ExitCode, RestError>;
 
@@ -85,6 +87,24 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or("?").to_owned()
 }
 
+/// The parts of a status: the connector, then its tasks.
+fn parts(status: &Value) -> impl Iterator<Item = &Value> {
+    std::iter::once(&status["connector"]).chain(elements(&status["tasks"]))
+}
+
+/// `KIND since TIME: CAUSE`
+fn summary(problem: &Problem) -> String {
+    let since = problem.since_ms.map_or("an unknown time".into(), utc_text);
+    format!("{} since {since}: {}", problem.kind, problem.cause)
+}
+
+/// A task's warnings, without those that a problem repeats.
+fn warnings(task: &Value) -> impl Iterator<Item = String> {
+    let problems = problems_of(task);
+    let warnings = elements(&task["warnings"]).iter().map(text);
+    warnings.filter(move |warning| !problems.iter().any(|p| p.cause.contains(warning.as_str())))
+}
+
 pub async fn list(worker: &RestClient, as_json: bool) -> Reply {
     let all: Value = worker
         .request(Method::GET, &["connectors"], &[("expand", "status")], None)
@@ -115,13 +135,16 @@ pub async fn list(worker: &RestClient, as_json: bool) -> Reply {
     print_rows(header, rows);
     // On standard error, because scripts read the table.
     for (name, status) in statuses {
+        for problem in parts(status).flat_map(problems_of) {
+            let part = problem
+                .part
+                .as_ref()
+                .map_or(String::new(), |part| format!(", {part}"));
+            note(&format!("problem: {name}{part}: {}", summary(&problem)));
+        }
         for task in elements(&status["tasks"]) {
-            for warning in elements(&task["warnings"]) {
-                note(&format!(
-                    "warning: {name}, task {}: {}",
-                    task["id"],
-                    text(warning)
-                ));
+            for warning in warnings(task) {
+                note(&format!("warning: {name}, task {}: {warning}", task["id"]));
             }
         }
     }
@@ -135,18 +158,33 @@ pub async fn status(worker: &RestClient, name: &str, as_json: bool) -> Reply {
         print_json(&status);
     } else {
         print_line(&format!("{name}\t{}", text(&status["connector"]["state"])));
+        for problem in problems_of(&status["connector"]) {
+            print_problem(&problem, problem.part.as_deref());
+        }
         for task in tasks {
             print_line(&format!("task {}\t{}", task["id"], text(&task["state"])));
-            for line in task["trace"].as_str().unwrap_or_default().lines() {
-                print_line(&format!("  {line}"));
+            let problems = problems_of(task);
+            if task["state"] == "FAILED" || problems.is_empty() {
+                for line in task["trace"].as_str().unwrap_or_default().lines() {
+                    print_line(&format!("  {line}"));
+                }
             }
-            for warning in elements(&task["warnings"]) {
-                print_line(&format!("  warning: {}", text(warning)));
+            for problem in &problems {
+                print_problem(problem, None);
+            }
+            for warning in warnings(task) {
+                print_line(&format!("  warning: {warning}"));
             }
         }
     }
-    let has_failed = tasks.iter().any(|task| task["state"] == "FAILED");
-    Ok(ExitCode::from(u8::from(has_failed)))
+    let is_unwell = |part: &Value| part["state"] == "FAILED" || !problems_of(part).is_empty();
+    Ok(ExitCode::from(u8::from(parts(&status).any(is_unwell))))
+}
+
+fn print_problem(problem: &Problem, part: Option<&str>) {
+    let part = part.map_or(String::new(), |part| format!("{part}: "));
+    print_line(&format!("  problem: {part}{}", summary(problem)));
+    print_line(&format!("    {}", problem.remedy));
 }
 
 pub async fn lag(worker: &RestClient, name: &str, as_json: bool) -> Reply {
@@ -190,6 +228,11 @@ pub async fn restart(worker: &RestClient, name: &str, only_failed: bool, as_json
 pub async fn pause(worker: &RestClient, name: &str, as_json: bool) -> Reply {
     Connector::new(worker, name).pause().await?;
     Ok(report("Paused", name, as_json))
+}
+
+pub async fn stop(worker: &RestClient, name: &str, as_json: bool) -> Reply {
+    Connector::new(worker, name).stop().await?;
+    Ok(report("Stopped", name, as_json))
 }
 
 pub async fn resume(worker: &RestClient, name: &str, as_json: bool) -> Reply {

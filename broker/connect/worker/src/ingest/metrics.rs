@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Instant;
+
+use ottla_base::time::now_ms;
+use ottla_connect_sdk::base::problems::{self, Problem, RECENT, WRITES_FAILING};
+use ottla_connect_sdk::base::secrets;
 
 use super::memory::Budget;
 use super::refusal::{Reason, Refusal};
@@ -15,6 +20,8 @@ struct Counts {
     requests: [u64; OUTCOMES.len()],
     records: u64,
     bytes: u64,
+    /// The last request that could not be written, unless a later one was.
+    failure: Option<(Instant, Problem)>,
 }
 
 #[derive(Default)]
@@ -45,6 +52,25 @@ impl Metrics {
             .entry(connector.to_owned())
             .or_default()
             .requests[outcome] += 1;
+    }
+
+    /// Notes that a request of a running connector was written, or could not be for a reason that is not the sender's.
+    pub(super) fn note_write(&self, connector: &str, failure: Option<&Refusal>) {
+        let failure = failure.map(|refusal| {
+            let since_ms = self.problem(connector).and_then(|before| before.since_ms);
+            let kind = problems::denial(&refusal.message).unwrap_or(WRITES_FAILING);
+            let cause = format!("requests are refused: {}", secrets::hide(&refusal.message));
+            let problem = kind.because(cause).since(since_ms.unwrap_or_else(now_ms));
+            (Instant::now(), problem)
+        });
+        if let Some(counts) = self.connectors().get_mut(connector) {
+            counts.failure = failure;
+        }
+    }
+
+    pub fn problem(&self, connector: &str) -> Option<Problem> {
+        let (at, problem) = self.connectors().get(connector)?.failure.clone()?;
+        (at.elapsed() < RECENT).then_some(problem)
     }
 
     pub(super) fn wrote(&self, connector: &str, records: usize, bytes: usize) {

@@ -12,6 +12,7 @@ use axum::response::Response;
 use axum::routing::get;
 use bytes::Bytes;
 use ottla_base::time::now_ms;
+use ottla_connect::cluster::configs::Target;
 use ottla_security::http::{Bounds, Client, Policy, Service};
 use percent_encoding::percent_decode_str;
 use tokio::runtime::Handle;
@@ -123,7 +124,12 @@ async fn handle(State(server): State<Arc<Server>>, request: Request) -> Response
                 }
                 Err(refusal) => Err(refusal),
             };
-            server.count(&name, written.as_ref().map_or_else(Some, Written::failure));
+            let failure = written.as_ref().map_or_else(Some, Written::failure);
+            server.count(&name, failure);
+            if target == Target::Running && failure.is_none_or(|f| f.reason == Reason::Unavailable)
+            {
+                server.metrics.note_write(&name, failure);
+            }
             written
         }
         None => Err(Reason::NotFound

@@ -143,17 +143,20 @@ impl Herder for Standalone {
                 state: status.state.name().to_owned(),
                 trace: status.trace,
                 warnings: status.warnings,
+                problems: status.problems,
                 worker_id: self.id.clone(),
                 counts: Some(status.counts),
             }
         });
-        Ok(Info {
+        let info = Info {
             name: name.to_owned(),
             config: connector.shown.clone(),
             state: connector.target.name().to_owned(),
             worker_id: self.id.clone(),
             tasks: tasks.collect(),
-        })
+            problems: Vec::new(),
+        };
+        Ok(info.completed(self.worker()))
     }
 
     fn remove(&self, name: &str) -> Result<(), WorkerError> {

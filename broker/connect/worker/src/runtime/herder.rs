@@ -1,11 +1,14 @@
 //! What the REST API asks of a worker, be it alone or one of many.
 
+use ottla_base::problems::{Problem, SubjectType};
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::Props;
 use ottla_connect::config::files::InitialState;
 use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::base::problems;
 
-use crate::runtime::task::Counts;
+use crate::registry::{Class, any_class};
+use crate::runtime::task::{Counts, State};
 use crate::runtime::worker::Worker;
 
 /// What is said about a connector.
@@ -17,6 +20,46 @@ pub struct Info {
     /// `host:port` of the worker that says so.
     pub worker_id: String,
     pub tasks: Vec<TaskInfo>,
+    /// Those that this worker finds, and that no task reports.
+    pub problems: Vec<Problem>,
+}
+
+impl Info {
+    /// Adds the problems that follow from the states and from this worker's HTTP source, and names the subject of all.
+    pub fn completed(mut self, worker: &Worker) -> Info {
+        if self.state == State::Running.name() {
+            self.problems
+                .extend(worker.ingest_metrics().problem(&self.name));
+        }
+        for task in &mut self.tasks {
+            // It could not be started, is still closing its clients, or runs on a worker of an earlier release.
+            let is_unexplained = !task.problems.iter().any(problems::is_failure);
+            if task.state == State::Failed.name() && is_unexplained {
+                let trace = task.trace.as_deref().unwrap_or("the cause is unknown");
+                let problem = problems::of_failure(&trace.trim_end().replace('\n', ". "));
+                task.problems
+                    .push(problem.in_part(format!("task {}", task.id)));
+            }
+        }
+        let (name, subject_type) = (self.name.clone(), subject_type(&self.config));
+        for problem in self.problems_mut() {
+            (problem.subject_type, problem.subject) = (subject_type, name.clone());
+        }
+        self
+    }
+
+    /// Those of the connector and of its tasks.
+    pub fn problems_mut(&mut self) -> impl Iterator<Item = &mut Problem> {
+        let of_tasks = self.tasks.iter_mut().flat_map(|task| &mut task.problems);
+        self.problems.iter_mut().chain(of_tasks)
+    }
+}
+
+fn subject_type(config: &Props) -> SubjectType {
+    match any_class(config) {
+        Ok(Class::Sql) => SubjectType::Rule,
+        _ => SubjectType::Connector,
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -26,6 +69,7 @@ pub struct TaskInfo {
     /// Why it failed.
     pub trace: Option<String>,
     pub warnings: Vec<String>,
+    pub problems: Vec<Problem>,
     pub worker_id: String,
     /// Of a task that runs here.
     pub counts: Option<Counts>,

@@ -1,4 +1,4 @@
-//! `/metrics` of a worker, in Prometheus' text format: docs/pipelines/errors.md says what each one means.
+//! `/metrics` of a worker, in Prometheus' text format: docs/reference/metrics.md says what each one means.
 
 use std::fmt::Write as _;
 
@@ -151,6 +151,12 @@ pub(crate) fn text(connectors: &[Info]) -> String {
             text += &samples;
         }
     }
+    let problems = connectors.iter().flat_map(|connector| {
+        // Other workers export the problems of their own tasks.
+        let here = connector.tasks.iter().filter(|t| t.counts.is_some());
+        (connector.problems.iter()).chain(here.flat_map(|task| &task.problems))
+    });
+    ottla_base::problems::write_metric(&mut text, problems);
     text
 }
 
@@ -185,6 +191,7 @@ mod tests {
             state: state.name().into(),
             trace: None,
             warnings: Vec::new(),
+            problems: Vec::new(),
             worker_id: "w:1".into(),
             counts: records.map(|records| Counts {
                 records,
@@ -195,6 +202,7 @@ mod tests {
         let connector = Info {
             name: "a \"b\"\n\\".into(),
             config: Props::new(),
+            problems: Vec::new(),
             state: State::Running.name().into(),
             worker_id: "w:1".into(),
             tasks: vec![

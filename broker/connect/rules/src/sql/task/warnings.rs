@@ -1,6 +1,9 @@
 //! What a task's status says about records that it could not use, and about what it waits for.
 
 use ottla_connect::time::iso_timestamp;
+use ottla_connect_sdk::base::problems::{
+    LATE_RECORDS_DROPPED, Problem, RECENT, RECORDS_DEAD_LETTERED, RECORDS_DROPPED,
+};
 use ottla_sql::engine::Format;
 
 use super::chain::MAX_SENDERS;
@@ -16,40 +19,56 @@ const WAIT_MS: i64 = 15_000;
 const TRAILING_MS: i64 = 60_000;
 
 impl Task {
+    /// Records that the statement has recently not seen.
+    pub fn problems(&self, setup: &Setup) -> impl Iterator<Item = Problem> {
+        let recent_ms = RECENT.as_millis() as i64;
+        let late = self.late(setup, recent_ms);
+        let dropped = late.filter(|_| setup.config.late_topic.is_none());
+        let skipped = match setup.handler.policy.dead_letter_topic {
+            Some(_) => RECORDS_DEAD_LETTERED,
+            None => RECORDS_DROPPED,
+        };
+        let skipped = self
+            .skipped(setup, recent_ms)
+            .map(|cause| skipped.because(cause));
+        let dropped = dropped.map(|cause| LATE_RECORDS_DROPPED.because(cause));
+        dropped.into_iter().chain(skipped)
+    }
+
+    fn late(&self, setup: &Setup, within_ms: i64) -> Option<String> {
+        let tally = self.tally(setup, within_ms, |progress| progress.late)?;
+        let advice = "Raise sql.lateness.ms, or keep them with sql.late.topic";
+        let kept = kept(setup.config.late_topic.as_deref(), advice);
+        Some(format!("late records: {tally}. {kept}"))
+    }
+
+    fn skipped(&self, setup: &Setup, within_ms: i64) -> Option<String> {
+        let tally = self.tally(setup, within_ms, |progress| progress.skipped)?;
+        let advice = "Keep them with errors.deadletterqueue.topic.name";
+        let kept = kept(setup.handler.policy.dead_letter_topic.as_deref(), advice);
+        Some(format!("skipped bad records: {tally}. {kept}"))
+    }
+
+    /// The number of such records and the position of the last one, unless that is older.
+    fn tally(&self, setup: &Setup, within_ms: i64, of: fn(&Checkpoint) -> Tally) -> Option<String> {
+        let tallies = self
+            .partitions
+            .values()
+            .map(|partition| of(&partition.progress));
+        let count: u64 = tallies.clone().map(|tally| tally.count).sum();
+        let (at, partition, offset) = tallies.map(|tally| tally.last).max()?;
+        (count > 0 && setup.cluster.now() - at < within_ms).then(|| {
+            let (input, at) = (&setup.config.input, iso_timestamp(at));
+            format!("{count}. The last was offset {offset} of {input}-{partition}, at {at}")
+        })
+    }
+
     pub fn warnings(&self, setup: &Setup) -> Vec<String> {
         let (config, now) = (&setup.config, setup.cluster.now());
         let (rule, input) = (&config.rule, &config.input);
         let mut all = self.output_warnings(setup, now - SHOWN_MS);
-        let mut tally = |what: &str,
-                         topic: Option<&String>,
-                         advice: &str,
-                         of: fn(&Checkpoint) -> Tally| {
-            let tallies = self
-                .partitions
-                .values()
-                .map(|partition| of(&partition.progress));
-            let count: u64 = tallies.clone().map(|tally| tally.count).sum();
-            let (at, partition, offset) = tallies.map(|tally| tally.last).max().unwrap_or_default();
-            if count > 0 && now - at < SHOWN_MS {
-                let kept = topic.map_or(advice.to_owned(), |topic| {
-                    format!("They are written to topic {topic}")
-                });
-                all.push(format!("{what}: {count}. The last was offset {offset} of {input}-{partition}, at {}. {kept}", iso_timestamp(at)));
-            }
-        };
-        tally(
-            "late records",
-            config.late_topic.as_ref(),
-            "Raise sql.lateness.ms, or keep them with sql.late.topic",
-            |progress| progress.late,
-        );
-        let letters = setup.handler.policy.dead_letter_topic.as_ref();
-        tally(
-            "skipped bad records",
-            letters,
-            "Keep them with errors.deadletterqueue.topic.name",
-            |progress| progress.skipped,
-        );
+        all.extend(self.late(setup, SHOWN_MS));
+        all.extend(self.skipped(setup, SHOWN_MS));
 
         let mut first = |applies: &dyn Fn(&Partition) -> bool, text: &str| {
             let found = self
@@ -148,4 +167,10 @@ impl Task {
         }
         all
     }
+}
+
+fn kept(topic: Option<&str>, advice: &str) -> String {
+    topic.map_or(advice.to_owned(), |topic| {
+        format!("They are written to topic {topic}")
+    })
 }

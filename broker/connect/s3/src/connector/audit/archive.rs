@@ -105,7 +105,7 @@ impl Archive {
     ) -> Result<Lookup<T>, ConnectError> {
         let mut pauses = Pauses::new(self.bucket.retries.clone());
         loop {
-            let error = match request().await {
+            let error = match self.bucket.retries.requests.attempt(0, request()).await {
                 Ok(found) => return Ok(Lookup::Found(found)),
                 Err(object_store::Error::NotFound { .. }) => return Ok(Lookup::Missing),
                 Err(object_store::Error::PermissionDenied { .. }) => return Ok(Lookup::Denied),

@@ -3,6 +3,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `nodes.rs` | a service with one or more nodes: the next one takes over for one that does not answer |
+//! | `requests.rs` | requests that take too long, for the status |
 //! | `retry.rs` | pauses between tries |
 //! | `tls.rs` | certificates and keys, and the keys of a file that name them |
 //! | `sigv4.rs` | AWS signatures |
@@ -10,6 +11,7 @@
 //! Which hosts may be asked is in [`crate::clients::egress_policy`].
 
 mod nodes;
+mod requests;
 mod retry;
 mod sigv4;
 pub mod tls;
@@ -18,6 +20,7 @@ use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 
 pub use nodes::{Cluster, Connection, basic};
 pub use ottla_client::http::{Answer, exchange};
+pub use requests::Requests;
 pub use retry::{Pauses, Retries};
 pub use sigv4::Signer;
 

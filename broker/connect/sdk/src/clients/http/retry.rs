@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_client::Backoff;
 use ottla_connect::config::Settings;
+
+use super::requests::{Requests, Tracked};
 
 /// Longest pause that a server may ask for.
 const ASKED_LAST: Duration = Duration::from_secs(60);
@@ -23,6 +25,7 @@ pub struct Retries {
     pub last: Duration,
     /// Counts them.
     pub count: Arc<AtomicU64>,
+    pub requests: Arc<Requests>,
 }
 
 impl Retries {
@@ -33,6 +36,7 @@ impl Retries {
             first: Duration::from_millis(settings.long("retry.backoff.ms") as u64),
             last: PAUSE_LAST,
             count: Arc::default(),
+            requests: Arc::default(),
         }
     }
 }
@@ -42,6 +46,9 @@ pub struct Pauses {
     retries: Retries,
     failed: u32,
     backoff: Backoff,
+    /// When the request began, or something last got through.
+    progressed: Instant,
+    failure: Option<Tracked>,
 }
 
 /// There are no tries left.
@@ -58,6 +65,8 @@ impl Pauses {
             backoff: Backoff::new(retries.first, retries.last.max(retries.first)),
             retries,
             failed: 0,
+            progressed: Instant::now(),
+            failure: None,
         }
     }
 
@@ -65,6 +74,7 @@ impl Pauses {
     pub fn reset(&mut self) {
         self.failed = 0;
         self.backoff.reset();
+        (self.progressed, self.failure) = (Instant::now(), None);
     }
 
     /// Waits before the next try, no shorter than the server `asked` for. `who` and `why` are for the log.
@@ -79,6 +89,7 @@ impl Pauses {
             tracing::warn!("{who}: retrying a request after an error: {why}");
         }
         self.retries.count.fetch_add(1, Ordering::Relaxed);
+        self.failure = Some(self.retries.requests.failed(self.progressed, why));
         tokio::time::sleep(self.next(asked)).await;
         Ok(())
     }
@@ -101,6 +112,7 @@ mod tests {
             first,
             last: PAUSE_LAST,
             count: Arc::default(),
+            requests: Arc::default(),
         });
         let all: Vec<_> = (0..9).map(|_| pauses.next(Duration::ZERO)).collect();
         assert!(all[0] <= first && all[2] > first * 3, "{all:?}");

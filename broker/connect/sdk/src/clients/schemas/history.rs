@@ -25,6 +25,7 @@ impl SchemaClient {
             first: Duration::from_millis(250),
             last: RETRY_FOR,
             count: context.retries.clone(),
+            requests: Default::default(),
         };
         let mut lookup = Lookup::new(&context.runtime, &context.owner, &retries);
         let started = Instant::now();

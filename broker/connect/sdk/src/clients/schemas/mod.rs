@@ -165,6 +165,7 @@ impl SchemaClient {
             first: http.millis("retries.wait.ms"),
             last: http.millis("retries.max.wait.ms"),
             count: context.retries.clone(),
+            requests: Default::default(),
         };
         Ok(SchemaClient {
             owner: context.owner.clone(),

@@ -293,6 +293,7 @@ impl Herder for Distributed {
     fn info(&self, name: &str) -> Result<Info, WorkerError> {
         let connector = self.found(name)?;
         let refusal = self.shared.view().refusal.clone();
+        let problems = self.shared.problems(name, connector.target, &self.id);
         let statuses = self.shared.statuses();
         let of = |unit: &Unit| match statuses.get(unit) {
             Some(status) => status.clone(),
@@ -319,18 +320,24 @@ impl Herder for Distributed {
                 trace: status.trace,
                 worker_id: status.worker_id,
                 counts: local.as_ref().map(|task| task.counts),
+                problems: match &local {
+                    Some(task) => task.problems.clone(),
+                    None => statuses.problems(&unit).to_vec(),
+                },
                 warnings: local
                     .map_or_else(|| statuses.warnings(&unit).to_vec(), |task| task.warnings),
             }
         });
         let own = of(&Unit::Connector(name.to_owned()));
-        Ok(Info {
+        let info = Info {
             name: name.to_owned(),
             config: connector.config,
             state: own.state,
             worker_id: own.worker_id,
             tasks: tasks.collect(),
-        })
+            problems,
+        };
+        Ok(info.completed(&self.worker))
     }
 
     fn put(

@@ -9,6 +9,7 @@ use ottla_connect::cluster::configs::{Restart, Target};
 use ottla_connect::cluster::statuses::{self, Status};
 use ottla_connect::cluster::{Entry, Unit};
 use ottla_connect::config::Props;
+use ottla_connect_sdk::base::problems::TASK_UNASSIGNED;
 use ottla_connect_sdk::base::secrets;
 use tokio::sync::oneshot;
 
@@ -64,6 +65,7 @@ impl Running {
                 state: State::Failed,
                 trace: Some(why.clone()),
                 warnings: Vec::new(),
+                problems: Vec::new(),
                 counts: Counts::default(),
             },
         }
@@ -270,9 +272,9 @@ impl Runner {
         self.reverted.retain(|_, at| at.elapsed() < REVERTED_SHOWN);
         let mut tasks = BTreeMap::new();
         for unit in self.mine() {
-            let (state, trace, warnings) = match &unit {
+            let (state, trace, warnings, problems) = match &unit {
                 Unit::Connector(name) => match self.shared.configs().get(name) {
-                    Some(connector) => (connector.target.name(), None, Vec::new()),
+                    Some(connector) => (connector.target.name(), None, Vec::new(), Vec::new()),
                     None => continue,
                 },
                 Unit::Task(..) => {
@@ -286,14 +288,21 @@ impl Runner {
                     if status.state == State::Unassigned {
                         continue;
                     }
-                    (status.state.name(), status.trace, status.warnings)
+                    (
+                        status.state.name(),
+                        status.trace,
+                        status.warnings,
+                        status.problems,
+                    )
                 }
             };
             let status = self.status(state, trace);
             let is_member = self.shared.view().is_member(Instant::now());
-            self.states.say(&unit, status, warnings, is_member);
+            self.states
+                .say(&unit, status, warnings, problems, is_member);
         }
         *self.shared.tasks() = tasks;
+        self.find_unassigned();
         let gone = {
             let there = self.shared.configs().units();
             let said = self.states.said();
@@ -304,6 +313,31 @@ impl Runner {
         for unit in gone {
             self.unsay(&unit, &statuses::removal(&unit));
         }
+    }
+
+    /// Every worker writes its tasks' states again in each generation, so an older state is that of a worker that is gone.
+    fn find_unassigned(&self) {
+        let units = self.shared.configs().units();
+        let mut found = Vec::new();
+        let statuses = self.shared.statuses();
+        for unit in units
+            .iter()
+            .filter(|unit| !self.running.contains_key(*unit))
+        {
+            let Unit::Task(name, index) = unit else {
+                continue;
+            };
+            let cause = match statuses.get(unit).filter(|s| s.state != "UNASSIGNED") {
+                Some(status) if status.generation == self.generation => continue,
+                Some(status) => format!("worker {} no longer reports the task", status.worker_id),
+                None => "no worker has started the task".to_owned(),
+            };
+            let mut problem = TASK_UNASSIGNED.because(cause);
+            problem.subject.clone_from(name);
+            found.push(problem.in_part(format!("task {index}")));
+        }
+        drop(statuses);
+        self.shared.unassigned.replace(found);
     }
 
     fn restart(&mut self, restart: &Restart) {

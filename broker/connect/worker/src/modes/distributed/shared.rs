@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
+use ottla_base::problems::{Problem, Problems};
+use ottla_base::time::now_ms;
 use ottla_connect::cluster::Unit;
-use ottla_connect::cluster::configs::Configs;
+use ottla_connect::cluster::configs::{Configs, Target};
 use ottla_connect::cluster::statuses::Statuses;
+use ottla_connect_sdk::base::problems::{BROKERS_UNREACHABLE, KAFKA_DENIED};
 use tokio::sync::watch;
 
-use crate::runtime::task::Status;
+use crate::runtime::task::{GRACE_SECONDS, Status};
 
 /// The worker's place in the group.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +47,8 @@ pub struct Shared {
     mine: Mutex<BTreeSet<Unit>>,
     /// The tasks that run here.
     tasks: Mutex<BTreeMap<Unit, Status>>,
+    /// The tasks that no worker runs.
+    pub unassigned: Problems,
     /// Up to where the configurations have been read.
     pub read: watch::Sender<i64>,
 }
@@ -56,6 +61,7 @@ impl Shared {
             view: Mutex::default(),
             mine: Mutex::default(),
             tasks: Mutex::default(),
+            unassigned: Problems::default(),
             read: watch::Sender::new(0),
         }
     }
@@ -78,6 +84,30 @@ impl Shared {
 
     pub fn tasks(&self) -> MutexGuard<'_, BTreeMap<Unit, Status>> {
         lock(&self.tasks)
+    }
+
+    /// The problems of a connector that its tasks cannot report. `worker` is this worker's id.
+    pub fn problems(&self, connector: &str, target: Target, worker: &str) -> Vec<Problem> {
+        if target != Target::Running {
+            return Vec::new();
+        }
+        let (view, now) = (self.view().clone(), now_ms());
+        let mut found = match view.valid_until.filter(|_| !view.is_member(Instant::now())) {
+            None => self.unassigned.list(),
+            Some(lapsed) => {
+                let (kind, what) = match view.refusal {
+                    Some(_) => (KAFKA_DENIED, "is refused by the brokers"),
+                    None => (BROKERS_UNREACHABLE, "cannot reach its group coordinator"),
+                };
+                let mut problem = kind.because(format!(
+                    "worker {worker} {what}, so it runs no tasks, and the states that it shows may be out of date"
+                ));
+                connector.clone_into(&mut problem.subject);
+                vec![problem.since(now - lapsed.elapsed().as_millis() as i64)]
+            }
+        };
+        found.retain(|p| p.subject == connector && p.age_seconds(now) >= Some(GRACE_SECONDS));
+        found
     }
 }
 

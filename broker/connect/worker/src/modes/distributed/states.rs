@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_base::problems::Problem;
 use ottla_connect::cluster::statuses::{self, Status};
 use ottla_connect::cluster::{Entry, Unit};
 use tokio::runtime::Handle;
@@ -13,14 +14,15 @@ use super::topics::Writer;
 
 /// Longest wait for states before a unit is given away.
 const WAIT: Duration = Duration::from_secs(3);
-/// The least time between a task's status record and one that only changes its warnings.
+/// The least time between a task's status record and one that only changes its warnings or problems.
 const WARNINGS_INTERVAL: Duration = Duration::from_secs(5);
 /// The same if only the numbers in the warnings change, which may never stop.
 const NUMBERS_INTERVAL: Duration = Duration::from_secs(60);
 
 struct Written {
     status: Status,
-    warnings: Vec<String>,
+    /// The warnings, the problems, and the trace of a task that has not failed.
+    texts: Vec<String>,
     at: Instant,
 }
 
@@ -78,16 +80,27 @@ impl States {
     /// Says a state unless it is what was said last.
     ///
     /// A worker whose membership has lapsed does not update warnings: it could overwrite the next owner's status.
-    pub fn say(&mut self, unit: &Unit, status: Status, warnings: Vec<String>, is_member: bool) {
+    pub fn say(
+        &mut self,
+        unit: &Unit,
+        status: Status,
+        warnings: Vec<String>,
+        problems: Vec<Problem>,
+        is_member: bool,
+    ) {
+        let mut essential = status.clone();
+        let mut texts = warnings.clone();
+        texts.extend(essential.trace.take_if(|_| status.state != "FAILED"));
+        texts.extend(problems.iter().map(|p| format!("{} {}", p.kind, p.cause)));
         let is_due = self.said.get(unit).is_none_or(|last| {
-            last.status != status
-                || is_member && are_outdated(&last.warnings, &warnings, last.at.elapsed())
+            last.status != essential
+                || is_member && are_outdated(&last.texts, &texts, last.at.elapsed())
         });
         if is_due {
-            let entry = statuses::entry_with_warnings(unit, &status, &warnings);
+            let entry = statuses::task_entry(unit, &status, &warnings, &problems);
             let written = Written {
-                status,
-                warnings,
+                status: essential,
+                texts,
                 at: Instant::now(),
             };
             self.said.insert(unit.clone(), written);

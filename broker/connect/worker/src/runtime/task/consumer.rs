@@ -77,6 +77,7 @@ pub struct TaskConsumer {
     next_look: Option<Instant>,
     /// Since when requests have failed, and when the next one may be sent.
     blocked: Option<(Instant, Instant)>,
+    blocked_by: String,
     backoff: Backoff,
 }
 
@@ -164,6 +165,7 @@ impl TaskConsumer {
             subscribed: Vec::new(),
             next_look: None,
             blocked: None,
+            blocked_by: String::new(),
             backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(2)),
         })
     }
@@ -189,6 +191,7 @@ impl TaskConsumer {
         }
         let since = self.blocked.filter(|_| needed).map_or(now, |(at, _)| at);
         self.blocked = Some((since, now + self.backoff.next_delay()));
+        self.blocked_by.clone_from(&why);
         match now - since > BLOCKED_MAX {
             true => Err(failure(why)),
             false => Ok(()),
@@ -269,6 +272,16 @@ impl TaskConsumer {
             self.subscribed = topics;
         }
         Ok(())
+    }
+
+    /// Why the last request to the brokers has failed, if it has.
+    pub fn blocked_by(&self) -> Option<&str> {
+        self.blocked.map(|_| self.blocked_by.as_str())
+    }
+
+    /// `None` before the first look for topics.
+    pub fn subscribed(&self) -> Option<&[String]> {
+        self.next_look.map(|_| self.subscribed.as_slice())
     }
 
     pub fn matches_no_topic(&self) -> bool {

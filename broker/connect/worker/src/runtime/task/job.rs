@@ -10,7 +10,7 @@ use ottla_connect_sdk::base::secrets;
 
 use super::rebalance::lock;
 use super::supervisor::is_stopped;
-use super::{Builder, Control, State, Status};
+use super::{Builder, Control, Monitor, State, Status};
 
 const WARNINGS_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const WARNINGS_MAX: usize = 10;
@@ -22,6 +22,7 @@ pub fn run(
     paused: &mut bool,
     commands: &Receiver<Control>,
     status: &Mutex<Status>,
+    monitor: &Monitor,
 ) -> Result<(), ConnectError> {
     let mut job = build()?;
     let mut counts = lock(status).counts;
@@ -37,6 +38,7 @@ pub fn run(
             let warnings = for_status(job.warnings());
             lock(status).warnings = warnings;
         }
+        monitor.end_round(&counts, || job.problems(&counts));
         let mut status = lock(status);
         status.counts = counts;
         if stopped || outcome.is_err() {
@@ -50,19 +52,22 @@ pub fn run(
     }
 }
 
-/// Limits the number and length of warnings. Secrets are hidden first, because a truncated one would not be found.
+/// Limits the number and length of warnings.
 pub(super) fn for_status(mut warnings: Vec<String>) -> Vec<String> {
     if warnings.len() > WARNINGS_MAX {
         let omitted = warnings.split_off(WARNINGS_MAX - 1).len();
         warnings.push(format!("{omitted} more warnings"));
     }
-    for warning in &mut warnings {
-        *warning = secrets::hide(warning).into_owned();
-        if let Some((end, _)) = warning.char_indices().nth(WARNING_CHARS_MAX) {
-            warning.replace_range(end.., "...");
-        }
+    warnings.iter().map(|warning| shortened(warning)).collect()
+}
+
+/// Secrets are hidden first, because a truncated one would not be found.
+pub(super) fn shortened(text: &str) -> String {
+    let mut text = secrets::hide(text).into_owned();
+    if let Some((end, _)) = text.char_indices().nth(WARNING_CHARS_MAX) {
+        text.replace_range(end.., "...");
     }
-    warnings
+    text
 }
 
 #[cfg(test)]

@@ -5,7 +5,9 @@ mod consumer;
 mod deleted;
 mod delivered;
 mod job;
+mod monitor;
 mod partitions;
+mod probe;
 mod rebalance;
 mod records;
 mod restarts;
@@ -14,6 +16,7 @@ mod sources;
 mod supervisor;
 mod waiting;
 
+pub use monitor::{GRACE_SECONDS, Monitor};
 pub use ottla_connect_sdk::base::job::Counts;
 pub use ottla_connect_sdk::clients::subscription::LastSubscription;
 
@@ -30,6 +33,7 @@ use ottla_connect::errors::ErrorHandler;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::base::job::Job;
+use ottla_connect_sdk::base::problems::{DESTINATION_UNAVAILABLE, Problem};
 use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::credentials::Credentials;
@@ -38,6 +42,7 @@ use ottla_connect_sdk::clients::storage_topics::StorageTopics;
 use ottla_connect_sdk::sinks::in_flight::panic_error;
 use tokio::runtime::Handle;
 
+use self::probe::Probe;
 use self::restarts::Restarts;
 use self::supervisor::{Ended, Supervisor};
 
@@ -71,6 +76,8 @@ pub struct Status {
     pub trace: Option<String>,
     /// Of the current run, without secrets.
     pub warnings: Vec<String>,
+    /// They name no subject. [`Task::status`] adds them.
+    pub problems: Vec<Problem>,
     pub counts: Counts,
 }
 
@@ -101,6 +108,7 @@ pub struct Spec {
     pub storage_topics: StorageTopics,
     /// Counts what is tried again.
     pub retries: Arc<AtomicU64>,
+    pub monitor: Arc<Monitor>,
     /// What was in the topic, if it is one of letters that are replayed.
     pub replayed: Option<Replayed>,
     pub pipeline: Box<dyn Fn() -> Result<ottla_connect::errors::Pipeline, ConnectError> + Send>,
@@ -123,6 +131,7 @@ pub struct Task {
     status: Arc<Mutex<Status>>,
     /// The trace of a refused login, until the run that it ends is over.
     refusal: Arc<Mutex<Option<String>>>,
+    monitor: Arc<Monitor>,
     thread: Option<JoinHandle<()>>,
     stop_wait: Duration,
     /// When it was first told to stop.
@@ -135,6 +144,7 @@ impl Task {
             state: State::Unassigned,
             trace: None,
             warnings: Vec::new(),
+            problems: Vec::new(),
             counts: Counts::default(),
         }));
         let (control, commands) = mpsc::channel();
@@ -142,7 +152,11 @@ impl Task {
         let (seen, refused) = (status.clone(), refusal.clone());
         let name = format!("{}-{}", spec.connector, spec.index);
         let stop_wait = Duration::from_millis(spec.stop_ms as u64) + CLOSE_WAIT;
-        let body = move || run_on(&spec, commands, &seen, &refused);
+        let monitor = spec.monitor.clone();
+        let body = move || {
+            run_on(&spec, commands, &seen, &refused);
+            spec.monitor.end();
+        };
         let thread = std::thread::Builder::new().name(name).spawn(body);
         if let Err(error) = &thread {
             let mut status = status.lock().expect("no panic while it is held");
@@ -153,6 +167,7 @@ impl Task {
             control,
             status,
             refusal,
+            monitor,
             thread: thread.ok(),
             stop_wait,
             stopping: OnceLock::new(),
@@ -160,16 +175,20 @@ impl Task {
     }
 
     pub fn status(&self) -> Status {
-        let status = self.status.lock().expect("no panic while it is held");
-        match &*self.refusal.lock().expect("no panic while it is held") {
-            None => status.clone(),
-            Some(trace) => Status {
-                state: State::Failed,
-                trace: Some(trace.clone()),
-                warnings: Vec::new(),
-                counts: status.counts,
-            },
+        let seen = self.status.lock().expect("no panic while it is held");
+        let mut status = seen.clone();
+        if let Some(trace) = &*self.refusal.lock().expect("no panic while it is held") {
+            (status.state, status.trace) = (State::Failed, Some(trace.clone()));
+            status.warnings.clear();
         }
+        status.problems = self.monitor.list(status.state);
+        // Kafka Connect's tools show only the trace.
+        let mut problems = status.problems.iter();
+        if let Some(problem) = problems.find(|problem| DESTINATION_UNAVAILABLE.is(problem)) {
+            let trace = || ConnectError::retriable(&problem.cause).trace();
+            status.trace.get_or_insert_with(trace);
+        }
+        status
     }
 
     /// Stops tasks side by side, and waits for them.
@@ -204,11 +223,13 @@ fn run_on(
     let mut restarts = Restarts::new(spec.restart);
     loop {
         let began = Instant::now();
+        spec.monitor.begin_run();
+        let _checking = Probe::start(&spec.monitor, &spec.runtime);
         let supervisor = Supervisor::new(&spec.credentials, &spec.runtime);
         let ended = supervisor.run(&mut commands, &mut paused, refusal, |commands, paused| {
             let run = || match &spec.work {
                 Work::Sink(sink) => run::run(spec, sink, paused, commands, seen),
-                Work::Job(job) => job::run(job, paused, commands, seen),
+                Work::Job(job) => job::run(job, paused, commands, seen, &spec.monitor),
             };
             catching(run).and_then(|ended| ended)
         });
@@ -232,6 +253,7 @@ fn run_on(
         let pause = restarts.after(&error, began.elapsed());
         let then = pause.map_or("".into(), |p| format!("; restarting it in {p:.1?}"));
         tracing::error!("task {connector}-{index} failed: {error}{then}");
+        spec.monitor.fail(&error);
         status.state = State::Failed;
         status.trace = Some(error.trace());
         drop(status);
@@ -301,6 +323,7 @@ mod tests {
             last_subscription: LastSubscription::default(),
             storage_topics: StorageTopics::default(),
             retries: Arc::default(),
+            monitor: Monitor::new(0, Arc::default(), true, None),
             replayed: None,
             pipeline: Box::new(pipeline),
             work: Work::Sink(Box::new(|| unreachable!())),

@@ -10,6 +10,7 @@ use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{Attempts, Decision, Failure, Pipeline, SINK_TASK_CLASS, Stage};
 use ottla_connect::sink::{Passed, Report, TopicPartition};
+use ottla_connect_sdk::base::problems::{RECORDS_DEAD_LETTERED, RECORDS_DROPPED};
 use ottla_connect_sdk::base::record_errors::conceal;
 use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::base::system::now_ms;
@@ -161,6 +162,7 @@ impl Running<'_> {
                     self.counts.errors_logged += 1;
                 }
                 self.counts.skipped += 1;
+                self.note_skipped(&failure.record);
                 let (Some(mut letter), Some(queue)) = (dead_letter, &mut self.dead_letters) else {
                     return Ok(Some(Passed::Skipped));
                 };
@@ -184,6 +186,19 @@ impl Running<'_> {
                 Err(error)
             }
         }
+    }
+
+    fn note_skipped(&self, record: &RawRecord) {
+        let (kind, kept) = match &self.handler.policy.dead_letter_topic {
+            Some(topic) => (RECORDS_DEAD_LETTERED, format!("written to topic {topic}")),
+            None => (RECORDS_DROPPED, "not kept".to_owned()),
+        };
+        self.monitor.count(kind, 1, |count| {
+            format!(
+                "skipped bad records: {count}. The last was offset {} of {}-{}. They are {kept}",
+                record.offset, record.topic, record.partition
+            )
+        });
     }
 
     /// The brokers have all dead letters after it: only then may offsets behind their records be committed.

@@ -11,6 +11,7 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{ErrorHandler, Pipeline};
 use ottla_connect::sink::{Replaced, SinkError, SinkTask, Source, TopicPartition};
+use ottla_connect_sdk::base::problems::{Problem, REGISTRY_UNAVAILABLE, TASK_BLOCKED};
 use ottla_connect_sdk::base::system::now_ms;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::dead_letters::DeadLetters;
@@ -21,7 +22,7 @@ use super::job::{WARNINGS_MAX, for_status};
 use super::partitions::Position;
 use super::rebalance::Progress;
 use super::waiting::Waiting;
-use super::{Builder, Control, Counts, Spec, State, Status};
+use super::{Builder, Control, Counts, Monitor, Spec, State, Status};
 
 /// Longest wait for records: how soon a task hears of a stop.
 const POLL_MS: i64 = 100;
@@ -59,6 +60,7 @@ pub(super) struct Running<'a> {
     pub dead_letters: Option<DeadLetters>,
     pub replayed: Option<Replayed>,
     pub retries: Arc<AtomicU64>,
+    pub monitor: Arc<Monitor>,
     status: &'a Mutex<Status>,
     pub counts: Counts,
     pub positions: HashMap<TopicPartition, Position>,
@@ -83,6 +85,8 @@ pub(super) struct Running<'a> {
     /// After a failed commit, not even an urgent one is sent before this time.
     retry_commit_ms: i64,
     commit_backoff: Backoff,
+    /// Why the last commit has failed, if it has.
+    commit_error: Option<String>,
     flush_backoff: Backoff,
     wake_ms: Option<i64>,
     /// The sink has something to commit that should not wait.
@@ -151,6 +155,7 @@ impl<'a> Running<'a> {
             dead_letters,
             replayed: spec.replayed.clone(),
             retries: spec.retries.clone(),
+            monitor: spec.monitor.clone(),
             status,
             counts: status.lock().expect("no panic while it is held").counts,
             positions: HashMap::new(),
@@ -169,6 +174,7 @@ impl<'a> Running<'a> {
             next_commit_ms: now_ms() + spec.commit_interval_ms,
             retry_commit_ms: 0,
             commit_backoff: Backoff::new(RETRY_FIRST, RETRY_MAX),
+            commit_error: None,
             flush_backoff: Backoff::new(RETRY_FIRST, RETRY_MAX),
             wake_ms: None,
             urgent: false,
@@ -194,7 +200,21 @@ impl<'a> Running<'a> {
         status.warnings.truncate(WARNINGS_MAX);
     }
 
+    fn problems(&self) -> Vec<Problem> {
+        let waiting = self.waiting.as_ref().map(|waiting| &waiting.cause);
+        let waiting = waiting.map(|cause| REGISTRY_UNAVAILABLE.because(cause.to_string()));
+        let blocked = self.consumer.blocked_by().or(self.commit_error.as_deref());
+        let blocked = blocked.map(|cause| TASK_BLOCKED.because(cause));
+        waiting.into_iter().chain(blocked).collect()
+    }
+
     fn show(&self) {
+        self.monitor.end_round(&self.counts, || {
+            if let Some(probe) = &self.monitor.probe {
+                probe.follow(self.consumer.subscribed());
+            }
+            self.problems()
+        });
         let mut status = self.status.lock().expect("no panic while it is held");
         if self.warned_at.elapsed() > WARNINGS_SHOWN {
             status.warnings.clear();
@@ -384,6 +404,7 @@ impl<'a> Running<'a> {
         }
         self.next_commit_ms = now + self.commit_interval_ms;
         self.urgent = false;
+        self.commit_error = None;
         let offsets = self.progress(now)?;
         // What was ready before is older.
         self.consumer.ready(Vec::new());
@@ -409,6 +430,7 @@ impl<'a> Running<'a> {
                 self.retry_commit_ms =
                     now_ms() + self.commit_backoff.next_delay().as_millis() as i64;
                 self.next_commit_ms = self.retry_commit_ms;
+                self.commit_error = Some(format!("failed to commit offsets: {why}"));
                 Ok(())
             }
         }

@@ -9,6 +9,7 @@ import {
   Loaded,
   Notice,
   PageHeader,
+  ProblemTable,
   Section,
   Table,
   Tabs,
@@ -22,6 +23,7 @@ import {
   connectorHref,
   health,
   isRule,
+  otherWarnings,
   PIPELINES,
   typeName,
   type Detail,
@@ -32,8 +34,9 @@ import { DeadLetters } from './DeadLetters'
 import { Diagram } from './Diagram'
 import { Editor } from './Editor'
 import { pipelines } from './graph'
+import { Offsets } from './Offsets'
 
-const DONE = { pause: 'Paused', resume: 'Resumed', restart: 'Restarted' }
+const DONE = { pause: 'Paused', resume: 'Resumed', stop: 'Stopped', restart: 'Restarted' }
 /** Workers report a new state shortly after they accept a change, so the page polls faster for a moment. */
 const SETTLE_MS = 3000
 
@@ -42,6 +45,7 @@ function StateBadge({ parts }: { parts: Omit<Task, 'id'>[] }) {
     parts.map(({ state }) => state),
     parts.find(({ trace }) => trace)?.trace,
     parts.flatMap(({ warnings }) => warnings ?? []),
+    parts.flatMap(({ problems }) => problems ?? []),
   )
   return <Badge tone={tone}>{label}</Badge>
 }
@@ -81,8 +85,8 @@ function Tasks({ status, onRestart }: { status: Detail['status']; onRestart: (ta
   return (
     <Section title="Tasks">
       {status.connector.trace && <CodeView label="Error of the connector" value={status.connector.trace} />}
-      {status.tasks.flatMap(({ id, warnings = [] }) =>
-        warnings.map((text, index) => (
+      {status.tasks.flatMap(({ id, warnings = [], problems = [] }) =>
+        otherWarnings(warnings, problems).map((text, index) => (
           <Notice key={`${id} ${index}`} tone="warning">
             Task {id}: {text}
           </Notice>
@@ -145,11 +149,17 @@ export function ConnectorPage({ name, tab }: { name: string; tab: string }) {
 
   const { config = {}, status } = query.data ?? {}
   const parts = status ? [status.connector, ...status.tasks] : []
+  const isStopped = status?.connector.state === 'STOPPED'
   const halted = ['PAUSED', 'STOPPED'].includes(status?.connector.state ?? '')
   const tabs = [
     { id: 'status', label: 'Status' },
     { id: 'configuration', label: 'Configuration' },
-    ...(status?.type === 'source' ? [] : [{ id: 'dead-letters', label: 'Dead letters' }]),
+    ...(status?.type === 'source'
+      ? []
+      : [
+          { id: 'offsets', label: 'Offsets' },
+          { id: 'dead-letters', label: 'Dead letters' },
+        ]),
     ...(config[CLASS]?.includes('S3Sink') ? [{ id: 'audit', label: 'Audit' }] : []),
   ].map((tab) => ({ ...tab, href: connectorHref(name, tab.id) }))
   const actions = (
@@ -162,6 +172,11 @@ export function ConnectorPage({ name, tab }: { name: string; tab: string }) {
       <Button aria-busy={control.busy} onClick={() => control.run(halted ? 'resume' : 'pause')}>
         {halted ? 'Resume' : 'Pause'}
       </Button>
+      {!isStopped && (
+        <Button aria-busy={control.busy} onClick={() => control.run('stop')}>
+          Stop
+        </Button>
+      )}
       <Button aria-busy={control.busy} onClick={() => control.run('restart')}>
         Restart
       </Button>
@@ -170,10 +185,12 @@ export function ConnectorPage({ name, tab }: { name: string; tab: string }) {
   )
   const content = ({ status }: Detail) => {
     if (tab === 'configuration') return <Editor name={name} onSaved={changed} />
+    if (tab === 'offsets') return <Offsets name={name} isStopped={isStopped} />
     if (tab === 'audit') return <AuditStatus name={name} />
     if (tab === 'dead-letters') return <DeadLetters name={name} config={config} />
     return (
       <>
+        <ProblemTable problems={parts.flatMap(({ problems }) => problems ?? [])} />
         <Topics name={name} state={parts.map(({ state }) => state).join()} />
         <Tasks status={status} onRestart={(task) => control.run('restart', task)} />
       </>

@@ -1,4 +1,4 @@
-import type { Tone } from '../../components'
+import type { Problem, Tone } from '../../components'
 import { href } from '../../lib'
 
 export type Config = Record<string, string>
@@ -11,6 +11,7 @@ export interface Summary {
   task_states: string[]
   error: string | null
   warnings: string[]
+  problems: Problem[]
   lag: number | null
   group: string | null
   inputs: string[]
@@ -34,6 +35,7 @@ export interface Task {
   worker_id: string | null
   trace?: string
   warnings?: string[]
+  problems?: Problem[]
 }
 
 export interface Detail {
@@ -54,19 +56,33 @@ export const connectorHref = (name: string, ...tab: string[]) => href(['pipeline
 export const isEnabled = (value?: string) => value?.trim().toLowerCase() === 'true'
 export const isRule = (className = '') => /^(io\.ottla\.connect\.)?Sql(Connector)?$/.test(className.trim())
 
+/** A task keeps working despite these problems. */
+const NOT_BLOCKING = /^(records_.*|late_records_dropped|column_missing|state_near_limit)$/
+
 /** One word for a connector and its tasks. A running task has a trace while something blocks it. */
-export function health(states: (string | null)[], trace: string | null | undefined, warnings: string[]): Health {
+export function health(
+  states: (string | null)[],
+  trace: string | null | undefined,
+  warnings: string[],
+  problems: Problem[],
+): Health {
   if (states.includes('FAILED')) return { label: 'Failed', tone: 'danger' }
   if (states[0] === 'PAUSED') return { label: 'Paused', tone: 'neutral' }
   if (states[0] === 'STOPPED') return { label: 'Stopped', tone: 'neutral' }
+  if (problems.some(({ kind }) => !NOT_BLOCKING.test(kind))) return { label: 'Waiting', tone: 'warning' }
+  if (problems.length > 0) return { label: 'Warning', tone: 'warning' }
   if (states.includes('UNASSIGNED')) return { label: 'Unassigned', tone: 'info' }
   if (states.some((state) => state !== 'RUNNING')) return { label: 'Starting', tone: 'info' }
   if (trace) return { label: 'Waiting', tone: 'warning' }
   return warnings.length > 0 ? { label: 'Warning', tone: 'warning' } : { label: 'Running', tone: 'ok' }
 }
 
-export const healthOf = ({ state, task_states, error, warnings }: Summary) =>
-  health([state, ...task_states], error, warnings)
+export const healthOf = ({ state, task_states, error, warnings, problems }: Summary) =>
+  health([state, ...task_states], error, warnings, problems)
+
+/** The warnings that no problem repeats. */
+export const otherWarnings = (warnings: string[], problems: Problem[]) =>
+  warnings.filter((warning) => !problems.some(({ cause }) => cause.includes(warning)))
 
 /** "S3 sink" for io.ottla.connect.S3SinkConnector. */
 export function typeName(className = ''): string {

@@ -1,7 +1,6 @@
-import { Empty, Loaded, Notice, PageHeader, Tabs } from '../../components'
+import { Empty, Loaded, Notice, PageHeader, ProblemTable, Tabs } from '../../components'
 import { href, url, useQuery } from '../../lib'
 import { connectorHref, healthOf, isRule, CLASS, otherWarnings, reads, type Detail } from '../pipelines/connector'
-import { ConnectorProblems } from '../pipelines/ConnectorProblems'
 import { Alerts } from './Alerts'
 import { EvidenceAt } from './Evidence'
 import { RuleEditor } from './RuleEditor'
@@ -58,7 +57,7 @@ export function RulePage({ name, tab, query }: { name: string; tab?: string; que
           )
         }
       />
-      <ConnectorProblems problems={rule?.problems ?? []} />
+      <ProblemTable problems={rule?.problems} />
       {rule?.error && !rule.problems.length && <Notice tone={healthOf(rule).tone}>{rule.error}</Notice>}
       {otherWarnings(rule?.warnings ?? [], rule?.problems ?? []).map((text, index) => (
         <Notice key={index} tone="warning">

@@ -1,0 +1,351 @@
+"""Each kind of connector problem appears in the status, the commands and the metrics, and clears afterwards."""
+
+import base64
+import contextlib
+import dataclasses
+import functools
+import json
+import pathlib
+import re
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+from conftest import LIBRDKAFKA, wait_for
+
+from harness import FULL
+from harness.cluster import Cluster
+from ports import free_port
+
+from .destination import CLASSES, HANG, JSON, Destination
+from cli.support import BINARY, TIMEOUT_S, UNHEALTHY, Ottla
+from cli.test_connectors import Worker, running_worker, write
+
+VALUE = "private-value"
+RECORD = json.dumps({"amount": 1, "note": VALUE})
+STATEFUL = "card, COUNT(*) OVER (PARTITION BY card ORDER BY _timestamp RANGE INTERVAL '1' HOUR PRECEDING) AS n"
+TOLERANT = JSON | {"errors.tolerance": "all"}
+
+
+def problems(worker: Worker, name: str) -> list[dict[str, Any]]:
+    status = worker.get(f"/connectors/{name}/status")
+    return [problem for part in (status["connector"], *status["tasks"]) for problem in part.get("problems", [])]
+
+
+def metrics(worker: Worker) -> str:
+    login = {"Authorization": "Basic " + base64.b64encode(b"admin:admin-password").decode()}
+    with urllib.request.urlopen(urllib.request.Request(f"{worker.url}/metrics", headers=login), timeout=60) as answer:
+        return str(answer.read().decode())
+
+
+def exported(worker: Worker, name: str) -> set[str]:
+    pattern = rf'ottla_problem_age_seconds{{kind="(\w+)",subject_type="\w+",subject="{re.escape(name)}"}}'
+    return set(re.findall(pattern, metrics(worker)))
+
+
+def state_bytes(worker: Worker) -> int:
+    return sum(map(int, re.findall(r"^ottla_connect_sql_state_bytes{.*} (\d+)", metrics(worker), re.M)))
+
+
+def shown(worker: Worker, name: str, kind: str, cause: str) -> dict[str, Any]:
+    """Waits for the problem, and checks that the commands show it."""
+
+    def find() -> Any:
+        return next((p for p in problems(worker, name) if p["kind"] == kind and cause in p["cause"]), None)
+
+    try:
+        problem: dict[str, Any] = wait_for(find, f"{kind} of {name}", 60)
+    except AssertionError as error:
+        error.add_note(str(worker.get(f"/connectors/{name}/status")))
+        raise
+    assert problem["subject"] == name and problem["since_ms"] > 0
+    cli = worker.cli("viewer")
+    status = cli("connector", "status", name, code=UNHEALTHY)
+    assert f"{kind} since " in status and cause in status and problem["remedy"] in status
+    assert re.search(rf"^problem: {re.escape(name)}\b.*: {kind} since ", cli.run("connector", "list").stderr, re.M)
+    return problem
+
+
+def clears(worker: Worker, name: str) -> None:
+    wait_for(lambda: not problems(worker, name), f"{name} without {problems(worker, name)}", TIMEOUT_S)
+    assert not exported(worker, name)
+    worker.cli("viewer")("connector", "status", name)
+
+
+def apply(worker: Worker, name: str, config: dict[str, str]) -> None:
+    worker.cli("admin")("connector", "apply", write(worker.directory / f"{name}.json", config))
+
+
+def rule(topic: str, rest: str = "", columns: str = "amount") -> dict[str, str]:
+    sql = f"INSERT INTO `{topic}-out` SELECT {columns} FROM `{topic}` {rest}"
+    return {"connector.class": "SqlConnector", "topics": topic, "sql": sql}
+
+
+@dataclasses.dataclass
+class Fault:
+    connector: str
+    kind: str
+    cause: str
+    # Without one, the problem clears after a minute.
+    repair: Callable[[], object] | None
+
+
+class Scene:
+    """A worker with many faults at once. Each has a connector and a topic of the same name."""
+
+    def __init__(self, ottla: Ottla, worker: Worker, prefix: str, stack: contextlib.ExitStack) -> None:
+        self.ottla, self.worker, self.prefix, self.stack = ottla, worker, prefix, stack
+        self.faults: list[Fault] = []
+        self.healthy = self.destination(200).sink()
+
+    def destination(self, status: int | None) -> Destination:
+        return self.stack.enter_context(Destination(status))
+
+    def topic(self, suffix: str, *records: str) -> str:
+        name = f"{self.prefix}-{suffix}"
+        self.ottla("topic", "create", name, "--partitions", 1)
+        if records:
+            self.produce(name, *records)
+        return name
+
+    def produce(self, topic: str, *records: str) -> None:
+        self.ottla("topic", "produce", topic, input="\n".join(records))
+
+    def apply(self, name: str, config: dict[str, str]) -> None:
+        apply(self.worker, name, config if "kafka.topic" in config else {"topics": name} | config)
+
+    def add(
+        self, name: str, config: dict[str, str], kind: str, cause: str, repair: Callable[[], object] | None = None
+    ) -> None:
+        self.apply(name, config)
+        self.faults.append(Fault(name, kind, cause, repair))
+
+    def check(self) -> None:
+        for fault in self.faults:
+            shown(self.worker, fault.connector, fault.kind, fault.cause)
+            assert exported(self.worker, fault.connector) == {fault.kind}
+            if fault.kind != "destination_denied":
+                assert VALUE not in str(problems(self.worker, fault.connector))
+        for fault in self.faults:
+            if fault.repair:
+                fault.repair()
+        for fault in self.faults:
+            if fault.repair or FULL:
+                clears(self.worker, fault.connector)
+
+
+@pytest.fixture
+def ingest() -> str:
+    return f"http://127.0.0.1:{free_port()}"
+
+
+@pytest.fixture
+def scene(ottla: Ottla, name: str, ingest: str, tmp_path: pathlib.Path) -> Iterator[Scene]:
+    keys = {"ottla.ingest.listeners": ingest, "ottla.connect.restart.delay.ms": 1000}
+    with contextlib.ExitStack() as stack:
+        yield Scene(ottla, stack.enter_context(running_worker(tmp_path, **keys)), name[-8:], stack)
+
+
+def post(ingest: str, name: str) -> int:
+    try:
+        with urllib.request.urlopen(f"{ingest}/ingest/{name}", RECORD.encode(), timeout=60) as response:
+            return int(response.status)
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+def source(topic: str) -> dict[str, str]:
+    keys = {"kafka.topic": topic, "http.auth.none": "true", "http.write.timeout.ms": "1000"}
+    return {"connector.class": "HttpSourceConnector"} | keys
+
+
+def test_failures_and_unusable_records(scene: Scene, admin: AdminClient) -> None:
+    cli = scene.worker.cli("admin")
+    for kind in CLASSES:
+        name, denying = scene.topic(f"denied-{kind}", RECORD), scene.destination(403)
+
+        def allow(name: str = name, denying: Destination = denying) -> None:
+            denying.repair()
+            cli("connector", "restart", name)
+
+        scene.add(name, denying.sink(kind), "destination_denied", "403", allow)
+
+    failed = scene.topic("failed", "not JSON")
+    scene.add(failed, scene.healthy | JSON, "task_failed", "Tolerance", lambda: scene.apply(failed, scene.healthy))
+    for suffix, config in (("sink", lambda _: scene.healthy), ("rule", rule)):
+        name = scene.topic(f"dropping-{suffix}", RECORD, f"{VALUE} is not JSON")
+        scene.add(name, config(name) | TOLERANT, "records_dropped", f"offset 1 of {name}-0")
+        name = scene.topic(f"lettering-{suffix}", RECORD, f"{VALUE} is not JSON")
+        letters = {"errors.deadletterqueue.topic.name": scene.topic(f"letters-{suffix}")}
+        scene.add(name, config(name) | TOLERANT | letters, "records_dead_lettered", f"letters-{suffix}")
+
+    misspelt = scene.topic("misspelt", RECORD)
+    corrected = rule(misspelt, "WHERE amount > 0")
+    scene.add(
+        misspelt,
+        rule(misspelt, "WHERE Amount > 0"),
+        "column_missing",
+        "`Amount`; did you mean `amount`?",
+        lambda: scene.apply(misspelt, corrected),
+    )
+
+    lost = scene.topic("lost", RECORD)
+    scene.add(lost, scene.healthy, "records_lost", "delivered them: 2")
+    wait_for(lambda: cli.json("connector", "lag", lost)[0]["lag"] == 0, "the delivery", TIMEOUT_S)
+    cli("connector", "stop", lost)
+    scene.produce(lost, RECORD, RECORD, RECORD)
+    (deleted,) = admin.delete_records([TopicPartition(lost, 0, 3)]).values()
+    deleted.result(60)
+    cli("connector", "resume", lost)
+    scene.check()
+
+
+def test_a_rule_near_its_state_limit(scene: Scene) -> None:
+    name = scene.topic("counts", *(json.dumps({"card": f"card-{n}"}) for n in range(500)))
+    config = rule(name, columns=STATEFUL)
+    scene.apply(name, config)
+    wait_for(lambda: len(scene.ottla("topic", "consume", f"{name}-out", code=None).split("\n")) > 500, "alerts", 60)
+    used = wait_for(lambda: state_bytes(scene.worker), "the state", 60)
+    limited = config | {"sql.state.max.bytes": str(used * 9 // 8)}
+    scene.add(name, limited, "state_near_limit", f"of {used * 9 // 8} bytes", lambda: scene.apply(name, config))
+    assert shown(scene.worker, name, "state_near_limit", "bytes")["subject_type"] == "rule"
+    scene.check()
+
+
+@pytest.mark.full
+def test_waits_and_idle_connectors(scene: Scene, ingest: str) -> None:
+    idle = [scene.topic(f"idle-{kind}") for kind in (*CLASSES, "rule", "source")]
+    configs = [*(scene.destination(200).sink(kind) for kind in CLASSES), rule(idle[-2]), source(idle[-1])]
+    for name, config in zip(idle, configs, strict=True):
+        scene.apply(name, config)
+    for kind in CLASSES:
+        for status, cause in ((None, "fail"), (503, "503"), (HANG, "destination")):
+            name, down = scene.topic(f"down-{kind}-{status}", RECORD), scene.destination(status)
+            scene.add(name, down.sink(kind), "destination_unavailable", cause, down.repair)
+
+    for suffix, config in (("sink", lambda _: scene.healthy), ("rule", rule)):
+        name = f"{scene.prefix}-missing-{suffix}"
+        scene.add(name, config(name), "topic_missing", name, lambda s=suffix: scene.topic(f"missing-{s}"))
+
+        name = scene.topic(f"blocked-{suffix}")
+        producer = Producer(LIBRDKAFKA | {"transactional.id": f"open-{name}", "transaction.timeout.ms": 300_000})
+        producer.init_transactions(60)
+        producer.begin_transaction()
+        producer.produce(name, RECORD)
+        assert producer.flush(60) == 0
+        scene.add(name, config(name), "input_blocked_by_transaction", f'"open-{name}"', producer.abort_transaction)
+
+        name, registry = scene.topic(f"avro-{suffix}", "\0\0\0\0\1\2"), scene.destination(None)
+        avro = {"value.converter": "AvroConverter", "value.converter.schema.registry.url": registry.url}
+        dropping = {"transforms": "all", "transforms.all.type": "Filter", "value.converter": "ByteArrayConverter"}
+        repair = functools.partial(scene.apply, name, config(name) | dropping)
+        scene.add(name, config(name) | avro, "registry_unavailable", "registry", repair)
+    pattern = scene.healthy | {"topics": "", "topics.regex": f"{scene.prefix}-matched"}
+    scene.add(f"{scene.prefix}-pattern", pattern, "topic_missing", "topics.regex", lambda: scene.topic("matched"))
+    scene.check()
+    assert post(ingest, idle[-1]) == 200
+    assert [problems(scene.worker, name) for name in idle] == [[]] * len(idle)
+
+
+@pytest.fixture
+def cluster(tmp_path: pathlib.Path) -> Iterator[tuple[Cluster, Ottla]]:
+    """Three brokers of the test's own, which allow whatever no ACL covers."""
+    settings = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "allow.everyone.if.no.acl.found": "true",
+    }
+    cluster = Cluster.create(tmp_path / "cluster", BINARY, settings)
+    try:
+        cluster.start()
+        ottla = Ottla("--bootstrap-server", cluster.bootstrap)
+        create = ("topic", "create", "ready", "-r", 3, "--if-not-exists")
+        wait_for(lambda: ottla.run(*create, code=None).returncode == 0, "three brokers", 90)
+        yield cluster, ottla
+    finally:
+        cluster.kill9()
+
+
+@pytest.mark.full
+def test_denials_and_lost_brokers(cluster: tuple[Cluster, Ottla], ingest: str, tmp_path: pathlib.Path) -> None:
+    brokers, ottla = cluster
+    keys = {"bootstrap.servers": brokers.bootstrap, "ottla.ingest.listeners": ingest}
+    with running_worker(tmp_path, **keys) as worker, Destination() as hook:
+        for topic in ("secret", "input"):
+            ottla("topic", "create", topic)
+        ottla("topic", "create", "input-out", "-p", 1, "-r", 1, "--config", "min.insync.replicas=1")
+        apply(worker, "rule", rule("input"))
+        apply(worker, "sink", hook.sink() | {"topics": "input-out"})
+        apply(worker, "source", source("input-out"))
+        acl = ("--principal", "nobody", "--topic", "secret", "--operation", "all")
+        ottla("acl", "create", *acl)
+        denied = {"denied-sink": hook.sink() | {"topics": "secret"}, "denied-rule": rule("secret")}
+        for name, config in (denied | {"denied-source": source("secret")}).items():
+            apply(worker, name, config)
+            shown(worker, name, "kafka_denied", "")
+        ottla("acl", "delete", *acl, "--yes")
+
+        leader = AdminClient({"bootstrap.servers": brokers.bootstrap}).list_topics(timeout=60).topics["input-out"]
+        broker = brokers.nodes[leader.partitions[0].leader]
+        broker.kill9()
+        wait_for(lambda: ottla.run("topic", "produce", "input", input=RECORD, code=None).returncode == 0, "input", 60)
+        assert post(ingest, "source") == 503
+        shown(worker, "source", "writes_failing", "input-out")
+        shown(worker, "sink", "topic_unavailable", "input-out-0")
+        shown(worker, "rule", "task_blocked", "")
+        broker.start()
+        wait_for(lambda: post(ingest, "source") == 200, "a write", 60)
+        for name in ("source", "sink", "rule", "denied-sink", "denied-rule", "denied-source"):
+            clears(worker, name)
+
+
+@pytest.mark.full
+def test_every_distributed_worker_knows(cluster: tuple[Cluster, Ottla], tmp_path: pathlib.Path) -> None:
+    brokers, ottla = cluster
+    keys: dict[str, Any] = {"bootstrap.servers": brokers.bootstrap, "group.id": "workers"}
+    keys |= {f"{topic}.storage.topic": f"connect-{topic}" for topic in ("config", "offset", "status")}
+    keys |= {"offset.storage.partitions": 1, "consumer.session.timeout.ms": 6000}
+    with contextlib.ExitStack() as stack:
+
+        def start(name: str) -> Worker:
+            (tmp_path / name).mkdir()
+            return stack.enter_context(running_worker(tmp_path / name, "distributed", **keys))
+
+        workers, down = [start("first"), start("second")], stack.enter_context(Destination(None))
+        ottla("topic", "produce", "ready", input=RECORD)
+        for worker in workers:
+            apply(worker, "sink", down.sink() | {"topics": "ready"})
+        first, second = (shown(worker, "sink", "destination_unavailable", down.url) for worker in workers)
+        assert first == second
+        assert sorted(len(exported(worker, "sink")) for worker in workers) == [0, 1]
+        down.repair()
+        for worker in workers:
+            clears(worker, "sink")
+
+        task = workers[0].get("/connectors/sink/status")["tasks"][0]
+        other, owner = sorted(workers, key=lambda worker: worker.url.endswith(task["worker_id"]))
+        owner.process.kill()
+        assert shown(other, "sink", "task_unassigned", task["worker_id"])["part"] == "task 0"
+        assert exported(other, "sink") == {"task_unassigned"}
+        brokers.kill9()
+        shown(other, "sink", "brokers_unreachable", "out of date")
+
+
+@pytest.mark.full
+def test_unreachable_brokers(cluster: tuple[Cluster, Ottla], ingest: str, tmp_path: pathlib.Path) -> None:
+    brokers, _ = cluster
+    keys = {"bootstrap.servers": brokers.bootstrap, "ottla.ingest.listeners": ingest}
+    with running_worker(tmp_path, **keys) as worker, Destination() as hook:
+        configs = {"sink": hook.sink() | {"topics": "ready"}, "rule": rule("ready"), "source": source("ready")}
+        for name, config in configs.items():
+            apply(worker, name, config)
+        wait_for(lambda: post(ingest, "source") == 200 and hook.ids, "a delivery", 60)
+        brokers.kill9()
+        for name in configs:
+            shown(worker, name, "brokers_unreachable", "no broker responds")
+        brokers.start()
+        for name in configs:
+            clears(worker, name)
