@@ -74,7 +74,7 @@ impl ClientOptions {
 }
 
 /// Splits a list of brokers. Like Kafka's clients, it ignores a prefix such as `SASL_SSL://`.
-fn addresses(list: &str) -> Result<Vec<String>> {
+pub fn addresses(list: &str) -> Result<Vec<String>> {
     let entries = list
         .split(',')
         .map(str::trim)

@@ -26,8 +26,14 @@ pub enum Target {
 /// `TOPIC`, or `TOPIC:0,2` for some of its partitions.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    topic: String,
-    partitions: Option<Vec<i32>>,
+    pub(crate) topic: String,
+    pub(crate) partitions: Option<Vec<i32>>,
+}
+
+impl Selection {
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

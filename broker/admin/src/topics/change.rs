@@ -239,7 +239,7 @@ fn operation(operation: i8, key: &str, value: Option<&str>) -> AlterableConfig {
 }
 
 /// Retries a request that is not idempotent, and only after errors that show it had no effect.
-async fn submit<T, F>(mut attempt: impl FnMut() -> F) -> Result<T>
+pub(crate) async fn submit<T, F>(mut attempt: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
@@ -261,7 +261,7 @@ where
 }
 
 /// Waits until a committed change is visible, so that the next command sees it. The change has succeeded either way.
-async fn wait_until<F>(mut is_visible: impl FnMut() -> F)
+pub(crate) async fn wait_until<F>(mut is_visible: impl FnMut() -> F)
 where
     F: Future<Output = Result<bool>>,
 {

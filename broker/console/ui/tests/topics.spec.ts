@@ -40,6 +40,39 @@ test('a topic is created and deleted with the keyboard', async ({ page, stack })
   await expect(describe(stack, 'typed')).rejects.toThrow('does not exist')
 })
 
+test("Ottla's own topics are marked and cannot be deleted", async ({ page, stack }) => {
+  const name = 'connect-velocity-changelog'
+  await stack.cli(['topic', 'create', name, '--config', 'cleanup.policy=compact'])
+  await page.goto('/#/topics')
+  const row = page.getByRole('row').filter({ hasText: name })
+  await page.getByLabel('Show internal topics').check()
+  await expect(row).toContainText('Internal')
+  await screenshot(page, 'topics-internal')
+  await row.getByRole('link').click()
+  await expect(page.getByText('This topic holds the state of a SQL rule')).toBeVisible()
+  await expect(button(page, 'Delete topic')).toHaveCount(0)
+  await screenshot(page, 'topic-internal')
+
+  await page.goto(`/#/topics/${name}/configuration`)
+  await button(page, 'Edit cleanup.policy').click()
+  await page.getByLabel('Value').fill('delete')
+  await button(page, 'Save').click()
+  await expect(page.getByRole('dialog').getByRole('alert')).toContainText('it holds the state of a SQL rule')
+
+  // A page that was opened before the topic was recognised still has the button.
+  await page.route('/api/topic?*', async (route) => {
+    if (route.request().method() !== 'GET') return route.continue()
+    return route.fulfill({ json: { ...(await describe(stack, name)), internal: false } })
+  })
+  await page.reload()
+  await button(page, 'Delete topic').click()
+  await page.getByLabel('Type the name').fill(name)
+  await button(page, 'Delete').click()
+  await expect(page.getByRole('dialog').getByRole('alert')).toContainText('cannot delete topic')
+  await page.unrouteAll({ behavior: 'wait' })
+  expect(await describe(stack, name)).toMatchObject({ internal: true })
+})
+
 test('configuration and partitions can be changed', async ({ page, stack }) => {
   await stack.cli(['topic', 'create', 'altered', '--partitions', '1'])
   await stack.cli(['topic', 'produce', 'altered'], 'a\nb\nc\n')

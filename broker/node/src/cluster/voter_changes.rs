@@ -31,7 +31,7 @@ const RESPONSE_WAIT: Duration = Duration::from_millis(PREFERRED_LAG_MS);
 pub enum VoterError {
     #[error(transparent)]
     Controller(#[from] ControllerError),
-    #[error("changing voters needs {OTTLA_VERSION} {LEVEL}; raise it with kafka-features")]
+    #[error("changing voters needs {OTTLA_VERSION} {LEVEL}; raise it with `ottla feature upgrade`")]
     Level,
     #[error("the request names cluster {0}, which is not this one")]
     OtherCluster(String),

@@ -58,7 +58,7 @@ const NAMES: Names = Names {
 /// application; librdkafka retries FindCoordinator after any other.
 pub const DISABLED: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
 pub const DISABLED_MESSAGE: &str = "Transactions need ottla.version 1. Upgrade all brokers, then run \
-    `kafka-features.sh upgrade --feature ottla.version=1`.";
+    `ottla feature upgrade`.";
 
 /// What the transaction coordinators use of the rest of the broker.
 pub struct Dependencies {

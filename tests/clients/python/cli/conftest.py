@@ -47,11 +47,10 @@ def topic(ottla, name):
 
 
 @pytest.fixture
-def three_brokers(tmp_path):
+def three_brokers(request, tmp_path):
     """A cluster of the test's own, and the program for it. Topic `single` has one replica of each partition."""
-    cluster = Cluster.create(
-        tmp_path, BINARY, {"broker.heartbeat.interval.ms": "300", "broker.session.timeout.ms": "3000"}
-    )
+    settings = {"broker.heartbeat.interval.ms": "300", "broker.session.timeout.ms": "3000"}
+    cluster = Cluster.create(tmp_path, BINARY, settings | getattr(request, "param", {}))
     try:
         cluster.start()
         ottla = Ottla("--bootstrap-server", cluster.bootstrap, *security.java_options())

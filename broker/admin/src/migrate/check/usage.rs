@@ -34,7 +34,7 @@ pub fn group_types(groups: &Groups, served: &[i16]) -> Vec<Finding> {
     let finding = |(kind, names): (&str, Vec<String>)| {
         if kind == "share" {
             let action = "Let these groups finish their records first, or set their start offsets on Ottla with \
-                kafka-share-groups.sh --reset-offsets. Otherwise they start at share.auto.offset.reset.";
+                `ottla group seek`. Otherwise they start at share.auto.offset.reset.";
             let finding =
                 Finding::difference("share_state", "the state of share groups is not copied");
             return Some(finding.action(action).names("groups", names));
@@ -99,7 +99,7 @@ async fn acls(source: &Cluster) -> Found {
         counted(acls().count() as u64, "ACL")
     );
     let finding = Finding::difference("acls", message)
-        .action("Turn on the authorizer, and create them with kafka-acls.sh or `ottla access apply`; see docs/operate/migrate.md.");
+        .action("Turn on the authorizer, and create them with `ottla acl create` or `ottla access apply`; see docs/operate/migrate.md.");
     if_any(
         finding,
         "principals",
@@ -113,7 +113,7 @@ async fn scram_users(source: &Cluster) -> Found {
     let response = source.ask(0..=0, &request, |r| r.error_code).await?;
     let users = response.results.iter().map(|each| each.user.to_string());
     let finding = Finding::difference("scram_users", "SCRAM passwords cannot be read from the source").action(
-        "Create these users on Ottla with the same passwords, with kafka-configs.sh or `ottla access apply`.",
+        "Create these users on Ottla with the same passwords, with `ottla user create` or `ottla access apply`.",
     );
     if_any(finding, "users", users.collect())
 }
@@ -130,7 +130,7 @@ async fn quotas(source: &Cluster) -> Found {
         entities.insert(parts.collect::<Vec<_>>().join("/"));
     }
     let finding = Finding::difference("quotas", "client quotas are not copied")
-        .action("Set them on Ottla with kafka-configs.sh.");
+        .action("Set them on Ottla with `ottla quota alter`.");
     if_any(finding, "entities", entities)
 }
 

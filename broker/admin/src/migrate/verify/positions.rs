@@ -108,7 +108,7 @@ fn only_on_target(offset: i64) -> Finding {
         "it resumes at target offset {offset}, but has no offset on the source, where auto.offset.reset applies"
     );
     Finding::difference("group_extra", message)
-        .action("Unless the group has already moved, remove the offset with kafka-consumer-groups --delete-offsets.")
+        .action("Unless the group has already moved, remove the offset with `ottla group delete-offsets`.")
         .with("target_offset", offset)
 }
 
