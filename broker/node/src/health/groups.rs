@@ -154,8 +154,16 @@ impl Check {
             for id in ids {
                 calls.push(sources.share_sample(id.clone(), active.get(id)));
             }
-            for sample in join_all(calls).await.into_iter().flatten() {
-                self.add(sources, sample).await;
+            let samples = join_all(calls).await;
+            for (id, sample) in ids.iter().zip(samples) {
+                if let Some(sample) = sample {
+                    self.add(sources, sample).await;
+                } else if let Some(group) = self.groups.get_mut(id.as_str()) {
+                    group.pass = self.pass;
+                    for topic in &mut group.topics {
+                        topic.lag = None;
+                    }
+                }
             }
         }
     }

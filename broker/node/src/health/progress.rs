@@ -70,6 +70,8 @@ impl Progress {
                 longest_wait = longest_wait.max(ended.since.map(|s| now.instant - s.instant));
             }
             let Some(Some(report)) = reports.get(&(sample.topic.id, index)) else {
+                // One missed answer must not restart the wait.
+                backlogs.extend(backlog.map(|backlog| (index, backlog)));
                 lag = None;
                 continue;
             };

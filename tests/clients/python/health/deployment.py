@@ -1,5 +1,6 @@
 """Brokers, a worker and a console of a test's own, and the three places in which problems appear."""
 
+import concurrent.futures
 import contextlib
 import json
 import re
@@ -121,8 +122,11 @@ class Deployment:
         return "".join(map(text_if_up, self.metrics_urls))
 
     def views(self) -> dict[str, dict[Key, dict[str, Any]]]:
-        return {
-            "CLI": keyed(self.health()["details"]),
-            "console": keyed(self.api("overview")["details"]),
-            "metrics": {key: {} for key in SAMPLE.findall(self.metrics())},
-        }
+        # Without a quorum, each of the two waits for a controller.
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            overview = pool.submit(self.api, "overview")
+            return {
+                "CLI": keyed(self.health()["details"]),
+                "console": keyed(overview.result()["details"]),
+                "metrics": {key: {} for key in SAMPLE.findall(self.metrics())},
+            }

@@ -46,7 +46,7 @@ def repeating(action: Callable[[], object]) -> Iterator[None]:
     stop = threading.Event()
 
     def repeat() -> None:
-        while not stop.wait(1):
+        while not stop.wait(2):
             action()
 
     thread = threading.Thread(target=repeat)
@@ -145,6 +145,9 @@ def destination(port: int, status: int) -> Iterator[Any]:
             self.send_header("Content-Length", "0")
             self.end_headers()
 
+        def log_message(self, *_: object) -> None:
+            pass
+
     server: Any = http.server.ThreadingHTTPServer(("127.0.0.1", port), Handler)
     server.status = status
     with server:
@@ -173,15 +176,16 @@ def failing_destination(site: Deployment, name: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def webhook(site: Deployment, name: str, status: int | None, keys: dict[str, str] | None = None) -> Iterator[None]:
-    """Without a status, nothing listens. The topic gets a record that is not JSON every second."""
+    """Without a status, nothing listens. The topic gets a record that is not JSON again and again."""
     topic(site, name)
-    port = free_port()
+    port, producer = free_port(), Producer(site.client)
     with (
         destination(port, status) if status else contextlib.nullcontext(),
         connector(site, name, webhook_keys(port) | (keys or {})),
-        repeating(lambda: site.ottla.run("topic", "produce", name, input="text", code=None)),
+        repeating(lambda: producer.produce(name, "text")),
     ):
         yield
+    producer.flush(WAIT_S)
 
 
 @contextlib.contextmanager
@@ -199,15 +203,19 @@ def blocked_sink(site: Deployment, name: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def rule(site: Deployment, name: str, select: str, timestamps: list[int]) -> Iterator[None]:
+def rule(site: Deployment, name: str, select: str) -> Iterator[None]:
+    """Its input keeps getting current payments, and then one that is a day old."""
     topic(site, name)
     topic(site, f"{name}-out")
     producer = Producer(site.client)
-    for timestamp in timestamps:
-        producer.produce(name, json.dumps({"card": "c", "amount": 5}), "c", timestamp=timestamp)
-    assert producer.flush(WAIT_S) == 0
-    sql = f'INSERT INTO "{name}-out" {select}'
-    with connector(site, name, {"connector.class": "io.ottla.connect.SqlConnector", "sql": sql}):
+
+    def pay() -> None:
+        for age_s in [0] * 100 + [86_400]:
+            producer.produce(name, json.dumps({"card": "c", "amount": 5, "ts": int(time.time() - age_s) * 1000}), "c")
+        producer.flush(WAIT_S)
+
+    keys = {"connector.class": "io.ottla.connect.SqlConnector", "sql": f"INSERT INTO `{name}-out` {select}"}
+    with connector(site, name, keys), repeating(pay):
         yield
 
 

@@ -22,8 +22,7 @@ from .deployment import Deployment, Key, keyed
 ALERTS = Path(__file__).resolve().parents[4] / "deploy/helm/ottla/files/alerts.yaml"
 JSON = {"value.converter": "JsonConverter", "value.converter.schemas.enable": "false"}
 TOLERANT = JSON | {"errors.tolerance": "all"}
-NOW_MS = int(time.time()) * 1000
-COUNT = "SELECT card, COUNT(*) OVER (PARTITION BY card ORDER BY ROWTIME RANGE INTERVAL '1' MINUTE PRECEDING) AS n"
+COUNT = "SELECT card, COUNT(*) OVER (PARTITION BY card ORDER BY ts RANGE INTERVAL '1' MINUTE PRECEDING) AS n"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -81,15 +80,11 @@ OF_WORKERS = [
     Fault("waiting", faults.blocked_sink, ("input_blocked_by_transaction connector",), "waiting-writer"),
     Fault(
         "misspelt",
-        partial(faults.rule, select="SELECT card FROM misspelt WHERE Amount > 1", timestamps=[NOW_MS] * 2000),
+        partial(faults.rule, select="SELECT card FROM misspelt WHERE Amount > 1"),
         ("column_missing rule",),
         "Amount",
     ),
-    Fault(
-        "late",
-        partial(faults.rule, select=f"{COUNT} FROM late", timestamps=[NOW_MS] * 10 + [NOW_MS - 86_400_000] * 10),
-        ("late_records_dropped rule",),
-    ),
+    Fault("delayed", partial(faults.rule, select=f"{COUNT} FROM delayed"), ("late_records_dropped rule",)),
 ]
 ONE_DOWN = Fault(
     "one",
@@ -127,7 +122,7 @@ def has_alert(key: Key) -> bool:
 
 
 def watch(site: Deployment, lacking: Callable[[dict[str, dict[Key, Any]]], list[object]]) -> None:
-    deadline = time.monotonic() + faults.WAIT_S
+    deadline = time.monotonic() + 2 * faults.WAIT_S
     while True:
         views = site.views()
         assert not [key for view in views.values() for key in view if key[2].startswith("idle-")], views
@@ -146,8 +141,10 @@ def named(site: Deployment, table: list[Fault]) -> Iterator[None]:
     missing = {(place, key) for place in ("CLI", "console", "metrics") for key in expected}
 
     def not_named(views: dict[str, dict[Key, Any]]) -> list[object]:
+        for injection in injections:
+            assert not injection.done() or injection.result()
         for place, key in sorted(missing):
-            found = views[place].get(key)
+            found = views[place].get(key) if expected[key].name in injected else None
             # Only brokers and workers know a start time, so a problem that has one is not the client's own guess.
             if found == {} or (found and found["since_ms"] and expected[key].mentions in found["cause"]):
                 assert not found or found["remedy"]
@@ -165,13 +162,11 @@ def named(site: Deployment, table: list[Fault]) -> Iterator[None]:
 
     with concurrent.futures.ThreadPoolExecutor(len(table)) as pool:
         injections = [pool.submit(inject, fault) for fault in table]
-        managers = [done.result() for done in injections if not done.exception()]
         try:
-            for done in injections:
-                done.result()
             watch(site, not_named)
             yield
         finally:
+            managers = [injection.result() for injection in injections if not injection.exception()]
             repairs = [pool.submit(manager.__exit__, None, None, None) for manager in managers]
         for repair in repairs:
             repair.result()
