@@ -3,6 +3,7 @@
 //! This crate is internal to Ottla: its items may change in any release.
 
 mod backoff;
+pub mod connector_offsets;
 mod environment;
 pub mod files;
 pub mod limits;
@@ -12,6 +13,7 @@ mod nearest;
 pub mod problems;
 pub mod progress;
 pub mod properties;
+pub mod text;
 pub mod time;
 
 pub use backoff::Backoff;

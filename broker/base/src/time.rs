@@ -27,3 +27,15 @@ pub fn iso_timestamp(ms: i64) -> String {
         None => ms.to_string(),
     }
 }
+
+/// `2026-11-23 13:05:00.000 UTC`
+pub fn utc_text(ms: i64) -> String {
+    iso_timestamp(ms).replace('T', " ").replace('Z', " UTC")
+}
+
+/// `from TIME until TIME`, or the half that is set.
+pub fn describe_range(since: Option<i64>, until: Option<i64>) -> Option<String> {
+    let bounds = [("from", since), ("until", until)].into_iter();
+    let parts = bounds.filter_map(|(word, time)| Some(format!("{word} {}", utc_text(time?))));
+    parts.reduce(|first, second| format!("{first} {second}"))
+}

@@ -3,21 +3,20 @@
 use std::time::Duration;
 
 use ottla_connect::data::RawRecord;
-use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
-use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
 use super::decode::Decoder;
+use super::filter::Filter;
 use super::merge::{Merge, Order};
 use super::reader::{Event, Reader};
-use super::selection::{Bound, Ranges, Selection};
+use super::search::Search;
+use super::selection::{Bound, Ranges};
 use super::view::{PREVIEW_BYTES, RecordView};
-use crate::{Cluster, Error, Result, Warnings};
+use crate::{Cluster, Result, Warnings};
 
 pub(super) const PAGE_RECORDS: usize = 50;
 pub(super) const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
-const FILTER_CHARS_MAX: usize = 1000;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -31,16 +30,6 @@ pub struct Query {
     pub filter: String,
     /// From the previous page.
     pub cursor: Option<Ranges>,
-}
-
-impl Query {
-    pub(super) fn selection(&self, start: Bound) -> Selection {
-        Selection {
-            partitions: self.partitions.clone(),
-            start,
-            ..Selection::all(&self.topic)
-        }
-    }
 }
 
 /// The records found since the previous update, and the progress since the first.
@@ -58,51 +47,9 @@ pub struct Update {
     pub cursor: Option<Ranges>,
 }
 
-pub(super) struct Filter {
-    decoder: Decoder,
-    pattern: Option<Regex>,
-}
-
-impl Filter {
-    pub fn new(decoder: Decoder, text: &str) -> Result<Filter> {
-        if text.chars().count() > FILTER_CHARS_MAX {
-            return Err(Error::invalid(format!(
-                "the filter is longer than {FILTER_CHARS_MAX} characters"
-            )));
-        }
-        let build = || {
-            RegexBuilder::new(&regex::escape(text))
-                .case_insensitive(true)
-                .build()
-        };
-        let pattern = (!text.is_empty()).then(build).transpose();
-        let pattern =
-            pattern.map_err(|error| Error::invalid(format!("cannot use the filter: {error}")))?;
-        Ok(Filter { decoder, pattern })
-    }
-
-    /// A preview of the record, if it matches.
-    pub async fn apply(&mut self, record: &RawRecord) -> Option<RecordView> {
-        consume_budget().await;
-        let decoded = self.decoder.decode(record).await;
-        let parts = decoded
-            .key
-            .iter()
-            .chain(&decoded.value)
-            .map(|part| &part.content[..]);
-        let headers = record.headers.iter();
-        let headers =
-            headers.flat_map(|h| [h.key.as_bytes(), h.value.as_deref().unwrap_or_default()]);
-        let matches = |pattern: &Regex| parts.chain(headers).any(|text| pattern.is_match(text));
-        self.pattern
-            .as_ref()
-            .is_none_or(matches)
-            .then(|| decoded.view(PREVIEW_BYTES))
-    }
-}
-
 /// The search for one page. Dropping it cancels the search.
 pub struct Browser {
+    search: Search,
     reader: Reader,
     filter: Filter,
     merge: Merge<RecordView>,
@@ -115,10 +62,18 @@ pub struct Browser {
 
 impl Browser {
     pub async fn open(cluster: &Cluster, decoder: Decoder, query: Query) -> Result<Browser> {
-        let filter = Filter::new(decoder, &query.filter)?;
-        let mut reader = Reader::open(cluster, query.selection(query.start)).await?;
+        Browser::search(cluster, decoder, Search::from(&query)).await
+    }
+
+    pub async fn search(
+        cluster: &Cluster,
+        decoder: Decoder,
+        mut search: Search,
+    ) -> Result<Browser> {
+        let (mut reader, filter) = search.open(cluster, decoder).await?;
+        let warnings = search.hidden(cluster).await;
         let mut ranges = reader.unassign();
-        let mut cursor = query.cursor;
+        let mut cursor = search.cursor.take();
         if let Some(cursor) = &mut cursor {
             for (partition, range) in &mut ranges {
                 let left = cursor.remove(partition).unwrap_or_default();
@@ -131,9 +86,11 @@ impl Browser {
             filter,
             update: Update {
                 total: offset_count(&ranges),
+                warnings,
                 ..Update::default()
             },
-            merge: Merge::new(ranges, query.order, PAGE_RECORDS),
+            merge: Merge::new(ranges, search.order, PAGE_RECORDS),
+            search,
             windows: Some(Ranges::new()),
             postponed: cursor.unwrap_or_default(),
         })
@@ -151,7 +108,12 @@ impl Browser {
             match self.reader.next().await? {
                 Some(Event::Records(records)) => {
                     for record in &records {
-                        offer(&mut self.merge, record, self.filter.apply(record).await);
+                        let found = match self.search.is_in_time(record) {
+                            true => self.filter.select(record).await,
+                            false => None,
+                        };
+                        let view = found.map(|decoded| decoded.view(PREVIEW_BYTES));
+                        offer(&mut self.merge, record, view);
                     }
                 }
                 Some(Event::Skipped(message)) => self.update.warnings.add(message),
@@ -168,10 +130,14 @@ impl Browser {
                 }
             }
         }
-        Ok(Some(Update {
+        let mut update = Update {
             records: std::mem::take(&mut self.update.records),
             ..self.update.clone()
-        }))
+        };
+        for warning in self.filter.warnings() {
+            update.warnings.add(warning);
+        }
+        Ok(Some(update))
     }
 
     fn begin_round(&mut self) {
@@ -186,7 +152,7 @@ impl Browser {
     }
 }
 
-fn offset_count(ranges: &Ranges) -> i64 {
+pub(super) fn offset_count(ranges: &Ranges) -> i64 {
     ranges
         .values()
         .map(|range| range.end - range.start)
@@ -208,6 +174,15 @@ fn offer<T>(merge: &mut Merge<T>, record: &RawRecord, item: Option<T>) {
 /// Narrows a reader that has not started to its `count` newest records. Compaction and transactions leave gaps in the
 /// offsets, so this reads the records once.
 pub async fn keep_newest(reader: &mut Reader, count: usize) -> Result<()> {
+    keep_newest_matches(reader, count, None).await
+}
+
+/// Like [`keep_newest`], but counts only the records that the filter selects.
+pub async fn keep_newest_matches(
+    reader: &mut Reader,
+    count: usize,
+    mut filter: Option<&mut Filter>,
+) -> Result<()> {
     let mut ranges = reader.unassign();
     let mut merge = Merge::new(ranges.clone(), Order::Newest, count);
     let mut failures = Vec::new();
@@ -215,9 +190,15 @@ pub async fn keep_newest(reader: &mut Reader, count: usize) -> Result<()> {
         reader.assign(windows.clone());
         while let Some(event) = reader.next().await? {
             match event {
-                Event::Records(records) => records
-                    .iter()
-                    .for_each(|record| offer(&mut merge, record, Some(()))),
+                Event::Records(records) => {
+                    for record in &records {
+                        let matches = match &mut filter {
+                            Some(filter) => filter.select(record).await.is_some(),
+                            None => true,
+                        };
+                        offer(&mut merge, record, matches.then_some(()));
+                    }
+                }
                 Event::Skipped(_) => {}
                 Event::Failed(partition, error) => {
                     if let Some(window) = windows.get(&partition) {

@@ -10,15 +10,16 @@ use ottla_connect::config::Props;
 use ottla_connect::converter::registry::references::resolve;
 use ottla_connect::converter::registry::{Registered, SchemaId, Uuid};
 use ottla_connect::converter::{DecimalFormat, JsonOptions, write_json};
-use ottla_connect::data::RawRecord;
+use ottla_connect::data::{RawHeader, RawRecord};
 use ottla_schema::{Dependency, Format, Schema};
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
+use super::format::DataFormat;
 use super::view::{Encoding, RecordView};
 use crate::schemas::{fetch_reference, fetch_root};
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long failed lookups are remembered.
 const FAILURE_TTL: Duration = Duration::from_secs(30);
 /// Lookups pause after this many failures, because binary data can look like a new schema id in every record.
@@ -39,7 +40,7 @@ const JSON_OPTIONS: JsonOptions = JsonOptions {
 
 /// A key or a value.
 pub struct Part {
-    /// JSON if `format` is set, otherwise the stored bytes.
+    /// JSON if `format` is set. Otherwise the stored bytes, or their text in the chosen [`DataFormat`].
     pub content: Bytes,
     pub format: Option<Encoding>,
     /// The stored size in bytes.
@@ -54,7 +55,27 @@ pub struct Decoded<'a> {
     pub value: Option<Part>,
 }
 
-impl Decoded<'_> {
+impl Part {
+    fn stored(bytes: &Bytes) -> Part {
+        Part {
+            content: bytes.clone(),
+            format: None,
+            size: bytes.len(),
+            schema_id: None,
+            error: None,
+        }
+    }
+}
+
+impl<'a> Decoded<'a> {
+    pub(super) fn stored(record: &'a RawRecord) -> Decoded<'a> {
+        Decoded {
+            record,
+            key: record.key.as_ref().map(Part::stored),
+            value: record.value.as_ref().map(Part::stored),
+        }
+    }
+
     /// Shortens each part to `max_bytes`.
     pub fn view(&self, max_bytes: usize) -> RecordView {
         RecordView::new(
@@ -87,6 +108,15 @@ impl Decoder {
         }
     }
 
+    pub fn with_formats(mut self, key: DataFormat, value: DataFormat) -> Decoder {
+        (self.keys.format, self.values.format) = (key, value);
+        self
+    }
+
+    pub(super) fn formats(&self) -> [DataFormat; 2] {
+        [self.keys.format, self.values.format]
+    }
+
     pub async fn decode<'a>(&mut self, record: &'a RawRecord) -> Decoded<'a> {
         Decoded {
             record,
@@ -101,6 +131,7 @@ struct PartDecoder {
     registry: Option<RestClient>,
     name: &'static str,
     id_header: &'static str,
+    format: DataFormat,
     plans: HashMap<SchemaId, Plan>,
     cached_bytes: usize,
     failures: HashMap<SchemaId, String>,
@@ -112,19 +143,18 @@ struct PartDecoder {
 impl PartDecoder {
     async fn decode(&mut self, record: &RawRecord, bytes: Option<&Bytes>) -> Option<Part> {
         let bytes = bytes?;
-        let mut part = Part {
-            content: bytes.clone(),
-            format: None,
-            size: bytes.len(),
-            schema_id: None,
-            error: None,
-        };
-        let header = record
-            .headers
-            .iter()
-            .rfind(|header| header.key == self.id_header);
-        let Some((id, payload)) = unframe(header.and_then(|header| header.value.as_ref()), bytes)
-        else {
+        let mut part = Part::stored(bytes);
+        if self.format != DataFormat::Auto {
+            match self.format.decode(bytes) {
+                Ok(text) => part.content = text,
+                Err(cause) => {
+                    let (name, format) = (self.name, self.format.name());
+                    part.error = Some(format!("cannot decode the {name} as {format}: {cause}"));
+                }
+            }
+            return Some(part);
+        }
+        let Some((id, payload)) = unframe(id_header(&record.headers, self.id_header), bytes) else {
             return Some(part);
         };
         if let SchemaId::Number(id) = id {
@@ -196,8 +226,13 @@ impl PartDecoder {
     }
 }
 
+pub(super) fn id_header<'a>(headers: &'a [RawHeader], name: &str) -> Option<&'a Bytes> {
+    let header = headers.iter().rfind(|header| header.key == name);
+    header?.value.as_ref()
+}
+
 /// Splits off a magic byte and a schema id. A header can carry these, and Protobuf's message indexes, instead.
-fn unframe(header: Option<&Bytes>, data: &Bytes) -> Option<(SchemaId, Bytes)> {
+pub(super) fn unframe(header: Option<&Bytes>, data: &Bytes) -> Option<(SchemaId, Bytes)> {
     let (id, rest) = match header.unwrap_or(data).split_first()? {
         (0, rest) => {
             let (id, rest) = rest.split_first_chunk()?;

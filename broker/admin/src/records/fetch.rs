@@ -15,6 +15,7 @@ use ottla_proto::limits::DECOMPRESSED_BATCH_BYTES;
 use ottla_wire::batch::{self, BatchHeader};
 use tokio::time::sleep;
 
+use super::reader::Isolation;
 use crate::metadata::topic_name;
 use crate::{Cluster, Error, Result, check};
 
@@ -23,7 +24,6 @@ const FETCH_BYTES: usize = 1 << 20;
 /// About how much memory the records of one call take. A larger batch is read in several calls.
 const CHUNK_BYTES: usize = 4 << 20;
 const HEADERS_MAX: usize = 100_000;
-const READ_COMMITTED: i8 = 1;
 const MAX_WAIT_MS: i32 = 500;
 const MAX_THROTTLE_MS: i32 = 30_000;
 /// The end of a partition that is followed.
@@ -107,6 +107,7 @@ impl Cursor {
 pub(super) struct Fetch {
     pub topic: Arc<str>,
     pub leader: String,
+    pub isolation: Isolation,
     pub cursors: Vec<Cursor>,
     /// The largest batch so far. A partition that is allowed less may return only part of a batch.
     pub batch_bytes: usize,
@@ -147,7 +148,7 @@ impl Fetch {
             .with_min_bytes(1)
             .with_max_wait_ms(MAX_WAIT_MS)
             .with_max_bytes(FETCH_BYTES as i32)
-            .with_isolation_level(READ_COMMITTED)
+            .with_isolation_level((self.isolation == Isolation::Committed).into())
             .with_topics(vec![topic])
     }
 

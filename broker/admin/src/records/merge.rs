@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::selection::Ranges;
 
@@ -17,7 +17,7 @@ const WINDOW_BYTES: usize = 4 << 20;
 /// A window of many offsets counts as at least this many matches, which keeps rounds short for a small page.
 const LARGE_WINDOW_COST: usize = 50;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
     #[default]

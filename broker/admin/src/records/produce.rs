@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use ottla_client::murmur2_partition;
+use ottla_connect::data::RawHeader;
 use ottla_wire::batch::{BatchBuilder, next_sequence};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -55,6 +56,45 @@ impl NewRecord<'_> {
     }
 }
 
+/// A record that can also have binary headers, and its own partition and timestamp.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct OwnedRecord {
+    /// The destination's partition overrides it.
+    pub partition: Option<i32>,
+    /// By default the time of sending.
+    pub timestamp: Option<i64>,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    pub headers: Vec<RawHeader>,
+}
+
+impl OwnedRecord {
+    pub(super) fn size(&self) -> usize {
+        let headers = self.headers.iter();
+        let values = headers.clone().flat_map(|header| &header.value);
+        let parts = self.key.iter().chain(&self.value).chain(values);
+        let names = headers.map(|header| header.key.len());
+        RECORD_OVERHEAD + parts.map(Bytes::len).chain(names).sum::<usize>()
+    }
+}
+
+impl From<&NewRecord<'_>> for OwnedRecord {
+    fn from(record: &NewRecord<'_>) -> OwnedRecord {
+        let headers = record.headers.iter().map(|(key, value)| RawHeader {
+            key: key.clone(),
+            value: Some(value.clone().into()),
+        });
+        OwnedRecord {
+            partition: None,
+            timestamp: None,
+            key: record.key.map(Bytes::copy_from_slice),
+            value: record.value.map(Bytes::copy_from_slice),
+            headers: headers.collect(),
+        }
+    }
+}
+
 /// What a partition has acknowledged.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Produced {
@@ -82,7 +122,7 @@ struct Batch {
 /// The unacknowledged records of a partition. `batch` holds the first of them.
 #[derive(Default)]
 struct Queue<'a> {
-    records: VecDeque<NewRecord<'a>>,
+    records: VecDeque<&'a OwnedRecord>,
     batch: Option<Batch>,
 }
 
@@ -127,6 +167,22 @@ impl Producer {
 
     /// Returns once all records are acknowledged. Do not call it again after an error.
     pub async fn send(&mut self, records: &[NewRecord<'_>]) -> Result<()> {
+        let records = Vec::from_iter(records.iter().map(OwnedRecord::from));
+        self.send_owned(&records).await
+    }
+
+    /// Fails if a record's own partition applies and does not exist.
+    pub(super) fn check_partition(&self, partition: Option<i32>) -> Result<()> {
+        let partition = partition.filter(|_| self.destination.partition.is_none());
+        match partition.map(|number| self.metadata.leader(&self.destination.topic, number)) {
+            Some(Err(error)) if !error.is_retriable() => Err(Error::invalid(format!(
+                "{error}. Import with new partitions"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn send_owned(&mut self, records: &[OwnedRecord]) -> Result<()> {
         if self.refreshed.elapsed() > METADATA_MAX_AGE {
             self.refresh().await?;
         }
@@ -160,7 +216,7 @@ impl Producer {
         Ok(())
     }
 
-    fn partition<'a>(&mut self, records: &[NewRecord<'a>]) -> Result<BTreeMap<i32, Queue<'a>>> {
+    fn partition<'a>(&mut self, records: &'a [OwnedRecord]) -> Result<BTreeMap<i32, Queue<'a>>> {
         let all = &self.metadata.topic(&self.destination.topic)?.partitions;
         let mut available =
             Vec::from_iter(all.iter().filter_map(|p| p.leader.and(Some(p.partition))));
@@ -169,7 +225,7 @@ impl Producer {
         }
         let mut queues: BTreeMap<i32, Queue> = BTreeMap::new();
         for record in records {
-            let partition = match (self.destination.partition, record.key) {
+            let partition = match (self.destination.partition.or(record.partition), &record.key) {
                 (Some(partition), _) => partition,
                 (None, Some(key)) => murmur2_partition(key, all.len().max(1) as i32),
                 (None, None) => {
@@ -181,7 +237,7 @@ impl Producer {
                 .entry(partition)
                 .or_default()
                 .records
-                .push_back(*record);
+                .push_back(record);
         }
         Ok(queues)
     }
@@ -190,7 +246,7 @@ impl Producer {
         *self.sequences.get(&partition).unwrap_or(&self.initial)
     }
 
-    fn build(&self, partition: i32, records: &VecDeque<NewRecord>) -> Batch {
+    fn build(&self, partition: i32, records: &VecDeque<&OwnedRecord>) -> Batch {
         let sequence = self.sequence(partition);
         let now = SystemTime::UNIX_EPOCH
             .elapsed()
@@ -206,8 +262,13 @@ impl Producer {
             let headers = record
                 .headers
                 .iter()
-                .map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
-            builder.append_with_headers(record.key, record.value, now, &Vec::from_iter(headers));
+                .map(|header| (header.key.as_bytes(), header.value.as_deref()));
+            builder.append_with_headers(
+                record.key.as_deref(),
+                record.value.as_deref(),
+                record.timestamp.unwrap_or(now),
+                &Vec::from_iter(headers),
+            );
         }
         Batch {
             bytes: builder.build(),

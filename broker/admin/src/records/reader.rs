@@ -1,4 +1,4 @@
-//! Reads committed records from many partitions in limited memory. It joins no group.
+//! Reads records from many partitions in limited memory. It joins no group.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use ottla_client::{Backoff, Batches};
 use ottla_connect::data::RawRecord;
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
@@ -23,6 +24,16 @@ const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 /// A shorter outage is not reported.
 const OUTAGE_MIN: Duration = Duration::from_secs(5);
 
+/// Kafka's `isolation.level`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Isolation {
+    #[default]
+    Committed,
+    /// Includes the records of open and aborted transactions.
+    Uncommitted,
+}
+
 pub enum Event {
     /// The next records of one partition. It is empty after a wait, so that the caller can report progress.
     Records(Vec<RawRecord>),
@@ -37,6 +48,7 @@ pub struct Reader {
     topic: Arc<str>,
     topic_id: Option<u128>,
     selection: Selection,
+    isolation: Isolation,
     follows: bool,
     metadata: Metadata,
     partition_count: usize,
@@ -57,7 +69,15 @@ pub struct Reader {
 
 impl Reader {
     pub async fn open(cluster: &Cluster, selection: Selection) -> Result<Reader> {
-        let (metadata, located) = selection.locate(cluster).await?;
+        Reader::open_with(cluster, selection, Isolation::Committed).await
+    }
+
+    pub async fn open_with(
+        cluster: &Cluster,
+        selection: Selection,
+        isolation: Isolation,
+    ) -> Result<Reader> {
+        let (metadata, located) = selection.locate(cluster, isolation).await?;
         let (mut idle, mut events) = (Vec::new(), VecDeque::new());
         for (partition, offsets) in located {
             match offsets {
@@ -77,6 +97,7 @@ impl Reader {
             topic_id: topic.id,
             partition_count: topic.partitions.len(),
             selection,
+            isolation,
             follows: false,
             metadata,
             refresh_at: Instant::now() + METADATA_MAX_AGE,
@@ -158,7 +179,8 @@ impl Reader {
             };
             self.batch_bytes = self.batch_bytes.max(size);
             return Some(match cursor.read(&self.topic, &mut batches, size) {
-                Ok(records) => {
+                Ok(mut records) => {
+                    records.retain(|record| self.selection.is_in_time(record));
                     self.fetched.push_front((cursor, batches));
                     Event::Records(records)
                 }
@@ -229,6 +251,7 @@ impl Reader {
             let fetch = Fetch {
                 topic: self.topic.clone(),
                 leader,
+                isolation: self.isolation,
                 cursors,
                 batch_bytes: self.batch_bytes,
             };
@@ -315,13 +338,23 @@ pub async fn read_one(
     partition: i32,
     offset: i64,
 ) -> Result<RawRecord> {
+    read_one_with(cluster, topic, partition, offset, Isolation::Committed).await
+}
+
+pub async fn read_one_with(
+    cluster: &Cluster,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    isolation: Isolation,
+) -> Result<RawRecord> {
     let selection = Selection {
         partitions: vec![partition],
         start: Bound::Offset(offset),
         end: Bound::Offset(offset.saturating_add(1)),
         ..Selection::all(topic)
     };
-    let mut reader = Reader::open(cluster, selection).await?;
+    let mut reader = Reader::open_with(cluster, selection, isolation).await?;
     while let Some(event) = reader.next().await? {
         match event {
             Event::Records(mut records) if !records.is_empty() => return Ok(records.remove(0)),

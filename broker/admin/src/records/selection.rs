@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use serde::Deserialize;
+use ottla_connect::data::RawRecord;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use super::reader::Isolation;
 use crate::metadata::Metadata;
 use crate::offsets::{self, Position, TopicPartition};
 use crate::{Cluster, Error, ErrorKind, Result};
@@ -18,14 +20,15 @@ pub(super) type Ranges = BTreeMap<i32, Range<i64>>;
 type Located = BTreeMap<i32, Result<Range<i64>>>;
 
 /// A place in each partition. One outside the committed records moves to their nearer end.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Bound {
     #[default]
     Start,
     End,
     Offset(i64),
-    /// The first record at or after this time in Unix milliseconds.
+    /// A time in Unix milliseconds, which is compared with each record's timestamp. Timestamps can be out of order, so
+    /// a read that ends at a time still scans to the end of the partition.
     Time(i64),
 }
 
@@ -53,13 +56,25 @@ impl Selection {
         }
     }
 
+    /// Whether the record's timestamp is within the bounds that are times.
+    pub(super) fn is_in_time(&self, record: &RawRecord) -> bool {
+        let is_early = matches!(self.start, Bound::Time(start) if record.timestamp < Some(start));
+        let is_late =
+            matches!(self.end, Bound::Time(end) if record.timestamp.is_none_or(|time| time >= end));
+        !is_early && !is_late
+    }
+
     /// The offsets of each partition, or why it is unavailable.
-    pub(super) async fn locate(&self, cluster: &Cluster) -> Result<(Metadata, Located)> {
+    pub(super) async fn locate(
+        &self,
+        cluster: &Cluster,
+        isolation: Isolation,
+    ) -> Result<(Metadata, Located)> {
         let deadline = Instant::now() + self.retry_time;
         let mut backoff = super::backoff();
         loop {
             let metadata = cluster.metadata_of(&[&self.topic]).await?;
-            let located = self.locate_once(cluster, &metadata).await?;
+            let located = self.locate_once(cluster, &metadata, isolation).await?;
             let is_retriable = |range: &Result<_>| range.as_ref().is_err_and(Error::is_retriable);
             if Instant::now() >= deadline || !located.values().any(is_retriable) {
                 return Ok((metadata, located));
@@ -68,7 +83,12 @@ impl Selection {
         }
     }
 
-    async fn locate_once(&self, cluster: &Cluster, metadata: &Metadata) -> Result<Located> {
+    async fn locate_once(
+        &self,
+        cluster: &Cluster,
+        metadata: &Metadata,
+        isolation: Isolation,
+    ) -> Result<Located> {
         let mut numbers = self.partitions.clone();
         if numbers.is_empty() {
             numbers.extend(
@@ -89,15 +109,23 @@ impl Selection {
             }
         }
         let list = |position| offsets::list(cluster, metadata, &partitions, position);
-        let (first, stable, starts, ends) = tokio::join!(
+        let last = match isolation {
+            Isolation::Committed => Position::LastStable,
+            Isolation::Uncommitted => Position::End,
+        };
+        let end = match self.end {
+            Bound::Time(_) => Bound::End,
+            end => end,
+        };
+        let (first, last, starts, ends) = tokio::join!(
             list(Position::Start),
-            list(Position::LastStable),
+            list(last),
             self.start.offsets(cluster, metadata, &partitions),
-            self.end.offsets(cluster, metadata, &partitions),
+            end.offsets(cluster, metadata, &partitions),
         );
         let range = |key: &TopicPartition| {
             let first = first[key].clone()?;
-            let end = ends[key].clone()?.min(stable[key].clone()?).max(first);
+            let end = ends[key].clone()?.min(last[key].clone()?).max(first);
             Ok(starts[key].clone()?.clamp(first, end)..end)
         };
         Ok(partitions.iter().map(|key| (key.1, range(key))).collect())

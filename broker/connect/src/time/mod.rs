@@ -165,5 +165,26 @@ pub fn parse_iso(text: &str, zone: Zone) -> Option<i64> {
     Some(zone.utc(date.and_time(clock)).and_utc().timestamp_millis())
 }
 
+/// Reads a time that a person typed: an age before `now_ms` such as `15m`, or a date and time. That is in UTC unless it
+/// ends with an offset or a zone, as in `2026-11-23 13:05 Europe/Paris`.
+pub fn parse_time_or_age(text: &str, now_ms: i64) -> Option<i64> {
+    let units = [
+        ('s', 1000),
+        ('m', 60_000),
+        ('h', 3_600_000),
+        ('d', 86_400_000),
+    ];
+    let ago = |(unit, size): (char, i64)| {
+        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
+        Some(now_ms - i64::from(count) * size)
+    };
+    units.into_iter().find_map(ago).or_else(|| {
+        let zoned = text.rsplit_once(' ');
+        let zoned = zoned.and_then(|(time, zone)| Some((time, zone.parse::<Zone>().ok()?)));
+        let (time, zone) = zoned.unwrap_or((text, Zone::UTC));
+        parse_iso(&time.replacen(' ', "T", 1), zone)
+    })
+}
+
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,7 @@ mod pipelines;
 mod records;
 pub mod rules;
 mod schemas;
+mod search;
 mod topics;
 
 use axum::Router;
@@ -26,5 +27,6 @@ pub fn routes() -> Router {
         .merge(records::routes())
         .merge(rules::routes())
         .merge(schemas::routes())
+        .merge(search::routes())
         .merge(topics::routes())
 }

@@ -48,7 +48,7 @@ test('a reset applies exactly its preview, unless that is out of date', async ({
   await button(page, 'Reset offsets').click()
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel('Reset to').selectOption('time')
-  await dialog.getByLabel('Local time').fill('2020-01-01T12:00')
+  await dialog.getByLabel('Time (UTC)').fill('2020-01-01T12:00')
   await button(dialog, 'Preview').click()
   await expect(dialog).toContainText('read 4 records again')
   await screenshot(page, 'group-reset')

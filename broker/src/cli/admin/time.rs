@@ -2,14 +2,8 @@
 
 use std::time::SystemTime;
 
-use ottla_connect::time::{Zone, parse_iso};
+use ottla_connect::time::parse_time_or_age;
 
-const UNITS: [(char, i64); 4] = [
-    ('s', 1000),
-    ('m', 60_000),
-    ('h', 3_600_000),
-    ('d', 86_400_000),
-];
 /// As milliseconds these are in January or February 1970, so they were meant as seconds.
 const LIKELY_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
 /// From 1976 to 2286. Other numbers are mistakes, such as `20260301`, `15` for `15m`, or microseconds.
@@ -22,18 +16,13 @@ pub fn parse_time(text: &str) -> Result<i64, &'static str> {
 }
 
 fn parse_at(text: &str, now: i64) -> Result<i64, &'static str> {
-    let ago = |(unit, size): (char, i64)| {
-        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        Some(now - i64::from(count) * size)
-    };
     match text.parse() {
         Ok(number) if LIKELY_SECONDS.contains(&number) => Err("this looks like seconds. Append 000 for milliseconds"),
         Ok(number) if number == 0 || LIKELY_MILLISECONDS.contains(&number) => Ok(number),
         Ok(_) => Err("this is not a likely time in Unix milliseconds. Write a date as 2026-03-01, and an age as 15m"),
-        _ => (UNITS.into_iter().find_map(ago))
-            .or_else(|| parse_iso(&text.replacen(' ', "T", 1), Zone::UTC))
+        _ => parse_time_or_age(text, now)
             .map(|time| time.max(0))
-            .ok_or("expected a time such as 2026-03-01T12:00Z, an age such as 30s, 15m, 2h or 7d, or Unix milliseconds"),
+            .ok_or("expected a time such as 2026-03-01T12:00Z or '2026-03-01 12:00 Europe/Paris', an age such as 30s, 15m, 2h or 7d, or Unix milliseconds"),
     }
 }
 

@@ -124,8 +124,16 @@ def test_only_committed_records_are_printed(ottla, topic):
         producer.produce(topic, value, partition=0)
         producer.flush(60)
         end(60)
-    assert ottla("topic", "consume", topic) == "a\nb\nc\n"
+    done = ottla.run("topic", "consume", topic)
+    assert done.stdout == "a\nb\nc\n"
+    assert f'the open transaction "{topic}"' in done.stderr
+    assert "from offset 8 of partition 0. Pass --uncommitted" in done.stderr
     assert ottla("topic", "consume", topic, "--last", 2) == "b\nc\n"
+    assert ottla.run("topic", "consume", topic, "-p", 1).stderr == ""
+    done = ottla.run("topic", "consume", topic, "--uncommitted")
+    assert (done.stdout.split(), done.stderr) == (["a", "b", "aborted", "c", "open"], "")
+    with running(ottla, "consume", topic, "--follow") as child:
+        assert topic in child.stderr.readline()
     abort(60)
 
 

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use ottla_base::time::now_ms;
+use ottla_connect::time::parse_time_or_age;
 use ottla_connect_sdk::base::arguments::duration_ms;
 use ottla_sql::value::Datum;
 
@@ -75,7 +77,7 @@ pub(super) struct Kafka {
 
 #[derive(Args, Default, PartialEq, Eq)]
 pub(super) struct TopicRange {
-    /// Start at this offset of each partition, or at this record timestamp (2026-03-01T12:00:00Z).
+    /// Start at this offset of each partition, or at this record timestamp: 2026-03-01T12:00Z, or 1h for that long ago.
     #[arg(long, value_name = "OFFSET|TIME", value_parser = bound)]
     pub from: Option<Bound>,
     /// Stop before this offset or timestamp.
@@ -84,6 +86,16 @@ pub(super) struct TopicRange {
     /// Read only these partitions.
     #[arg(long = "partition", value_name = "N,...", value_delimiter = ',')]
     pub partitions: Vec<i32>,
+}
+
+impl TopicRange {
+    /// The bounds that are times: the first inclusive, the second exclusive.
+    pub fn times(&self) -> [Option<i64>; 2] {
+        [self.from, self.to].map(|bound| match bound {
+            Some(Bound::Time(time)) => Some(time),
+            _ => None,
+        })
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,9 +108,13 @@ fn bound(text: &str) -> Result<Bound, String> {
     let bound = match text.parse::<i64>() {
         Ok(offset) => (offset >= 0).then_some(Bound::Offset(offset)),
         // Kafka gives negative timestamps special meanings.
-        Err(_) => (Datum::text(text).to_timestamp().ok()).map(|time| Bound::Time(time.max(0))),
+        Err(_) => parse_time_or_age(text.trim(), now_ms())
+            .or_else(|| Datum::text(text).to_timestamp().ok())
+            .map(|time| Bound::Time(time.max(0))),
     };
-    bound.ok_or_else(|| "expected an offset, or a time such as 2026-03-01T12:00:00Z".to_owned())
+    bound.ok_or_else(|| {
+        "expected an offset, a time such as 2026-03-01T12:00:00Z, or an age such as 1h".to_owned()
+    })
 }
 
 fn lateness_ms(text: &str) -> Result<i64, String> {

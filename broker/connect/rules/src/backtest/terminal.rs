@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::io::{self, BufWriter, StdoutLock, Write};
 
+use ottla_base::time::describe_range;
 use ottla_connect::config::Props;
 use ottla_connect::converter::Converter;
 use ottla_connect_sdk::base::terminal::Escaping;
@@ -15,6 +16,10 @@ use super::{Counts, Each, Host, Phase, Stop, Summary, feed, topic};
 
 pub fn backtest(options: &Backtest, console: &Console) -> Result<(), Stop> {
     let setup = Setup::of(options, console)?;
+    let [since, until] = options.kafka.range.times();
+    if let Some(range) = describe_range(since, until) {
+        console.line(format_args!("reading the records {range}"));
+    }
     let terminal = Terminal {
         kafka: &options.kafka,
         keys: &setup.keys,

@@ -62,19 +62,23 @@ pub fn read(kafka: &Kafka, topic: &str, range: &TopicRange, each: Each) -> Resul
     let mut ends = HashMap::new();
     for partition in partitions(&reader, topic, &range.partitions)? {
         let (low, high) = reader.fetch_watermarks(topic, partition, REQUEST_WAIT)?;
-        let resolve = |bound, default| match bound {
-            None => Ok(default),
-            Some(Bound::Offset(offset)) => Ok(offset),
-            Some(Bound::Time(time)) => offset_at(&reader, topic, partition, time),
+        let start = match range.from {
+            None => low,
+            Some(Bound::Offset(offset)) => offset.max(low),
+            Some(Bound::Time(time)) => offset_at(&reader, topic, partition, time)?.max(low),
         };
-        let start = resolve(range.from, low)?.max(low);
-        let end = resolve(range.to, high)?.min(high);
+        // Timestamps can be out of order, so no offset ends a time range.
+        let end = match range.to {
+            Some(Bound::Offset(offset)) => offset.min(high),
+            _ => high,
+        };
         if start < end {
             assignment.add_partition_offset(topic, partition, Offset::Offset(start))?;
             ends.insert(partition, end);
         }
     }
     reader.assign(&assignment)?;
+    let [since, until] = range.times();
     let mut progress = Instant::now();
     let mut problem = "the brokers do not respond".to_owned();
     while !ends.is_empty() {
@@ -83,7 +87,10 @@ pub fn read(kafka: &Kafka, topic: &str, range: &TopicRange, each: Each) -> Resul
                 let (partition, offset) = (message.partition(), message.offset());
                 let end = ends.get(&partition).copied().unwrap_or(0);
                 if offset < end {
-                    each(&native::record(&message, topic.into()))?;
+                    let time = message.timestamp().to_millis();
+                    if time >= since && (until.is_none() || time < until) {
+                        each(&native::record(&message, topic.into()))?;
+                    }
                     progress = Instant::now();
                 }
                 (offset + 1 >= end).then_some(partition)

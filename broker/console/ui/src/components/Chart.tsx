@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
-import { formatCompact, formatTime, UNKNOWN } from '../lib'
+import { formatCompact, formatTime, timeZone, UNKNOWN } from '../lib'
 import { onThemeChange } from '../lib/theme'
 
 export interface Series {
@@ -61,7 +61,7 @@ function appearance(element: Element, swatches: Element[], format: (value: numbe
   } satisfies Partial<uPlot.Options>
 }
 
-const clock = (ms?: number) => formatTime(ms).slice(-8)
+const clock = (ms?: number) => formatTime(ms).split(' ')[1] ?? UNKNOWN
 
 function timeRange(times: ArrayLike<number>): [number, number] {
   const end = times[times.length - 1] ?? Date.now()
@@ -105,14 +105,14 @@ export function Chart({ title, times, series, format = formatCompact, bytes, emp
 
   useEffect(() => {
     if (plot?.series.length === series.length + 1) plot.setData([times, ...series.map(({ values }) => values)])
-  }, [plot, times, series])
+  }, [plot, times, series, timeZone()])
 
   const blank = series.every(({ values }) => values.every((value) => value === null))
   return (
     <figure class="card chart" aria-label={title}>
       <figcaption>
         <h2>{title}</h2>
-        {hovered != null && <small>{clock(times[hovered])}</small>}
+        <small>{hovered == null ? timeZone() : formatTime(times[hovered]).replace(/^\S+ /, '')}</small>
       </figcaption>
       <div ref={canvas} class={blank ? 'plot blank' : 'plot'} />
       {blank && <p class="muted">{empty}</p>}

@@ -1,9 +1,13 @@
 // Every function shows an unknown value as a dash.
 
+import { toLocalTime, zoneOffset } from './zone'
+
 type Value = number | null | undefined
 type Units = [name: string, size: number][]
 
 export const UNKNOWN = '–'
+/** The start of the last day of the year 9999. */
+export const TIME_MAX = 253_402_214_400_000
 
 const exact = new Intl.NumberFormat('en-US', { maximumFractionDigits: 2 })
 const rounded = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 3 })
@@ -27,15 +31,15 @@ export const formatDuration = (ms: Value) => scaled(ms, 'ms', DURATIONS)
 export const plural = (count: number, one: string, many = `${one}s`) =>
   `${formatNumber(count)} ${count === 1 ? one : many}`
 
-/** Local time, as in "2025-01-31 14:05:09". A timestamp outside the calendar is shown as a number. */
+/**
+ * In the chosen time zone, as in "2025-01-31 14:05:09 UTC+09:00", which the command line also reads.
+ * A timestamp outside the calendar is shown as a number.
+ */
 export function formatTime(ms: Value, { millis = false } = {}): string {
   if (ms == null || ms < 0) return UNKNOWN
-  const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000)
-  if (Number.isNaN(local.getTime())) return String(ms)
-  return local
-    .toISOString()
-    .replace('T', ' ')
-    .slice(0, millis ? -1 : -5)
+  if (!(ms <= TIME_MAX)) return String(ms)
+  const [seconds = '', fraction = '000'] = toLocalTime(ms).replace('T', ' ').split('.')
+  return `${seconds}${millis ? `.${fraction}` : ''} ${zoneOffset(ms).name}`
 }
 
 /** Capitalises a message from the server, unless it starts with a name such as "retention.ms". */

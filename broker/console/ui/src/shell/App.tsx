@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact'
 import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks'
 import { Empty, ErrorState, Loading, ToastRegion } from '../components'
-import { ApiError, href, UNAUTHENTICATED_EVENT, useQuery, useRoute } from '../lib'
+import { ApiError, href, UNAUTHENTICATED_EVENT, useQuery, useRoute, useTimeZone } from '../lib'
 import { SECTIONS } from '../routes'
 import type { Session } from './session'
 import { Sidebar } from './Sidebar'
@@ -26,6 +26,7 @@ export function App() {
 function Shell({ session }: { session: Session }) {
   const [section = '', item] = useRoute().path
   const Page = SECTIONS.find(({ path }) => path === section)?.page ?? NotFound
+  useTimeZone()
   const main = useRef<HTMLElement>(null)
 
   // After navigation, the keyboard and screen readers continue at the start of the new page.

@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks'
 import { Button, ErrorNotice, Icon } from '../components'
-import { api, href, useAction } from '../lib'
+import { api, BROWSER_ZONE, href, setTimeZone, timeZone, useAction } from '../lib'
 import { applyTheme, savedTheme, type Theme } from '../lib/theme'
 import { SECTIONS } from '../routes'
 import type { Session } from './session'
@@ -38,9 +38,22 @@ export function Sidebar({ session, current }: { session: Session; current: strin
             </Button>
           </div>
         )}
+        <ZoneSelect />
         <ThemeSelect />
       </footer>
     </aside>
+  )
+}
+
+const ZONES = [...new Set([BROWSER_ZONE, 'UTC', timeZone(), ...Intl.supportedValuesOf('timeZone')])]
+
+function ZoneSelect() {
+  return (
+    <select aria-label="Time zone" value={timeZone()} onChange={(event) => setTimeZone(event.currentTarget.value)}>
+      {ZONES.map((zone) => (
+        <option key={zone} value={zone} label={zone} />
+      ))}
+    </select>
   )
 }
 

@@ -3,12 +3,17 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, value_parser};
 use ottla_admin::records::{
-    Bound, Decoded, Decoder, Event, RawRecord, Reader, Selection, keep_newest,
+    Bound, DataFormat, Decoded, Decoder, Event, FileFormat, Filter, Isolation, RawRecord, Reader,
+    Selection, keep_newest_matches,
 };
 use ottla_admin::{Error, Result};
+use ottla_base::time::describe_range;
 
+use super::data_format;
+use super::notices::Notices;
 use super::print::Format;
 use crate::cli::admin::registry::RegistryOptions;
 use crate::cli::admin::time::parse_time;
@@ -28,12 +33,21 @@ pub struct Options {
     /// Start at this offset in each partition.
     #[arg(short, long, value_name = "N|start|end", allow_negative_numbers = true, value_parser = offset)]
     offset: Option<Bound>,
-    /// Start at a time, such as 2026-03-01T12:00Z, or 15m for that long ago.
+    /// Only records from a time, such as 2026-03-01T12:00Z, or 15m for that long ago. The default zone is UTC.
     #[arg(long, value_name = "TIME", conflicts_with = "offset", value_parser = parse_time)]
     since: Option<i64>,
-    /// Stop before a time.
+    /// Only records before a time.
     #[arg(long, value_name = "TIME", conflicts_with = "follow", value_parser = parse_time)]
     until: Option<i64>,
+    /// Only records that satisfy a SQL condition, such as "amount > 100 AND _key = 'alice'".
+    #[arg(long = "where", value_name = "CONDITION", allow_hyphen_values = true)]
+    condition: Option<String>,
+    /// Only records with this text in the key, the value or a header, in any letter case.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    filter: Option<String>,
+    /// Include the records of open and aborted transactions.
+    #[arg(long)]
+    uncommitted: bool,
     /// Start with the N newest records of all partitions together.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(..=LAST_MAX))]
     last: Option<u32>,
@@ -49,6 +63,15 @@ pub struct Options {
     /// Do not decode, even if a schema registry is configured.
     #[arg(long)]
     raw: bool,
+    /// How to decode keys. auto uses the schema that a key names.
+    #[arg(long, value_name = "FORMAT", default_value = "auto", conflicts_with = "raw", value_parser = data_format())]
+    key_format: DataFormat,
+    /// How to decode values. auto uses the schema that a value names.
+    #[arg(long, value_name = "FORMAT", default_value = "auto", conflicts_with = "raw", value_parser = data_format())]
+    value_format: DataFormat,
+    /// Print a file for `topic produce --import`: jsonl keeps every byte, and csv is for spreadsheets.
+    #[arg(long, value_name = "FORMAT", conflicts_with = "key_separator", value_parser = file_format())]
+    export: Option<FileFormat>,
     #[command(flatten)]
     registry: RegistryOptions,
 }
@@ -60,6 +83,13 @@ fn offset(text: &str) -> Result<Bound, &'static str> {
         (_, Ok(offset @ 0..)) => Ok(Bound::Offset(offset)),
         _ => Err("expected an offset from 0, start or end. For the newest records, use --last N"),
     }
+}
+
+fn file_format() -> impl TypedValueParser<Value = FileFormat> {
+    PossibleValuesParser::new(["jsonl", "csv"]).map(|name| match name.as_str() {
+        "csv" => FileFormat::Csv,
+        _ => FileFormat::Jsonl,
+    })
 }
 
 impl Options {
@@ -76,10 +106,34 @@ impl Options {
         }
     }
 
-    /// A reader also returns earlier records if the start is still to come, or if timestamps are out of order.
+    /// A reader also returns earlier records if the start is still to come.
     fn includes(&self, record: &RawRecord) -> bool {
-        let is_early = matches!(self.offset, Some(Bound::Offset(start)) if record.offset < start);
-        !is_early && record.timestamp >= self.since
+        !matches!(self.offset, Some(Bound::Offset(start)) if record.offset < start)
+    }
+
+    fn has_filter(&self) -> bool {
+        self.filter.is_some() || self.condition.is_some()
+    }
+
+    fn uses_registry(&self, context: &Context) -> bool {
+        let needs_text = self.has_filter() || self.export != Some(FileFormat::Jsonl);
+        needs_text && !self.raw && self.registry.is_configured(context)
+    }
+
+    fn filter(&self, context: &Context) -> Result<Filter> {
+        let registry = self
+            .uses_registry(context)
+            .then(|| self.registry.client(context));
+        let decoder =
+            Decoder::new(registry.transpose()?).with_formats(self.key_format, self.value_format);
+        let [text, condition] =
+            [&self.filter, &self.condition].map(|text| text.as_deref().unwrap_or_default());
+        if self.condition.is_some() && condition.trim().is_empty() {
+            return Err(Error::invalid(
+                "--where needs a condition, such as \"amount > 100\"",
+            ));
+        }
+        Filter::new(decoder, text, condition)
     }
 }
 
@@ -88,12 +142,35 @@ pub async fn run(options: Options, context: &Context) -> Result<()> {
         return Err(Error::invalid("--since is later than --until. Swap them"));
     }
     let mut printer = Printer::new(&options, context)?;
-    let mut reader = Reader::open(&context.cluster, options.selection()).await?;
+    let isolation = match options.uncommitted {
+        true => Isolation::Uncommitted,
+        false => Isolation::Committed,
+    };
+    let mut reader = Reader::open_with(&context.cluster, options.selection(), isolation).await?;
+    if let Some(range) = describe_range(options.since, options.until) {
+        output::note(&format!("Reading the records {range}."));
+    }
+    let committed = (!options.uncommitted).then(|| options.selection());
+    let mut notices = Notices::new(&context.cluster, committed);
+    if !options.follow {
+        notices.report_transactions().await;
+    }
     if let Some(count) = options.last {
-        keep_newest(&mut reader, count as usize).await?;
+        // A filter of its own, so that the printer's does not count the records twice.
+        let mut filter = options
+            .has_filter()
+            .then(|| options.filter(context))
+            .transpose()?;
+        keep_newest_matches(&mut reader, count as usize, filter.as_mut()).await?;
+        if let Some(filter) = &filter {
+            notices.report_filter(filter);
+        }
     }
     if options.follow {
         reader.follow();
+    }
+    if let Some(format) = options.export {
+        output::write(format.header().as_bytes())?;
     }
     let (mut failure, mut had_outage) = (None, false);
     while let Some(event) = reader.next().await? {
@@ -116,13 +193,17 @@ pub async fn run(options: Options, context: &Context) -> Result<()> {
             output::warn(&[format!("retrying: {error}")]);
         }
         had_outage = outage.is_some();
+        if options.follow {
+            notices.report_when_due(&printer.filter).await;
+        }
     }
+    notices.report_filter(&printer.filter);
     failure.map_or(Ok(()), Err)?;
     reader.check_topic().await
 }
 
 struct Printer {
-    decoder: Decoder,
+    filter: Filter,
     format: Format,
     records_left: u64,
     warnings_left: usize,
@@ -131,16 +212,14 @@ struct Printer {
 impl Printer {
     fn new(options: &Options, context: &Context) -> Result<Printer> {
         let escape = io::stdout().is_terminal();
-        let decodes = !options.raw && options.registry.is_configured(context);
+        let has_formats = [options.key_format, options.value_format] != [DataFormat::Auto; 2];
+        let decodes = has_formats || options.uses_registry(context);
         Ok(Printer {
-            decoder: Decoder::new(
-                decodes
-                    .then(|| options.registry.client(context))
-                    .transpose()?,
-            ),
-            format: match context.json {
-                true => Format::Json,
-                false => Format::Plain {
+            filter: options.filter(context)?,
+            format: match options.export {
+                Some(format) => Format::File { format, escape },
+                None if context.json => Format::Json,
+                None => Format::Plain {
                     key_separator: options.key_separator.clone(),
                     escape,
                 },
@@ -158,8 +237,13 @@ impl Printer {
     /// Returns whether more records are wanted.
     async fn print(&mut self, records: &[RawRecord]) -> Result<bool> {
         let mut out = Vec::new();
-        for record in records.iter().take(self.records_left as usize) {
-            let decoded = self.decoder.decode(record).await;
+        for record in records {
+            if self.records_left == 0 {
+                break;
+            }
+            let Some(decoded) = self.filter.select(record).await else {
+                continue;
+            };
             self.warn(&decoded);
             self.format.append(&decoded, &mut out);
             self.records_left -= 1;
@@ -171,10 +255,15 @@ impl Printer {
     }
 
     fn warn(&mut self, decoded: &Decoded) {
-        let Format::Plain { key_separator, .. } = &self.format else {
-            return;
+        let shows_key = match &self.format {
+            Format::Plain { key_separator, .. } => key_separator.is_some(),
+            Format::File {
+                format: FileFormat::Csv,
+                ..
+            } => true,
+            _ => return,
         };
-        let key = decoded.key.as_ref().filter(|_| key_separator.is_some());
+        let key = decoded.key.as_ref().filter(|_| shows_key);
         let error = decoded
             .value
             .iter()

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::io::{BufRead, Read};
 
 use csv::{ByteRecord, Reader, ReaderBuilder};
+use ottla_base::text::{self, Text};
 use ottla_sql::value::Type;
 
 use super::cells::{Cells, Role, Survey};
 use super::names::{self, Binding, fold};
-use super::text::{self, Text};
 use super::{Conventions, Each, RECORD_BYTES_MAX, Wanted, too_long};
 use crate::backtest::Stop;
 

@@ -9,7 +9,6 @@ mod numbers;
 mod parquet;
 #[cfg(test)]
 mod tests;
-mod text;
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
@@ -17,11 +16,11 @@ use std::path::Path;
 
 use clap::Args;
 use flate2::read::MultiGzDecoder;
+use ottla_base::text::Text;
 use ottla_sql::value::Column;
 use serde::de::IgnoredAny;
 
 use super::{Place, Record, Stop};
-use text::Text;
 
 const RECORD_BYTES_MAX: u64 = 16 << 20;
 /// The format, the CSV separator and the CSV header are found in this much of the beginning.

@@ -1,10 +1,15 @@
-import { useLayoutEffect, useState } from 'preact/hooks'
+import { useLayoutEffect, useMemo, useState } from 'preact/hooks'
 import { Button, Empty, ErrorNotice, ErrorState, Loading, Warnings } from '../../components'
-import { formatNumber, plural, useRoute, useStream } from '../../lib'
+import { formatNumber, href, navigate, plural, useRoute, useStream } from '../../lib'
+import { ExportRecords } from './ExportRecords'
+import { ImportRecords } from './ImportRecords'
 import type { KafkaRecord } from './record'
 import { RecordList, type ListOptions } from './RecordList'
-import { initialSearch, SearchForm, toQuery, type Search } from './SearchForm'
+import { ResendRecord } from './ResendRecord'
+import { fromParams, readingOf, toParams, toRequest, type Search } from './search'
+import { SearchForm } from './SearchForm'
 import { SendRecord } from './SendRecord'
+import type { Outcome } from './Serializers'
 
 const LIVE_RECORDS = 200
 
@@ -37,7 +42,7 @@ function useRecords(topic: string, request: Request) {
   }
   useLayoutEffect(() => {
     setResult(undefined)
-    const body = { topic, ...toQuery(request.search), cursor: request.cursors.at(-1) }
+    const body = { ...toRequest(topic, request.search), cursor: request.cursors.at(-1) }
     void stream.start(`/api/records/${live ? 'tail' : 'search'}`, body, (updates) =>
       setResult((old) => updates.reduce(add, old)),
     )
@@ -50,7 +55,7 @@ function statusText({ result, live, running, status }: ReturnType<typeof useReco
   if (result)
     parts.push(filtered ? plural(result.records.length, 'match', 'matches') : plural(result.records.length, 'record'))
   if (result && live) parts.push(`${formatNumber(result.scanned)} read`)
-  else if (result && filtered)
+  else if (result && (filtered || running))
     parts.push(`scanned ${formatNumber(result.scanned)} of ${plural(result.total, 'offset')}`)
   if (result?.skipped) parts.push(`${formatNumber(result.skipped)} arrived too fast to show`)
   return parts.join(' · ')
@@ -58,18 +63,47 @@ function statusText({ result, live, running, status }: ReturnType<typeof useReco
 
 interface Props extends ListOptions {
   topic: string
-  /** Hides the button that sends a record. */
+  /** Hides the buttons that send records. */
   readOnly?: boolean
 }
 
-function Browser({ topic, readOnly, query, empty, ...list }: Props & { query: URLSearchParams }) {
-  const [request, setRequest] = useState<Request>(() => ({ search: initialSearch(query), cursors: [] }))
-  const [sending, setSending] = useState(false)
+function Browser({ topic, readOnly, empty, extra, ...list }: Props) {
+  const { path, query } = useRoute()
+  const first = useMemo<Request>(() => ({ search: fromParams(query), cursors: [] }), [String(query)])
+  const [later, setLater] = useState<Request>()
+  const request = later?.search === first.search ? later : first
+  const [dialog, setDialog] = useState<'send' | 'import' | 'export' | KafkaRecord>()
+  const [sendWarnings, setSendWarnings] = useState<string[]>([])
   const state = useRecords(topic, request)
   const { result, live, running, status, error, cancel } = state
   const { search, cursors } = request
   const records = result?.records ?? []
-  const openPage = (cursors: unknown[]) => setRequest({ search, cursors })
+  const openPage = (cursors: unknown[]) => setLater({ search, cursors })
+  const filtered = Boolean(search.filter || search.where || search.mode === 'time')
+  const reading = readingOf(search)
+
+  const start = (next: Search) => {
+    const target = href(path, toParams(next))
+    if (target === href(path, toParams(search))) openPage([])
+    else navigate(target)
+  }
+  const onClose = () => setDialog(undefined)
+  const onSent = ({ warnings }: Outcome) => {
+    setSendWarnings(warnings)
+    if (!live) openPage([])
+  }
+  const actions = (record: KafkaRecord) => (
+    <>
+      {extra?.(record)}
+      {!readOnly && (
+        <div>
+          <Button small onClick={() => setDialog(record)}>
+            Send again
+          </Button>
+        </div>
+      )}
+    </>
+  )
 
   const placeholder = () => {
     if (error?.kind === 'not_found' && empty) return empty
@@ -77,28 +111,19 @@ function Browser({ topic, readOnly, query, empty, ...list }: Props & { query: UR
     if (running) return <Loading label={live && result ? 'Waiting for new records…' : 'Reading…'} />
     if (status === 'cancelled' || result?.warnings.length) return <Empty title="No records so far" />
     if (cursors.length) return <Empty title="No more records" />
-    if (search.filter || search.partition || toQuery(search).start)
-      return <Empty title="No matching records">Change the filter, the partition or where the search starts.</Empty>
-    return empty ?? <Empty title="No records">This topic has no committed records.</Empty>
+    if (filtered || search.partition || search.mode === 'offset')
+      return <Empty title="No matching records">Change the filters, the partition or the range.</Empty>
+    return empty ?? <Empty title="No records">This topic has no {search.uncommitted ? '' : 'committed '}records.</Empty>
   }
 
   return (
     <div class="stack">
-      <div class="toolbar">
-        <SearchForm initial={search} onSearch={(search) => setRequest({ search, cursors: [] })} />
-        {!readOnly && (
-          <Button variant="primary" onClick={() => setSending(true)}>
-            Send record
-          </Button>
-        )}
-      </div>
+      <SearchForm search={search} onSearch={start} />
       <div class="row record-status">
         <span class="muted grow" role="status" aria-busy={running}>
-          {statusText(state, Boolean(search.filter))}
+          {statusText(state, filtered)}
         </span>
-        {running && !live && search.filter && result && (
-          <progress aria-label="Scanned" value={result.scanned} max={result.total} />
-        )}
+        {running && !live && result && <progress aria-label="Scanned" value={result.scanned} max={result.total} />}
         {running && (
           <Button small onClick={cancel}>
             Stop
@@ -124,23 +149,43 @@ function Browser({ topic, readOnly, query, empty, ...list }: Props & { query: UR
             </Button>
           </>
         )}
+        <Button small disabled={live} onClick={() => setDialog('export')}>
+          Export
+        </Button>
+        {!readOnly && (
+          <>
+            <Button small onClick={() => setDialog('import')}>
+              Import
+            </Button>
+            <Button small variant="primary" onClick={() => setDialog('send')}>
+              Send record
+            </Button>
+          </>
+        )}
       </div>
-      {result && <Warnings warnings={result.warnings} />}
+      <Warnings warnings={[...sendWarnings, ...(result?.warnings ?? [])]} />
       {records.length > 0 && <ErrorNotice error={error} />}
       <RecordList
+        key={String(query)}
         {...list}
+        reading={reading}
+        extra={actions}
         records={records}
         empty={placeholder()}
         expanded={`${query.get('partition')}:${query.get('offset')}`}
         onExpand={live ? cancel : undefined}
       />
-      {sending && <SendRecord topic={topic} onSent={() => live || openPage([])} onClose={() => setSending(false)} />}
+      {dialog === 'send' && <SendRecord topic={topic} onSent={onSent} onClose={onClose} />}
+      {dialog === 'import' && <ImportRecords topic={topic} onSent={onSent} onClose={onClose} />}
+      {dialog === 'export' && <ExportRecords topic={topic} search={search} onClose={onClose} />}
+      {typeof dialog === 'object' && (
+        <ResendRecord record={dialog} reading={reading} onSent={onSent} onClose={onClose} />
+      )}
     </div>
   )
 }
 
-/** Searches, pages through and tails a topic. */
+/** Searches, pages through and tails a topic. The search is in the URL's query. */
 export function RecordBrowser(props: Props) {
-  const { query } = useRoute()
-  return <Browser key={`${props.topic}?${query}`} {...props} query={query} />
+  return <Browser key={props.topic} {...props} />
 }

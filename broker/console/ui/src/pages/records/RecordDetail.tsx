@@ -4,17 +4,22 @@ import { Badge, CodeView, ErrorNotice, Notice, Properties } from '../../componen
 import { formatBytes, formatTime, href, sentence, url, useQuery } from '../../lib'
 import {
   ENCODINGS,
+  FORMATS,
   hexDump,
   indentJson,
   inlineText,
+  placeOf,
   recordHref,
   type KafkaRecord,
   type Payload,
-  type Place,
+  type Reading,
 } from './record'
 import './records.css'
 
-const placeOf = ({ topic, partition, offset }: Place) => ({ topic, partition, offset })
+interface Props {
+  record: KafkaRecord
+  reading?: Reading
+}
 
 function Content({ payload: { encoding, text }, label }: { payload: Payload; label: string }) {
   const content = useMemo(() => {
@@ -25,7 +30,7 @@ function Content({ payload: { encoding, text }, label }: { payload: Payload; lab
   return <CodeView label={label} {...content} />
 }
 
-function Part({ record, part }: { record: KafkaRecord; part: 'key' | 'value' }) {
+function Part({ record, reading, part }: Props & { part: 'key' | 'value' }) {
   const payload = record[part]
   const label = part === 'key' ? 'Key' : 'Value'
   if (!payload) {
@@ -37,15 +42,17 @@ function Part({ record, part }: { record: KafkaRecord; part: 'key' | 'value' }) 
     )
   }
   const { encoding, size, schema_id: id, error, truncated } = payload
+  const format = reading?.[`${part}_format`]
+  const chosen = FORMATS.find(({ value }) => value === format && value !== 'auto' && value !== 'text' && !error)
   return (
     <div class="record-part">
       <div class="row">
         <strong>{label}</strong>
-        <Badge>{ENCODINGS[encoding]}</Badge>
+        <Badge>{chosen?.label ?? ENCODINGS[encoding]}</Badge>
         {id !== null && !error && <a href={href(['schemas'], { id })}>Schema {id}</a>}
         <span class="muted grow">{formatBytes(size)}</span>
         <a
-          href={url('/api/record/bytes', { ...placeOf(record), part })}
+          href={url('/api/record/bytes', { ...placeOf(record), part, isolation: reading?.isolation })}
           download={`${record.topic}-${record.partition}-${record.offset}-${part}.bin`}
         >
           Download {part}
@@ -59,18 +66,18 @@ function Part({ record, part }: { record: KafkaRecord; part: 'key' | 'value' }) 
 }
 
 /** Shows a record as given. */
-export function RecordDetail({ record }: { record: KafkaRecord }) {
+export function RecordDetail({ record, reading }: Props) {
   const { topic, partition, offset, timestamp, key, value, headers, truncated } = record
   return (
     <div class="stack record-detail">
       <div class="row">
-        <a href={recordHref(record)}>
+        <a href={recordHref(record, reading)}>
           {topic}, partition {partition}, offset {offset}
         </a>
         <span class="muted">{formatTime(timestamp, { millis: true })}</span>
       </div>
-      <Part record={record} part="key" />
-      <Part record={record} part="value" />
+      <Part record={record} reading={reading} part="key" />
+      <Part record={record} reading={reading} part="value" />
       {headers.length > 0 && (
         <div class="record-part" role="group" aria-label="Headers">
           <strong>Headers</strong>
@@ -92,15 +99,15 @@ export function RecordDetail({ record }: { record: KafkaRecord }) {
 export type Extra = (record: KafkaRecord) => ComponentChildren
 
 /** Shows a record of a list, and loads what the list left out. */
-export function ExpandedRecord({ preview, extra }: { preview: KafkaRecord; extra?: Extra }) {
+export function ExpandedRecord({ record: preview, reading, extra }: Props & { extra?: Extra }) {
   const { data = preview, error } = useQuery<KafkaRecord>(
-    preview.truncated ? url('/api/record', placeOf(preview)) : null,
+    preview.truncated ? url('/api/record', { ...placeOf(preview), ...reading }) : null,
   )
   return (
     <div class="stack">
       <ErrorNotice error={error} />
       {extra?.(data)}
-      <RecordDetail record={data} />
+      <RecordDetail record={data} reading={reading} />
     </div>
   )
 }

@@ -2,7 +2,7 @@ import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
 import { Badge, Table, type Column } from '../../components'
 import { formatTime } from '../../lib'
-import { ENCODINGS, inlineText, type KafkaRecord, type Payload } from './record'
+import { ENCODINGS, inlineText, type KafkaRecord, type Payload, type Reading } from './record'
 import { ExpandedRecord, type Extra } from './RecordDetail'
 
 export interface ListOptions {
@@ -16,6 +16,7 @@ export interface ListOptions {
 
 interface Props extends ListOptions {
   records: KafkaRecord[]
+  reading?: Reading
   /** The record that starts expanded, as "PARTITION:OFFSET". */
   expanded?: string
   onExpand?: () => void
@@ -34,7 +35,16 @@ function preview(payload: Payload | null, absent: string) {
 }
 
 /** A table of records, each of which can be expanded. */
-export function RecordList({ records, label = 'Records', columns = [], extra, empty, expanded, onExpand }: Props) {
+export function RecordList({
+  records,
+  reading,
+  label = 'Records',
+  columns = [],
+  extra,
+  empty,
+  expanded,
+  onExpand,
+}: Props) {
   const [open, setOpen] = useState(expanded)
   const toggle = (record: KafkaRecord) => {
     setOpen(open === keyOf(record) ? undefined : keyOf(record))
@@ -61,7 +71,9 @@ export function RecordList({ records, label = 'Records', columns = [], extra, em
         rowKey={keyOf}
         pageSize={200}
         empty={empty}
-        detail={(record) => open === keyOf(record) && <ExpandedRecord preview={record} extra={extra} />}
+        detail={(record) =>
+          open === keyOf(record) && <ExpandedRecord record={record} reading={reading} extra={extra} />
+        }
       />
     </div>
   )

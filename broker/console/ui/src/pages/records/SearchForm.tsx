@@ -1,102 +1,107 @@
-import { useState } from 'preact/hooks'
-import { Button, SelectField, TextField } from '../../components'
-import { formatTime } from '../../lib'
+import { useLayoutEffect, useState } from 'preact/hooks'
+import { Button, Checkbox, SelectField, TextField } from '../../components'
+import { fromLocalTime, timeZone, toLocalTime } from '../../lib'
+import { FORMATS } from './record'
+import { MODES, type Search } from './search'
 
-const MODES = [
-  { value: 'newest', label: 'Newest first' },
-  { value: 'oldest', label: 'Oldest first' },
-  { value: 'time', label: 'From a time' },
-  { value: 'offset', label: 'From an offset' },
-  { value: 'live', label: 'Live tail' },
-] as const
-const HOUR_MS = 3_600_000
+const MINUTE_MS = 60_000
 
-export interface Search {
-  mode: (typeof MODES)[number]['value']
-  time: string
-  offset: string
-  partition: string
-  filter: string
+type Draft = Omit<Search, 'time' | 'until'> & { time: string; until: string }
+
+function toDraft({ time, until, ...rest }: Search): Draft {
+  const hourAgo = (Math.floor(Date.now() / MINUTE_MS) - 60) * MINUTE_MS
+  const text = (ms?: number) => (ms === undefined ? '' : toLocalTime(ms))
+  return { ...rest, time: text(rest.mode === 'time' ? time : hourAgo), until: text(until) }
 }
 
-/** A link can set `partition`, `filter`, and `offset` or `time` (milliseconds since 1970). */
-export function initialSearch(query: URLSearchParams): Search {
-  const text = (name: string) => query.get(name) ?? ''
-  return {
-    mode: (['offset', 'time'] as const).find(text) ?? 'newest',
-    time: formatTime(Number(text('time')) || Date.now() - HOUR_MS).replace(' ', 'T'),
-    offset: text('offset') || '0',
-    partition: text('partition'),
-    filter: text('filter'),
-  }
-}
+export function SearchForm({ search, onSearch }: { search: Search; onSearch: (search: Search) => void }) {
+  const [draft, setDraft] = useState(() => toDraft(search))
+  const zone = timeZone()
+  useLayoutEffect(() => setDraft(toDraft(search)), [search, zone])
 
-/** The server's `Query`, without the topic and the cursor. */
-export function toQuery({ mode, time, offset, partition, filter }: Search) {
-  const starts: Partial<Record<Search['mode'], object>> = {
-    time: { time: Date.parse(time) },
-    offset: { offset: Number(offset) },
+  const start = (draft: Draft) => {
+    // A local time can occur twice, so an unchanged field keeps its instant.
+    const instant = (text: string, old?: number) => {
+      if (!text) return undefined
+      return old !== undefined && toLocalTime(old) === text ? old : Math.max(0, fromLocalTime(text))
+    }
+    onSearch({ ...draft, time: instant(draft.time, search.time), until: instant(draft.until, search.until) })
   }
-  return {
-    partitions: partition ? [Number(partition)] : [],
-    order: mode === 'newest' ? mode : 'oldest',
-    start: starts[mode],
-    filter,
-  }
-}
-
-export function SearchForm({ initial, onSearch }: { initial: Search; onSearch: (search: Search) => void }) {
-  const [draft, setDraft] = useState(initial)
-  const field = (name: Exclude<keyof Search, 'mode'>) => ({
-    value: draft[name],
-    onChange: (value: string) => setDraft({ ...draft, [name]: value }),
-  })
-  const changeMode = (mode: Search['mode']) => {
-    setDraft({ ...draft, mode })
-    if (mode !== 'time' && mode !== 'offset') onSearch({ ...draft, mode })
+  const change = (changes: Partial<Draft>) => {
+    const next = { ...draft, ...changes }
+    setDraft(next)
+    if (changes.mode !== 'time' && changes.mode !== 'offset') start(next)
   }
   const submit = (event: Event) => {
     event.preventDefault()
-    onSearch(draft)
+    start(draft)
   }
+  const field = (name: 'time' | 'until' | 'offset' | 'partition' | 'filter' | 'where') => ({
+    value: draft[name],
+    onChange: (value: string) => setDraft({ ...draft, [name]: value }),
+  })
+  const time = { type: 'datetime-local', step: 0.001, max: '9999-12-31T23:59:59' }
   return (
-    <form class="toolbar grow" role="search" onSubmit={submit}>
-      <SelectField label="Show" options={MODES} value={draft.mode} onChange={changeMode} />
-      {draft.mode === 'time' && (
-        <TextField
-          label="Local time"
-          type="datetime-local"
-          step={1}
-          max="9999-12-31T23:59:59"
-          required
-          {...field('time')}
-        />
-      )}
-      {draft.mode === 'offset' && (
+    <form class="stack record-search" role="search" onSubmit={submit}>
+      <div class="toolbar">
+        <SelectField label="Show" options={MODES} value={draft.mode} onChange={(mode) => change({ mode })} />
+        {draft.mode === 'time' && (
+          <>
+            <TextField label={`From (${zone})`} {...time} {...field('time')} />
+            <TextField label={`Until (${zone})`} {...time} {...field('until')} />
+          </>
+        )}
+        {draft.mode === 'offset' && (
+          <div class="record-number">
+            <TextField
+              label="Offset"
+              type="number"
+              min={0}
+              max={Number.MAX_SAFE_INTEGER}
+              required
+              {...field('offset')}
+            />
+          </div>
+        )}
         <div class="record-number">
-          <TextField label="Offset" type="number" min={0} max={Number.MAX_SAFE_INTEGER} required {...field('offset')} />
+          <TextField
+            label="Partition"
+            type="number"
+            min={0}
+            max={2 ** 31 - 1}
+            placeholder="All"
+            {...field('partition')}
+          />
         </div>
-      )}
-      <div class="record-number">
-        <TextField
-          label="Partition"
-          type="number"
-          min={0}
-          max={2 ** 31 - 1}
-          placeholder="All"
-          {...field('partition')}
-        />
+        <div class="grow">
+          <TextField
+            label="Filter"
+            type="search"
+            aria-keyshortcuts="/"
+            placeholder="Text in the key, value or headers"
+            {...field('filter')}
+          />
+        </div>
       </div>
-      <div class="grow">
-        <TextField
-          label="Filter"
-          type="search"
-          aria-keyshortcuts="/"
-          placeholder="Text in the key, value or headers"
-          {...field('filter')}
+      <div class="toolbar">
+        <div class="grow">
+          <TextField label="Where" placeholder="amount > 100 AND _key = 'alice'" {...field('where')} />
+        </div>
+        <SelectField
+          label="Decode keys as"
+          options={FORMATS}
+          value={draft.key_format}
+          onChange={(key_format) => change({ key_format })}
         />
+        <SelectField
+          label="Decode values as"
+          options={FORMATS}
+          value={draft.value_format}
+          onChange={(value_format) => change({ value_format })}
+        />
+        <Checkbox label="Uncommitted" checked={draft.uncommitted} onChange={(uncommitted) => change({ uncommitted })} />
+        <Button type="submit">Search</Button>
       </div>
-      <Button type="submit">Search</Button>
     </form>
   )
 }

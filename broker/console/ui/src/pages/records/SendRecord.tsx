@@ -1,11 +1,7 @@
 import { useState } from 'preact/hooks'
-import { Checkbox, CodeEditor, FormDialog, Notice, SelectField, TextField, toast } from '../../components'
+import { Checkbox, CodeEditor, FormDialog, Notice, TextField } from '../../components'
 import { api, ApiError } from '../../lib'
-
-const ENCODINGS = [
-  { value: 'text', label: 'Text' },
-  { value: 'base64', label: 'Base64' },
-]
+import { announce, DEFAULT_SERIALIZERS, Serializers, serializersOf, type Outcome, type SentOne } from './Serializers'
 
 function parseHeader(line: string): [string, string] {
   const at = line.indexOf('=')
@@ -13,27 +9,34 @@ function parseHeader(line: string): [string, string] {
   return [line.slice(0, at), line.slice(at + 1)]
 }
 
-export function SendRecord({ topic, onSent, onClose }: { topic: string; onSent: () => void; onClose: () => void }) {
-  const [form, setForm] = useState({ key: '', value: '', headers: '', partition: '', encoding: 'text' })
+interface Props {
+  topic: string
+  onSent: (outcome: Outcome) => void
+  onClose: () => void
+}
+
+export function SendRecord({ topic, onSent, onClose }: Props) {
+  const [form, setForm] = useState({ key: '', value: '', headers: '', partition: '' })
+  const [serializers, setSerializers] = useState(DEFAULT_SERIALIZERS)
   const [tombstone, setTombstone] = useState(false)
   const field = (name: keyof typeof form) => ({
     value: form[name],
     onChange: (value: string) => setForm({ ...form, [name]: value }),
   })
   const send = async () => {
-    const { partition, offset } = await api.post<{ partition: number; offset: number | null }>('/api/records', {
+    const sent = await api.post<SentOne>('/api/records', {
       topic,
       partition: form.partition ? Number(form.partition) : null,
       key: form.key || null,
       value: tombstone ? null : form.value,
-      base64: form.encoding === 'base64',
+      ...serializersOf(serializers),
       headers: form.headers
         .split('\n')
         .filter((line) => line.trim())
         .map(parseHeader),
     })
-    toast(`Sent to partition ${partition}${offset === null ? '' : ` at offset ${offset}`}`)
-    onSent()
+    announce(sent)
+    onSent(sent)
   }
   return (
     <FormDialog
@@ -54,12 +57,19 @@ export function SendRecord({ topic, onSent, onClose }: { topic: string; onSent: 
           placeholder="Automatic"
           {...field('partition')}
         />
-        <SelectField label="Encoding" hint="Of the key and the value" options={ENCODINGS} {...field('encoding')} />
       </div>
+      <Serializers topic={topic} value={serializers} onChange={setSerializers} />
       {tombstone ? (
         <Notice tone="warning">In a compacted topic, a tombstone deletes the earlier records with this key.</Notice>
       ) : (
-        <CodeEditor label="Value" language="json" hint="Sent as it is, without a schema" {...field('value')} />
+        <CodeEditor
+          label="Value"
+          language="json"
+          hint={
+            serializers.value_format === 'auto' && 'If the subject exists, write JSON. It is encoded with the schema.'
+          }
+          {...field('value')}
+        />
       )}
       <Checkbox label="Tombstone" checked={tombstone} onChange={setTombstone} />
       <CodeEditor label="Headers" rows={2} hint="One name=value on each line" {...field('headers')} />

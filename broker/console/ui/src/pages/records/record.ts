@@ -32,14 +32,36 @@ export const ENCODINGS = {
   protobuf: 'Protobuf',
   json_schema: 'JSON Schema',
 }
+export const FORMATS = [
+  { value: 'auto', label: 'Schema or text' },
+  { value: 'text', label: 'Text' },
+  { value: 'hex', label: 'Hexadecimal' },
+  { value: 'base64', label: 'Base64' },
+  { value: 'int16', label: '16-bit integer' },
+  { value: 'int32', label: '32-bit integer' },
+  { value: 'int64', label: '64-bit integer' },
+  { value: 'float32', label: '32-bit float' },
+  { value: 'float64', label: '64-bit float' },
+] as const
+export type Format = (typeof FORMATS)[number]['value']
+
+/** How a list's records were read. */
+export interface Reading {
+  key_format: Format
+  value_format: Format
+  isolation: 'committed' | 'uncommitted'
+}
+
 const MAX_INDENT = 20
+
+export const placeOf = ({ topic, partition, offset }: Place) => ({ topic, partition, offset })
 
 export const headerText = (record: KafkaRecord, name: string) =>
   record.headers.findLast(({ key }) => key === name)?.value?.text
 
 /** Opens the record browser at this record. */
-export const recordHref = ({ topic, partition, offset }: Place) =>
-  href(['topics', topic, 'records'], { partition, offset })
+export const recordHref = ({ topic, partition, offset }: Place, reading?: Reading) =>
+  href(['topics', topic, 'records'], { partition, offset, uncommitted: reading?.isolation === 'uncommitted' || null })
 
 /** Indents valid JSON without changing its numbers, escapes or key order. Returns undefined for other text. */
 export function indentJson(text: string): string | undefined {

@@ -22,6 +22,7 @@ pub struct Text<R> {
     /// The last byte of input, before line ends were converted.
     previous: u8,
     is_exhausted: bool,
+    keeps_line_ends: bool,
 }
 
 impl<R: BufRead> Text<R> {
@@ -43,7 +44,14 @@ impl<R: BufRead> Text<R> {
             consumed: 0,
             previous: b'\n',
             is_exhausted: false,
+            keeps_line_ends: false,
         })
+    }
+
+    /// Leaves CR and CRLF as they are.
+    pub fn keeping_line_ends(mut self) -> Text<R> {
+        self.keeps_line_ends = true;
+        self
     }
 
     /// Whether a read has reported the end of the text.
@@ -75,7 +83,7 @@ impl<R: BufRead> Text<R> {
             }
         }
         self.inner.consume(length);
-        if self.previous == b'\r' || self.output.contains(&b'\r') {
+        if !self.keeps_line_ends && (self.previous == b'\r' || self.output.contains(&b'\r')) {
             self.output.retain_mut(|byte| {
                 let before = std::mem::replace(&mut self.previous, *byte);
                 let is_second_half = before == b'\r' && *byte == b'\n';

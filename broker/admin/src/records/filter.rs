@@ -1,0 +1,134 @@
+//! Decodes records and selects those that contain a text and satisfy a condition.
+
+use std::borrow::Cow;
+use std::sync::LazyLock;
+
+use ottla_connect::data::RawRecord;
+use regex::bytes::{Captures, Regex, RegexBuilder};
+use tokio::task::coop::consume_budget;
+
+use super::condition::Condition;
+use super::decode::{Decoded, Decoder};
+use crate::{Error, Result};
+
+const TEXT_CHARS_MAX: usize = 1000;
+/// JSON in a string in JSON is escaped once more on each level.
+const ESCAPE_LEVELS: usize = 3;
+
+static JSON_ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(?:\\u[0-9a-fA-F]{4})+|\\["\\/bfnrt]"#).expect("the pattern is valid")
+});
+
+pub struct Filter {
+    decoder: Decoder,
+    pattern: Option<Regex>,
+    condition: Option<Condition>,
+    /// How many records could not be tested, and the position and cause of the first.
+    untested: Option<(u64, String)>,
+}
+
+impl Filter {
+    /// An empty `text` or `condition` matches every record. A condition can need much memory, even to compile.
+    pub fn new(decoder: Decoder, text: &str, condition: &str) -> Result<Filter> {
+        if text.chars().count() > TEXT_CHARS_MAX {
+            return Err(Error::invalid(format!(
+                "the filter is longer than {TEXT_CHARS_MAX} characters"
+            )));
+        }
+        let build = || {
+            RegexBuilder::new(&regex::escape(text))
+                .case_insensitive(true)
+                .build()
+        };
+        let pattern = (!text.is_empty()).then(build).transpose();
+        let pattern =
+            pattern.map_err(|error| Error::invalid(format!("cannot use the filter: {error}")))?;
+        let condition = (!condition.trim().is_empty()).then(|| Condition::compile(condition));
+        Ok(Filter {
+            decoder,
+            pattern,
+            condition: condition.transpose()?,
+            untested: None,
+        })
+    }
+
+    /// The decoded record, if it matches.
+    pub async fn select<'a>(&mut self, record: &'a RawRecord) -> Option<Decoded<'a>> {
+        consume_budget().await;
+        let decoded = self.decoder.decode(record).await;
+        match self.test(&decoded) {
+            Ok(matches) => matches.then_some(decoded),
+            Err(cause) => {
+                let (partition, offset) = (record.partition, record.offset);
+                let first = || {
+                    (
+                        0,
+                        format!("partition {partition}, offset {offset}: {cause}"),
+                    )
+                };
+                self.untested.get_or_insert_with(first).0 += 1;
+                None
+            }
+        }
+    }
+
+    /// Why the matches so far may not be what the user meant.
+    pub fn warnings(&self) -> Vec<String> {
+        let untested = self.untested.iter().map(|(count, first)| match count {
+            1 => format!("the filter left out 1 record that it cannot test, at {first}"),
+            _ => {
+                format!("the filter left out {count} records that it cannot test, first at {first}")
+            }
+        });
+        let missing = self.condition.iter().flat_map(Condition::missing);
+        missing.chain(untested).collect()
+    }
+
+    fn test(&self, decoded: &Decoded) -> Result<bool, String> {
+        if let Some(pattern) = &self.pattern {
+            let parts = || decoded.key.iter().chain(&decoded.value);
+            let headers = decoded.record.headers.iter();
+            let headers =
+                headers.flat_map(|h| [h.key.as_bytes(), h.value.as_deref().unwrap_or_default()]);
+            let mut texts = parts().map(|part| &part.content[..]).chain(headers);
+            if !texts.any(|text| contains(text, pattern)) {
+                return parts()
+                    .find_map(|part| part.error.clone())
+                    .map_or(Ok(false), Err);
+            }
+        }
+        let Some(condition) = &self.condition else {
+            return Ok(true);
+        };
+        let result = condition.test(decoded, self.decoder.formats());
+        result.map_err(|error| error.to_string())
+    }
+}
+
+/// Also looks behind the escapes of JSON, which encoders apply to different characters.
+fn contains(text: &[u8], pattern: &Regex) -> bool {
+    if pattern.is_match(text) {
+        return true;
+    }
+    let start = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    if !matches!(start.trim_ascii_start(), [b'{' | b'[' | b'"', ..]) {
+        return false;
+    }
+    let mut text = Cow::Borrowed(text);
+    for _ in 0..ESCAPE_LEVELS {
+        let plain = match JSON_ESCAPES.replace_all(&text, unescape) {
+            Cow::Owned(plain) => plain,
+            Cow::Borrowed(_) => return false,
+        };
+        if pattern.is_match(&plain) {
+            return true;
+        }
+        text = Cow::Owned(plain);
+    }
+    false
+}
+
+fn unescape(found: &Captures) -> Vec<u8> {
+    let quoted = [&b"\""[..], &found[0], &b"\""[..]].concat();
+    serde_json::from_slice(&quoted).map_or_else(|_| found[0].to_vec(), String::into_bytes)
+}
