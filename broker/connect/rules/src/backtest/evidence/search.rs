@@ -39,6 +39,8 @@ struct Events {
     entries: Vec<Entry>,
     /// The latest time of those that exceeded a limit.
     dropped: Option<i64>,
+    /// The offset and the Kafka timestamp of the first record that was read from each partition.
+    starts: BTreeMap<i32, (i64, i64)>,
 }
 
 /// The result for one choice of events.
@@ -162,6 +164,13 @@ impl Search<'_> {
                     1 => "The rule computes this alert from this record.".to_owned(),
                     count => format!("The rule computes this alert from these {count} records."),
                 };
+                let mut starts = events.starts.values();
+                if range.is_none()
+                    && self.setup.rule.is_stateful()
+                    && starts.any(|(offset, time)| *offset > 0 && *time > needed)
+                {
+                    reason += " The topic may have lost other records that the rule read, but they do not change its result.";
+                }
                 if let Some((since, until)) = range {
                     let (since, until) = (iso_timestamp(since), iso_timestamp(until));
                     reason += &format!(
@@ -207,7 +216,11 @@ impl Search<'_> {
         let (mut kept, mut kept_bytes, mut dropped) =
             (BTreeMap::<_, Entry>::new(), 0_usize, None::<i64>);
         let (mut scanned, mut scanned_bytes) = (0_u64, 0_u64);
+        let mut starts = BTreeMap::<i32, (i64, i64)>::new();
         let mut each = |record: &RawRecord| {
+            let start = (record.offset, record.timestamp.unwrap_or(-1));
+            let known = starts.entry(record.partition).or_insert(start);
+            *known = start.min(*known);
             scanned += 1;
             scanned_bytes += record.size_bytes() as u64;
             if scanned_bytes > bytes_max {
@@ -243,6 +256,7 @@ impl Search<'_> {
             Some(Events {
                 entries: kept.into_values().collect(),
                 dropped,
+                starts,
             })
         })
     }
