@@ -127,8 +127,8 @@ test('filters by field, and keeps the search in the URL', async ({ page, stack }
 
 test('a condition that needs too much memory stops only its own search', async ({ page, stack }) => {
   await stack.cli(['topic', 'produce', 'greedy'], '{"a":"x"}')
-  const patterns = Array.from({ length: 300 }, (_, n) => `REGEXP(a,'\\pL{150}${n}')`)
-  await page.goto(`/#/topics/greedy/records?where=${encodeURIComponent(patterns.join(' OR '))}`)
+  const texts = Array.from({ length: 100 }, (_, n) => `REPEAT(a,${16_000_000 + n})`)
+  await page.goto(`/#/topics/greedy/records?where=${encodeURIComponent(`GREATEST(${texts}) = 'y'`)}`)
   await expect(page.getByRole('alert')).toContainText('needs more than 384 MiB of memory')
   await page.goto(`/#/topics/greedy/records?where=${encodeURIComponent("a = 'x'")}`)
   await expect(values(page)).toHaveText(['{"a":"x"}'])
