@@ -254,6 +254,24 @@ def test_a_record_that_arrived_after_the_alert_is_left_out_and_an_edit_is_notice
     assert listed(stack.evidence("late", *options))[0] == "differs"
 
 
+def test_deleted_records_are_reported(stack: Stack) -> None:
+    stack.topic("create", "trimmed")
+    stack.pay("trimmed", ("a1", 0, 1), ("a2", 10, 2), ("a3", 20, 4))
+    frame = f"{BY_CARD} RANGE INTERVAL '1' HOUR PRECEDING"
+    stack.rule(
+        "trimmed", f"SELECT MIN(amount) FILTER (WHERE amount > 1) OVER ({frame}) AS m FROM t QUALIFY name = 'a3'"
+    )
+    stack.alerts("trimmed")
+    for offset, expected, reason in [
+        (1, ("reproduced", "a2 a3"), "may have lost other records"),
+        (2, ("differs", "a3"), "Retention may have removed some"),
+        (3, ("expired", ""), "no longer in Kafka"),
+    ]:
+        stack.topic("delete-records", "trimmed:0", "--before", offset, "--yes")
+        evidence = stack.evidence("trimmed")
+        assert listed(evidence) == expected and reason in evidence["source"]["reason"], evidence
+
+
 def test_a_large_topic_is_searched_by_time(stack: Stack) -> None:
     stack.topic("create", "large")
     stack.pay("large", ("a1", 0, 1))

@@ -33,7 +33,7 @@ pub struct EvidenceCommand {
     /// Brokers to connect to; one reachable broker is enough.
     #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:9092")]
     bootstrap_server: String,
-    /// Client properties for the brokers, as for Kafka's tools: security.protocol, ssl.*, sasl.*.
+    /// Client properties for the brokers, if they differ from those of --command-config.
     #[arg(long, value_name = "FILE")]
     consumer_config: Option<PathBuf>,
     #[command(flatten)]
@@ -71,7 +71,9 @@ impl EvidenceCommand {
             .worker
             .run(async |worker| rule(worker, &self.name).await)?;
         let invalid = |stop: Stop| RestError::invalid(stop.to_string());
-        let (servers, client) = (self.bootstrap_server.clone(), self.consumer_config.clone());
+        let servers = self.bootstrap_server.clone();
+        let client = self.consumer_config.clone();
+        let client = client.or_else(|| self.worker.command_config.clone());
         let command = Command::new(servers, client, keys, self.rule.as_deref()).map_err(invalid)?;
         let alert = command.find(&topic, &self.name, self.alert_id.as_deref());
         let alert = alert.map_err(invalid)?.ok_or_else(|| {
