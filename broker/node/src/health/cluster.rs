@@ -86,6 +86,9 @@ enum Fault {
     UnderReplicated,
 }
 
+/// A topic's worst fault, its partitions and the brokers that cause it.
+type Affected = (Fault, Vec<i32>, BTreeSet<NodeId>);
+
 impl Nodes {
     fn add(&mut self, state: NodeState) {
         self.has_controller |= state.is_active_controller;
@@ -158,7 +161,7 @@ impl Nodes {
         }
         for topic in image.topics() {
             // Offline partitions, then under-replicated ones.
-            let mut affected: [Option<(Fault, Vec<i32>, BTreeSet<NodeId>)>; 2] = [None, None];
+            let mut affected: [Option<Affected>; 2] = [None, None];
             for (index, partition) in (0..).zip(&topic.partitions) {
                 if let Some((fault, brokers)) = faults.get(&partition.group) {
                     let slot = &mut affected[usize::from(*fault == Fault::UnderReplicated)];

@@ -90,7 +90,9 @@ class Deployment:
 
     @contextlib.contextmanager
     def running(self) -> Iterator["Deployment"]:
-        logins = {role + key: value for role in ("", "admin.", "consumer.", "producer.") for key, value in LOGIN.items()}
+        logins = {
+            role + key: value for role in ("", "admin.", "consumer.", "producer.") for key, value in LOGIN.items()
+        }
         keys = logins | {
             "bootstrap.servers": self.cluster.bootstrap,
             "listeners": self.worker,

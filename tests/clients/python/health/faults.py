@@ -1,4 +1,4 @@
-"""Each fault is a context manager: it is injected on entry and repaired on exit. It names its topics and groups `name`."""
+"""Each fault is a context manager: injected on entry, repaired on exit. Its topics and groups are called `name`."""
 
 import contextlib
 import http.server
@@ -71,7 +71,12 @@ def denial(site: Deployment, operation: str, resource: str, name: str) -> Iterat
 @contextlib.contextmanager
 def stuck_member(site: Deployment, name: str, protocol: str = "classic", offset: int | None = 1) -> Iterator[None]:
     topic(site, name, "a", "b", "c")
-    settings = {"group.id": name, "group.protocol": protocol, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+    settings = {
+        "group.id": name,
+        "group.protocol": protocol,
+        "enable.auto.commit": False,
+        "auto.offset.reset": "earliest",
+    }
     with contextlib.closing(Consumer(site.client | settings)) as consumer:
         consumer.subscribe([name])
         wait_for(lambda: consumer.poll(0.2), "a record", WAIT_S)
@@ -104,7 +109,8 @@ def stuck_share_member(site: Deployment, name: str, leaves: bool = False) -> Ite
             stack.close()
         topic(site, name, "late")
         yield
-    wait_for(lambda: site.ottla.run("group", "delete", name, "--yes", code=None).returncode == 0, "the deletion", WAIT_S)
+    delete = ("group", "delete", name, "--yes")
+    wait_for(lambda: site.ottla.run(*delete, code=None).returncode == 0, "the deletion", WAIT_S)
 
 
 @contextlib.contextmanager

@@ -149,7 +149,7 @@ def named(site: Deployment, table: list[Fault]) -> Iterator[None]:
             if found == {} or (found and found["since_ms"] and expected[key].mentions in found["cause"]):
                 assert not found or found["remedy"]
                 missing.remove((place, key))
-                print(f"{place} named {key} {time.monotonic() - injected[expected[key].name]:.0f} s after its injection")
+                print(f"{place} named {key} {time.monotonic() - injected[expected[key].name]:.0f} s after the fault")
         return sorted(missing)
 
     injected = {}
