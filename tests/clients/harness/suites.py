@@ -132,5 +132,6 @@ SUITES = [
     Suite("registry", 240, _registry, count_pytest, secure=False),
     Suite("cli", 600, _pytest("cli", limit_s=180), count_pytest),
     Suite("health", 900, _pytest("health", limit_s=400), count_pytest, shards=2, secure=False),
+    Suite("connectors", 900, _pytest("connectors", limit_s=400), count_pytest, shards=2, secure=False),
     Suite("kcat", 60, _kcat, count_pytest),
 ]

@@ -112,7 +112,7 @@ FROM TABLE(TUMBLE(TABLE taps, DESCRIPTOR(ts), INTERVAL '1' MINUTE)) GROUP BY win
   for (const section of ['pipelines', 'rules']) {
     await page.goto(`/#/${section}/taps`)
     await expect(page.getByRole('link', { name: section === 'rules' ? 'Manage connector' : 'Open rule' })).toBeVisible()
-    await expect(page.getByRole('status').filter({ hasText: /\blate\b/ })).toBeVisible()
+    await expect(page.getByRole('row', { name: 'Late records dropped' })).toBeVisible()
     await expect(page.getByText('Warning', { exact: true }).first()).toBeVisible()
     await screenshot(page, `${section}-warning`)
   }

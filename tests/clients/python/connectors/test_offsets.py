@@ -5,13 +5,13 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from cli.support import CONFLICT, DENIED, INVALID, NOT_FOUND, TIMEOUT_S, Ottla
+from cli.test_connectors import Worker, running_worker, write
+from cli.test_groups import commit
 from confluent_kafka.admin import AdminClient
 from conftest import wait_for
 
 from .destination import Destination
-from cli.support import CONFLICT, DENIED, INVALID, NOT_FOUND, TIMEOUT_S, Ottla
-from cli.test_connectors import Worker, running_worker, write
-from cli.test_groups import commit
 
 
 @pytest.fixture(scope="module")

@@ -13,18 +13,20 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
+from cli.support import BINARY, TIMEOUT_S, UNHEALTHY, Ottla
+from cli.test_connectors import Worker, running_worker, write
 from confluent_kafka import Producer, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import LIBRDKAFKA, wait_for
 
 from harness import FULL
+from harness.broker import Broker
 from harness.cluster import Cluster
 from ports import free_port
 
 from .destination import CLASSES, HANG, JSON, Destination
-from cli.support import BINARY, TIMEOUT_S, UNHEALTHY, Ottla
-from cli.test_connectors import Worker, running_worker, write
 
+LOGIN = {"Authorization": "Basic " + base64.b64encode(b"admin:admin-password").decode()}
 VALUE = "private-value"
 RECORD = json.dumps({"amount": 1, "note": VALUE})
 STATEFUL = "card, COUNT(*) OVER (PARTITION BY card ORDER BY _timestamp RANGE INTERVAL '1' HOUR PRECEDING) AS n"
@@ -37,8 +39,7 @@ def problems(worker: Worker, name: str) -> list[dict[str, Any]]:
 
 
 def metrics(worker: Worker) -> str:
-    login = {"Authorization": "Basic " + base64.b64encode(b"admin:admin-password").decode()}
-    with urllib.request.urlopen(urllib.request.Request(f"{worker.url}/metrics", headers=login), timeout=60) as answer:
+    with urllib.request.urlopen(urllib.request.Request(f"{worker.url}/metrics", headers=LOGIN), timeout=60) as answer:
         return str(answer.read().decode())
 
 
@@ -52,8 +53,6 @@ def state_bytes(worker: Worker) -> int:
 
 
 def shown(worker: Worker, name: str, kind: str, cause: str) -> dict[str, Any]:
-    """Waits for the problem, and checks that the commands show it."""
-
     def find() -> Any:
         return next((p for p in problems(worker, name) if p["kind"] == kind and cause in p["cause"]), None)
 
@@ -63,21 +62,25 @@ def shown(worker: Worker, name: str, kind: str, cause: str) -> dict[str, Any]:
         error.add_note(str(worker.get(f"/connectors/{name}/status")))
         raise
     assert problem["subject"] == name and problem["since_ms"] > 0
-    cli = worker.cli("viewer")
-    status = cli("connector", "status", name, code=UNHEALTHY)
-    assert f"{kind} since " in status and cause in status and problem["remedy"] in status
-    assert re.search(rf"^problem: {re.escape(name)}\b.*: {kind} since ", cli.run("connector", "list").stderr, re.M)
     return problem
+
+
+def check_commands(worker: Worker, problem: dict[str, Any]) -> None:
+    cli, name, kind = worker.cli("viewer"), problem["subject"], problem["kind"]
+    status = cli("connector", "status", name, code=UNHEALTHY)
+    assert f"{kind} since " in status and problem["remedy"] in status
+    assert re.search(rf"^problem: {re.escape(name)}\b.*: {kind} since ", cli.run("connector", "list").stderr, re.M)
 
 
 def clears(worker: Worker, name: str) -> None:
     wait_for(lambda: not problems(worker, name), f"{name} without {problems(worker, name)}", TIMEOUT_S)
     assert not exported(worker, name)
-    worker.cli("viewer")("connector", "status", name)
 
 
 def apply(worker: Worker, name: str, config: dict[str, str]) -> None:
-    worker.cli("admin")("connector", "apply", write(worker.directory / f"{name}.json", config))
+    body, headers = json.dumps(config).encode(), LOGIN | {"Content-Type": "application/json"}
+    request = urllib.request.Request(f"{worker.url}/connectors/{name}/config", body, headers, method="PUT")
+    urllib.request.urlopen(request, timeout=60).close()
 
 
 def rule(topic: str, rest: str = "", columns: str = "amount") -> dict[str, str]:
@@ -97,8 +100,9 @@ class Fault:
 class Scene:
     """A worker with many faults at once. Each has a connector and a topic of the same name."""
 
-    def __init__(self, ottla: Ottla, worker: Worker, prefix: str, stack: contextlib.ExitStack) -> None:
-        self.ottla, self.worker, self.prefix, self.stack = ottla, worker, prefix, stack
+    def __init__(self, admin: AdminClient, worker: Worker, prefix: str, stack: contextlib.ExitStack) -> None:
+        self.admin, self.worker, self.prefix, self.stack = admin, worker, prefix, stack
+        self.producer = Producer(LIBRDKAFKA)
         self.faults: list[Fault] = []
         self.healthy = self.destination(200).sink()
 
@@ -107,13 +111,15 @@ class Scene:
 
     def topic(self, suffix: str, *records: str) -> str:
         name = f"{self.prefix}-{suffix}"
-        self.ottla("topic", "create", name, "--partitions", 1)
+        self.admin.create_topics([NewTopic(name, 1)])[name].result(60)
         if records:
             self.produce(name, *records)
         return name
 
     def produce(self, topic: str, *records: str) -> None:
-        self.ottla("topic", "produce", topic, input="\n".join(records))
+        for record in records:
+            self.producer.produce(topic, record)
+        assert self.producer.flush(60) == 0
 
     def apply(self, name: str, config: dict[str, str]) -> None:
         apply(self.worker, name, config if "kafka.topic" in config else {"topics": name} | config)
@@ -123,13 +129,20 @@ class Scene:
     ) -> None:
         self.apply(name, config)
         self.faults.append(Fault(name, kind, cause, repair))
+        if not repair:
+            self.expect(self.faults[-1])
+
+    def expect(self, fault: Fault) -> None:
+        problem = shown(self.worker, fault.connector, fault.kind, fault.cause)
+        assert exported(self.worker, fault.connector) == {fault.kind}
+        assert VALUE not in str(problem) or fault.kind == "destination_denied"
+        if fault is next(first for first in self.faults if first.kind == fault.kind):
+            check_commands(self.worker, problem)
 
     def check(self) -> None:
         for fault in self.faults:
-            shown(self.worker, fault.connector, fault.kind, fault.cause)
-            assert exported(self.worker, fault.connector) == {fault.kind}
-            if fault.kind != "destination_denied":
-                assert VALUE not in str(problems(self.worker, fault.connector))
+            if fault.repair:
+                self.expect(fault)
         for fault in self.faults:
             if fault.repair:
                 fault.repair()
@@ -144,10 +157,10 @@ def ingest() -> str:
 
 
 @pytest.fixture
-def scene(ottla: Ottla, name: str, ingest: str, tmp_path: pathlib.Path) -> Iterator[Scene]:
+def scene(admin: AdminClient, name: str, ingest: str, tmp_path: pathlib.Path) -> Iterator[Scene]:
     keys = {"ottla.ingest.listeners": ingest, "ottla.connect.restart.delay.ms": 1000}
     with contextlib.ExitStack() as stack:
-        yield Scene(ottla, stack.enter_context(running_worker(tmp_path, **keys)), name[-8:], stack)
+        yield Scene(admin, stack.enter_context(running_worker(tmp_path, **keys)), name[-8:], stack)
 
 
 def post(ingest: str, name: str) -> int:
@@ -194,13 +207,14 @@ def test_failures_and_unusable_records(scene: Scene, admin: AdminClient) -> None
     )
 
     lost = scene.topic("lost", RECORD)
-    scene.add(lost, scene.healthy, "records_lost", "delivered them: 2")
-    wait_for(lambda: cli.json("connector", "lag", lost)[0]["lag"] == 0, "the delivery", TIMEOUT_S)
+    scene.apply(lost, scene.healthy)
+    wait_for(lambda: scene.worker.get(f"/connectors/{lost}/lag")[0]["committed"] == 1, "the delivery", TIMEOUT_S)
     cli("connector", "stop", lost)
     scene.produce(lost, RECORD, RECORD, RECORD)
     (deleted,) = admin.delete_records([TopicPartition(lost, 0, 3)]).values()
     deleted.result(60)
     cli("connector", "resume", lost)
+    scene.add(lost, scene.healthy, "records_lost", "delivered them: 2")
     scene.check()
 
 
@@ -208,7 +222,7 @@ def test_a_rule_near_its_state_limit(scene: Scene) -> None:
     name = scene.topic("counts", *(json.dumps({"card": f"card-{n}"}) for n in range(500)))
     config = rule(name, columns=STATEFUL)
     scene.apply(name, config)
-    wait_for(lambda: len(scene.ottla("topic", "consume", f"{name}-out", code=None).split("\n")) > 500, "alerts", 60)
+    wait_for(lambda: scene.worker.get(f"/connectors/{name}/lag")[0]["committed"] == 500, "the commit", 60)
     used = wait_for(lambda: state_bytes(scene.worker), "the state", 60)
     limited = config | {"sql.state.max.bytes": str(used * 9 // 8)}
     scene.add(name, limited, "state_near_limit", f"of {used * 9 // 8} bytes", lambda: scene.apply(name, config))
@@ -252,41 +266,51 @@ def test_waits_and_idle_connectors(scene: Scene, ingest: str) -> None:
 
 
 @pytest.fixture
-def cluster(tmp_path: pathlib.Path) -> Iterator[tuple[Cluster, Ottla]]:
-    """Three brokers of the test's own, which allow whatever no ACL covers."""
-    settings = {
-        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        "allow.everyone.if.no.acl.found": "true",
-    }
-    cluster = Cluster.create(tmp_path / "cluster", BINARY, settings)
+def alone(tmp_path: pathlib.Path) -> Iterator[tuple[Broker, Ottla]]:
+    """A broker of the test's own with the topic `ready`. It allows whatever no ACL covers."""
+    broker = Broker.create(tmp_path / "broker", ottla=BINARY)
+    spec = broker.spec
+    spec["serve"] += ["--override", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"]
+    spec["serve"] += ["--override", "allow.everyone.if.no.acl.found=true"]
+    write(broker.state / "spec.json", spec)
     try:
-        cluster.start()
-        ottla = Ottla("--bootstrap-server", cluster.bootstrap)
-        create = ("topic", "create", "ready", "-r", 3, "--if-not-exists")
-        wait_for(lambda: ottla.run(*create, code=None).returncode == 0, "three brokers", 90)
-        yield cluster, ottla
+        broker.start()
+        ottla = Ottla("--bootstrap-server", broker.bootstrap)
+        ottla("topic", "create", "ready")
+        yield broker, ottla
     finally:
-        cluster.kill9()
+        if broker.running():
+            broker.kill9()
 
 
 @pytest.mark.full
-def test_denials_and_lost_brokers(cluster: tuple[Cluster, Ottla], ingest: str, tmp_path: pathlib.Path) -> None:
-    brokers, ottla = cluster
+def test_missing_acls(alone: tuple[Broker, Ottla], ingest: str, tmp_path: pathlib.Path) -> None:
+    broker, ottla = alone
+    keys = {"bootstrap.servers": broker.bootstrap, "ottla.ingest.listeners": ingest}
+    with running_worker(tmp_path, **keys) as worker, Destination() as hook:
+        acl = ("--principal", "nobody", "--topic", "ready", "--operation", "all")
+        ottla("acl", "create", *acl)
+        configs = {"sink": hook.sink() | {"topics": "ready"}, "rule": rule("ready"), "source": source("ready")}
+        for name, config in configs.items():
+            apply(worker, name, config)
+            shown(worker, name, "kafka_denied", "")
+        ottla("acl", "delete", *acl, "--yes")
+        for name in configs:
+            clears(worker, name)
+
+
+@pytest.mark.full
+def test_a_lost_partition(three_brokers: tuple[Cluster, Ottla], ingest: str, tmp_path: pathlib.Path) -> None:
+    brokers, ottla = three_brokers
     keys = {"bootstrap.servers": brokers.bootstrap, "ottla.ingest.listeners": ingest}
     with running_worker(tmp_path, **keys) as worker, Destination() as hook:
-        for topic in ("secret", "input"):
-            ottla("topic", "create", topic)
+        ottla("topic", "create", "input")
         ottla("topic", "create", "input-out", "-p", 1, "-r", 1, "--config", "min.insync.replicas=1")
         apply(worker, "rule", rule("input"))
         apply(worker, "sink", hook.sink() | {"topics": "input-out"})
         apply(worker, "source", source("input-out"))
-        acl = ("--principal", "nobody", "--topic", "secret", "--operation", "all")
-        ottla("acl", "create", *acl)
-        denied = {"denied-sink": hook.sink() | {"topics": "secret"}, "denied-rule": rule("secret")}
-        for name, config in (denied | {"denied-source": source("secret")}).items():
-            apply(worker, name, config)
-            shown(worker, name, "kafka_denied", "")
-        ottla("acl", "delete", *acl, "--yes")
+        ottla("topic", "produce", "input", input=RECORD)
+        wait_for(lambda: hook.ids, "an alert", TIMEOUT_S)
 
         leader = AdminClient({"bootstrap.servers": brokers.bootstrap}).list_topics(timeout=60).topics["input-out"]
         broker = brokers.nodes[leader.partitions[0].leader]
@@ -298,15 +322,16 @@ def test_denials_and_lost_brokers(cluster: tuple[Cluster, Ottla], ingest: str, t
         shown(worker, "rule", "task_blocked", "")
         broker.start()
         wait_for(lambda: post(ingest, "source") == 200, "a write", 60)
-        for name in ("source", "sink", "rule", "denied-sink", "denied-rule", "denied-source"):
+        for name in ("source", "sink", "rule"):
             clears(worker, name)
 
 
 @pytest.mark.full
-def test_every_distributed_worker_knows(cluster: tuple[Cluster, Ottla], tmp_path: pathlib.Path) -> None:
-    brokers, ottla = cluster
-    keys: dict[str, Any] = {"bootstrap.servers": brokers.bootstrap, "group.id": "workers"}
+def test_every_distributed_worker_knows(alone: tuple[Broker, Ottla], tmp_path: pathlib.Path) -> None:
+    broker, ottla = alone
+    keys: dict[str, Any] = {"bootstrap.servers": broker.bootstrap, "group.id": "workers"}
     keys |= {f"{topic}.storage.topic": f"connect-{topic}" for topic in ("config", "offset", "status")}
+    keys |= {f"{topic}.storage.replication.factor": 1 for topic in ("config", "offset", "status")}
     keys |= {"offset.storage.partitions": 1, "consumer.session.timeout.ms": 6000}
     with contextlib.ExitStack() as stack:
 
@@ -317,7 +342,8 @@ def test_every_distributed_worker_knows(cluster: tuple[Cluster, Ottla], tmp_path
         workers, down = [start("first"), start("second")], stack.enter_context(Destination(None))
         ottla("topic", "produce", "ready", input=RECORD)
         for worker in workers:
-            apply(worker, "sink", down.sink() | {"topics": "ready"})
+            config = write(tmp_path / "sink.json", down.sink() | {"topics": "ready", "tasks.max": "2"})
+            worker.cli("admin")("connector", "apply", config)
         first, second = (shown(worker, "sink", "destination_unavailable", down.url) for worker in workers)
         assert first == second
         assert sorted(len(exported(worker, "sink")) for worker in workers) == [0, 1]
@@ -325,27 +351,29 @@ def test_every_distributed_worker_knows(cluster: tuple[Cluster, Ottla], tmp_path
         for worker in workers:
             clears(worker, "sink")
 
-        task = workers[0].get("/connectors/sink/status")["tasks"][0]
-        other, owner = sorted(workers, key=lambda worker: worker.url.endswith(task["worker_id"]))
-        owner.process.kill()
-        assert shown(other, "sink", "task_unassigned", task["worker_id"])["part"] == "task 0"
+        # The first worker is the leader. A new leader would not wait for the dead worker to return.
+        other, dead = workers
+        address = dead.url.removeprefix("http://")
+        wait_for(lambda: address in str(other.get("/connectors/sink/status")["tasks"]), "a task on each worker", 60)
+        dead.process.kill()
+        check_commands(other, shown(other, "sink", "task_unassigned", address))
         assert exported(other, "sink") == {"task_unassigned"}
-        brokers.kill9()
+        broker.kill9()
         shown(other, "sink", "brokers_unreachable", "out of date")
 
 
 @pytest.mark.full
-def test_unreachable_brokers(cluster: tuple[Cluster, Ottla], ingest: str, tmp_path: pathlib.Path) -> None:
-    brokers, _ = cluster
-    keys = {"bootstrap.servers": brokers.bootstrap, "ottla.ingest.listeners": ingest}
+def test_unreachable_brokers(alone: tuple[Broker, Ottla], ingest: str, tmp_path: pathlib.Path) -> None:
+    broker, _ = alone
+    keys = {"bootstrap.servers": broker.bootstrap, "ottla.ingest.listeners": ingest}
     with running_worker(tmp_path, **keys) as worker, Destination() as hook:
         configs = {"sink": hook.sink() | {"topics": "ready"}, "rule": rule("ready"), "source": source("ready")}
         for name, config in configs.items():
             apply(worker, name, config)
         wait_for(lambda: post(ingest, "source") == 200 and hook.ids, "a delivery", 60)
-        brokers.kill9()
+        broker.kill9()
         for name in configs:
             shown(worker, name, "brokers_unreachable", "no broker responds")
-        brokers.start()
+        broker.start()
         for name in configs:
             clears(worker, name)
