@@ -68,7 +68,7 @@ test("Ottla's own topics are marked and cannot be deleted", async ({ page, stack
   await button(page, 'Delete topic').click()
   await page.getByLabel('Type the name').fill(name)
   await button(page, 'Delete').click()
-  await expect(page.getByRole('dialog').getByRole('alert')).toContainText('cannot delete topic')
+  await expect(page.getByRole('dialog').getByRole('alert')).toContainText('Cannot delete topic')
   await page.unrouteAll({ behavior: 'wait' })
   expect(await describe(stack, name)).toMatchObject({ internal: true })
 })

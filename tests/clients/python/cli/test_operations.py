@@ -1,12 +1,17 @@
 """Features, broker and group configs, quotas, and deleting records and offsets. librdkafka checks the results."""
 
+import contextlib
 from collections.abc import Callable
 
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec, ResourceType
+from confluent_kafka.admin import AclOperation, AdminClient, ConfigResource, OffsetSpec, ResourceType
 from conftest import LIBRDKAFKA, wait_for
 
+from harness import security
+
 from .support import CONFLICT, DENIED, INVALID, NOT_FOUND, Ottla, rows
+from .test_cluster import acl
+from .test_transactions import begin
 
 START_MS = 1_700_000_000_000
 
@@ -164,18 +169,32 @@ def test_the_offsets_of_a_connector_are_not_deleted(ottla: Ottla, admin: AdminCl
     assert committed(admin, topic) == [0, 1, 2]
 
 
-def test_a_user_without_rights_changes_nothing(ottla: Ottla, ottla_as: Callable[[str, str], Ottla], topic: str) -> None:
+def test_a_user_without_rights_changes_nothing(
+    ottla: Ottla, ottla_as: Callable[[str, str], Ottla], admin: AdminClient, topic: str
+) -> None:
     ottla("user", "create", topic, "--mechanism", "SCRAM-SHA-256", input="a-long-password\n")
-    user = ottla_as(topic, "a-long-password")
-    wait_for(lambda: user.run("topic", "list", code=None).returncode == 0, "the new user")
-    for words in [
-        ("quota", "list"),
-        ("quota", "alter", "--default-user", "--config", "producer_byte_rate=1"),
-        ("broker", "alter", "--defaults", "--config", "max.connections.per.ip=1"),
-        ("broker", "unregister", 99, "--yes"),
-        ("group", "alter", topic, "--config", "share.auto.offset.reset=earliest"),
-        ("topic", "delete-records", topic, "--before", "end", "--yes"),
-        ("partition", "move", topic, "--replication-factor", 1, "--yes"),
-        ("transaction", "terminate", topic, "--yes"),
-    ]:
-        user.fails(DENIED, *words)
+    user, producer = ottla_as(topic, "a-long-password"), begin(topic, topic)
+    with contextlib.ExitStack() as stack:
+
+        def close(kind: ResourceType, name: str, *words: object) -> None:
+            stack.enter_context(acl(admin, kind, name, f"User:{security.USER}", AclOperation.ALL))
+            wait_for(lambda: user.run(*words, code=None).returncode == DENIED, f"the ACL of {name}", 60)
+
+        close(ResourceType.TRANSACTIONAL_ID, "*", "transaction", "describe", topic)
+        # The user cannot see the id, so its transaction would seem to hang.
+        assert "cannot tell" in user.fails(DENIED, "transaction", "abort", f"{topic}:1", "--start-offset", 1, "--yes")
+        close(ResourceType.TOPIC, topic, "partition", "list", topic)
+        close(ResourceType.GROUP, topic, "group", "config", topic)
+        close(ResourceType.BROKER, "kafka-cluster", "quota", "list")
+        for words in [
+            ("quota", "alter", "--user", topic, "--config", "producer_byte_rate=1"),
+            ("broker", "alter", "--defaults", "--config", "max.connections.per.ip=50000"),
+            ("broker", "unregister", 99, "--yes"),
+            ("group", "alter", topic, "--config", "share.auto.offset.reset=earliest"),
+            ("topic", "delete-records", topic, "--before", "end", "--yes"),
+            ("partition", "move", topic, "--replication-factor", 1, "--yes"),
+            ("transaction", "terminate", topic, "--yes"),
+        ]:
+            user.fails(DENIED, *words)
+    producer.commit_transaction(60)
+    wait_for(lambda: user.run("quota", "list", code=None).returncode == 0, "the rights to return", 60)
