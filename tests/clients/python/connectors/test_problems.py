@@ -214,7 +214,8 @@ def test_failures_and_unusable_records(scene: Scene, admin: AdminClient) -> None
     (deleted,) = admin.delete_records([TopicPartition(lost, 0, 3)]).values()
     deleted.result(60)
     cli("connector", "resume", lost)
-    scene.add(lost, scene.healthy, "records_lost", "delivered them: 2")
+    scene.faults.append(Fault(lost, "records_lost", "delivered them: 2", None))
+    scene.expect(scene.faults[-1])
     scene.check()
 
 
