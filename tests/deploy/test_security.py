@@ -176,7 +176,9 @@ def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, list
             hosts.kcat(bootstrap, "-L", "-m", "1")
 
         page = (tools.ROOT / "docs" / "reference" / "metrics.md").read_text()
-        documented = set(re.findall(r"`((?:ottla|kafka)_\w+)`", page.split("\n## Secured nodes\n")[1].split("\n## ")[0]))
+        documented = set(
+            re.findall(r"`((?:ottla|kafka)_\w+)`", page.split("\n## Secured nodes\n")[1].split("\n## ")[0])
+        )
         unused = {"ottla_plaintext_connections", "ottla_oauth_key_fetches_total", "ottla_http_refused_total"}
         unused.add("ottla_tls_crl_next_update_timestamp_seconds")
         assert documented - set(re.findall(r"# TYPE (\w+)", broker.get("/metrics")[1])) == unused
