@@ -41,6 +41,7 @@ unit test-crate: export OTTLA_SIM_SEEDS ?= 5
 unit test-crate: export OTTLA_SQL_KILLS ?= 2
 unit test-crate: export PROPTEST_CASES ?= 32
 endif
+unit test-crate: export PROPTEST_RNG_SEED ?= 1
 # Arguments of nextest for `make unit`, such as a part of a test's name.
 TESTS ?=
 # Repetition counts of `make soak`.

@@ -296,35 +296,59 @@ fn a_returning_broker_cancels_only_its_automatic_replacement() {
     }
 }
 
+/// After each event, the reservations of the moves that can copy fit into the free space.
+fn check_reservations(rooms: &[u64], events: &[(i32, NodeId)]) {
+    let mut world = World::new(rooms, &[&[1], &[1], &[2]]);
+    world.cluster.create("wide", 12, 3);
+    settle(&mut world.cluster);
+    for (term, &(event, id)) in (1..).zip(events) {
+        match event {
+            0 => drain(&mut world.cluster, id),
+            1 if !world.gone.contains(&id) => world.lose(id),
+            1 => world.bring_back(id, true),
+            2 => drop(
+                world
+                    .cluster
+                    .reassign("t", [vec![id], vec![id % 4 + 1], vec![id]]),
+            ),
+            _ => world.space.activate(term),
+        }
+        world.step();
+        let image = world.cluster.image();
+        world.step();
+        let mut left = rooms.to_vec();
+        for reservation in &world.space.reserved {
+            let (id, partitions) = match *reservation {
+                Reservation::Replica(group, id) => (id, image.group(group).unwrap().partitions),
+                Reservation::Copy(id) => {
+                    let (topic, index) = image
+                        .partition_by_id(image.copied_from(id).unwrap())
+                        .unwrap();
+                    let source = image.group(topic.partitions[index as usize].group).unwrap();
+                    // Nothing is copied from a dead source, and a new controller does not know its size.
+                    let can_copy = source.members.iter().any(|id| !world.gone.contains(id));
+                    let target = image.group(image.copy(id).unwrap().group).unwrap();
+                    (target.members[0], u32::from(can_copy))
+                }
+            };
+            let (left, size) = (&mut left[id as usize - 1], SIZE * u64::from(partitions));
+            assert!(size <= *left, "{reservation:?}");
+            *left -= size;
+        }
+    }
+}
+
+#[test]
+fn a_copy_is_counted_again_when_its_source_returns_after_a_controller_change() {
+    check_reservations(&[0, 0, 0, 289, 0, 0], &[(2, 3), (1, 1), (3, 1), (1, 1)]);
+}
+
 proptest! {
     #[test]
     fn reservations_never_exceed_the_free_space(
         rooms in prop::collection::vec(0..900u64, 4..8),
         events in prop::collection::vec((0..4, 1..5i32), 1..12),
     ) {
-        let mut world = World::new(&rooms, &[&[1], &[1], &[2]]);
-        world.cluster.create("wide", 12, 3);
-        settle(&mut world.cluster);
-        for (term, (event, id)) in (1..).zip(events) {
-            match event {
-                0 => drain(&mut world.cluster, id),
-                1 if !world.gone.contains(&id) => world.lose(id),
-                2 => drop(world.cluster.reassign("t", [vec![id], vec![id % 4 + 1], vec![id]])),
-                _ => world.space.activate(term),
-            }
-            world.step();
-            let image = world.cluster.image();
-            world.step();
-            let mut left = rooms.clone();
-            for reservation in &world.space.reserved {
-                let (id, partitions) = match *reservation {
-                    Reservation::Replica(group, id) => (id, image.group(group).unwrap().partitions),
-                    Reservation::Copy(id) => (image.group(image.copy(id).unwrap().group).unwrap().members[0], 1),
-                };
-                let (left, size) = (&mut left[id as usize - 1], SIZE * u64::from(partitions));
-                prop_assert!(size <= *left, "{reservation:?}");
-                *left -= size;
-            }
-        }
+        check_reservations(&rooms, &events);
     }
 }
