@@ -22,7 +22,7 @@ test('a group with any name is listed, charted and deleted', async ({ page, stac
   await createGroup(stack, name, 'group-invoices')
   await page.goto('/#/groups')
   await page.getByLabel('Filter by group or topic').fill(name)
-  await expect(page.getByRole('cell')).toHaveText([name, 'Empty', 'classic', 'group-invoices', '0', '6'])
+  await expect(page.getByRole('cell')).toHaveText([name, /^Empty/, 'classic', 'group-invoices', '0', '6', /\d/])
   await screenshot(page, 'groups')
 
   await produce(stack, 'group-invoices', 5)
