@@ -79,13 +79,13 @@ def test_image_build_caches_its_dependencies_and_rocksdb():
 
 
 def test_first_stage_installs_what_a_build_needs():
-    """As `make build` does on a fresh machine. Rust's images have GCC; kcat is for `make run`."""
+    """As `make build` does on a fresh machine. Rust's images have GCC; openssl is for `make run`."""
     setup = (tools.ROOT / ".ci" / "setup").read_text()
     build, _, _ = setup.partition('if [ -n "${1-}" ]')
     clang = re.search(r"packages\+=\((libclang-dev)\)", setup)[1]
     needed = {clang, *re.findall(r"^need \S+ (\S+)$", build, re.M), *re.search(r"packages\+=\((libssl.*)\)", build)[1].split()}
     assert {"cmake", "libssl-dev", "pkg-config"} < needed
-    assert needed - {"gcc", "g++", "kcat"} <= set(of(stages()[0], "RUN")[0].split())
+    assert needed - {"gcc", "g++", "openssl"} <= set(of(stages()[0], "RUN")[0].split())
 
 
 def test_image_runs_as_the_charts_user():

@@ -1,4 +1,4 @@
-//! The registry's metrics. docs/use/schemas.md describes them.
+//! The registry's metrics. docs/reference/metrics.md describes them.
 
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 
