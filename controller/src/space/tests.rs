@@ -318,19 +318,23 @@ fn check_reservations(rooms: &[u64], events: &[(i32, NodeId)]) {
         world.step();
         let mut left = rooms.to_vec();
         for reservation in &world.space.reserved {
-            let (id, partitions) = match *reservation {
-                Reservation::Replica(group, id) => (id, image.group(group).unwrap().partitions),
+            let (source, id, partitions) = match *reservation {
+                Reservation::Replica(group, id) => {
+                    (group, id, image.group(group).unwrap().partitions)
+                }
                 Reservation::Copy(id) => {
                     let (topic, index) = image
                         .partition_by_id(image.copied_from(id).unwrap())
                         .unwrap();
-                    let source = image.group(topic.partitions[index as usize].group).unwrap();
-                    // Nothing is copied from a dead source, and a new controller does not know its size.
-                    let can_copy = source.members.iter().any(|id| !world.gone.contains(id));
                     let target = image.group(image.copy(id).unwrap().group).unwrap();
-                    (target.members[0], u32::from(can_copy))
+                    (topic.partitions[index as usize].group, target.members[0], 1)
                 }
             };
+            // Nothing is copied without a leader, and the controller may then not know the size.
+            let leader = image.group(source).unwrap().leader;
+            if leader.is_none_or(|leader| world.gone.contains(&leader)) {
+                continue;
+            }
             let (left, size) = (&mut left[id as usize - 1], SIZE * u64::from(partitions));
             assert!(size <= *left, "{reservation:?}");
             *left -= size;
