@@ -187,15 +187,17 @@ impl Registration {
         want_shut_down: bool,
         wait: Duration,
     ) -> Result<HeartbeatReply, ControlError> {
+        let disk = self.groups.disk();
+        let want_fence = !self.ready.load(Ordering::Acquire) || disk.offline_for() >= FENCING_DELAY;
         let heartbeat = Heartbeat {
             broker_id: self.node_id,
             broker_epoch: self.epoch(),
-            want_fence: !self.ready.load(Ordering::Acquire)
-                || self.groups.disk().offline_for() >= FENCING_DELAY,
+            want_fence,
             want_shut_down,
-            // A degraded disk must get no new replicas either.
+            // A degraded disk must get no new replicas either, nor one that is about to be fenced.
             disk_full: self.groups.trouble() == Some(Trouble::DiskFull)
-                || self.groups.disk().state() == DiskState::Degraded,
+                || disk.state() == DiskState::Degraded
+                || (disk.is_offline() && !want_fence),
         };
         controllers.heartbeat(&heartbeat, wait).await
     }
