@@ -159,7 +159,8 @@ async fn strimzi_with_variables() {
          OAUTH_VALID_ISSUER_URI={}
          OAUTH_JWKS_ENDPOINT_URI={}
          OAUTH_USERNAME_CLAIM=preferred_username
-         OAUTH_SERVICE_HOST=set-by-kubernetes
+         OAUTH_CLIENT_PORT=set-by-kubernetes
+         OAUTH_CLIENT_SECRET_FILE=/read/by/a/script
          OAUTH_CONNECT_TIMEOUT_SECONDS=20"#,
         provider.token_url(),
         provider.issuer,
@@ -190,6 +191,9 @@ async fn strimzi_with_variables() {
     broker.set_environment("OAUTH_CHECK_AUDIANCE", "true");
     let log = broker.refusal().await;
     assert!(log.contains("did you mean oauth.check.audience?"), "{log}");
+    broker.set_environment("KAFKA_OPTS", "-Doauth.check.aud=true");
+    let log = broker.refusal().await;
+    assert!(log.contains("oauth.check.aud is not an option"), "{log}");
     broker.set_environment("KAFKA_OPTS", "-Doauth.check.isuer=true");
     let log = broker.refusal().await;
     assert!(log.contains("did you mean oauth.check.issuer?"), "{log}");

@@ -137,7 +137,7 @@ fn is_unknown(name: &str) -> bool {
     name.starts_with("oauth.") && !name.starts_with(EXTENSION) && known().all(|each| each != name)
 }
 
-/// Other programs share the environment, so an unknown name is refused only if it is close to a known one.
+/// Other programs share the environment, so an unknown name is refused only if it is a likely typo or names a check.
 fn refuse_misspelt_process_options() -> Result<(), SettingsError> {
     let java_options = std::env::var("KAFKA_OPTS").unwrap_or_default();
     let properties = java_options.split_whitespace().filter_map(|word| {
@@ -150,11 +150,15 @@ fn refuse_misspelt_process_options() -> Result<(), SettingsError> {
     let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     for given in properties.chain(variables) {
         let name = given.to_ascii_lowercase().replace('_', ".");
-        if is_unknown(&name)
-            && let Some(nearest) = ottla_base::nearest(&name, known())
-        {
+        if !is_unknown(&name) {
+            continue;
+        }
+        let meant = known().find(|known| strsim::osa_distance(known, &name) <= 2);
+        if meant.is_some() || name.starts_with("oauth.check.") {
+            let hint = meant.map(|meant| format!("; did you mean {meant}?"));
             return Err(SettingsError(format!(
-                "{given} is not an option of Strimzi's handlers; did you mean {nearest}?"
+                "{given} is not an option of Strimzi's handlers{}",
+                hint.unwrap_or_default()
             )));
         }
     }
