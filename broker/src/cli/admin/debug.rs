@@ -203,13 +203,30 @@ async fn connectors(bundle: &mut Bundle, worker: &RestClient) -> Result<Value, R
             }
         }
         let status = connector.status().await;
-        let status = status.unwrap_or_else(|error| json!(unavailable(error)));
+        let mut status = status.unwrap_or_else(|error| json!(unavailable(error)));
+        hide_messages(&mut status);
         connectors.insert(
             name.clone(),
             json!({ "config": object(config), "status": status }),
         );
     }
     Ok(connectors.into())
+}
+
+/// The messages in a connector's status can quote records.
+fn hide_messages(status: &mut Value) {
+    match status {
+        Value::Array(values) => values.iter_mut().for_each(hide_messages),
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                match name.as_str() {
+                    "trace" | "cause" | "warnings" => *value = HIDDEN.into(),
+                    _ => hide_messages(value),
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 async fn add_metrics(bundle: &mut Bundle, template: &str, metadata: &Metadata, context: &Context) {

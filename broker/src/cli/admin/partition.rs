@@ -1,10 +1,10 @@
 //! `ottla partition`.
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
-use ottla_admin::Result;
 use ottla_admin::groups::Selection;
 use ottla_admin::operations::partitions::{self, Placement};
 use ottla_admin::operations::reassignments::{self, Ongoing, Target};
+use ottla_admin::{Error, Result};
 use serde_json::json;
 
 use super::Context;
@@ -140,6 +140,19 @@ async fn start(options: Move, context: &Context) -> Result<()> {
     };
     let cluster = &context.cluster;
     let moves = reassignments::plan(cluster, options.partitions.selections(), &target).await?;
+    if options.replication_factor.is_none()
+        && let Some(each) = moves
+            .iter()
+            .find(|each| each.new_replicas.len() < each.current_replicas.len())
+    {
+        return Err(Error::invalid(format!(
+            "{}-{} has {} replicas, and --to names {}. To keep fewer copies, first lower --replication-factor",
+            each.topic,
+            each.partition,
+            each.current_replicas.len(),
+            each.new_replicas.len()
+        )));
+    }
     let mut table = Table::new(["topic", "partition", "current", "new"]);
     for each in &moves {
         let (current, new) = (list(&each.current_replicas), list(&each.new_replicas));

@@ -55,7 +55,11 @@ def test_replicas_move_and_keep_their_records(three_brokers: tuple[Cluster, Ottl
     assert "Moved 3 partitions" in ottla(*words, "--yes", "--wait")
     wait_for(lambda: [sorted(each) for each in replicas(admin, "single")] == [[1, 2, 3]] * 3, "three replicas")
     assert [each[:1] for each in replicas(admin, "single")] == before
-    ottla("partition", "move", "single:1", "--to", 2, "--yes", "--wait")
+    one = ("partition", "move", "single:1", "--yes", "--wait")
+    assert "--replication-factor" in ottla.fails(INVALID, *one, "--to", 2)
+    ottla(*one, "--replication-factor", 1)
+    wait_for(lambda: len(replicas(admin, "single")[1]) == 1, "the lower replication factor")
+    ottla(*one, "--to", 2)
     wait_for(lambda: replicas(admin, "single")[1] == [2], "one replica")
     assert sorted(ottla("topic", "consume", "single").split(), key=int) == records
 

@@ -99,7 +99,7 @@ def test_a_bundle_has_the_state_and_no_secret(topic: str, server: Any, tmp_path:
         "a.key.that.nobody.knows": "canary-of-an-unknown-key",
         "ssl.key.password": "4815162342",
     }
-    trace = "POST failed with canary-of-a-long-header and canary-of-jaas, as canary-of-the-client"
+    trace = "POST failed with canary-of-a-long-header and canary-of-jaas, as canary-of-the-client, for canary-of-a-record"
     # Like an open Kafka Connect worker, this one masks nothing.
     server.routes |= {
         "GET /connectors": [(200, ["hook"])],
@@ -125,7 +125,7 @@ def test_a_bundle_has_the_state_and_no_secret(topic: str, server: Any, tmp_path:
     assert "a_metric 1" in sections[f"metrics {server.url}/metrics"][0]
     hook = sections["connectors"]["hook"]
     assert [hook["config"][key] for key in ("connector.class", "topics", "tasks.max")] == [WEBHOOK, topic, "2"]
-    assert hook["status"]["tasks"][0]["trace"].startswith("POST failed with [hidden]")
+    assert hook["status"]["tasks"][0] == {"id": 0, "state": "FAILED", "trace": "[hidden]"}
     ottla.fails(CONFLICT, "debug", "bundle", file)
 
 

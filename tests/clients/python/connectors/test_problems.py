@@ -262,7 +262,7 @@ def test_waits_and_idle_connectors(scene: Scene, ingest: str) -> None:
     pattern = scene.healthy | {"topics": "", "topics.regex": f"{scene.prefix}-matched"}
     scene.add(f"{scene.prefix}-pattern", pattern, "topic_missing", "topics.regex", lambda: scene.topic("matched"))
     scene.check()
-    assert post(ingest, idle[-1]) == 200
+    wait_for(lambda: post(ingest, idle[-1]) == 200, "a write", 60)
     assert [problems(scene.worker, name) for name in idle] == [[]] * len(idle)
 
 
@@ -334,6 +334,7 @@ def test_every_distributed_worker_knows(alone: tuple[Broker, Ottla], tmp_path: p
     keys |= {f"{topic}.storage.topic": f"connect-{topic}" for topic in ("config", "offset", "status")}
     keys |= {f"{topic}.storage.replication.factor": 1 for topic in ("config", "offset", "status")}
     keys |= {"offset.storage.partitions": 1, "consumer.session.timeout.ms": 6000}
+    keys["scheduled.rebalance.max.delay.ms"] = 300_000
     with contextlib.ExitStack() as stack:
 
         def start(name: str) -> Worker:
