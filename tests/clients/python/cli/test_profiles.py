@@ -99,7 +99,9 @@ def test_a_bundle_has_the_state_and_no_secret(topic: str, server: Any, tmp_path:
         "a.key.that.nobody.knows": "canary-of-an-unknown-key",
         "ssl.key.password": "4815162342",
     }
-    trace = "POST failed with canary-of-a-long-header and canary-of-jaas, as canary-of-the-client, for canary-of-a-record"
+    trace = (
+        "POST failed with canary-of-a-long-header and canary-of-jaas, as canary-of-the-client, for canary-of-a-record"
+    )
     # Like an open Kafka Connect worker, this one masks nothing.
     server.routes |= {
         "GET /connectors": [(200, ["hook"])],
