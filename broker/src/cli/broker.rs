@@ -69,7 +69,7 @@ pub enum BrokerCommand {
         #[command(flatten)]
         options: ClientOptions,
     },
-    /// Forget drained brokers for good, once they have stopped. Others may have their ids then.
+    /// Permanently unregister drained brokers that have stopped. Their ids can then be reused.
     ///
     /// Exit code 1: one of them has replicas. It is not forgotten.
     Forget {

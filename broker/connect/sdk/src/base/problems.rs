@@ -75,7 +75,7 @@ pub const WRITES_FAILING: Kind = Kind {
 };
 pub const RECORDS_DEAD_LETTERED: Kind = Kind {
     name: "records_dead_lettered",
-    remedy: "Read the dead letters, fix their cause, then run `ottla connector replay-dlq`.",
+    remedy: "Read the dead letters and fix their cause. A sink can then deliver them with `ottla connector replay-dlq`.",
 };
 pub const RECORDS_DROPPED: Kind = Kind {
     name: "records_dropped",
