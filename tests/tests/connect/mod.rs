@@ -28,6 +28,7 @@ mod once;
 mod opensearch;
 mod parquet;
 mod positions;
+pub mod postgres;
 pub(crate) mod published;
 pub mod receiver;
 pub mod recovery;
