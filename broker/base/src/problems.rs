@@ -222,6 +222,9 @@ pub struct Query {
     pub subject: Option<String>,
 }
 
+/// By topic and partition.
+pub type StartOffsets = BTreeMap<String, BTreeMap<i32, i64>>;
+
 /// What one broker knows and the client may see.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -233,6 +236,8 @@ pub struct Report {
     pub own: Vec<Problem>,
     /// By group: the age of the oldest record that waits for it. Absent if that is unknown.
     pub lag_seconds: BTreeMap<String, i64>,
+    /// By group: where its members have started, in partitions without a committed offset.
+    pub start_offsets: BTreeMap<String, StartOffsets>,
     /// What the report does not cover.
     pub warnings: Vec<String>,
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use ottla_base::problems::StartOffsets;
 use serde::Serialize;
 
 use super::committed::{self, Committed};
@@ -27,7 +28,7 @@ pub struct PartitionLag {
     /// The committed offset, or a share group's start offset.
     pub offset: Option<i64>,
     pub end_offset: Option<i64>,
-    /// Before a consumer group's first commit, it counts from the start of the log.
+    /// Before a consumer group's first commit, it counts from where the member has started, or from the start of the log.
     pub lag: Option<i64>,
 }
 
@@ -54,11 +55,14 @@ pub async fn lags(cluster: &Cluster, groups: &[String]) -> Result<BTreeMap<Strin
     let lags = found.into_iter().map(|(name, committed)| {
         (
             name.to_owned(),
-            committed.map(|offsets| ends.lag(CONSUMER, &offsets)),
+            committed.map(|offsets| ends.lag(CONSUMER, &offsets, None)),
         )
     });
     Ok(lags.collect())
 }
+
+/// Where members have started before their first commit, by group.
+pub(crate) type Started = BTreeMap<String, StartOffsets>;
 
 pub(super) struct EndOffsets {
     ends: Offsets,
@@ -102,7 +106,7 @@ impl EndOffsets {
     }
 
     /// `kind` is the group's type.
-    pub fn lag(&self, kind: &str, committed: &Committed) -> Lag {
+    pub fn lag(&self, kind: &str, committed: &Committed, started: Option<&StartOffsets>) -> Lag {
         let mut result = Lag::default();
         for (topic, offsets) in committed {
             for (&partition, &offset) in offsets {
@@ -113,7 +117,11 @@ impl EndOffsets {
                     end => end.and_then(|end| result.warnings.keep(end.clone())),
                 };
                 let start = self.starts.get(&key).filter(|_| kind != SHARE);
-                let next = offset.or_else(|| result.warnings.keep(start?.clone()));
+                let started = started.and_then(|topics| topics.get(topic)?.get(&partition));
+                let next = offset.or_else(|| {
+                    let start = result.warnings.keep(start?.clone())?;
+                    Some(started.map_or(start, |started| start.max(*started)))
+                });
                 let lag = end_offset
                     .zip(next)
                     .map(|(end, offset)| end.saturating_sub(offset).max(0));
@@ -150,7 +158,7 @@ mod tests {
         let offsets = numbered().map(|(number, (offset, _))| (number, offset));
         let starts = numbered().map(|(number, _)| (("t".into(), number), Ok(4)));
         let (ends, starts) = (ends.collect(), starts.collect());
-        EndOffsets { ends, starts }.lag(kind, &[("t".into(), offsets.collect())].into())
+        EndOffsets { ends, starts }.lag(kind, &[("t".into(), offsets.collect())].into(), None)
     }
 
     #[test]

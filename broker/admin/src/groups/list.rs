@@ -7,7 +7,7 @@ use kafka_protocol::messages::ListGroupsRequest;
 use serde::Serialize;
 
 use super::committed::{self, Committed};
-use super::lag::EndOffsets;
+use super::lag::{EndOffsets, Started};
 use super::{CLASSIC, EMPTY, Group, members};
 use crate::metadata::{Broker, Metadata};
 use crate::{Cluster, Error, Result, Warnings, check, retry};
@@ -38,6 +38,13 @@ struct Row {
 
 /// The groups that the user may list. Fails only if no broker lists its groups.
 pub async fn list(cluster: &Cluster) -> Result<Listing> {
+    list_with(cluster, std::future::ready(&Started::new())).await
+}
+
+pub(crate) async fn list_with(
+    cluster: &Cluster,
+    started: impl Future<Output = &Started>,
+) -> Result<Listing> {
     let metadata = cluster.metadata_of(&[OFFSETS_TOPIC]).await?;
     let results = join_all(
         metadata
@@ -70,17 +77,18 @@ pub async fn list(cluster: &Cluster) -> Result<Listing> {
     }
     let readable: Vec<_> = rows.values().flat_map(|row| &row.committed).collect();
     let ends = EndOffsets::read(cluster, &readable, &unreachable).await?;
+    let started = started.await;
     let groups = rows
         .into_values()
-        .map(|row| row.summary(&ends, &mut warnings))
+        .map(|row| row.summary(&ends, started, &mut warnings))
         .collect();
     Ok(Listing { groups, warnings })
 }
 
 impl Row {
-    fn summary(self, ends: &EndOffsets, warnings: &mut Warnings) -> Summary {
+    fn summary(self, ends: &EndOffsets, started: &Started, warnings: &mut Warnings) -> Summary {
         let committed = warnings.keep(self.committed).unwrap_or_default();
-        let lag = ends.lag(&self.group.kind, &committed);
+        let lag = ends.lag(&self.group.kind, &committed, started.get(&self.group.name));
         for warning in lag.warnings.iter() {
             warnings.add(warning.clone());
         }

@@ -22,7 +22,9 @@ use crate::{Cluster, Error, Result, check, names, retry};
 
 pub use assignment::Assignment;
 pub use connector::check_not_of_connector;
+pub(crate) use lag::Started;
 pub use lag::{Lag, PartitionLag, lags};
+pub(crate) use list::list_with;
 pub use list::{Listing, Summary, list};
 pub use members::Member;
 pub use seek::{Change, Plan, Selection, Target, apply_seek, plan_seek};
@@ -65,6 +67,14 @@ struct Snapshot {
 
 /// The partitions include those that are assigned and have no committed offset.
 pub async fn describe(cluster: &Cluster, name: &str) -> Result<Description> {
+    describe_with(cluster, name, std::future::ready(&Started::new())).await
+}
+
+pub(crate) async fn describe_with(
+    cluster: &Cluster,
+    name: &str,
+    started: impl Future<Output = &Started>,
+) -> Result<Description> {
     let Snapshot {
         group,
         membership,
@@ -75,9 +85,8 @@ pub async fn describe(cluster: &Cluster, name: &str) -> Result<Description> {
     if let Some(membership) = &membership {
         committed::add_assigned(&mut committed, &membership.members);
     }
-    let mut lag = EndOffsets::read(cluster, &[&committed], &[])
-        .await?
-        .lag(&group.kind, &committed);
+    let ends = EndOffsets::read(cluster, &[&committed], &[]).await?;
+    let mut lag = ends.lag(&group.kind, &committed, started.await.get(name));
     let membership = lag.warnings.keep(membership.ok_or_else(|| {
         Error::invalid(format!(
             "the members of a {} group are not shown",

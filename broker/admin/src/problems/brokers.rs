@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::messages::DescribeClusterRequest;
 use ottla_base::problems::{Problem, Query, REPORT_TAG, Report};
 
+use crate::groups::Started;
 use crate::{Cluster, Warnings};
 
 #[derive(Default)]
@@ -12,6 +13,7 @@ pub(super) struct Reports {
     pub problems: Vec<Problem>,
     /// By group.
     pub lag_seconds: BTreeMap<String, i64>,
+    pub started: Started,
     /// The brokers that have sent a report.
     pub reporters: BTreeSet<i32>,
     pub warnings: Warnings,
@@ -49,6 +51,7 @@ pub(super) async fn collect(cluster: &Cluster, query: Query) -> Reports {
         }
         all.problems.extend(report.own);
         all.lag_seconds.extend(report.lag_seconds);
+        all.started.extend(report.start_offsets);
         for warning in report.warnings {
             all.warnings.add(format!("broker {id}: {warning}"));
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use ottla_base::problems::{Problem, Query, SubjectType};
 use serde::Serialize;
+use tokio::sync::OnceCell;
 
 use super::brokers::{self, Reports};
 use crate::groups::{self, Description, Group, Summary};
@@ -63,7 +64,7 @@ pub async fn of_topics<T>(
     };
     let (topics, reports, open) = tokio::try_join!(
         topics,
-        reports(cluster, &[SubjectType::Topic], name),
+        async { Ok(reports(cluster, &[SubjectType::Topic], name).await) },
         async { Ok(open.await) }
     )?;
     Ok(CheckedTopics {
@@ -74,8 +75,12 @@ pub async fn of_topics<T>(
 }
 
 pub async fn list_groups(cluster: &Cluster) -> Result<GroupListing> {
-    let (listing, reports) =
-        tokio::try_join!(groups::list(cluster), reports(cluster, &GROUPS, None))?;
+    let cell = OnceCell::new();
+    let reports = || cell.get_or_init(|| reports(cluster, &GROUPS, None));
+    let (listing, reports) = tokio::try_join!(
+        groups::list_with(cluster, async { &reports().await.started }),
+        async { Ok(reports().await) }
+    )?;
     let groups = listing.groups.into_iter().map(|summary| {
         let (group, lag) = (summary.group.clone(), summary.lag);
         reports.check(summary, &group, lag)
@@ -87,9 +92,11 @@ pub async fn list_groups(cluster: &Cluster) -> Result<GroupListing> {
 }
 
 pub async fn describe_group(cluster: &Cluster, name: &str) -> Result<CheckedGroup<Description>> {
+    let cell = OnceCell::new();
+    let reports = || cell.get_or_init(|| reports(cluster, &GROUPS, Some(name)));
     let (description, reports) = tokio::try_join!(
-        groups::describe(cluster, name),
-        reports(cluster, &GROUPS, Some(name))
+        groups::describe_with(cluster, name, async { &reports().await.started }),
+        async { Ok(reports().await) }
     )?;
     let mut lagging: BTreeMap<&str, Selection> = BTreeMap::new();
     for row in description
@@ -120,12 +127,12 @@ pub async fn describe_group(cluster: &Cluster, name: &str) -> Result<CheckedGrou
 
 const GROUPS: [SubjectType; 2] = [SubjectType::Group, SubjectType::ShareGroup];
 
-async fn reports(cluster: &Cluster, types: &[SubjectType], name: Option<&str>) -> Result<Reports> {
+async fn reports(cluster: &Cluster, types: &[SubjectType], name: Option<&str>) -> Reports {
     let query = Query {
         subject_types: types.to_vec(),
         subject: name.map(str::to_owned),
     };
-    Ok(brokers::collect(cluster, query).await)
+    brokers::collect(cluster, query).await
 }
 
 impl Reports {

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::finding::{Culprit, Finding, named};
 use super::positions::{Cursor, Members, Sample};
+use super::probe::Extra;
 use super::progress::{Moment, Progress, Reports};
 use super::{Sources, transactions};
 use crate::share::SHARE_STATE_TOPIC;
@@ -45,6 +46,8 @@ pub(super) struct Lag {
     pub topic: Arc<str>,
     pub records: Option<i64>,
     pub seconds: Option<i64>,
+    /// The partitions without a committed offset in which a member has skipped the earlier records.
+    pub start_offsets: Vec<(i32, i64)>,
 }
 
 struct Group {
@@ -184,7 +187,7 @@ impl Check {
             for index in sample.positions.keys() {
                 let partition = (sample.topic.id, *index);
                 self.reports.entry(partition).or_insert_with(|| {
-                    asked.push((partition, None));
+                    asked.push((partition, Extra::Nothing));
                     None
                 });
             }
@@ -192,6 +195,7 @@ impl Check {
         let reports = sources.probe_partitions(&asked).await;
         let partitions = asked.into_iter().map(|(partition, _)| partition);
         self.reports.extend(partitions.zip(reports));
+        self.find_starts(sources).await;
         let now = now();
         self.pending_bytes = 0;
         for sample in std::mem::take(&mut self.pending) {
@@ -212,10 +216,36 @@ impl Check {
         self.trim();
     }
 
+    /// Asks where members have started in the partitions that have records and no committed offset.
+    async fn find_starts(&mut self, sources: &Sources) {
+        let (mut asked, mut unknown) = (Vec::new(), Vec::new());
+        for sample in &mut self.pending {
+            let before = self.groups.get(&*sample.id);
+            for topic in sample.topics.iter_mut().filter(|t| !t.readers.is_empty()) {
+                let id = topic.topic.id;
+                let before = before.and_then(|g| g.topics.iter().find(|t| t.topic_id == id));
+                for (index, reader) in &mut topic.readers {
+                    let report = self.reports.get(&(id, *index)).and_then(Option::as_ref);
+                    if reader.resume(before.and_then(|before| before.readers.get(index)))
+                        && report.is_some_and(|report| report.start_offset < report.end_offset)
+                    {
+                        asked.push(((id, *index), Extra::StartOf(reader.client)));
+                        unknown.push(reader);
+                    }
+                }
+            }
+        }
+        let reports = sources.probe_partitions(&asked).await;
+        for (reader, report) in unknown.into_iter().zip(reports) {
+            reader.start_offset = report.and_then(|report| report.client_start_offset);
+        }
+    }
+
     /// Keeps the groups that have members or the most lag.
     fn trim(&mut self) {
         let bytes = |id: &str, group: &Group| {
-            let entries = group.topics.iter().map(|topic| 1 + topic.backlogs.len());
+            let entries = group.topics.iter();
+            let entries = entries.map(|topic| 1 + topic.backlogs.len() + topic.readers.len() / 4);
             id.len() + ENTRY_BYTES * (1 + entries.sum::<usize>())
         };
         let total: usize = self.groups.iter().map(|(id, g)| bytes(id, g)).sum();
@@ -251,7 +281,7 @@ impl Check {
                         (true, false) => OPTIONAL,
                     };
                     if let Some(from) = backlog.search_from() {
-                        let asked = ((topic.topic_id, *index), Some(from));
+                        let asked = ((topic.topic_id, *index), Extra::SearchFrom(from));
                         wanted.push(((rank, !group.has_members), asked, backlog));
                     }
                 }
@@ -273,7 +303,10 @@ impl Check {
         let (now, mut lags, mut stalls) = (now(), Vec::new(), Vec::new());
         for (id, group) in &self.groups {
             for topic in &group.topics {
+                let readers = topic.readers.iter();
+                let starts = readers.filter_map(|(index, r)| Some((*index, r.start_offset?)));
                 lags.push(Lag {
+                    start_offsets: starts.filter(|(_, offset)| *offset > 0).collect(),
                     group: id.clone(),
                     topic: topic.topic.clone(),
                     records: topic.lag,

@@ -6,6 +6,7 @@
 //! - `cluster.rs`: nodes that do not respond, and partitions that lack a leader or replicas.
 //! - `transactions.rs`: transactions that stay open.
 //! - `positions.rs`, `progress.rs`, `groups.rs`: where groups are, whether they advance, and the check that joins both.
+//! - `starts.rs`: where members have started before their first commit.
 //! - `denials.rs`: clients that keep being denied.
 //! - `finding.rs`, `output.rs`: who may see a problem; the report and the metrics.
 
@@ -18,6 +19,7 @@ mod output;
 mod positions;
 mod probe;
 mod progress;
+mod starts;
 mod transactions;
 
 use std::sync::{Arc, Mutex};
@@ -37,6 +39,7 @@ use crate::share::ShareGroups;
 use crate::transactions::Transactions;
 pub use denials::Denials;
 use finding::Finding;
+pub use starts::Starts;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(GROUP_LAG_LOOK_MS);
 /// An older result counts as unknown.
@@ -56,6 +59,7 @@ pub struct Sources {
 pub struct Health {
     sources: Sources,
     pub denials: Denials,
+    pub starts: Starts,
     node_problems: Problems,
     cluster: Latest<cluster::View>,
     open_transactions: Latest<Vec<Finding>>,
@@ -67,6 +71,7 @@ impl Health {
         Arc::new(Health {
             sources,
             denials: Denials::default(),
+            starts: Starts::default(),
             node_problems: Problems::default(),
             cluster: Latest::new(),
             open_transactions: Latest::new(),

@@ -68,11 +68,17 @@ impl Health {
         }
         if query.subject_types.contains(&SubjectType::Group) {
             let sees = |kind, name: &str| access.sees(Operation::Describe, kind, name);
-            report.lag_seconds = lag_seconds(groups.lags.iter().filter(|lag| {
+            let lags = Vec::from_iter(groups.lags.iter().filter(|lag| {
                 wants(SubjectType::Group, &lag.group)
                     && sees(ResourceType::Group, &lag.group)
                     && sees(ResourceType::Topic, &lag.topic)
             }));
+            for lag in lags.iter().filter(|lag| !lag.start_offsets.is_empty()) {
+                let topics = report.start_offsets.entry(lag.group.to_string());
+                let offsets = lag.start_offsets.iter().copied().collect();
+                topics.or_default().insert(lag.topic.to_string(), offsets);
+            }
+            report.lag_seconds = lag_seconds(lags.into_iter());
         }
         report
     }
@@ -144,6 +150,7 @@ mod tests {
             topic: "payments".into(),
             records,
             seconds,
+            start_offsets: Vec::new(),
         }
     }
 

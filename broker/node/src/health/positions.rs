@@ -1,6 +1,6 @@
 //! Reads where the groups of this broker's coordinators are: their offsets, and the partitions assigned to them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_coordinator::share::{Operation, Outcome};
@@ -11,6 +11,7 @@ use ottla_coordinator::{
 use ottla_proto::metadata::{Image, Topic};
 
 use super::Sources;
+use super::starts::{Reader, Readers};
 
 const STATES_WITH_MEMBERS: [GroupState; 5] = [
     GroupState::PreparingRebalance,
@@ -33,6 +34,8 @@ pub(super) struct TopicSample {
     /// The group has moved on to other topics, and only its old offsets remain.
     pub is_abandoned: bool,
     pub positions: BTreeMap<i32, Position>,
+    /// Of the assigned partitions that have no offset.
+    pub readers: Readers,
 }
 
 /// It changes whenever the group makes progress in a partition.
@@ -40,8 +43,25 @@ pub(super) struct TopicSample {
 pub(super) struct Position {
     /// The committed offset, or a share group's start offset. `None` before the first commit.
     pub offset: Option<i64>,
+    /// Before the first commit, where the member has started, if that is known.
+    pub start_offset: Option<i64>,
     /// The records after that offset which a share group has finished.
     pub finished: i64,
+}
+
+impl Position {
+    fn at(offset: i64, finished: i64) -> Position {
+        Position {
+            offset: Some(offset),
+            start_offset: None,
+            finished,
+        }
+    }
+
+    /// The first offset that the group has yet to process, or a lower one.
+    pub fn next_offset(&self) -> i64 {
+        self.offset.or(self.start_offset).unwrap_or(0)
+    }
 }
 
 /// A group with members.
@@ -49,7 +69,7 @@ pub(super) struct Position {
 pub(super) struct Members {
     pub is_share: bool,
     is_stable: bool,
-    assigned: BTreeMap<String, BTreeSet<i32>>,
+    assigned: BTreeMap<String, Readers>,
 }
 
 /// The next group of a scan: its partition of `__consumer_offsets`, and its id.
@@ -75,8 +95,9 @@ impl Sources {
                     is_stable: group.state == GroupState::Stable,
                     assigned: BTreeMap::new(),
                 };
-                for (topic, indexes) in self.assignments(shard, &group).await {
-                    members.assigned.entry(topic).or_default().extend(indexes);
+                for (reader, topic, indexes) in self.assignments(shard, &group).await {
+                    let readers = members.assigned.entry(topic).or_default();
+                    readers.extend(indexes.into_iter().map(|index| (index, reader)));
                 }
                 found.insert(group.group_id, members);
             }
@@ -84,7 +105,11 @@ impl Sources {
         found
     }
 
-    async fn assignments(&self, shard: i32, group: &ListedGroup) -> Vec<(String, Vec<i32>)> {
+    async fn assignments(
+        &self,
+        shard: i32,
+        group: &ListedGroup,
+    ) -> Vec<(Reader, String, Vec<i32>)> {
         let id = group.group_id.clone();
         let command = match group.group_type {
             GroupType::Share => Command::DescribeShareGroup(id),
@@ -96,13 +121,21 @@ impl Sources {
         };
         match self.coordinators.ask_partition(shard, command).await {
             Ok(Response::DescribeConsumerGroup(group)) => {
-                let topics = group.members.into_iter().flat_map(|m| m.assignment);
-                topics.map(|t| (t.name, t.partitions)).collect()
+                let topics = group.members.into_iter().flat_map(|m| {
+                    let reader = Reader::new(&m.member_id, &m.client_id, &m.client_host);
+                    let topics = m.assignment.into_iter();
+                    topics.map(move |t| (reader, t.name, t.partitions))
+                });
+                topics.collect()
             }
             Ok(Response::DescribeGroups(groups)) => {
                 let members = groups.iter().flat_map(|group| &group.members);
-                let topics = members.flat_map(|m| assigned_partitions(&m.assignment));
-                topics.map(|t| (t.name, t.partitions)).collect()
+                let topics = members.flat_map(|m| {
+                    let reader = Reader::new(&m.member_id, &m.client_id, &m.client_host);
+                    let topics = assigned_partitions(&m.assignment).into_iter();
+                    topics.map(move |t| (reader, t.name, t.partitions))
+                });
+                topics.collect()
             }
             _ => Vec::new(),
         }
@@ -162,8 +195,7 @@ impl Sources {
         let topics = topics.filter_map(|(topic_id, indexes)| {
             let positions = indexes.into_iter().map(|index| {
                 let one = started[&(topic_id, index)];
-                let (offset, finished) = (Some(one.start_offset), one.finished);
-                (index, Position { offset, finished })
+                (index, Position::at(one.start_offset, one.finished))
             });
             let topic = image.topic_by_id(topic_id)?;
             Some(TopicSample::new(topic, positions.collect(), members))
@@ -183,15 +215,12 @@ impl Sample {
         let mut topics: BTreeMap<&str, BTreeMap<i32, Position>> = BTreeMap::new();
         for topic in &offsets.topics {
             let committed = topic.partitions.iter().filter(|p| p.offset >= 0);
-            let positions = committed.map(|p| {
-                let (offset, finished) = (Some(p.offset), 0);
-                (p.partition, Position { offset, finished })
-            });
+            let positions = committed.map(|p| (p.partition, Position::at(p.offset, 0)));
             topics.insert(&topic.name, positions.collect());
         }
-        for (name, indexes) in members.iter().flat_map(|members| &members.assigned) {
+        for (name, readers) in members.iter().flat_map(|members| &members.assigned) {
             let positions = topics.entry(name).or_default();
-            for index in indexes {
+            for index in readers.keys() {
                 positions.entry(*index).or_default();
             }
         }
@@ -219,9 +248,13 @@ impl TopicSample {
             let assigned = &members.assigned;
             members.is_stable && !assigned.is_empty() && !assigned.contains_key(&*topic.name)
         });
+        let assigned = members.and_then(|members| members.assigned.get(&*topic.name));
+        let uncommitted = positions.iter().filter(|(_, at)| at.offset.is_none());
+        let readers = uncommitted.filter_map(|(index, _)| Some((*index, *assigned?.get(index)?)));
         TopicSample {
             topic: topic.clone(),
             is_abandoned,
+            readers: readers.collect(),
             positions,
         }
     }

@@ -14,6 +14,7 @@ use ottla_raft::OpenTransaction;
 use ottla_wire::batch::{self, BatchHeader};
 use tokio::time::Instant;
 
+use super::starts::Client;
 use super::{Health, Sources};
 use crate::controller_client::ControlError;
 use crate::metadata::replicas::newest_leader;
@@ -27,16 +28,23 @@ const SEARCH_TIME: Duration = Duration::from_millis(PROBE_WAIT_MS / 2);
 const SEARCH_READS: usize = 16;
 const SEARCH_READ_BYTES: usize = 16 << 10;
 
+/// What a leader reports of a partition besides its bounds.
+#[derive(Clone, Copy)]
+pub(super) enum Extra {
+    Nothing,
+    SearchFrom(i64),
+    StartOf(Client),
+}
+
 impl Sources {
     pub(super) async fn probe(&self, node: NodeId, probe: Probe) -> Result<Probed, ControlError> {
         self.controllers.probe(node, probe, PROBE_WAIT_MS).await
     }
 
-    /// Asks each leader once. A partition with an offset is also searched from there. The results are in the order of
-    /// `asked`, and `None` if no leader answers.
+    /// Asks each leader once. The results are in the order of `asked`, and `None` if no leader answers.
     pub(super) async fn probe_partitions(
         &self,
-        asked: &[(Partition, Option<i64>)],
+        asked: &[(Partition, Extra)],
     ) -> Vec<Option<PartitionReport>> {
         let image = self.metadata.current();
         let mut leaders = HashMap::new();
@@ -57,11 +65,17 @@ impl Sources {
         for (leader, places) in &by_leader {
             for places in places.chunks(PARTITIONS_PER_PROBE) {
                 let partitions = places.iter().map(|at| {
-                    let ((topic_id, index), search_from) = asked[*at];
+                    let ((topic_id, index), extra) = asked[*at];
+                    let (search_from, start_of) = match extra {
+                        Extra::Nothing => (None, None),
+                        Extra::SearchFrom(offset) => (Some(offset), None),
+                        Extra::StartOf(client) => (None, Some(client.0)),
+                    };
                     ProbedPartition {
                         topic_id: Some(topic_id.into()),
                         index,
                         search_from,
+                        start_of,
                     }
                 });
                 let probe = Probe {
@@ -174,6 +188,10 @@ impl Health {
         };
         if stable_offset < bounds.high_watermark {
             report.open_producer_id = oldest_transaction(replica).map(|(producer, _)| producer);
+        }
+        if let Some(client) = asked.start_of {
+            let partition = (topic.topic.id, asked.index);
+            report.client_start_offset = self.starts.get(Client(client), partition);
         }
         if let Some(from) = asked.search_from {
             if Instant::now() >= deadline {

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::positions::{Position, TopicSample};
+use super::starts::Readers;
 
 /// Four intervals between checks, less a margin for their jitter.
 const PATIENCE_MIN: Duration = Duration::from_secs(19);
@@ -33,6 +34,7 @@ pub(super) struct Progress {
     pub lag: Option<i64>,
     /// The partitions with lag.
     pub backlogs: BTreeMap<i32, Backlog>,
+    pub readers: Readers,
     /// How long records waited before each of the last commits, in seconds.
     recent_waits: [u16; 8],
 }
@@ -64,7 +66,9 @@ impl Progress {
             .map(|before| (before.backlogs, before.recent_waits))
             .unwrap_or_default();
         let (mut lag, mut backlogs, mut longest_wait) = (Some(0i64), BTreeMap::new(), None);
-        for (index, position) in sample.positions {
+        for (index, mut position) in sample.positions {
+            let reader = sample.readers.get(&index);
+            position.start_offset = reader.and_then(|r| r.start_offset).filter(|at| *at > 0);
             let mut backlog = earlier.remove(&index);
             if let Some(ended) = backlog.take_if(|backlog| backlog.position != position) {
                 longest_wait = longest_wait.max(ended.since.map(|s| now.instant - s.instant));
@@ -76,7 +80,7 @@ impl Progress {
                 continue;
             };
             // Deleted records no longer wait.
-            let next = position.offset.unwrap_or(0).max(report.start_offset);
+            let next = position.next_offset().max(report.start_offset);
             let records = report.end_offset.saturating_sub(next) - position.finished;
             if records > 0 {
                 lag = lag.map(|sum| sum.saturating_add(records));
@@ -97,6 +101,7 @@ impl Progress {
             is_abandoned: sample.is_abandoned,
             lag,
             backlogs,
+            readers: sample.readers,
             recent_waits,
         }
     }
@@ -174,7 +179,7 @@ impl Backlog {
     /// The producer whose open transaction hides the first waiting record from a read_committed consumer. A group
     /// that has committed beyond the last stable offset is not such a consumer.
     pub fn blocker(&self) -> Option<i64> {
-        let offset = self.position.offset.unwrap_or(0);
+        let offset = self.position.next_offset();
         let is_blocked = offset <= self.stable_offset && self.searched_to >= self.stable_offset;
         self.open_producer_id.filter(|_| is_blocked)
     }

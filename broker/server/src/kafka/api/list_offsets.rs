@@ -55,6 +55,7 @@ pub(super) async fn handle(
                 .as_ref()
                 .map_err(|e| *e)
                 .and_then(|t| t.replica(asked.partition_index).cloned());
+            let topic_id = served.as_ref().ok().map(|served| served.topic.id);
             async move {
                 let answer = match replica {
                     Ok(replica) => {
@@ -62,6 +63,16 @@ pub(super) async fn handle(
                     }
                     Err(error) => Err(error.into()),
                 };
+                if let (Some(topic_id), Ok((Some((offset, _)), _))) = (topic_id, &answer)
+                    && matches!(asked.timestamp, LATEST | EARLIEST)
+                {
+                    services.health.starts.note(
+                        context.client_id.as_deref().unwrap_or_default(),
+                        context.peer.address,
+                        (topic_id, asked.partition_index),
+                        (asked.timestamp == LATEST).then_some(*offset),
+                    );
+                }
                 respond(context.version, asked.partition_index, answer)
             }
         });
