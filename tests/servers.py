@@ -6,6 +6,7 @@
 | seaweedfs | an S3 server | conda-forge |
 | opensearch | OpenSearch as a library, with the small main of tests/opensearch/ and a JDK | Maven Central, conda-forge |
 | kafka | Apache Kafka and its tools | Maven Central |
+| mirror-maker | MirrorMaker 2 of Apache Kafka 4.3 | Maven Central |
 | kafka-3.9 | the broker of Apache Kafka 3.9 | Maven Central |
 | avro | Apache Avro for Java, the reference for compatibility verdicts | Maven Central |
 | java-clients | the class path of the Java client and of tests/clients/java/ | Maven Central |
@@ -101,7 +102,11 @@ def _jars(name, pom):
 
 
 def kafka():
-    return _jars("kafka", HERE / "deploy" / "mirror" / "pom.xml")
+    return _jars("kafka", HERE / "kafka" / "pom.xml")
+
+
+def mirror_maker() -> pathlib.Path:
+    return _jars("mirror-maker", HERE / "deploy" / "mirror" / "pom.xml")
 
 
 def kafka_3_9():
@@ -141,6 +146,7 @@ def python_clients():
 
 
 WHAT = {"java-clients": java_clients, "seaweedfs": seaweedfs, "opensearch": opensearch, "kafka": kafka, "reader": reader,
+        "mirror-maker": mirror_maker,
         "webhooks": webhooks, "moto": moto, "nextest": nextest, "kafka-3.9": kafka_3_9, "python-clients": python_clients,
         "duckdb": duckdb, "flink-sql": flink_sql, "avro": avro, "msk-signer": msk_signer, "msk-iam-auth": msk_iam_auth}
 

@@ -100,7 +100,7 @@ def test_a_cluster_moves_by_the_guide(source, target, tmp_path):
     # 3. Copy, while producers and consumers run.
     properties = tmp_path / "mm2.properties"
     properties.write_text(PROPERTIES.read_text().replace("KAFKA:9092", source).replace("OTTLA:9092", target))
-    with jvm("kafka", tmp_path / "mirror.log", "org.apache.kafka.connect.mirror.MirrorMaker", properties) as mirror:
+    with jvm("mirror-maker", tmp_path / "mirror.log", "org.apache.kafka.connect.mirror.MirrorMaker", properties) as mirror:
         wait_for("the topics", lambda: TOPICS.keys() <= new.list_topics(timeout=30).topics.keys(), 300)
         send_live(source, "meanwhile", 300, transactions=True)
         send(producer(source), "compacted", "update", 10)

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::error::{LoadError, Result};
 
-pub const KAFKA_VERSION: &str = "4.3.0";
+pub const KAFKA_VERSION: &str = "4.4.0";
 const POM: &str = include_str!("../../compare/pom.xml");
 
 /// `OTTLA_TEST_CACHE`, or `.cache/ottla` in the home folder.

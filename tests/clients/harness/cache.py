@@ -79,7 +79,8 @@ def _classes(name, directory, libraries):
         options = ["-Xlint:all,-path,-processing", "-Werror", "-cp", f"{libraries}/*", "-d", str(folder)]
         run("javac", *options, *map(str, sources))
 
-    return _install(name, sources, fill, "javac")
+    pin = libraries.name.encode() + b"".join(path.read_bytes() for path in sources)
+    return installs.install("clients", name, pin, fill, "javac")
 
 
 def application(name, source=None):

@@ -14,7 +14,7 @@ from harness.java import java
 from harness.ports import wait_for
 from ports import free_ports
 
-# The names under which servers.py installs Kafka 3.9 and 4.3.
+# The names under which servers.py installs Kafka 3.9 and 4.4.
 VERSIONS = ["kafka-3.9", "kafka"]
 
 
