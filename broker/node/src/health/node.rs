@@ -1,5 +1,7 @@
 //! The problems that only this node can see: its disk, its replicas and, on the active controller, voters and moves.
 
+use std::collections::BTreeSet;
+
 use ottla_base::problems::{Problem, SubjectType};
 use ottla_log::Trouble;
 use ottla_raft::{DiskState, node_of};
@@ -10,7 +12,10 @@ use super::finding::named;
 impl Health {
     /// Does not touch the disk.
     pub(super) fn check_node(&self) -> Vec<Problem> {
-        let found = self.storage_problems().into_iter();
+        let found = self
+            .storage_problems()
+            .into_iter()
+            .chain(self.corrupt_topics());
         self.node_problems
             .replace(found.chain(self.controller_problems()));
         self.node_problems.list()
@@ -53,6 +58,29 @@ impl Health {
             ));
         }
         found
+    }
+
+    fn corrupt_topics(&self) -> Vec<Problem> {
+        let (topics, broker) = (&self.sources.topics, self.sources.metadata.node_id());
+        let groups = topics.groups().all().into_iter();
+        let corrupt: BTreeSet<_> = groups.flat_map(|g| g.corrupt_partitions()).collect();
+        if corrupt.is_empty() {
+            return Vec::new();
+        }
+        let problems = topics.all().into_iter().filter_map(|served| {
+            let replicas = served.replicas();
+            let affected = replicas.filter(|(_, replica)| corrupt.contains(&replica.partition.id));
+            let indexes = Vec::from_iter(affected.map(|(index, _)| index));
+            let problem = Problem::new(
+                "data_corrupt",
+                SubjectType::Topic,
+                &*served.topic.name,
+                format!("broker {broker} cannot read records of {}", named("partition", &indexes)),
+                "Start any other replica, so that it is repaired. Otherwise follow the runbook OttlaDamagedData.",
+            );
+            (!indexes.is_empty()).then(|| problem.in_part(format!("broker {broker}")))
+        });
+        problems.collect()
     }
 
     fn controller_problems(&self) -> Vec<Problem> {

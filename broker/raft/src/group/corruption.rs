@@ -52,6 +52,11 @@ impl Group {
         }
     }
 
+    /// The partitions in which this replica has found corrupt data that is not repaired yet.
+    pub fn corrupt_partitions(&self) -> Vec<PartitionId> {
+        lock(&self.corrupt).clone()
+    }
+
     /// Empties the store's batch cache, which all groups share, so that it hides no corruption from [`Group::examine`].
     pub fn evict_cached_batches(&self) {
         self.log.store().evict_cached_batches();

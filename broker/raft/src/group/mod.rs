@@ -82,6 +82,8 @@ pub struct Group {
     pub(crate) receiving: tokio::sync::Mutex<()>,
     /// Replicas that said that their data is damaged, and when.
     pub(crate) suspects: Mutex<BTreeMap<u64, Instant>>,
+    /// The partitions in which this replica has found corrupt data that is not repaired.
+    pub(crate) corrupt: Mutex<Vec<PartitionId>>,
 }
 
 impl Group {

@@ -406,6 +406,7 @@ impl Groups {
             removed: watch::Sender::new(None),
             receiving: tokio::sync::Mutex::new(()),
             suspects: Mutex::default(),
+            corrupt: Mutex::default(),
         });
         let (swept, memory) = (Arc::downgrade(&group), self.producers.clone());
         tokio::spawn(producer_eviction::run(swept.clone(), memory.clone()));

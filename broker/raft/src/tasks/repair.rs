@@ -55,6 +55,9 @@ enum HealError {
     BeyondHelp,
 }
 
+/// How often corrupt data that cannot be repaired is read again, in case the error was transient.
+const WATCH_INTERVAL: Duration = Duration::from_secs(60);
+
 /// A partition with damage that is not made good yet.
 struct Damage {
     offset: i64,
@@ -72,12 +75,16 @@ pub(crate) async fn run(group: Weak<Group>) {
             return;
         }
         healer.look(&group).await;
+        let known = healer.damaged.keys().chain(healer.watched.keys());
+        *crate::log::lock(&group.corrupt) = known.copied().collect();
     }
 }
 
 #[derive(Default)]
 struct Healer {
     damaged: BTreeMap<PartitionId, Damage>,
+    /// Without another replica: the unreadable offset of each partition, and when to read it again.
+    watched: BTreeMap<PartitionId, (i64, Instant)>,
     /// When leadership may be handed over again: a try that fails holds up the group.
     hand_over_at: Option<Instant>,
 }
@@ -98,11 +105,13 @@ impl Healer {
         drop_obsolete_gaps(group).await;
         // Alone it could ask nobody.
         if group.is_alone() {
-            return;
+            return self.watch(group).await;
         }
         let log = &group.log;
         let now = Instant::now();
         let mut found = log.store().take_unreadable(&|id| log.has_partition(id));
+        let watched = std::mem::take(&mut self.watched).into_iter();
+        found.extend(watched.map(|(id, (offset, _))| (id, offset)));
         let marked = log
             .repairs
             .partitions()
@@ -135,6 +144,33 @@ impl Healer {
         let due: Vec<_> = due.map(|(id, _)| *id).collect();
         for id in due {
             self.heal(group, id).await;
+        }
+    }
+
+    /// Tracks corrupt data that cannot be repaired, until it is deleted or becomes readable.
+    async fn watch(&mut self, group: &Group) {
+        let (log, now) = (&group.log, Instant::now());
+        for (id, offset) in log.store().take_unreadable(&|id| log.has_partition(id)) {
+            let (first, _) = self
+                .watched
+                .entry(id)
+                .or_insert((offset, now + WATCH_INTERVAL));
+            *first = offset.min(*first);
+        }
+        self.watched.retain(|id, _| log.has_partition(*id));
+        for (id, (offset, read_at)) in self.watched.clone() {
+            if now < read_at && log.partition(id).bounds().log_start_offset <= offset {
+                continue;
+            }
+            let log = log.clone();
+            let from = off_reactor(move || first_unreadable(&log, id, offset)).await;
+            let start = group.log.partition(id).bounds().log_start_offset;
+            match from {
+                Ok(None) => self.watched.remove(&id),
+                _ => self
+                    .watched
+                    .insert(id, (offset.max(start), now + WATCH_INTERVAL)),
+            };
         }
     }
 
