@@ -269,7 +269,9 @@ async fn the_same_requests_get_the_same_answers() {
         both("DELETE", "/connectors/c/offsets", &nothing);
         both("GET", "/connectors/c/topics", &nothing);
         both("PUT", "/connectors/c/topics/reset", &nothing);
-        for path in ["", "?connectorsOnly=false", "/CLASS/config", "/Unknown/config"] {
+        for path in ["", "?connectorsOnly=false", "/CLASS/config", "/Unknown/config", "/JsonConverter/config",
+            "/org.apache.kafka.connect.transforms.Cast$Value/config", "/HasHeaderKey/config"]
+        {
             both("GET", &format!("/connector-plugins{path}"), &nothing);
         }
         both("PUT", "/connector-plugins/CLASS/config/validate", &whole);
