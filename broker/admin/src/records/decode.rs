@@ -9,8 +9,8 @@ use ottla_connect::codec;
 use ottla_connect::config::Props;
 use ottla_connect::converter::registry::references::resolve;
 use ottla_connect::converter::registry::{Registered, SchemaId, Uuid};
-use ottla_connect::converter::{DecimalFormat, JsonOptions, write_json};
-use ottla_connect::data::{RawHeader, RawRecord};
+use ottla_connect::converter::write_plain_json;
+use ottla_connect::data::{Notation, RawHeader, RawRecord};
 use ottla_schema::{Dependency, Format, Schema};
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
@@ -33,10 +33,6 @@ const CODEC_OPTIONS: [(&str, &str); 4] = [
     ("flatten.unions", "true"),
     ("wrapper.for.nullables", "true"),
 ];
-const JSON_OPTIONS: JsonOptions = JsonOptions {
-    decimals: DecimalFormat::Numeric,
-    replace_null: false,
-};
 
 /// A key or a value.
 pub struct Part {
@@ -284,7 +280,12 @@ impl Plan {
                 decoder
                     .decode(payload)
                     .and_then(|data| {
-                        write_json(data.schema.as_ref(), &data.value, JSON_OPTIONS, &mut json)
+                        write_plain_json(
+                            data.schema.as_ref(),
+                            &data.value,
+                            Notation::Text,
+                            &mut json,
+                        )
                     })
                     .map_err(|error| error.to_string())?;
                 Ok((*encoding, json.into()))

@@ -99,6 +99,7 @@ pub fn base64(text: &str) -> Result<Vec<u8>> {
 pub fn bytes(value: &Value) -> Result<Vec<u8>> {
     match value {
         Value::String(text) => base64(text),
+        Value::Bytes(bytes) => Ok(bytes.to_vec()),
         other => Err(expected("a Base64 string", other)),
     }
 }

@@ -1,12 +1,18 @@
 //! What sinks and their tools need to know about the mapping without decoding a payload.
 
+use std::sync::LazyLock;
+
 use ottla_schema::Schema::{Avro, Json, Protobuf};
+use ottla_schema::avro::{AvroSchema, TypeId};
+use prost_reflect::MessageDescriptor;
 
 use super::fault::Fault;
 use super::mapping::GENERALIZED_UNION;
 use super::{Options, avro, json, protobuf};
-use crate::data::{Schema, SchemaRef};
+use crate::data::{AVRO_LOGICAL_TYPE, Schema, SchemaRef};
 use crate::error::{ConnectError, ErrorKind};
+
+static DEFAULTS: LazyLock<Options> = LazyLock::new(Options::default);
 
 /// The schema that a decoder gives its values. `message` is the full name of a Protobuf message, by default the
 /// first of the file. `None` if the file has no such message.
@@ -33,6 +39,18 @@ pub fn connect_schema(
     converted.map(Some).map_err(error)
 }
 
+/// The schema of one type within an Avro schema, with the default options.
+pub fn avro_type(schema: &AvroSchema, id: TypeId) -> Option<Schema> {
+    let compiled = avro::to_connect::compile_type(schema, id, &DEFAULTS);
+    compiled.ok().map(|(schema, _)| schema)
+}
+
+/// The struct of a Protobuf message, with the default options.
+pub fn protobuf_message(message: &MessageDescriptor) -> Option<SchemaRef> {
+    let plan = protobuf::plan::Plan::new(message, None, &DEFAULTS);
+    plan.ok().map(|plan| plan.schema)
+}
+
 /// Whether the struct stands for an Avro union, a Protobuf `oneof` or a JSON Schema `oneOf`.
 pub fn is_union(schema: &Schema) -> bool {
     let name = schema
@@ -46,8 +64,5 @@ pub fn is_union(schema: &Schema) -> bool {
 
 /// An Avro logical type that Connect does not have, such as `timestamp-micros`.
 pub fn avro_logical_type(schema: &Schema) -> Option<&str> {
-    schema
-        .parameters
-        .get("io.ottla.connect.avro.logicalType")
-        .map(String::as_str)
+    schema.parameters.get(AVRO_LOGICAL_TYPE).map(String::as_str)
 }

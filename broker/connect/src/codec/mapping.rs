@@ -4,11 +4,11 @@ use serde_json::Value as Json;
 
 use super::fault::{Fault, Result, fail};
 use super::limits::Budget;
+pub(crate) use crate::data::PRECISION;
 use crate::data::{Decimal, Logical, Schema, SchemaRef, Struct, Type, Value};
 
 pub const GENERALIZED_ENUM: &str = "org.apache.kafka.connect.data.Enum";
 pub const GENERALIZED_UNION: &str = "org.apache.kafka.connect.data.Union";
-pub const PRECISION: &str = "connect.decimal.precision";
 /// The parameter of an open schema that lists the fields of the enclosing struct that it repeats.
 const REPEATS: &str = "io.ottla.connect.Repeats";
 

@@ -17,7 +17,7 @@ mod reader;
 
 use bytes::Bytes;
 
-use crate::data::{SchemaAndValue, SchemaRef, Value};
+use crate::data::{Decimal, SchemaAndValue, SchemaRef, Value};
 use crate::error::{ConnectError, ErrorKind};
 use fault::Fault;
 
@@ -92,4 +92,21 @@ impl Encoder {
             fault.error(ErrorKind::Data, "Cannot encode the value as Avro")
         })
     }
+}
+
+/// Reads Avro's `big-decimal`, whose bytes hold the unscaled value as Avro bytes and then the scale as an Avro int.
+pub(crate) fn big_decimal(bytes: &[u8]) -> Option<Decimal> {
+    let mut input = reader::Reader(bytes);
+    let digits = input.size().and_then(|length| input.take(length)).ok()?;
+    let scale = input.zigzag().ok()?.try_into().ok()?;
+    let decimal = Decimal::from_bytes(digits, scale).ok();
+    decimal.filter(|_| input.0.is_empty())
+}
+
+pub(crate) fn big_decimal_bytes(decimal: &Decimal) -> Vec<u8> {
+    let (digits, mut out) = (decimal.to_bytes(), Vec::new());
+    avro::long(digits.len() as i64, &mut out);
+    out.extend(digits);
+    avro::long(decimal.scale(), &mut out);
+    out
 }

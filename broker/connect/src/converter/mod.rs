@@ -9,7 +9,7 @@ mod text;
 use bytes::Bytes;
 
 use crate::config::tables::connector::CONVERTER;
-use crate::config::{Props, Settings, classes};
+use crate::config::{Definition, Props, Settings, classes};
 use crate::data::{Header, RawRecord, SchemaAndValue, SchemaRef, SinkRecord, Value};
 use crate::error::{ConnectError, ErrorKind};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use std::sync::Arc;
 pub use json::read_json;
 pub use json::{
     DecimalFormat, JsonConverter, JsonOptions, given_schema, pieces as json_pieces, write_json,
+    write_plain_json,
 };
 pub(crate) use simple_header::parse_lossless;
 pub use simple_header::parse_string;
@@ -77,7 +78,8 @@ fn class(name: &str, header: bool) -> Result<Class, ConnectError> {
             Some(number) => Class::Number(number),
             None => {
                 return refuse(&format!(
-                    "Converter {name} is not known; Java classes cannot be loaded"
+                    "Converter {name} is not known. {}",
+                    classes::JAVA_PLUGINS
                 ));
             }
         },
@@ -94,6 +96,18 @@ pub fn uses_registry(class: &str) -> bool {
 /// That there is such a converter.
 pub fn check_class(name: &str, header: bool) -> Result<(), ConnectError> {
     class(name, header).map(|_| ())
+}
+
+/// The keys of the common table that this class reads, if there is such a converter.
+pub fn keys(name: &str) -> Option<Vec<&'static Definition>> {
+    let class = class(name, false).or_else(|_| class(name, true)).ok()?;
+    let is_read = |def: &&Definition| match def.name {
+        "converter.type" => true,
+        "converter.encoding" => class == Class::String,
+        "schema.registry.url" => class == Class::Registry,
+        _ => class == Class::Json,
+    };
+    Some(CONVERTER.iter().filter(is_read).collect())
 }
 
 /// The converter of this class. `props` are its keys without their prefix.

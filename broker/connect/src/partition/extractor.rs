@@ -1,8 +1,7 @@
 //! The time of a record that decides about its path.
 
-use crate::data::{SinkRecord, Value};
+use crate::data::{Schema, SinkRecord, Typed, Value};
 use crate::error::ConnectError;
-use crate::time::{Zone, parse_iso};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimestampExtractor {
@@ -10,7 +9,7 @@ pub enum TimestampExtractor {
     Wallclock,
     /// The record's own time.
     Record,
-    /// A field of the value, with dots for fields in fields: a Timestamp, milliseconds, or ISO 8601 text.
+    /// A field of the value, with dots for fields in fields: see [`Typed::epoch_nanos`].
     RecordField(String),
 }
 
@@ -27,8 +26,10 @@ impl TimestampExtractor {
                 .timestamp
                 .ok_or_else(|| ConnectError::data("The record has no timestamp")),
             TimestampExtractor::RecordField(path) => {
-                let value = field(&record.value.value, path, Nulls::UseDefault)?;
-                time_ms(value).ok_or_else(|| {
+                let (schema, value) =
+                    described_field(&record.value.value, path, Nulls::UseDefault)?;
+                let time = Typed::of(schema, value).ok();
+                time.and_then(|time| time.epoch_millis()).ok_or_else(|| {
                     let kind = value.type_name();
                     ConnectError::data(format!(
                         "Error extracting timestamp from record field: {path} of type {kind}"
@@ -50,35 +51,42 @@ pub enum Nulls {
 
 /// A field of a struct or map, by its path. A name with dots of its own is found too.
 pub fn field<'a>(value: &'a Value, path: &str, nulls: Nulls) -> Result<&'a Value, ConnectError> {
+    described_field(value, path, nulls).map(|(_, value)| value)
+}
+
+/// [`field`] with its schema, for [`Typed::of`].
+pub fn described_field<'a>(
+    value: &'a Value,
+    path: &str,
+    nulls: Nulls,
+) -> Result<(Option<&'a Schema>, &'a Value), ConnectError> {
     let missing = || ConnectError::data(format!("The field named '{path}' does not exist."));
-    let get = |value: &'a Value, name: &str| match value {
-        Value::Struct(value) => value.get_as(name, nulls == Nulls::UseDefault),
-        Value::Map(map) => map.get(name),
+    let get = |(schema, value): (Option<&'a Schema>, &'a Value), name: &str| match value {
+        Value::Struct(value) => {
+            let (index, _, schema) = value.schema().fields.get_full(name)?;
+            let found = match nulls {
+                Nulls::Keep => &value.values()[index],
+                Nulls::UseDefault => value.values()[index].or_default(schema),
+            };
+            Some((Some(&**schema), found))
+        }
+        Value::Map(map) => Some((schema.and_then(|of| of.value.as_deref()), map.get(name)?)),
         _ => None,
     };
-    if let Some(found) = get(value, path) {
+    let mut found = (None, value);
+    if let Some(found) = get(found, path) {
         return Ok(found);
     }
-    let mut found = value;
     for name in path.split('.') {
         found = get(found, name).ok_or_else(missing)?;
-        if found.is_null() && nulls == Nulls::Keep {
+        if found.1.is_null() && nulls == Nulls::Keep {
             break;
         }
     }
     Ok(found)
 }
 
-/// The time in a Timestamp, a Date, a number of milliseconds or ISO 8601 text.
+/// [`Typed::epoch_millis`] of a value without its schema, and so without the unit that a schema declares.
 pub fn time_ms(value: &Value) -> Option<i64> {
-    match value {
-        Value::Timestamp(ms) => Some(*ms),
-        Value::Date(days) => Some(i64::from(*days) * super::DAY_MS),
-        Value::Int32(_) | Value::Int64(_) => value.as_i64(),
-        // JSON without a schema writes large numbers with an exponent at times.
-        Value::Float64(ms) if ms.fract() == 0.0 && ms.abs() < 9e15 => Some(*ms as i64),
-        Value::Decimal(ms) => ms.to_i64(),
-        Value::String(text) => parse_iso(text, Zone::UTC),
-        _ => None,
-    }
+    Typed::of(None, value).ok()?.epoch_millis()
 }

@@ -9,7 +9,7 @@ mod naming;
 mod partitioner;
 mod template;
 
-pub use extractor::{Nulls, TimestampExtractor, field, time_ms};
+pub use extractor::{Nulls, TimestampExtractor, described_field, field, time_ms};
 pub use index_name::{IndexName, IndexNameError};
 pub use naming::{MAX_KEY_BYTES, Naming, before_file, object_key};
 pub use partitioner::Partitioner;

@@ -1,9 +1,9 @@
 //! Confluent's partitioners.
 
 use super::TimestampExtractor;
-use super::extractor::{Nulls, field};
+use super::extractor::{Nulls, described_field};
 use super::naming::ESCAPED_SLASH;
-use crate::data::{SinkRecord, Value};
+use crate::data::{SinkRecord, Typed, Value};
 use crate::error::ConnectError;
 use crate::time::{Pattern, Zone};
 
@@ -125,9 +125,10 @@ impl Partitioner {
     }
 }
 
-/// Integers, booleans, strings and nulls make paths; so do dates, by their ISO text.
+/// Integers, booleans, strings and nulls make paths. So does a logical type, by its text unless it is carried as one
+/// of those.
 fn field_text(record: &SinkRecord, name: &str, nulls: Nulls) -> Result<String, ConnectError> {
-    let value = field(&record.value.value, name, nulls)?;
+    let (schema, value) = described_field(&record.value.value, name, nulls)?;
     let text = match value {
         Value::Null if nulls == Nulls::Keep => Some("null".to_owned()),
         Value::String(_)
@@ -135,7 +136,12 @@ fn field_text(record: &SinkRecord, name: &str, nulls: Nulls) -> Result<String, C
         | Value::Date(_)
         | Value::Time(_)
         | Value::Timestamp(_) => value.to_text(),
-        other => other.as_i64().map(|v| v.to_string()),
+        other => match (other.as_i64(), Typed::of(schema, other)) {
+            (Some(number), _) => Some(number.to_string()),
+            (_, Ok(Typed::Plain(_)) | Err(_)) => None,
+            // A JSON number without a schema has many notations.
+            (_, Ok(typed)) => schema.map(|_| typed.to_string()),
+        },
     };
     text.ok_or_else(|| {
         let kind = value.type_name();

@@ -4,16 +4,19 @@
 //! Nothing here asks what time it is.
 
 mod format;
+pub(crate) mod iso;
 mod parse;
 mod pattern;
 
 use std::str::FromStr;
 
-use chrono::{Datelike, Days, FixedOffset, NaiveDate, NaiveDateTime, Offset, TimeZone};
+use chrono::{FixedOffset, NaiveDateTime, Offset, TimeZone};
 use chrono_tz::{OffsetName, Tz};
 pub use ottla_base::time::iso_timestamp;
 use ottla_base::time::{YEARS, naive};
 
+use crate::data::{Typed, Unit};
+pub use iso::parse_nanos;
 pub use pattern::{Dialect, Locale, Pattern, PatternError};
 
 pub(crate) const NANOS_PER_MS: i128 = 1_000_000;
@@ -60,6 +63,11 @@ impl Zone {
                 }
             },
         }
+    }
+
+    /// Seconds east of UTC at this time, in the years -9999 to 9999.
+    pub fn offset_seconds(self, time_ms: i64) -> Option<i32> {
+        Some(self.local(naive(time_ms)?).1.local_minus_utc())
     }
 
     fn id(self) -> String {
@@ -123,46 +131,27 @@ fn fixed_offset(text: &str) -> Option<FixedOffset> {
     FixedOffset::east_opt(if negative { -seconds } else { seconds })
 }
 
-/// `2026-11-23`, or the number of days where the year has more than four digits.
+/// `2026-11-23`
 pub fn iso_date(days: i32) -> String {
-    let epoch = NaiveDate::default();
-    let date = match u64::from(days.unsigned_abs()) {
-        n if days >= 0 => epoch.checked_add_days(Days::new(n)),
-        n => epoch.checked_sub_days(Days::new(n)),
-    };
-    date.map_or_else(|| days.to_string(), |d| d.format("%Y-%m-%d").to_string())
+    Typed::Date(days).to_string()
 }
 
 /// `13:05:00.000Z`
 pub fn iso_time(ms: i32) -> String {
-    let ms = ms.rem_euclid(86_400_000);
-    let (s, ms) = (ms / 1000, ms % 1000);
-    format!("{:02}:{:02}:{:02}.{ms:03}Z", s / 3600, s / 60 % 60, s % 60)
+    let time = Typed::Time(i128::from(ms) * NANOS_PER_MS, Unit::Millis);
+    format!("{time}Z")
 }
 
-/// Reads an ISO 8601 date and time, as Joda's `dateTimeParser` does: `2026-11-23`,
-/// `2026-11-23T13:05Z`, `2026-11-23T13:05:00.123+01:00`. Without a zone it is in `zone`.
+/// Milliseconds since 1970 from what [`parse_nanos`] reads, in the years -9999 to 9999. Without an offset it is in
+/// `zone`.
 pub fn parse_iso(text: &str, zone: Zone) -> Option<i64> {
-    let (date, time) = text.split_once('T').unwrap_or((text, ""));
-    let date = NaiveDate::parse_from_str(date, "%Y-%m-%d").ok();
-    // Applying an offset to one of chrono's last dates would overflow.
-    let date = date.filter(|date| YEARS.contains(&date.year()))?;
-    let zone_at = time.find(['Z', '+', '-']).unwrap_or(time.len());
-    let (clock, suffix) = time.split_at(zone_at);
-    let zone = match suffix {
-        "" => zone,
-        "Z" => Zone::UTC,
-        other => Zone::Fixed(fixed_offset(other)?),
+    let (local, offset) = iso::read_date_time(text)?;
+    let local = naive(local.div_euclid(NANOS_PER_MS).try_into().ok()?)?;
+    let zone = match offset {
+        Some(seconds) => Zone::Fixed(FixedOffset::east_opt(seconds)?),
+        None => zone,
     };
-    let formats = ["%H:%M:%S%.f", "%H:%M"];
-    let clock = if clock.is_empty() {
-        chrono::NaiveTime::MIN
-    } else {
-        formats
-            .iter()
-            .find_map(|f| chrono::NaiveTime::parse_from_str(clock, f).ok())?
-    };
-    Some(zone.utc(date.and_time(clock)).and_utc().timestamp_millis())
+    Some(zone.utc(local).and_utc().timestamp_millis())
 }
 
 /// Reads a time that a person typed: an age before `now_ms` such as `15m`, or a date and time. That is in UTC unless it
@@ -182,7 +171,7 @@ pub fn parse_time_or_age(text: &str, now_ms: i64) -> Option<i64> {
         let zoned = text.rsplit_once(' ');
         let zoned = zoned.and_then(|(time, zone)| Some((time, zone.parse::<Zone>().ok()?)));
         let (time, zone) = zoned.unwrap_or((text, Zone::UTC));
-        parse_iso(&time.replacen(' ', "T", 1), zone)
+        parse_iso(time, zone)
     })
 }
 

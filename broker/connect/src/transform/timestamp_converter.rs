@@ -4,7 +4,9 @@ use super::operand::{Operation, SchemaCache, rebuilt, require_map, require_struc
 use super::{REPLACE_NULL, REPLACE_NULL_DEF};
 use crate::config::tables::{REQUIRED, high, low, medium, text};
 use crate::config::{Definition, Kind, Settings};
-use crate::data::{Logical, Schema, SchemaAndValue, SchemaRef, SinkRecord, Type, Value};
+use crate::data::{
+    Logical, Schema, SchemaAndValue, SchemaRef, Semantic, SinkRecord, Type, Typed, Value,
+};
 use crate::error::ConnectError;
 use crate::time::{Dialect, Locale, NANOS_PER_MS, Pattern, Zone};
 
@@ -32,7 +34,7 @@ pub(super) const TABLE: &[Definition] = &[
         "unix.precision",
         Kind::String,
         text("milliseconds"),
-        "The unit of Unix times, read or written.",
+        "The unit of Unix times that are written, or read from a field whose schema declares no unit.",
     )
     .one_of(&["nanoseconds", "microseconds", "milliseconds", "seconds"]),
     REPLACE_NULL_DEF,
@@ -109,11 +111,18 @@ fn schema_of(target: Format, optional: bool) -> Schema {
     schema.with_optional(optional)
 }
 
+fn is_time(semantic: Semantic) -> bool {
+    matches!(
+        semantic,
+        Semantic::Date | Semantic::Time(_) | Semantic::Timestamp(_) | Semantic::LocalTimestamp(_)
+    )
+}
+
 /// That a value under this schema can be a time.
 fn check_source(schema: &Schema) -> Result<(), ConnectError> {
-    match (schema.logical_type(), schema.kind) {
-        (Some(Logical::Date | Logical::Time | Logical::Timestamp), _)
-        | (_, Type::String | Type::Int64) => Ok(()),
+    match schema.kind {
+        _ if is_time(schema.semantic()) => Ok(()),
+        Type::String | Type::Int64 => Ok(()),
         _ => Err(ConnectError::new(
             crate::error::ErrorKind::Connect,
             format!(
@@ -125,11 +134,15 @@ fn check_source(schema: &Schema) -> Result<(), ConnectError> {
 }
 
 impl TimestampConverter {
-    fn convert(&self, value: &Value) -> Result<Value, ConnectError> {
-        if value.is_null() {
-            return Ok(Value::Null);
-        }
-        let nanos = self.read(value)?;
+    fn convert(&self, schema: Option<&Schema>, value: &Value) -> Result<Value, ConnectError> {
+        let nanos = match Typed::of(schema.filter(|of| is_time(of.semantic())), value)? {
+            Typed::Plain(Value::Null) => return Ok(Value::Null),
+            Typed::Plain(_) | Typed::Decimal(_) => self.read(value)?,
+            Typed::Time(nanos, _) => nanos,
+            time => time
+                .epoch_nanos()
+                .ok_or_else(|| ConnectError::data("TimestampConverter cannot convert infinity"))?,
+        };
         let ms = nanos.div_euclid(NANOS_PER_MS);
         let overflow = || ConnectError::data(format!("The time {ms} ms is out of range"));
         let ms = i64::try_from(ms).map_err(|_| overflow())?;
@@ -150,12 +163,9 @@ impl TimestampConverter {
         })
     }
 
-    /// Nanoseconds since 1970.
+    /// Nanoseconds since 1970 from a value without a logical type.
     fn read(&self, value: &Value) -> Result<i128, ConnectError> {
         match value {
-            Value::Timestamp(ms) => Ok(i128::from(*ms) * NANOS_PER_MS),
-            Value::Date(days) => Ok(i128::from(i64::from(*days) * DAY_MS) * NANOS_PER_MS),
-            Value::Time(ms) => Ok(i128::from(*ms) * NANOS_PER_MS),
             Value::Int64(time) => Ok(i128::from(*time) * self.unit),
             Value::String(text) => {
                 let Some(pattern) = &self.pattern else {
@@ -197,13 +207,12 @@ impl TimestampConverter {
             return Ok(SchemaAndValue::new(updated, Value::Null));
         }
         let value = require_struct(value, PURPOSE)?;
-        let names = value.schema().fields.keys();
-        let values = names.map(|name| {
+        let values = value.schema().fields.iter().map(|(name, schema)| {
             let old = value
                 .get_as(name, self.replace_null)
                 .unwrap_or(&Value::Null);
             if *name == self.field {
-                self.convert(old)
+                self.convert(Some(schema), old)
             } else {
                 Ok(old.clone())
             }
@@ -223,15 +232,16 @@ impl Operation for TimestampConverter {
             Some(schema) if self.field.is_empty() => {
                 check_source(&schema)?;
                 let updated = schema_of(self.target, schema.optional);
-                Ok(SchemaAndValue::new(updated, self.convert(&operand.value)?))
+                let value = self.convert(Some(&schema), &operand.value)?;
+                Ok(SchemaAndValue::new(updated, value))
             }
             Some(schema) => self.field_with_schema(schema, operand.value),
-            None if operand.value.is_null() || self.field.is_empty() => {
-                Ok(SchemaAndValue::schemaless(self.convert(&operand.value)?))
-            }
+            None if operand.value.is_null() || self.field.is_empty() => Ok(
+                SchemaAndValue::schemaless(self.convert(None, &operand.value)?),
+            ),
             None => {
                 let mut map = require_map(operand.value, PURPOSE)?;
-                let converted = self.convert(map.get(&self.field).unwrap_or(&Value::Null))?;
+                let converted = self.convert(None, map.get(&self.field).unwrap_or(&Value::Null))?;
                 map.insert(self.field.clone(), converted);
                 Ok(SchemaAndValue::schemaless(Value::Map(map)))
             }

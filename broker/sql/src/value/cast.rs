@@ -26,6 +26,7 @@ impl Datum {
             (Datum::Interval(_), Type::Interval) | (Datum::Json(_), Type::Json) => {
                 Some(self.clone())
             }
+            (Datum::Text(text), Type::Interval) => time::parse_interval(text).map(Datum::Interval),
             (Datum::Text(text), Type::Json) => Datum::from_json(text)
                 .ok()
                 .filter(|value| matches!(value, Datum::Json(_))),
@@ -66,8 +67,11 @@ impl Datum {
         }
     }
 
-    /// A number as it is, or the number that a text contains.
+    /// A number as it is, the number that a text contains, or the milliseconds of a timestamp or an interval.
     pub fn to_number(&self) -> Result<Datum, DataError> {
+        if let Datum::Timestamp(millis) | Datum::Interval(millis) = self {
+            return Ok(Datum::Integer(*millis));
+        }
         self.number().ok_or_else(|| match self {
             Datum::Text(text) if Numeral::parse(text).is_some() => too_many_digits(text),
             _ => DataError::new(format!("{} is not a number", self.excerpt())),

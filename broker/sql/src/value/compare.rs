@@ -2,8 +2,24 @@
 
 use std::cmp::Ordering;
 
-use super::time::parse_timestamp;
+use ottla_connect::time::parse_nanos;
+
 use super::{DataError, Datum, ShortText, Type, binary};
+
+fn is_date(value: &Datum) -> bool {
+    matches!(value, Datum::Date(_))
+}
+
+/// A number beside a date is in milliseconds. One this small was meant as days, up to the year 9999.
+fn is_day_count(value: &Datum) -> bool {
+    matches!(value, Datum::Integer(1..3_000_000))
+}
+
+/// A timestamp from a schema that has become text, to keep its digits or on its way through JSON.
+fn is_time_text(value: &Datum) -> bool {
+    let text = value.as_str().filter(|text| text.ends_with('Z'));
+    text.and_then(parse_nanos).is_some()
+}
 
 impl Datum {
     /// Compares two values that are not NULL, and converts one if their types differ.
@@ -12,8 +28,16 @@ impl Datum {
             return Ok(order);
         }
         let either = |test: fn(&Datum) -> bool| test(self) || test(other);
-        let (a, b) = if either(|value| matches!(value, Datum::Timestamp(_) | Datum::Date(_))) {
+        let (a, b) = if either(is_date) && either(is_day_count) {
+            (Datum::Null, Datum::Null)
+        } else if either(|value| matches!(value, Datum::Timestamp(_) | Datum::Date(_)))
+            || either(Datum::is_number) && either(is_time_text)
+        {
             return Ok(self.to_timestamp()?.cmp(&other.to_timestamp()?));
+        } else if either(|value| matches!(value, Datum::Interval(_)))
+            && let (Ok(a), Ok(b)) = (self.cast(Type::Interval), other.cast(Type::Interval))
+        {
+            (a, b)
         } else if either(|value| matches!(value, Datum::Boolean(_))) {
             (
                 self.clone().convert(Type::Boolean)?,
@@ -42,8 +66,8 @@ impl Datum {
             return a.compare(&b);
         }
         if let (Datum::Text(a), Datum::Text(b)) = (self, other)
-            && let Some(a) = parse_timestamp(a)
-            && let Some(b) = parse_timestamp(b)
+            && let Some(a) = parse_nanos(a)
+            && let Some(b) = parse_nanos(b)
         {
             return Ok(a.cmp(&b));
         }

@@ -94,8 +94,8 @@ impl fmt::Display for Datum {
             Datum::Decimal(value) => write!(f, "{value}"),
             Datum::Double(value) => f.write_str(&ottla_connect::data::java_f64(*value)),
             Datum::Text(text) | Datum::Json(text) => f.write_str(text),
-            Datum::Timestamp(millis) => time::write_timestamp(f, *millis, ' '),
-            Datum::Date(days) => time::write_date(f, i64::from(*days)),
+            Datum::Timestamp(millis) => time::write_timestamp(f, *millis),
+            Datum::Date(days) => write!(f, "{}", ottla_connect::data::Typed::Date(*days)),
             Datum::Interval(millis) => time::write_interval(f, *millis),
         }
     }

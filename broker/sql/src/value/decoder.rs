@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Mutex, PoisonError};
 
-use ottla_connect::data::Value;
+use ottla_connect::data::{Schema, Value};
 
-use super::{DataError, Datum, Row, Type, connect, json, shorten};
+use super::connect::Described;
+use super::{DataError, Datum, Row, Type, json, shorten};
 
 /// Field names are collected from this many records, to suggest one for a missing column.
 const SAMPLED_RECORDS: usize = 100;
@@ -121,16 +122,19 @@ impl Decoder {
 
     /// Reads a struct or a map. A string or bytes are read as JSON.
     pub fn connect(&self, record: &Value) -> Result<Row, DataError> {
+        self.described(None, record)
+    }
+
+    /// [`Decoder::connect`] with the record's schema, which a map needs for the logical type of its values.
+    pub fn described(&self, schema: Option<&Schema>, record: &Value) -> Result<Row, DataError> {
         match record {
             Value::String(text) => return self.json(text.as_bytes()),
             Value::Bytes(bytes) => return self.json(bytes),
             _ => {}
         }
         let mut reading = self.start();
-        let has_fields = connect::for_each_field(record, |name, value| {
-            reading.field(name, |reading, column| {
-                reading.convert(column, Datum::from_connect(value)?)
-            })
+        let has_fields = Described(schema, record).for_each_field(|name, field| {
+            reading.field(name, |reading, column| reading.convert(column, field))
         })?;
         if !has_fields {
             let kind = record.type_name();
@@ -138,7 +142,7 @@ impl Decoder {
                 "the record is not a struct or a map: its type is {kind}"
             )));
         }
-        reading.finish(|| Datum::from_connect(record))
+        reading.finish(|| Datum::from_described(schema, record))
     }
 
     /// The columns that no record has had, not even as null. Empty before the first record.
@@ -238,11 +242,20 @@ impl Reading<'_> {
         json::read(raw, *ty).map(Some)
     }
 
-    fn convert(&self, index: usize, value: Datum) -> Result<Option<Datum>, DataError> {
+    fn convert(&self, index: usize, field: Described<'_>) -> Result<Option<Datum>, DataError> {
         let column = &self.decoder.columns[index];
+        let rest = &column.path[1..];
+        let leaf = match rest {
+            [] => Some(field),
+            _ => field.carried(rest, column.ty),
+        };
+        let value = match leaf {
+            Some(leaf) => leaf.read(column.ty)?,
+            None => field.read(Type::Any)?,
+        };
         match value {
             _ if value.is_nan() => Err(value.not_convertible(column.ty)),
-            _ if column.path.len() == 1 => value.convert(column.ty).map(Some),
+            _ if leaf.is_some() => value.convert(column.ty).map(Some),
             Datum::Json(text) => self.descend(index, &text),
             Datum::Null => Ok(None),
             _ => Err(json::wrong_shape(&value, "an object")),

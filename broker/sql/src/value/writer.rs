@@ -26,7 +26,7 @@ impl Datum {
             Datum::Double(value) if !value.is_finite() => write!(out, "\"{self}\""),
             Datum::Double(value) => serde_json::to_writer(out, value).map_err(Into::into),
             Datum::Text(text) => return write_string(out, text),
-            Datum::Timestamp(millis) => write!(out, "\"{}\"", time::Iso(*millis)),
+            Datum::Timestamp(millis) => write!(out, "\"{}\"", time::iso(*millis)),
             Datum::Date(_) => write!(out, "\"{self}\""),
             Datum::Json(text) => out.write_all(text.as_bytes()),
         };

@@ -39,6 +39,18 @@ fn an_inner_join_uses_the_current_row() {
 }
 
 #[test]
+fn a_timestamp_finds_the_row_whose_key_is_its_json() {
+    let mut task = task(
+        "SELECT b.why FROM e JOIN b FOR SYSTEM_TIME AS OF PROCTIME() ON CAST(e.ts AS TIMESTAMP(3)) = b.k",
+    );
+    let key = r#"{"k":"1970-01-01T00:00:01.000Z"}"#;
+    upsert(&mut task, key, r#"{"why":"lost"}"#);
+    task.json(r#"{"ts":1000}"#).unwrap();
+    task.json(r#"{"ts":1001}"#).unwrap();
+    assert_eq!(task.column("why"), json!(["lost"]));
+}
+
+#[test]
 fn a_left_join_gives_nulls_without_a_key_a_row_or_its_condition() {
     let mut task = task(
         "SELECT b.k AS found, b.cap FROM e LEFT JOIN b FOR SYSTEM_TIME AS OF PROCTIME() ON e.k = b.k AND e.v > b.cap",

@@ -5,7 +5,7 @@ use ottla_sql::value::{DataError, Datum};
 use serde_json::json;
 
 use super::changelog::mutate;
-use super::harness::{NOW, Random, Task, range, rule, settings, windowed};
+use super::harness::{NOW, Random, Task, range, rule, settings, untyped, windowed};
 
 fn newest(sql: &str) -> Rule {
     rule(sql, settings(0)).with_format(Format::V2).with_grace()
@@ -30,6 +30,28 @@ fn offer(task: &mut Task, k: &str, v: i64, ts: i64) -> Result<bool, DataError> {
     let (_, event) = task.inputs[0].read(row, origin, NOW, &task.lookups)?;
     task.state
         .offer(event.unwrap(), Timing::Now, &task.lookups, &mut task.output)
+}
+
+#[test]
+fn times_in_text_compare_as_times() {
+    let matches = |condition: &str| {
+        let sql = format!("SELECT ts FROM e WHERE {condition}");
+        let mut task = Task::new(&untyped(&sql, settings(0)), 1);
+        let event = r#"{"ts":1,"a":"2026-03-01T12:00:00.000001Z","b":"2026-03-01T12:00:00.000002Z",
+                        "took":"PT1.5S","opens":"09:30:00.000001","days":20513}"#;
+        task.json(event)
+            .ok()
+            .map(|_| task.column("ts") == json!([1]))
+    };
+    for condition in [
+        "a < b",
+        "a > 1772366399999",
+        "took > INTERVAL '1' SECOND",
+        "opens < INTERVAL '10' HOUR",
+    ] {
+        assert_eq!(matches(condition), Some(true), "{condition}");
+    }
+    assert_eq!(matches("days > DATE '2026-01-01'"), None);
 }
 
 #[test]

@@ -176,6 +176,39 @@ fn microsecond_timestamps_are_text_in_arrays_and_maps_too() {
 }
 
 #[test]
+fn what_carries_a_logical_type_can_still_be_read() {
+    let date = Schema::new(data::Type::Int32).named("io.debezium.time.Date");
+    let duration = Schema::new(data::Type::Struct)
+        .named("Duration")
+        .field("seconds", Schema::new(data::Type::Int64))
+        .field("nanos", Schema::new(data::Type::Int32));
+    let parts = vec![Value::Int64(1), Value::Int32(500_000_000)];
+    let took = Value::Struct(Struct::of(duration.clone().into(), parts));
+    let schema = Schema::new(data::Type::Struct)
+        .field("due", date)
+        .field("took", duration)
+        .field("wide", Schema::decimal(0));
+    let wide = Value::Decimal("1".repeat(40).parse().unwrap());
+    let row = Struct::of(schema.clone().into(), vec![Value::Int32(1), took, wide]);
+    let envelope = Schema::new(data::Type::Struct).field("after", schema);
+    let nested = Struct::of(envelope.into(), vec![Value::Struct(row.clone())]);
+    for (prefix, record) in [("", row), ("after.", nested)] {
+        for (path, ty, expected) in [
+            ("due", Type::Date, Datum::Date(1)),
+            ("due", Type::Integer, Datum::Integer(1)),
+            ("took", Type::Any, Datum::text("PT1.5S")),
+            ("took", Type::Interval, Datum::Interval(1500)),
+            ("took.seconds", Type::Any, Datum::Integer(1)),
+            ("wide", Type::Text, "1".repeat(40).into()),
+        ] {
+            let decoder = Decoder::new(&[column(&format!("{prefix}{path}"), ty)], false);
+            let read = decoder.connect(&Value::Struct(record.clone()));
+            assert_eq!(read, Ok(vec![expected]), "{prefix}{path}");
+        }
+    }
+}
+
+#[test]
 fn connect_values_give_the_same_row_as_their_json() {
     let map = |fields: Vec<(&str, Value)>| {
         Value::Map(fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect())

@@ -1,5 +1,6 @@
 //! Encodes JSON as Avro binary with a given schema. It reads the JSON that the decoder prints.
 
+use ottla_connect::codec::describe::avro_type;
 use ottla_connect::data::{Map, Value};
 use ottla_schema::avro::{AvroSchema, Field, Kind, Logical, Record, Type, TypeId};
 
@@ -35,7 +36,11 @@ pub fn encode(
     let result = match root.kind {
         // Confluent's serializers write top-level bytes without a length.
         Kind::Bytes => writer
-            .bytes(root, None, &value)
+            .bytes(
+                root,
+                None,
+                &carry(schema, schema.root(), &value).unwrap_or(value),
+            )
             .map(|bytes| writer.out.extend(bytes)),
         _ => writer.value(schema.root(), &value),
     };
@@ -43,6 +48,34 @@ pub fn encode(
         0 => Err("its unions or defaults take too many steps to encode".to_owned()),
         _ => result.map_err(Mismatch::message),
     }
+}
+
+/// What carries a logical type that is given as the decoder prints it, such as a date as `2026-01-31`.
+fn carry(schema: &AvroSchema, id: TypeId, value: &Value) -> Option<Value> {
+    let of = &schema[id];
+    let is_annotated = || {
+        ["logicalType", "connect.name"]
+            .into_iter()
+            .any(|key| of.attributes.contains_key(key))
+    };
+    let is_candidate = match (&of.kind, value) {
+        (_, Value::Null | Value::Map(_) | Value::Array(_)) => false,
+        (Kind::Int | Kind::Long, Value::String(_)) | (Kind::Bytes | Kind::Fixed(_), _) => {
+            is_annotated()
+        }
+        // The largest struct with a logical type has four numbers.
+        (Kind::Record(record), _) => {
+            record.fields.len() <= 4
+                && record.fields.iter().all(|field| {
+                    matches!(
+                        schema[field.type_id].kind,
+                        Kind::Int | Kind::Long | Kind::Bytes
+                    )
+                })
+        }
+        _ => false,
+    };
+    is_candidate.then(|| avro_type(schema, id)?.carry(value))?
 }
 
 struct Writer<'a> {
@@ -62,7 +95,8 @@ impl Writer<'_> {
         }
         self.depth += 1;
         let schema = self.schema;
-        let result = self.write(&schema[id], value);
+        let carried = (!self.is_default).then(|| carry(schema, id, value));
+        let result = self.write(&schema[id], carried.flatten().as_ref().unwrap_or(value));
         self.depth -= 1;
         result
     }

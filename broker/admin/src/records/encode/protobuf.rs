@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use ottla_connect::codec::describe::protobuf_message;
 use ottla_connect::data::{Map, Value};
 use ottla_schema::protobuf::ProtobufSchema;
 use prost::Message as _;
@@ -114,7 +115,7 @@ fn message(of: &MessageDescriptor, value: &Value) -> Result<DynamicMessage> {
     }
 }
 
-/// The fields of a wrapper or a decimal that is given as one value.
+/// The fields of a wrapper, a decimal or a time that is given as one value.
 fn expand(of: &MessageDescriptor, value: &Value) -> Result<Map> {
     let fields = Vec::from_iter(of.fields());
     let members = match (of.full_name(), &fields[..]) {
@@ -135,6 +136,9 @@ fn expand(of: &MessageDescriptor, value: &Value) -> Result<Map> {
             vec![("value", value.clone())]
         }
         _ => {
+            if let Some(Value::Map(members)) = protobuf_message(of).and_then(|of| of.carry(value)) {
+                return Ok(members);
+            }
             let names = Vec::from_iter(fields.iter().map(|field| field.name())).join(", ");
             return Err(expected(&format!("an object with the fields {names}"), value).into());
         }

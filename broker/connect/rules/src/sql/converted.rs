@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use ottla_connect::config::Props;
 use ottla_connect::converter::Converter;
-use ottla_connect::data::{RawRecord, Value};
+use ottla_connect::data::{RawRecord, SchemaAndValue, Value};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect_sdk::clients::converters::{self, Context};
-use ottla_sql::value::{DataError, Datum, ObjectWriter};
+use ottla_sql::value::{DataError, Datum};
 
 /// A key or value that may be null, or why it is bad.
 pub type Converted<'a> = Result<Option<Cow<'a, [u8]>>, DataError>;
@@ -34,13 +34,13 @@ impl ToJson {
         &mut self,
         record: &RawRecord,
         bytes: Option<&'a Bytes>,
-        write: fn(&Value) -> Converted<'static>,
+        write: fn(&SchemaAndValue) -> Converted<'static>,
     ) -> Result<Converted<'a>, ConnectError> {
         let Some(converter) = &mut self.0 else {
             return Ok(Ok(bytes.map(|bytes| Cow::Borrowed(&bytes[..]))));
         };
         match converter.to_connect_in(record, bytes) {
-            Ok(data) => Ok(write(&data.value)),
+            Ok(data) => Ok(write(&data)),
             Err(error) if error.kind == ErrorKind::Retriable => Err(error),
             Err(error) => Ok(Err(DataError::new(error.to_string()))),
         }
@@ -48,34 +48,30 @@ impl ToJson {
 }
 
 /// A struct with one field, such as Debezium's primary key, stands for that field.
-pub fn bare_key(key: &Value) -> &Value {
-    match key {
-        Value::Struct(fields) if fields.iter().count() == 1 => {
-            fields.iter().next().map_or(key, |field| field.2)
+pub fn bare_key(key: &SchemaAndValue) -> Result<Datum, DataError> {
+    match &key.value {
+        Value::Struct(fields) if fields.values().len() == 1 => {
+            Datum::from_described(Some(&fields.schema().fields[0]), &fields.values()[0])
         }
-        key => key,
+        _ => datum(key),
     }
 }
 
-/// The only field of a struct keeps its name, and the value of [`bare_key`]: a time in microseconds stays a number.
-fn key_json(key: &Value) -> Converted<'static> {
-    let Value::Struct(fields) = key else {
-        return json(key);
-    };
-    let mut fields = fields.iter();
-    let (Some((name, _, value)), None) = (fields.next(), fields.next()) else {
-        return json(key);
-    };
-    let (value, mut json) = (Datum::from_connect(value)?, Vec::new());
-    let mut object = ObjectWriter::new(&mut json);
-    object.field(name, &value);
-    object.finish();
-    Ok((!value.is_null()).then(|| json.into()))
+/// A key whose only field is null is no key.
+fn key_json(key: &SchemaAndValue) -> Converted<'static> {
+    match bare_key(key)? {
+        Datum::Null => Ok(None),
+        _ => json(key),
+    }
 }
 
-fn json(value: &Value) -> Converted<'static> {
+fn datum(data: &SchemaAndValue) -> Result<Datum, DataError> {
+    Datum::from_described(data.schema.as_deref(), &data.value)
+}
+
+fn json(data: &SchemaAndValue) -> Converted<'static> {
     let mut json = Vec::new();
-    match Datum::from_connect(value)? {
+    match datum(data)? {
         Datum::Null => return Ok(None),
         Datum::Text(text) => json.extend_from_slice(text.as_bytes()),
         datum => datum.write_json(&mut json),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_connect::config::Props;
 use ottla_connect::config::classes::simple_name;
-use ottla_connect::data::{RawRecord, Value};
+use ottla_connect::data::{RawRecord, SchemaAndValue, Value};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::errors::{Failure, Pipeline, Stage};
 use ottla_sql::plan::{Plan, TIMESTAMP_COLUMN};
@@ -74,7 +74,7 @@ pub struct RecordDecoder {
     /// `None` for plain JSON without transforms, which is decoded in place.
     pipeline: Option<Pipeline>,
     /// The last record's key, if the pipeline has converted it.
-    converted_key: Option<Value>,
+    converted_key: Option<SchemaAndValue>,
     scratch: Vec<u8>,
     /// Whether the results can depend on the Kafka timestamp.
     pub(super) needs_timestamp: bool,
@@ -121,12 +121,14 @@ impl RecordDecoder {
         let Some(record) = record else {
             return Ok(None);
         };
-        self.converted_key = Some(record.key.value);
+        self.converted_key = Some(record.key);
         Ok(Some(match &record.value.value {
             Value::Null => return Ok(None),
             Value::String(json) => self.decoder.json(json.as_bytes())?,
             Value::Bytes(json) => self.decoder.json(json)?,
-            value => self.decoder.connect(value)?,
+            value => self
+                .decoder
+                .described(record.value.schema.as_deref(), value)?,
         }))
     }
 
@@ -141,9 +143,7 @@ impl RecordDecoder {
         let as_text = std::str::from_utf8(key).is_ok_and(|text| {
             equals(Datum::text(text)) || Datum::from_json(text).is_ok_and(&mut equals)
         });
-        as_text
-            || (self.converted_key.as_ref())
-                .is_some_and(|key| Datum::from_connect(bare_key(key)).is_ok_and(equals))
+        as_text || (self.converted_key.as_ref()).is_some_and(|key| bare_key(key).is_ok_and(equals))
     }
 
     pub fn missing_columns(&self) -> Vec<MissingColumn> {

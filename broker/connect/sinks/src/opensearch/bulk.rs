@@ -19,6 +19,7 @@ use serde_json::json;
 
 use super::indices::{Indices, Prepared, Target, is_throttled, passes};
 use super::response::{self, ItemResult, Verdict};
+use super::typed::Mappings;
 
 const TYPE: &str = "application/x-ndjson";
 
@@ -67,6 +68,7 @@ pub struct Outcome {
 pub struct Bulk {
     pub cluster: Arc<Cluster>,
     pub indices: Arc<Indices>,
+    pub mappings: Mappings,
     pub retries: Retries,
     pub connector: String,
     /// Whether documents are updated without versions, so that the order of writes decides.
@@ -109,15 +111,17 @@ impl Bulk {
                     None => true,
                 },
             );
+            let rewritten = self.follow_mappings(&batch, &left, &mut pauses).await?;
+            let batch = rewritten.as_ref().unwrap_or(&batch);
             permit.wait().await;
             left.retain(|i| permit.covers(&batch.items[*i].record));
             let now: Vec<usize> = left.iter().copied().take(most.max(1)).collect();
             if now.is_empty() {
                 break;
             }
-            match self.try_items(&batch, &now).await? {
+            match self.try_items(batch, &now).await? {
                 Tried::Answered(results) => {
-                    let (again, why) = self.look(&batch, &now, results, retried, &mut outcome)?;
+                    let (again, why) = self.look(batch, &now, results, retried, &mut outcome)?;
                     let later: Vec<usize> = left[now.len()..].to_vec();
                     let failed = again.len();
                     left = again;
@@ -270,6 +274,7 @@ impl Bulk {
                 Verdict::Again | Verdict::Gone => {
                     if found == Verdict::Gone {
                         self.indices.forget(target);
+                        self.mappings.forget(target);
                     }
                     why = result.reason();
                     reordered.extend(ordered);

@@ -4,11 +4,12 @@ use std::collections::{HashMap, HashSet};
 use std::io::Write;
 
 use ottla_connect::converter::{json_pieces, read_json};
-use ottla_connect::data::{SchemaRef, SinkRecord, Value};
+use ottla_connect::data::{Notation, Schema, SchemaRef, SinkRecord, Typed, Value};
 use ottla_connect::error::ConnectError;
-use ottla_connect::partition::IndexName;
+use ottla_connect::partition::{IndexName, time_ms};
+use ottla_connect::time::iso_timestamp;
 
-use super::json;
+use super::{json, typed};
 
 /// OpenSearch's own bound.
 const ID_BYTES_MAX: usize = 512;
@@ -47,11 +48,15 @@ impl StreamTime {
     }
 
     /// The value to set the time field to. `None` if the document has the right one.
-    fn value<'a>(
+    fn value(
         &self,
-        document: &'a Value,
-        of_record: Option<&'a Value>,
-    ) -> Result<Option<&'a Value>, ConnectError> {
+        document: &Value,
+        of_record: Option<i64>,
+    ) -> Result<Option<Value>, ConnectError> {
+        let schema = |name: &str| match document {
+            Value::Struct(fields) => fields.schema().field_schema(name).map(|schema| &**schema),
+            _ => None,
+        };
         let field = |name: &str| match document {
             Value::Map(map) => map.get(name).filter(|v| !v.is_null()),
             Value::Struct(fields) => fields.get(name).filter(|v| !v.is_null()),
@@ -61,15 +66,36 @@ impl StreamTime {
             StreamTime::Field(name) => std::slice::from_ref(name),
             StreamTime::FirstOf(names) => names.as_slice(),
         };
-        match names.iter().find_map(|name| Some((name, field(name)?))) {
-            Some((name, _)) if name == self.field() => Ok(None),
-            Some((_, value)) => Ok(Some(value)),
-            None if of_record.is_some() => Ok(of_record),
-            None if field(self.field()).is_some() => Ok(None),
-            None => Err(ConnectError::data(
-                "the record has no timestamp, which a data stream requires",
-            )),
-        }
+        let own = self.field();
+        let found = names
+            .iter()
+            .find_map(|name| Some((name.as_str(), field(name)?)));
+        let (name, value) = match (found, of_record) {
+            (Some(found), _) => found,
+            (None, Some(ms)) => {
+                return Ok(Some(StreamTime::stamp(schema(own), Value::Timestamp(ms))));
+            }
+            (None, None) => field(own).map(|value| (own, value)).ok_or_else(|| {
+                ConnectError::data("the record has no timestamp, which a data stream requires")
+            })?,
+        };
+        // OpenSearch reads a number as milliseconds, as Connect's own Timestamp has them.
+        let text = Notation::Text.convert(schema(name), value);
+        Ok(
+            match text.filter(|_| !matches!(value, Value::Timestamp(_))) {
+                None if name == own => None,
+                None => Some(StreamTime::stamp(schema(own), value.clone())),
+                text => text,
+            },
+        )
+    }
+
+    /// Milliseconds must not be taken for the unit of the document's own time field, which they replace.
+    fn stamp(own: Option<&Schema>, time: Value) -> Value {
+        let millis = own
+            .filter(|own| typed::is_rewritten(own))
+            .and(time_ms(&time));
+        millis.map_or(time, |ms| Value::String(iso_timestamp(ms)))
     }
 }
 
@@ -280,13 +306,10 @@ impl Documents {
             out.extend_from_slice(b"{\"doc\":");
         }
         match &self.data_stream {
-            Some(time) => {
-                let of_record = record.timestamp.map(Value::Int64);
-                match time.value(value, of_record.as_ref())? {
-                    Some(stamp) => json::write_with(value, (time.field(), stamp), compact, out)?,
-                    None => json::write(value, compact, out)?,
-                }
-            }
+            Some(time) => match time.value(value, record.timestamp)? {
+                Some(stamp) => json::write_with(value, (time.field(), &stamp), compact, out)?,
+                None => json::write(value, compact, out)?,
+            },
             None => json::write(value, compact, out)?,
         }
         if self.upsert {
@@ -340,9 +363,10 @@ fn id(strategy: IdStrategy, record: &SinkRecord) -> Result<Option<String>, Conne
                 ));
             }
             Value::String(text) => text.clone(),
-            key => match key.as_i64() {
-                Some(number) => number.to_string(),
-                None => {
+            key => match (key.as_i64(), Typed::of(record.key.schema.as_deref(), key)) {
+                (Some(number), _) => number.to_string(),
+                (_, Ok(uuid @ Typed::Uuid(_))) => uuid.to_string(),
+                _ => {
                     return Err(ConnectError::data(format!(
                         "{} cannot be a document's id: use a string or an integer",
                         key.type_name()

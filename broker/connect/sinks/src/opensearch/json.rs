@@ -63,8 +63,11 @@ fn nested(
         Value::Int64(v) | Value::Timestamp(v) => number(v, out),
         Value::Float32(v) if v.is_finite() => out.extend_from_slice(java_f32(*v).as_bytes()),
         Value::Float64(v) if v.is_finite() => out.extend_from_slice(java_f64(*v).as_bytes()),
-        // Neither JSON nor a field of numbers has these.
-        Value::Float32(_) | Value::Float64(_) => out.extend_from_slice(b"null"),
+        Value::Float32(_) | Value::Float64(_) => {
+            return Err(ConnectError::data(
+                "a number is NaN or infinite, which OpenSearch cannot store",
+            ));
+        }
         Value::Decimal(v) => number(v, out),
         Value::Date(days) => text(&ottla_connect::time::iso_date(*days), out),
         Value::String(v) => text(v, out),

@@ -7,6 +7,7 @@
 mod bulk;
 mod conflicts;
 mod document;
+mod fields;
 mod indices;
 mod json;
 mod keys;
@@ -18,6 +19,7 @@ mod rewrite;
 mod sink;
 #[cfg(test)]
 mod tests;
+mod typed;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -442,6 +444,7 @@ pub(crate) fn build(
     let parts = parts(vendor, &settings)?;
     let cluster = cluster(vendor, &settings, &around.guard)?;
     let bulk = Bulk {
+        mappings: typed::Mappings::default(),
         cluster: Arc::new(cluster),
         indices: Arc::new(Indices::new(
             parts.kind,

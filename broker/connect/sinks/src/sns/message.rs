@@ -217,7 +217,11 @@ impl Mapping {
     /// A subject that SNS would reject is repaired, because it is no reason to lose the message.
     fn subject(&self, fields: &mut Fields<'_>) -> Result<Option<String>, ConnectError> {
         let found = self.subject_field.as_ref().and_then(|p| fields.get(p));
-        let text = found.map(text_of).transpose()?.unwrap_or_default();
+        let text = found
+            .as_deref()
+            .map(text_of)
+            .transpose()?
+            .unwrap_or_default();
         let line = text.replace(is_break_or_control, " ");
         Ok(match line.trim() {
             "" => self.subject.clone(),
@@ -234,7 +238,7 @@ impl Mapping {
         let mut attributes = Vec::new();
         for path in &self.attribute_fields {
             if let Some(value) = fields.get(path) {
-                attributes.push((path.clone(), Attribute::of_field(value)?));
+                attributes.push((path.clone(), Attribute::of_field(&value)?));
             }
         }
         for name in &self.attribute_headers {
@@ -250,7 +254,7 @@ impl Mapping {
 
 /// An empty ID is an error: as a deduplication ID, it would make SNS discard unrelated messages.
 fn field_id(fields: &mut Fields<'_>, key: &str, path: &str) -> Result<String, ConnectError> {
-    match text_of(fields.required(key, path)?)?.as_str() {
+    match text_of(&*fields.required(key, path)?)?.as_str() {
         "" => Err(ConnectError::data(format!(
             "{key}: the field {path} is empty"
         ))),

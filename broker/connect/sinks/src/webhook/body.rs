@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use ottla_connect::converter::json_pieces::{base64, sequence, text};
-use ottla_connect::converter::write_json;
-use ottla_connect::data::{RawRecord, SchemaAndValue, SinkRecord};
+use ottla_connect::data::{RawRecord, SinkRecord};
 use ottla_connect::error::ConnectError;
 use ottla_connect::time::iso_timestamp;
-use ottla_connect_sdk::sinks::in_flight::content::{JSON, place, uuid, value};
+use ottla_connect_sdk::sinks::in_flight::content::{self, place, uuid, value};
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::json;
 
@@ -166,9 +165,6 @@ fn joined(events: &[&Event], batching: Option<&Batching>) -> Vec<u8> {
 }
 
 fn whole(record: &SinkRecord, name: &str, out: &mut Vec<u8>) -> Result<(), ConnectError> {
-    let data = |data: &SchemaAndValue, out: &mut Vec<u8>| {
-        write_json(data.schema.as_ref(), &data.value, JSON, out)
-    };
     let id = uuid(&[name]);
     let time = record.timestamp.map_or("null".into(), |ms| ms.to_string());
     let (partition, offset) = (record.partition, record.offset);
@@ -177,16 +173,16 @@ fn whole(record: &SinkRecord, name: &str, out: &mut Vec<u8>) -> Result<(), Conne
     let place = format!(",\"partition\":{partition},\"offset\":{offset},\"timestamp\":{time}");
     out.extend_from_slice(place.as_bytes());
     out.extend_from_slice(b",\"key\":");
-    data(&record.key, out)?;
+    content::json(&record.key, out)?;
     out.extend_from_slice(b",\"value\":");
-    data(&record.value, out)?;
+    content::json(&record.value, out)?;
     // A record may have several headers of one name.
     out.extend_from_slice(b",\"headers\":");
     sequence(b"[]", record.headers.iter(), out, |header, out| {
         out.extend_from_slice(b"{\"key\":");
         text(&header.key, out);
         out.extend_from_slice(b",\"value\":");
-        data(&header.value, out)?;
+        content::json(&header.value, out)?;
         out.push(b'}');
         Ok(())
     })?;

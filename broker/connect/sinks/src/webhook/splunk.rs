@@ -4,13 +4,10 @@ use std::ops::Range;
 
 use ottla_connect::config::Settings;
 use ottla_connect::converter::json_pieces::{sequence, text};
-use ottla_connect::converter::write_json;
-use ottla_connect::data::{SinkRecord, Value};
+use ottla_connect::data::{Schema, SinkRecord, Typed, Unit, Value};
 use ottla_connect::error::ConnectError;
-use ottla_connect::partition::time_ms;
-use ottla_connect::time::{Zone, parse_iso};
 use ottla_connect_sdk::clients::http::Answer;
-use ottla_connect_sdk::sinks::in_flight::content::{Fields, JSON, text_of};
+use ottla_connect_sdk::sinks::in_flight::content::{self, Fields, text_of};
 use reqwest::header::HeaderValue;
 
 use super::deliver::{self, Verdict};
@@ -20,6 +17,9 @@ pub const TOKEN: &str = "ottla.splunk.token";
 const TIME_FIELD: &str = "ottla.splunk.time.field";
 /// The years 2001 to 2286 in seconds, which is Splunk's own unit. As milliseconds, these are a few months of 1970.
 const SECONDS: Range<f64> = 1e9..1e10;
+const SECOND: i128 = 1_000_000_000;
+/// The year 10000. A later time is a number in a finer unit than its schema says.
+const END: i128 = 253_402_300_800 * SECOND;
 
 /// Refuses keys of the webhook sink that contradict the format.
 pub fn check(settings: &Settings) -> Result<(), ConnectError> {
@@ -84,11 +84,19 @@ impl Envelope {
         event(record, out)?;
         let mut fields = Fields::of(record);
         let time = match &self.time_field {
-            Some(path) => Some(field_time(fields.required(TIME_FIELD, path)?, path)?),
-            None => record.timestamp.filter(|ms| *ms >= 0),
+            Some(path) => Some(field_time(
+                fields.required_described(TIME_FIELD, path)?,
+                path,
+            )?),
+            None => {
+                let ms = record.timestamp.filter(|ms| *ms >= 0);
+                ms.map(|ms| i128::from(ms) * Unit::Millis.nanos())
+            }
         };
-        if let Some(ms) = time {
-            let member = format!(",\"time\":{}.{:03}", ms / 1000, ms % 1000);
+        if let Some(nanos) = time {
+            let unit = Unit::of(nanos);
+            let (fraction, digits) = (nanos % SECOND / unit.nanos(), unit.digits());
+            let member = format!(",\"time\":{}.{fraction:0digits$}", nanos / SECOND);
             out.extend_from_slice(member.as_bytes());
         }
         for (name, template) in &self.metadata {
@@ -97,7 +105,7 @@ impl Envelope {
         }
         let indexed = self.indexed_fields.iter();
         let indexed: Vec<_> = indexed
-            .filter_map(|path| Some((path, fields.get(path)?.clone())))
+            .filter_map(|path| Some((path, fields.get(path)?.into_owned())))
             .collect();
         if !indexed.is_empty() {
             out.extend_from_slice(b",\"fields\":");
@@ -119,7 +127,7 @@ fn event(record: &SinkRecord, out: &mut Vec<u8>) -> Result<(), ConnectError> {
         Value::Bytes(bytes) => std::str::from_utf8(bytes).map_err(|_| {
             ConnectError::data("the value is not valid UTF-8, which a Splunk event must be")
         })?,
-        other => return write_json(record.value.schema.as_ref(), other, JSON, out),
+        _ => return content::json(&record.value, out),
     };
     if line.is_empty() {
         return Err(ConnectError::data(
@@ -130,16 +138,23 @@ fn event(record: &SinkRecord, out: &mut Vec<u8>) -> Result<(), ConnectError> {
     Ok(())
 }
 
-fn field_time(value: &Value, path: &str) -> Result<i64, ConnectError> {
-    let number = value.to_text().and_then(|text| text.parse::<f64>().ok());
-    if let Some(seconds) = number.filter(|number| SECONDS.contains(number)) {
-        return Ok((seconds * 1000.0).round() as i64);
-    }
-    let as_in_sql = || parse_iso(&value.as_str()?.replacen(' ', "T", 1), Zone::UTC);
-    let time = time_ms(value).or_else(as_in_sql).filter(|ms| *ms >= 0);
+/// Nanoseconds since 1970.
+fn field_time(
+    (schema, value): (Option<&Schema>, &Value),
+    path: &str,
+) -> Result<i128, ConnectError> {
+    let is_seconds = || {
+        let number = value.to_text().and_then(|text| text.parse::<f64>().ok());
+        number.is_some_and(|number| SECONDS.contains(&number))
+    };
+    let time = Typed::of(schema, value).ok().and_then(|time| match time {
+        Typed::Plain(_) | Typed::Decimal(_) if is_seconds() => Some(time.epoch_nanos()? * 1000),
+        time => time.epoch_nanos(),
+    });
+    let time = time.filter(|nanos| (0..END).contains(nanos));
     time.ok_or_else(|| {
         ConnectError::data(format!(
-            "{TIME_FIELD}: the field {path} is not a time since 1970 in epoch seconds, milliseconds or ISO 8601"
+            "{TIME_FIELD}: the field {path} is not a time in the years 1970 to 9999: a timestamp, a date, epoch seconds, milliseconds or ISO 8601"
         ))
     })
 }
@@ -204,7 +219,7 @@ mod tests {
             (Value::Float64(1_767_261_600.023), 1_767_261_600_023),
             (Value::Int64(1_767_261_600_023), 1_767_261_600_023),
         ] {
-            assert_eq!(field_time(&value, "at").ok(), Some(ms));
+            assert_eq!(field_time((None, &value), "at").ok(), Some(ms * 1_000_000));
         }
     }
 

@@ -9,10 +9,10 @@ mod names;
 pub mod to_connect;
 
 pub use decode::Decoder;
-pub use encode::Encoder;
+pub use encode::{Encoder, long};
 
 use super::mapping::GENERALIZED_UNION;
-use crate::data::{Schema, Type};
+use crate::data::{AVRO_LOGICAL_TYPE as LOGICAL_TYPE, Schema, Type};
 
 // Schema names.
 const UNION: &str = "io.confluent.connect.avro.Union";
@@ -23,8 +23,6 @@ const UNNAMED: &str = "io.confluent.connect.avro.ConnectDefault";
 const ENUM: &str = "io.confluent.connect.avro.Enum";
 const ENUM_DEFAULT: &str = "io.ottla.connect.avro.enumDefault";
 const FIXED_SIZE: &str = "connect.fixed.size";
-/// An Avro logical type that Connect does not have.
-const LOGICAL_TYPE: &str = "io.ottla.connect.avro.logicalType";
 
 /// The precision of a Decimal that declares none.
 const DEFAULT_PRECISION: u32 = 64;

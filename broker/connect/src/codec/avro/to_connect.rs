@@ -18,6 +18,14 @@ use crate::data::{Logical, Schema, Type};
 
 /// The Connect schema of the root, and a node for each type id.
 pub fn compile(avro: &AvroSchema, options: &Options) -> Result<(Schema, Vec<Node>)> {
+    compile_type(avro, avro.root(), options)
+}
+
+pub fn compile_type(
+    avro: &AvroSchema,
+    id: TypeId,
+    options: &Options,
+) -> Result<(Schema, Vec<Node>)> {
     let mut compiler = Compiler {
         avro,
         options,
@@ -26,7 +34,7 @@ pub fn compile(avro: &AvroSchema, options: &Options) -> Result<(Schema, Vec<Node
         unions: 0,
         budget: Budget::for_schema(),
     };
-    let schema = compiler.schema(avro.root(), None, Depth::SCHEMA)?;
+    let schema = compiler.schema(id, None, Depth::SCHEMA)?;
     Ok((schema, compiler.nodes))
 }
 
@@ -261,7 +269,11 @@ fn decimal(of: &avro::Type) -> Option<Schema> {
     let scale = of.attributes.get("scale").map_or(Some(0), Json::as_i64)?;
     let mut schema = Schema::decimal(scale.try_into().ok()?);
     let precision = of.attributes.get("precision").and_then(Json::as_u64);
-    if let Some(precision) = precision.filter(|digits| *digits != u64::from(DEFAULT_PRECISION)) {
+    // A Connect source writes the default where its schema has no precision.
+    let is_declared = |digits: &u64| {
+        *digits != u64::from(DEFAULT_PRECISION) || text(of, "connect.name").is_none()
+    };
+    if let Some(precision) = precision.filter(is_declared) {
         schema
             .parameters
             .insert(PRECISION.into(), precision.to_string());

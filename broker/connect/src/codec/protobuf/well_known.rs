@@ -1,18 +1,15 @@
 //! Messages that map to a single Connect value.
 
-use chrono::{DateTime, NaiveDate};
 use prost_reflect::{FieldDescriptor, MapKey, MessageDescriptor};
 
 use crate::codec::Options;
 use crate::codec::fault::{Fault, Result};
 use crate::codec::mapping::PRECISION;
-use crate::data::{Decimal, Logical, Schema, Value};
+use crate::data::{Decimal, Logical, Schema, Semantic, Typed, Unit, Value};
 
 const WRAPPED: [&str; 9] = [
     "Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes",
 ];
-const NANOS_PER_MILLI: i32 = 1_000_000;
-const MAX_NANOS: i32 = 999_999_999;
 
 #[derive(Clone, Copy, Debug)]
 pub enum WellKnown {
@@ -83,32 +80,12 @@ impl WellKnown {
     }
 
     pub fn value(self, mut fields: Vec<Value>) -> Result<Value> {
-        use Value::{Bytes, Int32, Int64};
+        use Value::{Bytes, Int32};
         let value = match (self, &fields[..]) {
             (WellKnown::Wrapper, _) => fields.pop(),
-            (WellKnown::Timestamp, &[Int64(seconds), Int32(nanos @ 0..=MAX_NANOS)]) => {
-                let millis = i128::from(seconds) * 1000 + i128::from(nanos / NANOS_PER_MILLI);
-                millis.try_into().ok().map(Value::Timestamp)
-            }
-            (WellKnown::Date, &[Int32(year @ 1..), Int32(month), Int32(day)]) => {
-                let date = NaiveDate::from_ymd_opt(year, month as u32, day as u32);
-                date.map(|date| {
-                    Value::Date((date - DateTime::UNIX_EPOCH.date_naive()).num_days() as i32)
-                })
-            }
-            // The default instance is no date.
-            (WellKnown::Date, [Int32(0), Int32(0), Int32(0)]) => Some(Value::Null),
-            (
-                WellKnown::TimeOfDay,
-                &[
-                    Int32(hours @ 0..=24),
-                    Int32(minutes @ 0..60),
-                    Int32(seconds @ 0..=60),
-                    Int32(nanos @ 0..=MAX_NANOS),
-                ],
-            ) => Some(Value::Time(
-                ((hours * 60 + minutes) * 60 + seconds) * 1000 + nanos / NANOS_PER_MILLI,
-            )),
+            (WellKnown::Timestamp, _) => in_millis(Semantic::Timestamp(Unit::Nanos), &fields),
+            (WellKnown::Date, _) => in_millis(Semantic::Date, &fields),
+            (WellKnown::TimeOfDay, _) => in_millis(Semantic::Time(Unit::Nanos), &fields),
             (WellKnown::Decimal, [Bytes(digits), _, Int32(scale)]) => {
                 let digits: &[u8] = if digits.is_empty() { &[0] } else { digits };
                 Decimal::from_bytes(digits, *scale).ok().map(Value::Decimal)
@@ -116,5 +93,17 @@ impl WellKnown {
             _ => None,
         };
         value.ok_or_else(|| Fault::new(format!("the {self:?} is incomplete or out of range")))
+    }
+}
+
+/// Connect's Date, Time or Timestamp.
+fn in_millis(semantic: Semantic, fields: &[Value]) -> Option<Value> {
+    let millis = |nanos: i128| nanos.div_euclid(Unit::Millis.nanos());
+    match semantic.fields(fields)? {
+        Typed::Timestamp(nanos, _) => millis(nanos).try_into().ok().map(Value::Timestamp),
+        Typed::Time(nanos, _) => millis(nanos).try_into().ok().map(Value::Time),
+        Typed::Date(days) => Some(Value::Date(days)),
+        Typed::Plain(null) => Some(null.clone()),
+        _ => None,
     }
 }

@@ -27,7 +27,7 @@ use crate::data::{SchemaAndValue, SchemaRef, Value};
 use crate::error::{ConnectError, ErrorKind};
 
 pub use schemaless::read as read_json;
-pub use ser::{DecimalFormat, JsonOptions, write_json};
+pub use ser::{DecimalFormat, JsonOptions, write_json, write_plain_json};
 
 pub struct JsonConverter {
     schemas_enabled: bool,

@@ -1,7 +1,7 @@
 //! Writes Connect's data as JSON. Hot path: everything goes straight into the one buffer.
 
 use super::pieces::{base64, number, sequence, text};
-use crate::data::{SchemaRef, Value, java_f32, java_f64};
+use crate::data::{Notation, SchemaRef, Value, java_f32, java_f64};
 use crate::error::ConnectError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,33 @@ pub fn write_json(
     options: JsonOptions,
     out: &mut Vec<u8>,
 ) -> Result<(), ConnectError> {
+    write(schema, value, options, Notation::Carried, out)
+}
+
+/// [`write_json`] for a reader without the schema. Decimals are numbers, and nulls stay null.
+pub fn write_plain_json(
+    schema: Option<&SchemaRef>,
+    value: &Value,
+    notation: Notation,
+    out: &mut Vec<u8>,
+) -> Result<(), ConnectError> {
+    let options = JsonOptions {
+        decimals: DecimalFormat::Numeric,
+        replace_null: false,
+    };
+    write(schema, value, options, notation, out)
+}
+
+fn write(
+    schema: Option<&SchemaRef>,
+    value: &Value,
+    options: JsonOptions,
+    notation: Notation,
+    out: &mut Vec<u8>,
+) -> Result<(), ConnectError> {
+    if let Some(plain) = notation.convert(schema.map(|of| &**of), value) {
+        return write(None, &plain, options, Notation::Carried, out);
+    }
     match value {
         Value::Null => return null(schema, options, out),
         Value::Boolean(v) => out.extend_from_slice(if *v { b"true" } else { b"false" }),
@@ -55,7 +82,7 @@ pub fn write_json(
         Value::Array(items) => {
             let element = schema.and_then(|s| s.value.as_ref());
             sequence(b"[]", items.iter(), out, |item, out| {
-                write_json(element, item, options, out)
+                write(element, item, options, notation, out)
             })?;
         }
         Value::Map(map) => {
@@ -63,7 +90,7 @@ pub fn write_json(
             sequence(b"{}", map.iter(), out, |(key, item), out| {
                 text(key, out);
                 out.push(b':');
-                write_json(element, item, options, out)
+                write(element, item, options, notation, out)
             })?;
         }
         Value::Pairs(pairs) => {
@@ -71,9 +98,9 @@ pub fn write_json(
             let element = schema.and_then(|s| s.value.as_ref());
             sequence(b"[]", pairs.iter(), out, |(k, v), out| {
                 out.push(b'[');
-                write_json(key, k, options, out)?;
+                write(key, k, options, notation, out)?;
                 out.push(b',');
-                write_json(element, v, options, out)?;
+                write(element, v, options, notation, out)?;
                 out.push(b']');
                 Ok(())
             })?;
@@ -81,7 +108,7 @@ pub fn write_json(
         Value::Struct(v) => sequence(b"{}", v.iter(), out, |(name, schema, item), out| {
             text(name, out);
             out.push(b':');
-            write_json(Some(schema), item, options, out)
+            write(Some(schema), item, options, notation, out)
         })?,
     }
     Ok(())

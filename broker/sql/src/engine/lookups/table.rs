@@ -4,6 +4,7 @@ use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 
 use crate::engine::packed::{Packed, map_allocation};
+use crate::value::time::parse_timestamp;
 use crate::value::{Column, DataError, Datum, Decoder, Row, Type, json};
 
 /// A lookup searches every index. A table normally has one.
@@ -92,9 +93,19 @@ pub(super) fn write_key(value: &Datum, out: &mut Vec<u8>) {
         && text.as_bytes().starts_with(b"{")
         && let Some([(_, raw)]) = members(text).as_deref()
     {
-        return member_value(raw, Type::Any).write_key(out);
+        return write_plain_key(&member_value(raw, Type::Any), out);
     }
-    value.write_key(out);
+    write_plain_key(value, out);
+}
+
+/// A table's rows are JSON, in which a timestamp is text. That text must find the same row as the timestamp.
+fn write_plain_key(value: &Datum, out: &mut Vec<u8>) {
+    let is_written =
+        |text: &&str| text.len() == "2026-01-31T10:00:00.000Z".len() && text.ends_with('Z');
+    match value.as_str().filter(is_written).and_then(parse_timestamp) {
+        Some(millis) => Datum::Timestamp(millis).write_key(out),
+        None => value.write_key(out),
+    }
 }
 
 fn pack(fields: &[(usize, Datum)]) -> Packed {

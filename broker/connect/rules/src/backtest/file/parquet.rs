@@ -9,8 +9,8 @@ use arrow_array::cast::AsArray;
 use arrow_array::types as t;
 use arrow_array::{Array, ArrayRef, downcast_dictionary_array};
 use arrow_schema::{DataType, TimeUnit};
-use base64::Engine as _;
-use ottla_connect::time::{iso_date, iso_time, iso_timestamp};
+use ottla_connect::data::{Typed, Unit};
+use ottla_sql::value::Datum;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
@@ -104,28 +104,28 @@ fn write(json: &mut Vec<u8>, array: &dyn Array, row: usize) -> Result<(), String
         DataType::BinaryView => binary(json, array.as_binary_view().value(row)),
         DataType::FixedSizeBinary(16) => uuid(json, array.as_fixed_size_binary().value(row)),
         DataType::FixedSizeBinary(_) => binary(json, array.as_fixed_size_binary().value(row)),
-        DataType::Date32 => write_string(json, &iso_date(value!(Date32Type))),
-        DataType::Date64 => write_string(
+        DataType::Date32 => typed(json, &Typed::Date(value!(Date32Type))),
+        DataType::Date64 => typed(
             json,
-            &iso_date(value!(Date64Type).div_euclid(DAY_MS) as i32),
+            &Typed::Date(value!(Date64Type).div_euclid(DAY_MS) as i32),
         ),
         DataType::Timestamp(unit, _) => {
-            let ms = match unit {
-                TimeUnit::Second => value!(TimestampSecondType).saturating_mul(1000),
+            let count = match unit {
+                TimeUnit::Second => value!(TimestampSecondType),
                 TimeUnit::Millisecond => value!(TimestampMillisecondType),
-                TimeUnit::Microsecond => value!(TimestampMicrosecondType).div_euclid(1000),
-                TimeUnit::Nanosecond => value!(TimestampNanosecondType).div_euclid(1_000_000),
+                TimeUnit::Microsecond => value!(TimestampMicrosecondType),
+                TimeUnit::Nanosecond => value!(TimestampNanosecondType),
             };
-            write_string(json, &iso_timestamp(ms));
+            typed(json, &time(Typed::Timestamp, count, *unit));
         }
         DataType::Time32(unit) | DataType::Time64(unit) => {
-            let ms = match unit {
-                TimeUnit::Second => value!(Time32SecondType).saturating_mul(1000),
-                TimeUnit::Millisecond => value!(Time32MillisecondType),
-                TimeUnit::Microsecond => (value!(Time64MicrosecondType) / 1000) as i32,
-                TimeUnit::Nanosecond => (value!(Time64NanosecondType) / 1_000_000) as i32,
+            let count = match unit {
+                TimeUnit::Second => value!(Time32SecondType).into(),
+                TimeUnit::Millisecond => value!(Time32MillisecondType).into(),
+                TimeUnit::Microsecond => value!(Time64MicrosecondType),
+                TimeUnit::Nanosecond => value!(Time64NanosecondType),
             };
-            write_string(json, iso_time(ms).trim_end_matches('Z'));
+            typed(json, &time(Typed::Time, count, *unit));
         }
         DataType::List(_) => list(json, &array.as_list::<i32>().value(row))?,
         DataType::LargeList(_) => list(json, &array.as_list::<i64>().value(row))?,
@@ -176,26 +176,26 @@ fn float<F: Into<f64> + Copy + std::fmt::Debug>(json: &mut Vec<u8>, value: F) {
 
 /// Some writers do not mark text columns as text.
 fn binary(json: &mut Vec<u8>, bytes: &[u8]) {
-    match str::from_utf8(bytes) {
-        Ok(text) => write_string(json, text),
-        Err(_) => write_string(
-            json,
-            &base64::engine::general_purpose::STANDARD.encode(bytes),
-        ),
-    }
+    Datum::from_bytes_field(bytes).write_json(json);
 }
 
 fn uuid(json: &mut Vec<u8>, bytes: &[u8]) {
-    json.push(b'"');
-    for (index, byte) in bytes.iter().enumerate() {
-        let dash = if matches!(index, 4 | 6 | 8 | 10) {
-            "-"
-        } else {
-            ""
-        };
-        plain(json, format_args!("{dash}{byte:02x}"));
-    }
-    json.push(b'"');
+    let bits = bytes.iter().fold(0, |bits, b| bits << 8 | u128::from(*b));
+    typed(json, &Typed::Uuid(bits));
+}
+
+fn typed(json: &mut Vec<u8>, value: &Typed<'_>) {
+    write_string(json, &value.to_string());
+}
+
+fn time(of: fn(i128, Unit) -> Typed<'static>, count: i64, unit: TimeUnit) -> Typed<'static> {
+    let (factor, unit) = match unit {
+        TimeUnit::Second => (1000, Unit::Millis),
+        TimeUnit::Millisecond => (1, Unit::Millis),
+        TimeUnit::Microsecond => (1, Unit::Micros),
+        TimeUnit::Nanosecond => (1, Unit::Nanos),
+    };
+    of(i128::from(count) * factor * unit.nanos(), unit)
 }
 
 fn list(json: &mut Vec<u8>, items: &dyn Array) -> Result<(), String> {

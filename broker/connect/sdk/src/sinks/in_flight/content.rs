@@ -2,16 +2,16 @@
 
 use std::borrow::Cow;
 
-use ottla_connect::converter::{DecimalFormat, JsonOptions, read_json, write_json};
-use ottla_connect::data::{SchemaAndValue, SinkRecord, Value};
+use ottla_connect::converter::{read_json, write_plain_json};
+use ottla_connect::data::{Notation, Schema, SchemaAndValue, SinkRecord, Value};
 use ottla_connect::error::ConnectError;
-use ottla_connect::partition::{Nulls, field};
+use ottla_connect::partition::{Nulls, described_field};
 use sha2::{Digest, Sha256};
 
-pub const JSON: JsonOptions = JsonOptions {
-    decimals: DecimalFormat::Numeric,
-    replace_null: false,
-};
+/// The JSON of a key or a value in a message.
+pub fn json(data: &SchemaAndValue, out: &mut Vec<u8>) -> Result<(), ConnectError> {
+    write_plain_json(data.schema.as_ref(), &data.value, Notation::Payload, out)
+}
 
 /// Text and bytes as they are, all else as JSON.
 pub fn value(data: &SchemaAndValue, out: &mut Vec<u8>) -> Result<(), ConnectError> {
@@ -19,7 +19,7 @@ pub fn value(data: &SchemaAndValue, out: &mut Vec<u8>) -> Result<(), ConnectErro
         Value::Null => return Err(ConnectError::data("the value is null: there is no body")),
         Value::String(text) => out.extend_from_slice(text.as_bytes()),
         Value::Bytes(bytes) => out.extend_from_slice(bytes),
-        other => write_json(data.schema.as_ref(), other, JSON, out)?,
+        _ => json(data, out)?,
     }
     Ok(())
 }
@@ -39,7 +39,7 @@ pub fn text_of(value: &Value) -> Result<String, ConnectError> {
 
 pub fn json_of(value: &Value) -> Result<String, ConnectError> {
     let mut json = Vec::new();
-    write_json(None, value, JSON, &mut json)?;
+    write_plain_json(None, value, Notation::Payload, &mut json)?;
     Ok(String::from_utf8_lossy(&json).into_owned())
 }
 
@@ -55,8 +55,18 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// `None` if the field is missing or null. Dots separate the names of nested fields.
-    pub fn get(&mut self, path: &str) -> Option<&Value> {
+    /// The field as the message's JSON has it. `None` if it is missing or null. Dots separate the names of nested
+    /// fields.
+    pub fn get(&mut self, path: &str) -> Option<Cow<'_, Value>> {
+        self.described(path).map(in_payload)
+    }
+
+    /// The field that the configuration key `key` names.
+    pub fn required(&mut self, key: &str, path: &str) -> Result<Cow<'_, Value>, ConnectError> {
+        self.required_described(key, path).map(in_payload)
+    }
+
+    fn described(&mut self, path: &str) -> Option<(Option<&Schema>, &Value)> {
         let json = match &self.value {
             Cow::Borrowed(Value::String(text)) => Some(text.as_bytes()),
             Cow::Borrowed(Value::Bytes(bytes)) => Some(&bytes[..]),
@@ -65,18 +75,27 @@ impl<'a> Fields<'a> {
         if let Some(json) = json {
             self.value = Cow::Owned(read_json(json).unwrap_or(Value::Null));
         }
-        let found = field(&self.value, path, Nulls::Keep).ok();
-        found.filter(|value| !value.is_null())
+        let found = described_field(&self.value, path, Nulls::Keep).ok();
+        found.filter(|(_, value)| !value.is_null())
     }
 
-    /// The field that the configuration key `key` names.
-    pub fn required(&mut self, key: &str, path: &str) -> Result<&Value, ConnectError> {
-        self.get(path).ok_or_else(|| {
+    /// [`Fields::required`] as it is carried, with its schema.
+    pub fn required_described(
+        &mut self,
+        key: &str,
+        path: &str,
+    ) -> Result<(Option<&Schema>, &Value), ConnectError> {
+        self.described(path).ok_or_else(|| {
             ConnectError::data(format!(
                 "{key}: the value has no field {path}, or it is null"
             ))
         })
     }
+}
+
+fn in_payload<'a>((schema, value): (Option<&Schema>, &'a Value)) -> Cow<'a, Value> {
+    let converted = Notation::Payload.convert(schema, value);
+    converted.map_or(Cow::Borrowed(value), Cow::Owned)
 }
 
 /// A UUID (version 8) of the records' places: the same whenever the same records are posted.
