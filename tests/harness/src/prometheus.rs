@@ -197,6 +197,20 @@ fn number(text: &str) -> Result<f64, String> {
     }
 }
 
+/// Waits until the metrics at `address` have a problem of this kind, or have none.
+pub async fn wait_for_problem(address: std::net::SocketAddr, kind: &str, is_present: bool) {
+    let sample = format!("ottla_problem_age_seconds{{kind=\"{kind}\",");
+    let what = format!("the problem {kind} present: {is_present}");
+    crate::cluster::wait_for(&what, async || {
+        let page = crate::http::get(address, "/metrics").await;
+        let page = page.map_err(|error| error.to_string())?.body;
+        let problems = page.lines().filter(|line| line.contains("ottla_problem"));
+        let is_right = page.contains(&sample) == is_present;
+        is_right.then_some(()).ok_or_else(|| problems.collect())
+    })
+    .await;
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

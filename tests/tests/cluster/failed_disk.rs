@@ -12,7 +12,7 @@ use ottla_tests::history::batch;
 use ottla_tests::http;
 use ottla_tests::load::Load;
 use ottla_tests::places::{Places, settled};
-use ottla_tests::prometheus::Scrape;
+use ottla_tests::prometheus::{Scrape, wait_for_problem};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
@@ -73,6 +73,7 @@ impl Host {
         let failed = scrape.value("kafka_log_logmanager_offlinelogdirectorycount", &[]);
         assert_eq!(failed, 1.0);
         assert!(!scrape.has(ACTIVE_CONTROLLER), "outdated metrics");
+        wait_for_problem(self.metrics, "disk_failed", true).await;
     }
 }
 
@@ -140,6 +141,7 @@ async fn check_and_repair(cluster: &mut Cluster, victim: i32, host: &Host) {
         (ready.status == 200).then_some(()).ok_or(ready.body)
     })
     .await;
+    wait_for_problem(host.metrics, "disk_failed", false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,6 +8,7 @@ use ottla_tests::history::batch;
 use ottla_tests::http;
 use ottla_tests::load::Load;
 use ottla_tests::places::Places;
+use ottla_tests::prometheus::wait_for_problem;
 
 use super::failed_disk::{Host, PARTITIONS, TOPIC, active_controller, create, send, start};
 use super::restarts::{end, judge};
@@ -28,6 +29,7 @@ async fn wait_for_readiness(host: &Host, status: u16, text: &str) {
 async fn check_failover(cluster: &Cluster, victim: i32, host: &Host) {
     wait_for_readiness(host, 503, OFFLINE).await;
     assert_eq!(host.scrape().await.value("ottla_disk_state", &[]), 4.0);
+    wait_for_problem(host.metrics, "disk_stalled", true).await;
     assert!(cluster.topics(victim).await.is_err(), "it serves clients");
     let others: Vec<_> = NODES.into_iter().filter(|id| *id != victim).collect();
     cluster.wait_for_in_sync(&others).await;
@@ -54,6 +56,7 @@ async fn under_load_the_controller_hangs_and_returns() {
         host.disk.heal();
         cluster.wait_until_whole().await;
         wait_for_readiness(host, 200, "ready").await;
+        wait_for_problem(host.metrics, "disk_stalled", false).await;
         for (id, before) in (1..).zip(logged) {
             let lines = cluster.log(id).lines().count() - before;
             assert!(lines < 200, "{}", cluster.log(id));

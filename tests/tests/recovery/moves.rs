@@ -7,6 +7,7 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 use ottla_tests::broker::binary;
 use ottla_tests::damage::{files, find, flip, flush};
 use ottla_tests::http;
+use ottla_tests::prometheus::wait_for_problem;
 use tempfile::TempDir;
 
 use super::*;
@@ -128,11 +129,17 @@ async fn a_move_that_corrupt_data_blocks_names_the_partition() {
     };
     reassign(&cluster, &[TOPIC, "bad"]).await;
     wait_for("the report", async || reports(1).await).await;
+    for kind in ["move_blocked", "data_corrupt"] {
+        wait_for_problem(metrics, kind, true).await;
+    }
     settled("the deletion", async || {
         places.any().await?.delete_topic("bad").await
     })
     .await;
     wait_until_moved(&cluster).await;
     wait_for("the end of the report", async || reports(0).await).await;
+    for kind in ["move_blocked", "data_corrupt"] {
+        wait_for_problem(metrics, kind, false).await;
+    }
     assert_eq!(get(&places).await, ["first"]);
 }

@@ -8,6 +8,7 @@ use ottla_tests::cluster::{Cluster, NODES, wait_for};
 use ottla_tests::damage::{files, flush_at_start};
 use ottla_tests::http;
 use ottla_tests::places::Places;
+use ottla_tests::prometheus::wait_for_problem;
 
 use super::*;
 
@@ -261,6 +262,7 @@ async fn a_replica_that_has_diverged_stops_and_keeps_its_records() {
         .await;
         let scraped = http::get(metrics, "/metrics").await.unwrap().body;
         assert!(scraped.contains("ottla_raft_groups_stopped 1"), "{scraped}");
+        wait_for_problem(metrics, "replica_stopped", true).await;
         node.kill9();
     }
     assert_eq!(node.log().matches("has a different history").count(), 1);

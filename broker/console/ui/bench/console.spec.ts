@@ -11,6 +11,7 @@ const TOPICS = 500
 const PARTITIONS_PER_TOPIC = 20
 const GROUPS = 1000
 const RUNS = 5
+const IDLE_MS = 20_000
 const RECORDS = Number(process.env.OTTLA_BENCH_GB ?? 10) * 1e6
 const BROKER = { 'ottla.memory.bytes': 1 << 30 }
 /** Each route, and what shows that it has its data. */
@@ -35,9 +36,17 @@ function memory(stack: Stack): string {
   return `${heap} anonymous, ${megabytes(stack, 'smaps_rollup', 'Pss')} proportional, ${peak} peak resident`
 }
 
-function cpuMs(stack: Stack): number {
-  const [user, system] = procFile(stack, 'stat').split(' ').slice(13).map(Number)
+function cpuMs(server: Stack['console']): number {
+  const [user, system] = readFileSync(`/proc/${server.process?.pid}/stat`, 'utf8').split(' ').slice(13).map(Number)
   return (user + system) * 10
+}
+
+/** The CPU that the busiest broker uses without clients. Health checks are part of it. */
+async function idleCores(stack: Stack): Promise<string> {
+  await sleep(IDLE_MS)
+  const before = stack.brokers.map(cpuMs)
+  await sleep(IDLE_MS)
+  return (Math.max(...stack.brokers.map((broker, at) => cpuMs(broker) - before[at])) / IDLE_MS).toFixed(3)
 }
 
 /** Runs the commands with the indexes 1 to `count` - 1, a few at a time. */
@@ -78,7 +87,9 @@ test('pages at 10,000 partitions and 1,000 groups', ({ page }) =>
     const small = await loadTimes(page, stack)
     await page.goto('about:blank')
     await repeat(TOPICS, addTopic)
+    const withoutGroups = await idleCores(stack)
     await repeat(GROUPS, addGroup)
+    console.log(`an idle broker: ${await idleCores(stack)} cores, and ${withoutGroups} without the groups`)
     const large = await loadTimes(page, stack)
     Object.keys(PAGES).forEach((route, index) => {
       const [before, after] = [small, large].map((times) => times[index][RUNS >> 1])
@@ -97,9 +108,9 @@ test('searching a large topic', ({ page }) =>
     await page.goto(`${stack.url}/#/topics/large/records?filter=no-such-text`)
     await expect(status).toContainText(/scanned [1-9]/)
     await page.getByRole('button', { name: 'Stop' }).click()
-    const stopped = cpuMs(stack)
+    const stopped = cpuMs(stack.console)
     await sleep(3000)
-    console.log(`cancelled: ${await status.textContent()}; ${cpuMs(stack) - stopped} ms of CPU in the next 3 s`)
+    console.log(`cancelled: ${await status.textContent()}; ${cpuMs(stack.console) - stopped} ms of CPU in the next 3 s`)
     const start = performance.now()
     await page.getByRole('button', { name: 'Search' }).click()
     await expect(page.getByText('No matching records')).toBeVisible({ timeout: 1_200_000 })

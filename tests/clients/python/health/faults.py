@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
+from confluent_kafka import AcknowledgeType, Consumer, Producer, ShareConsumer, TopicPartition
 from conftest import wait_for
 
 from ports import free_port
@@ -87,6 +87,17 @@ def stuck_member(site: Deployment, name: str, protocol: str = "classic", offset:
 
 
 @contextlib.contextmanager
+def member_at_end(site: Deployment, name: str, *later: str) -> Iterator[None]:
+    """It skips two records, as is the default, and does not process the `later` ones."""
+    topic(site, name, "old", "old")
+    with contextlib.closing(Consumer(site.client | {"group.id": name, "enable.partition.eof": True})) as consumer:
+        consumer.subscribe([name])
+        wait_for(lambda: consumer.poll(0.2) is not None, "the end of the partition", WAIT_S)
+        topic(site, name, *later)
+        yield
+
+
+@contextlib.contextmanager
 def stopped_group(site: Deployment, name: str) -> Iterator[None]:
     topic(site, name)
     producer = Producer(site.client)
@@ -111,6 +122,21 @@ def stuck_share_member(site: Deployment, name: str, leaves: bool = False) -> Ite
         yield
     delete = ("group", "delete", name, "--yes")
     wait_for(lambda: site.ottla.run(*delete, code=None).returncode == 0, "the deletion", WAIT_S)
+
+
+@contextlib.contextmanager
+def missing_dead_letter_topic(site: Deployment, name: str) -> Iterator[None]:
+    topic(site, name, "bad")
+    configs = ("share.auto.offset.reset=earliest", f"errors.deadletterqueue.topic.name=dlq.{name}")
+    site.ottla("group", "alter", name, "--config", configs[0], "--config", configs[1])
+    settings = site.client | {"group.id": name, "share.acknowledgement.mode": "explicit"}
+    with contextlib.closing(ShareConsumer(settings)) as consumer:
+        consumer.subscribe([name])
+        (record,) = wait_for(lambda: list(consumer.poll(0.2)), "a record", WAIT_S)
+        consumer.acknowledge(record, AcknowledgeType.REJECT)
+        consumer.commit_sync(WAIT_S)
+    yield
+    site.ottla("topic", "create", f"dlq.{name}", "--config", "errors.deadletterqueue.group.enable=true")
 
 
 @contextlib.contextmanager

@@ -42,6 +42,7 @@ class Fault:
 COMMON = [
     Fault("stalled", faults.stuck_member, ("group_stalled group",), "partition 0 (lag 2)"),
     Fault("uncommitted", partial(faults.stuck_member, offset=None), ("group_never_committed group",), "(lag 3)"),
+    Fault("late", lambda *at: faults.member_at_end(*at, "new"), ("group_never_committed group",), "(lag 1)"),
     Fault("stopped", faults.stopped_group, ("group_without_members group",)),
     Fault("held", faults.open_transaction, ("transaction_open topic", "group_blocked group"), "id held-writer"),
     Fault("unavailable", faults.failing_destination, ("destination_unavailable connector",), "503"),
@@ -54,6 +55,7 @@ OF_CLIENTS = [
         ("group_never_committed group",),
     ),
     Fault("share", faults.stuck_share_member, ("group_stalled share_group",)),
+    Fault("share-letters", faults.missing_dead_letter_topic, ("dead_letters_blocked share_group",), "does not exist"),
     Fault("share-stopped", partial(faults.stuck_share_member, leaves=True), ("group_without_members share_group",)),
     *(
         Fault(
@@ -176,12 +178,13 @@ def named(site: Deployment, table: list[Fault]) -> Iterator[None]:
 def test_stuck_work_is_named_in_every_view_and_idle_groups_are_not(site: Deployment) -> None:
     faults.add_idle_groups(site)
     ottla = site.ottla
-    with named(site, COMMON):
+    with faults.member_at_end(site, "idle-latest"), named(site, COMMON):
         report = ottla("cluster", "health", code=UNHEALTHY)
         assert "group_stalled: group stalled, topic stalled" in report and "Remedy:" in report
         assert not keyed(site.health("--brokers-only")["details"])
         groups = {group["name"]: group for group in site.api("groups")["groups"]}
         assert (groups["uncommitted"]["lag"], groups["idle-aborted"]["lag"]) == (3, 3)
+        assert (groups["idle-latest"]["lag"], ottla.json("group", "describe", "late")["lag"]) == (0, 1)
         assert groups["stopped"]["lag_seconds"] >= 3600 and groups["idle-aborted"]["lag_seconds"] == 0
         assert [problem["kind"] for problem in groups["held"]["problems"]] == ["group_blocked"]
         assert 'ottla_group_lag_records{group="uncommitted",topic="uncommitted"} 3\n' in site.metrics()
