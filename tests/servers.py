@@ -6,7 +6,8 @@
 | seaweedfs | an S3 server | conda-forge |
 | opensearch | OpenSearch as a library, with the small main of tests/opensearch/ and a JDK | Maven Central, conda-forge |
 | kafka | Apache Kafka and its tools | Maven Central |
-| mirror-maker | MirrorMaker 2 of Apache Kafka 4.3 | Maven Central |
+| mirror-maker | Connect of Apache Kafka 4.3, with MirrorMaker 2 and the file connectors | Maven Central |
+| debezium | Debezium's PostgreSQL connector and transforms, a plugin for Kafka Connect | Maven Central |
 | kafka-3.9 | the broker of Apache Kafka 3.9 | Maven Central |
 | avro | Apache Avro for Java, the reference for compatibility verdicts | Maven Central |
 | java-clients | the class path of the Java client and of tests/clients/java/ | Maven Central |
@@ -15,6 +16,7 @@
 | moto | Amazon's S3, STS and instance metadata, played | PyPI |
 | msk-signer | a Python with AWS's signer of MSK tokens | PyPI |
 | msk-iam-auth | AWS's IAM library for Java clients of MSK | Maven Central |
+| kinesis-js | AWS's Kinesis client for JavaScript, in node_modules | npm |
 | webhooks | a Python that checks signatures of webhooks | PyPI |
 | reader | a Python that reads Parquet, Avro and Athena's SQL | PyPI |
 | duckdb | a Python with DuckDB, the reference for SQL results | PyPI |
@@ -109,6 +111,10 @@ def mirror_maker() -> pathlib.Path:
     return _jars("mirror-maker", HERE / "deploy" / "mirror" / "pom.xml")
 
 
+def debezium() -> pathlib.Path:
+    return _jars("debezium", HERE / "debezium" / "pom.xml")
+
+
 def kafka_3_9():
     return _jars("kafka-3.9", HERE / "kafka-3.9" / "pom.xml")
 
@@ -132,6 +138,10 @@ def _clients():
     return cache
 
 
+def kinesis_js() -> pathlib.Path:
+    return _clients().node_modules("kinesis-js", HERE / "aws" / "kinesis")
+
+
 def java_clients():
     cache = _clients()
     return f"{cache.java_classes()}:{cache.jars()}/*"
@@ -145,8 +155,9 @@ def python_clients():
     return _clients().python()
 
 
-WHAT = {"java-clients": java_clients, "seaweedfs": seaweedfs, "opensearch": opensearch, "kafka": kafka, "reader": reader,
-        "mirror-maker": mirror_maker,
+WHAT = {"kinesis-js": kinesis_js,
+        "java-clients": java_clients, "seaweedfs": seaweedfs, "opensearch": opensearch, "kafka": kafka, "reader": reader,
+        "mirror-maker": mirror_maker, "debezium": debezium,
         "webhooks": webhooks, "moto": moto, "nextest": nextest, "kafka-3.9": kafka_3_9, "python-clients": python_clients,
         "duckdb": duckdb, "flink-sql": flink_sql, "avro": avro, "msk-signer": msk_signer, "msk-iam-auth": msk_iam_auth}
 

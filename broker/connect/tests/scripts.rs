@@ -4,7 +4,7 @@
 //! what comes out. `with` keys are those of a connector; `transforms` and `predicates` follow from the
 //! aliases used. Parts are `topic`, `key`, `value` and `header NAME`. JSON with an envelope is read with
 //! its schema; `hex:` and base 16 digits are bytes. `OTTLA_FIX_SCRIPTS=1` writes what comes out into the
-//! scripts.
+//! scripts. `tests/deploy/test_debezium.py` runs the cases of Debezium's transforms with Debezium itself.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -124,6 +124,9 @@ fn outcome(case: &Case<'_>) -> Vec<String> {
             let mut lines = vec![];
             if &*record.topic != "orders" {
                 lines.push(format!("topic {}", record.topic));
+            }
+            if record.timestamp != record.original.timestamp {
+                lines.push(format!("timestamp {}", record.timestamp.unwrap()));
             }
             if record.key != SchemaAndValue::NULL {
                 lines.push(format!("key {}", shown(&with, &record.key)));

@@ -1,5 +1,6 @@
 //! Configurations as people write them, and what is wrong with those that are not right.
 
+use ottla_connect::config::classes::JAVA_PLUGINS;
 use ottla_connect::config::providers::{Lookup, Providers};
 use ottla_connect::config::tables::storage::{PARTITIONING, ROTATING};
 use ottla_connect::config::tables::{CONNECTOR, DISTRIBUTED, STANDALONE, WORKER};
@@ -110,12 +111,12 @@ fn every_wrong_key_is_named() {
         (
             "value.converter",
             "io.apicurio.registry.utils.converter.AvroConverter",
-            "Converter io.apicurio.registry.utils.converter.AvroConverter is not known; Java classes cannot be loaded",
+            "Converter io.apicurio.registry.utils.converter.AvroConverter is not known. {JAVA_PLUGINS}",
         ),
         (
             "transforms.mask.type",
             "x.Y",
-            "Transformation x.Y is not supported",
+            "Transformation x.Y is not supported. {JAVA_PLUGINS}",
         ),
         (
             "transforms.route.predicate",
@@ -140,7 +141,11 @@ fn every_wrong_key_is_named() {
     ] {
         let infos = validate(&with(&[(key, value)]));
         let errors: Vec<_> = infos.errors().map(|(_, e)| e).collect();
-        assert!(errors.contains(&message), "{key}={value}: {errors:?}");
+        let message = message.replace("{JAVA_PLUGINS}", JAVA_PLUGINS);
+        assert!(
+            errors.contains(&message.as_str()),
+            "{key}={value}: {errors:?}"
+        );
         assert_eq!(infos.error_count, errors.len());
     }
 }

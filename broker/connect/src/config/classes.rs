@@ -189,22 +189,24 @@ pub fn nearest_connector(name: &str) -> Option<&'static str> {
     ottla_base::nearest(name, Class::all().map(Class::name))
 }
 
+/// Ends the error for any class that is not built in.
+pub const JAVA_PLUGINS: &str = "Ottla's workers cannot load Java classes. Run Java plugins on Apache Kafka Connect, \
+    which works with Ottla's brokers: see docs/pipelines/java-connectors.md.";
+
 /// What to use in place of a connector class that is not built in.
 pub fn alternative(name: &str) -> String {
     let name = name.to_ascii_lowercase();
     let simple = simple_name(&name);
     let sink = |what: &str, class: &str, page: &str| {
         format!(
-            "Ottla has its own {what} sink, with other keys: set connector.class={class} and see docs/connect-{page}.md."
+            "Ottla has its own {what} sink, with other keys: set connector.class={class} and see docs/pipelines/{page}.md. {JAVA_PLUGINS}"
         )
     };
     let mentions = |words: &[&str]| words.iter().any(|word| name.contains(word));
     if simple.contains("source")
         || name.starts_with("io.debezium.connector") && !simple.contains("sink")
     {
-        "Source connectors are not supported, except io.ottla.connect.HttpSourceConnector, which receives records \
-         over HTTP."
-            .into()
+        format!("The only built-in source is io.ottla.connect.HttpSourceConnector. {JAVA_PLUGINS}")
     } else if mentions(&["s3", "minio"]) {
         sink("S3", "io.ottla.connect.S3SinkConnector", "s3")
     } else if mentions(&["elastic", "opensearch"]) {
@@ -219,11 +221,16 @@ pub fn alternative(name: &str) -> String {
             "io.ottla.connect.WebhookSinkConnector",
             "webhook",
         )
+    } else if mentions(&["jdbc", "postgres", "redshift"]) {
+        sink(
+            "PostgreSQL and Redshift",
+            "io.ottla.connect.JdbcSinkConnector",
+            "database",
+        )
     } else if simple.contains("sns") {
         sink("SNS", "io.ottla.connect.SnsSinkConnector", "sns")
     } else {
-        "Java plugins cannot be loaded; the built-in sinks write to S3, OpenSearch, HTTP and SNS."
-            .into()
+        JAVA_PLUGINS.into()
     }
 }
 

@@ -271,6 +271,13 @@ impl<'a> Validation<'a> {
     }
 }
 
+impl ConfigKeyInfo {
+    /// A key of a converter, transform or predicate, without a connector's prefix.
+    pub fn of(def: &Definition) -> ConfigKeyInfo {
+        key_info(def, def.name, None, -1)
+    }
+}
+
 fn key_info(def: &Definition, key: &str, group: Option<&str>, order: i32) -> ConfigKeyInfo {
     let mut documentation = def.doc.to_owned();
     match def.effect {

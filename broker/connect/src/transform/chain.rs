@@ -16,6 +16,8 @@ use crate::error::ConnectError;
 const TYPE: &str = "type";
 const PREDICATE: &str = "predicate";
 const NEGATE: &str = "negate";
+/// Kafka's limit.
+const TOPIC_BYTES_MAX: usize = 249;
 
 /// Keys of every transform, besides its own.
 const OF_TRANSFORM: &[Definition] = &[
@@ -97,7 +99,8 @@ impl Chain {
 
     /// `None` if a transform drops the record.
     pub fn apply(&mut self, mut record: SinkRecord) -> Result<Option<SinkRecord>, Failed> {
-        for step in &mut self.steps {
+        let mut router = None;
+        for (at, step) in self.steps.iter_mut().enumerate() {
             let holds = step.predicate.as_ref().is_none_or(|p| p.test(&record));
             if holds == step.negate && (step.predicate.is_some() || step.negate) {
                 continue;
@@ -110,9 +113,33 @@ impl Chain {
                 Some(changed) => record = changed,
                 None => return Ok(None),
             }
+            if step.transform.routes_by_content() {
+                router = Some(at);
+            }
         }
-        Ok(Some(record))
+        match router {
+            Some(at) if record.topic != record.source && !is_safe_topic(&record.topic) => {
+                Err(Failed {
+                    class: self.steps[at].class.clone(),
+                    error: ConnectError::data(format!(
+                        "The topic taken from the record must start with a letter or digit and have at most \
+                     {TOPIC_BYTES_MAX} of the characters a-z, A-Z, 0-9, '.', '_' and '-'"
+                    )),
+                })
+            }
+            _ => Ok(Some(record)),
+        }
     }
+}
+
+/// A name that Kafka allows, so that it is one segment in a path. Destinations reserve names that start with
+/// punctuation, as for system indices and an archive's manifests.
+fn is_safe_topic(name: &str) -> bool {
+    name.len() <= TOPIC_BYTES_MAX
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
 }
 
 fn aliases(props: &Props, key: &str) -> Vec<String> {

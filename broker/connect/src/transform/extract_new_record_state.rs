@@ -4,13 +4,11 @@
 //! (`delete.tombstone.handling.mode`); where none is given, Debezium 3's default `tombstone`.
 
 use super::Transform;
-use super::operand::{SchemaCache, rebuilt};
+use super::reshape::{Field, Reshaper};
 use crate::config::tables::{NULL, low, medium, text};
 use crate::config::{Check, ConfigValue, Definition, Kind, Settings, settings_list};
-use crate::data::{Header, Schema, SchemaAndValue, SinkRecord, Struct, Type, Value};
+use crate::data::{Header, Schema, SchemaAndValue, SchemaRef, SinkRecord, Struct, Type, Value};
 use crate::error::ConnectError;
-
-const NOT_BUILT: &str = "changed fields are not taken from headers";
 
 pub(super) const TABLE: &[Definition] = &[
     medium("delete.tombstone.handling.mode", Kind::String, NULL, "What becomes of deletions and of the tombstones after them.")
@@ -26,9 +24,9 @@ pub(super) const TABLE: &[Definition] = &[
     low("replace.null.with.default", Kind::Boolean, NULL, "Whether a null becomes the default of its field.")
         .without_effect("the converter's key of the same name decides"),
     low("route.by.field", Kind::String, text(""), "Field of the row whose value becomes the topic."),
-    low("drop.fields.header.name", Kind::String, NULL, "Header with names of fields to drop.").refused(NOT_BUILT),
-    low("drop.fields.from.key", Kind::Boolean, NULL, "Whether they are dropped from the key too.").refused(NOT_BUILT),
-    low("drop.fields.keep.schema.compatible", Kind::Boolean, NULL, "Whether only optional fields are dropped.").refused(NOT_BUILT),
+    low("drop.fields.header.name", Kind::String, NULL, "Header with names of fields to drop."),
+    low("drop.fields.from.key", Kind::Boolean, text("false"), "Whether they are dropped from the key too."),
+    low("drop.fields.keep.schema.compatible", Kind::Boolean, text("true"), "Whether only optional fields are dropped."),
 ];
 
 /// Which field of the event, and what it is called in the record.
@@ -75,30 +73,30 @@ impl Reference {
         })
     }
 
-    /// The field's schema, always optional, and its value in this event.
-    fn get(&self, event: &Struct) -> Option<SchemaAndValue> {
-        let of = |value: &Struct| {
-            let schema = value.schema().field_schema(&self.field)?;
-            let schema = schema.as_ref().clone().optional();
-            Some(SchemaAndValue::new(schema, value.get(&self.field)?.clone()))
+    /// The field with an optional schema, if its part of the event or the event itself has it.
+    fn get<'a>(&'a self, event: &Struct) -> Option<Field<'a>> {
+        let in_part = self.structure.and_then(|part| {
+            let schema = event
+                .schema()
+                .field_schema(part)?
+                .field_schema(&self.field)?;
+            match event.get(part)? {
+                Value::Struct(part) => Some((schema, part.get(&self.field)?)),
+                _ => Some((schema, &Value::Null)),
+            }
+        });
+        let in_event = || {
+            event
+                .schema()
+                .field_schema(&self.field)
+                .zip(event.get(&self.field))
         };
-        match self.structure {
-            None => of(event),
-            Some(name) => match event.get(name)? {
-                Value::Struct(inner) => of(inner),
-                // The whole part is missing in this event: null under its schema.
-                _ => {
-                    let schema = event
-                        .schema()
-                        .field_schema(name)?
-                        .field_schema(&self.field)?;
-                    Some(SchemaAndValue::new(
-                        schema.as_ref().clone().optional(),
-                        Value::Null,
-                    ))
-                }
-            },
-        }
+        let (schema, value) = in_part.or_else(in_event)?;
+        let optional = Schema {
+            default: None,
+            ..Schema::clone(schema).optional()
+        };
+        Some((self.name.as_str(), optional.into(), value.clone()))
     }
 }
 
@@ -121,7 +119,12 @@ pub(super) struct ExtractNewRecordState {
     fields: Vec<Reference>,
     headers: Vec<Reference>,
     route_by: String,
-    schemas: SchemaCache,
+    drop_header: String,
+    drops_from_key: bool,
+    drops_required: bool,
+    deleted_schema: SchemaRef,
+    rows: Reshaper,
+    reduced: Reshaper,
 }
 
 pub(super) fn build(settings: &Settings) -> Result<ExtractNewRecordState, ConnectError> {
@@ -144,8 +147,8 @@ pub(super) fn build(settings: &Settings) -> Result<ExtractNewRecordState, Connec
             Some("drop") => (Deletions::Drop, true),
             Some("rewrite") => (Deletions::Rewrite, true),
             Some("rewrite-with-tombstone") => (Deletions::Rewrite, false),
-            Some("delete-to-tombstone") => (Deletions::ToTombstone, true),
-            _ => (Deletions::Drop, false),
+            // Debezium's `tombstone` keeps a schema on the null, which would start a new file in the S3 sink.
+            _ => (Deletions::ToTombstone, true),
         }
     };
     let references = |key: &str, prefix: &str| {
@@ -164,63 +167,74 @@ pub(super) fn build(settings: &Settings) -> Result<ExtractNewRecordState, Connec
         fields: references("add.fields", "add.fields.prefix")?,
         headers: references("add.headers", "add.headers.prefix")?,
         route_by: settings.required_text("route.by.field").to_owned(),
-        schemas: SchemaCache::default(),
+        drop_header: settings
+            .text("drop.fields.header.name")
+            .unwrap_or_default()
+            .to_owned(),
+        drops_from_key: settings.boolean("drop.fields.from.key"),
+        drops_required: !settings.boolean("drop.fields.keep.schema.compatible"),
+        deleted_schema: Schema::new(Type::String).optional().into(),
+        rows: Reshaper::default(),
+        reduced: Reshaper::default(),
     })
 }
 
 /// A schema such as `server.table.Envelope`.
-fn is_event(value: &SchemaAndValue) -> bool {
+pub(super) fn is_event(value: &SchemaAndValue) -> bool {
     let name = value.schema.as_ref().and_then(|s| s.name.as_deref());
     name.is_some_and(|n| n.ends_with("Envelope")) && matches!(value.value, Value::Struct(_))
 }
 
 impl ExtractNewRecordState {
-    /// The row, with the fields that are added and `__deleted` where deletions are rewritten.
+    /// The row, with `__deleted` where deletions are rewritten and with the fields that are added.
     fn row(
         &mut self,
         row: Struct,
         event: &Struct,
         deleted: bool,
     ) -> Result<SchemaAndValue, ConnectError> {
-        let rewrite = self.deletions == Deletions::Rewrite;
-        let mut added = Vec::new();
-        for reference in &self.fields {
-            let missing = || {
-                let field = &reference.field;
-                ConnectError::config(format!(
-                    "Unable to find field {field} of add.fields in the event"
-                ))
-            };
-            added.push((&reference.name, reference.get(event).ok_or_else(missing)?));
+        let mut added: Vec<Field<'_>> = Vec::new();
+        if self.deletions == Deletions::Rewrite {
+            let text = Value::String(deleted.to_string());
+            added.push(("__deleted", self.deleted_schema.clone(), text));
         }
-        if added.is_empty() && !rewrite {
-            let schema = row.schema().clone();
-            return Ok(SchemaAndValue::new(schema, Value::Struct(row)));
+        added.extend(self.fields.iter().filter_map(|field| field.get(event)));
+        self.rows.change(row, added, |_, _| true)
+    }
+
+    fn route(&self, record: &mut SinkRecord, row: &Struct) -> Result<(), ConnectError> {
+        let topic = match row.get(&self.route_by) {
+            Some(Value::Null) => Some(String::new()),
+            value => value.and_then(Value::to_text),
+        };
+        let missing = || ConnectError::data(format!("The row has no field {}", self.route_by));
+        let topic = topic.ok_or_else(missing)?;
+        if !topic.trim().is_empty() {
+            record.topic = topic.into();
         }
-        let schema = self.schemas.get(row.schema(), |schema| {
-            let mut updated = schema.basics(Type::Struct);
-            updated.fields = schema.fields.clone();
-            for (name, value) in &added {
-                let schema = value.schema.clone().expect("a field of the event");
-                updated.fields.insert((*name).clone(), schema);
+        Ok(())
+    }
+
+    fn drop_fields(&mut self, record: &mut SinkRecord) -> Result<(), ConnectError> {
+        let names = match record.header(&self.drop_header).map(|h| &h.value.value) {
+            None | Some(Value::Null) => return Ok(()),
+            Some(Value::Array(names)) => names.clone(),
+            Some(_) => {
+                let message = format!("The header {} is no list of fields", self.drop_header);
+                return Err(ConnectError::data(message));
             }
-            if rewrite {
-                let text = Schema::new(Type::String).optional();
-                updated.fields.insert("__deleted".into(), text.into());
+        };
+        let drops_required = self.drops_required;
+        let keep = |name: &str, schema: &Schema| {
+            !(schema.optional || drops_required) || names.iter().all(|n| n.as_str() != Some(name))
+        };
+        let key = self.drops_from_key.then_some(&mut record.key);
+        for part in key.into_iter().chain([&mut record.value]) {
+            if let Value::Struct(fields) = &part.value {
+                *part = self.reduced.change(fields.clone(), Vec::new(), keep)?;
             }
-            Ok(updated)
-        })?;
-        let mut updated = Struct::new(schema.clone());
-        for (name, _, value) in row.iter() {
-            updated.put(name, value.clone());
         }
-        for (name, value) in added {
-            updated.put(name, value.value);
-        }
-        if rewrite {
-            updated.put("__deleted", deleted.to_string().as_str().into());
-        }
-        Ok(rebuilt(schema, updated.into_values()))
+        Ok(())
     }
 }
 
@@ -250,32 +264,38 @@ impl Transform for ExtractNewRecordState {
         let Value::Struct(event) = value.value else {
             unreachable!("an event is a struct");
         };
-        let found = self
-            .headers
-            .iter()
-            .filter_map(|r| Some((r.name.clone(), r.get(&event)?)));
+        let headers = self.headers.iter().filter_map(|r| r.get(&event));
         record
             .headers
-            .extend(found.map(|(key, value)| Header { key, value }));
+            .extend(headers.map(|(key, schema, value)| Header {
+                key: key.to_owned(),
+                value: SchemaAndValue::new(schema, value),
+            }));
         let of = |name: &str| match event.get(name) {
             Some(Value::Struct(row)) => Some(row.clone()),
             _ => None,
         };
-        let (row, deleted) = match (of("after"), self.deletions) {
-            (Some(row), _) => (row, false),
-            (None, Deletions::Drop) => return Ok(None),
-            (None, Deletions::ToTombstone) => return Ok(Some(record)),
-            (None, Deletions::Rewrite) => match of("before") {
-                Some(row) => (row, true),
-                None => return Err(ConnectError::data("The event has neither before nor after")),
-            },
-        };
-        if !self.route_by.is_empty() {
-            let topic = row.get(&self.route_by).and_then(Value::to_text);
-            let missing = || ConnectError::data(format!("The row has no field {}", self.route_by));
-            record.topic = topic.ok_or_else(missing)?.into();
+        let after = of("after");
+        let deleted = after.is_none();
+        let row = after.or_else(|| of("before"));
+        let is_truncation = row.is_none() && event.get("op").and_then(Value::as_str) != Some("d");
+        if is_truncation || deleted && self.deletions == Deletions::Drop {
+            return Ok(None);
         }
-        record.value = self.row(row, &event, deleted)?;
+        if let Some(row) = row.as_ref().filter(|_| self.routes_by_content()) {
+            self.route(&mut record, row)?;
+        }
+        if !deleted || self.deletions == Deletions::Rewrite {
+            let missing = || ConnectError::data("The event has neither before nor after");
+            record.value = self.row(row.ok_or_else(missing)?, &event, deleted)?;
+        }
+        if !self.drop_header.is_empty() {
+            self.drop_fields(&mut record)?;
+        }
         Ok(Some(record))
+    }
+
+    fn routes_by_content(&self) -> bool {
+        !self.route_by.is_empty()
     }
 }

@@ -79,7 +79,16 @@ impl Condition {
     }
 }
 
-fn field<'a>(value: &'a Value, path: &[String]) -> Option<&'a Value> {
+/// The names in a path without a condition, such as `$.a['b']`.
+pub(super) fn parse_path(text: &str) -> Result<Vec<String>, String> {
+    match Condition::parse(text)? {
+        Condition { path, test: None } => Ok(path),
+        _ => Err("a path without a condition is expected".into()),
+    }
+}
+
+/// `None` if it is missing or null.
+pub(super) fn field<'a>(value: &'a Value, path: &[String]) -> Option<&'a Value> {
     let found = path.iter().try_fold(value, |value, name| match value {
         Value::Struct(value) => value.get(name),
         Value::Map(map) => map.get(name),

@@ -1,6 +1,6 @@
 //! `RegexRouter`: makes another topic of a topic that a pattern matches.
 
-use regex::{Captures, Regex};
+use regex::Regex;
 
 use super::Transform;
 use crate::config::tables::{REQUIRED, high};
@@ -20,22 +20,22 @@ enum Part {
     Named(String),
 }
 
-pub(super) struct RegexRouter {
+/// A pattern for a whole text, and what replaces it.
+pub(super) struct Substitution {
     regex: Regex,
     replacement: Vec<Part>,
 }
 
+pub(super) struct RegexRouter(Substitution);
+
 pub(super) fn build(settings: &Settings) -> Result<RegexRouter, ConnectError> {
-    let regex = whole_regex(settings.required_text("regex"));
-    let regex = regex.map_err(|e| ConnectError::config(format!("regex: {e}")))?;
-    let replacement = replacement(settings.required_text("replacement"), &regex)?;
-    Ok(RegexRouter { regex, replacement })
+    Substitution::of(settings, "regex", "replacement").map(RegexRouter)
 }
 
 /// As `Matcher.replaceFirst` reads it: `\` takes the next character as it is; of digits after `$`, as many
 /// as still name a group.
-fn replacement(text: &str, regex: &Regex) -> Result<Vec<Part>, ConnectError> {
-    let fail = |why: &str| Err(ConnectError::config(format!("replacement {text}: {why}")));
+fn replacement(key: &str, text: &str, regex: &Regex) -> Result<Vec<Part>, ConnectError> {
+    let fail = |why: &str| Err(ConnectError::config(format!("{key} {text}: {why}")));
     let mut parts = Vec::new();
     let mut literal = String::new();
     let mut chars = text.chars().peekable();
@@ -85,24 +85,33 @@ fn replacement(text: &str, regex: &Regex) -> Result<Vec<Part>, ConnectError> {
     Ok(parts)
 }
 
-impl RegexRouter {
-    fn routed(&self, found: &Captures<'_>) -> String {
+impl Substitution {
+    pub fn of(
+        settings: &Settings,
+        regex_key: &str,
+        key: &str,
+    ) -> Result<Substitution, ConnectError> {
+        let regex = whole_regex(settings.required_text(regex_key));
+        let regex = regex.map_err(|e| ConnectError::config(format!("{regex_key}: {e}")))?;
+        let replacement = replacement(key, settings.required_text(key), &regex)?;
+        Ok(Substitution { regex, replacement })
+    }
+
+    /// `None` if the pattern does not match.
+    pub fn apply(&self, text: &str) -> Option<String> {
+        let found = self.regex.captures(text)?;
         let parts = self.replacement.iter().map(|part| match part {
             Part::Text(text) => text.as_str(),
             Part::Group(group) => found.get(*group).map_or("", |m| m.as_str()),
             Part::Named(name) => found.name(name).map_or("", |m| m.as_str()),
         });
-        parts.collect()
+        Some(parts.collect())
     }
 }
 
 impl Transform for RegexRouter {
     fn apply(&mut self, mut record: SinkRecord) -> Result<Option<SinkRecord>, ConnectError> {
-        let routed = self
-            .regex
-            .captures(&record.topic)
-            .map(|found| self.routed(&found));
-        if let Some(topic) = routed {
+        if let Some(topic) = self.0.apply(&record.topic) {
             record.topic = topic.into();
         }
         Ok(Some(record))

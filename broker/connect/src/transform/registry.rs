@@ -3,10 +3,12 @@
 use super::operand::{Side, sided};
 use super::{Predicate, Transform};
 use super::{
-    cast, extract_field, extract_new_record_state, filter, filter_condition, flatten, hash_field,
-    header_from, headers, hoist_field, insert_field, mask_field, predicate, regex_router,
-    replace_field, set_schema_metadata, timestamp_converter, timestamp_router, value_to_key,
+    cast, extract_field, extract_new_record_state, extract_topic, filter, filter_condition,
+    flatten, hash_field, header_from, header_to_value, headers, hoist_field, insert_field,
+    logical_router, mask_field, outbox_router, predicate, regex_router, replace_field,
+    set_schema_metadata, timestamp_converter, timestamp_router, tombstone_handler, value_to_key,
 };
+use crate::config::classes::JAVA_PLUGINS;
 use crate::config::{Definition, Settings};
 use crate::error::ConnectError;
 
@@ -125,6 +127,53 @@ pub const TRANSFORMS: &[TransformClass] = &[
         build: filter_condition::build,
     },
     on_side!("io.ottla.connect.transforms.HashField", hash_field),
+    on_record!(
+        "io.debezium.transforms.ByLogicalTableRouter",
+        logical_router::BY_TABLE,
+        logical_router::build
+    ),
+    on_record!(
+        "io.debezium.transforms.ToLogicalTopicRouter",
+        logical_router::TO_TOPIC,
+        logical_router::build
+    ),
+    on_record!(
+        "io.debezium.transforms.outbox.EventRouter",
+        outbox_router::TABLE,
+        outbox_router::build
+    ),
+    on_record!(
+        "io.debezium.transforms.HeaderToValue",
+        header_to_value::TABLE,
+        header_to_value::build
+    ),
+    TransformClass {
+        class: "io.confluent.connect.transforms.ExtractTopic",
+        sided: true,
+        table: extract_topic::CONFLUENT,
+        build: extract_topic::confluent,
+    },
+    on_record!(
+        "io.confluent.connect.transforms.ExtractTopic$Header",
+        extract_topic::HEADER,
+        extract_topic::header
+    ),
+    TransformClass {
+        class: "io.aiven.kafka.connect.transforms.ExtractTopic",
+        sided: true,
+        table: extract_topic::AIVEN,
+        build: extract_topic::aiven,
+    },
+    on_record!(
+        "io.confluent.connect.transforms.TombstoneHandler",
+        tombstone_handler::CONFLUENT,
+        tombstone_handler::build
+    ),
+    on_record!(
+        "io.aiven.kafka.connect.transforms.TombstoneHandler",
+        tombstone_handler::AIVEN,
+        tombstone_handler::build
+    ),
 ];
 
 pub const PREDICATES: &[PredicateClass] = &[
@@ -154,7 +203,7 @@ pub(super) fn transform(name: &str) -> Result<(&'static TransformClass, Side), C
     let (base, side) = match name.trim().split_once('$') {
         Some((base, "Key")) => (base, Some(Side::Key)),
         Some((base, "Value")) => (base, Some(Side::Value)),
-        Some(_) => (name, None),
+        Some(_) => (name.trim(), None),
         None => (name.trim(), None),
     };
     // Its name before Debezium 0.10.
@@ -170,8 +219,8 @@ pub(super) fn transform(name: &str) -> Result<(&'static TransformClass, Side), C
     let found = fitting.or_else(|| all.next());
     let Some(found) = found else {
         let near = ottla_base::nearest(base, TRANSFORMS.iter().map(|t| t.class));
-        let near = near.map_or(String::new(), |n| format!(". Did you mean {n}?"));
-        let message = format!("Transformation {name} is not supported{near}");
+        let near = near.map_or(String::new(), |n| format!(" Did you mean {n}?"));
+        let message = format!("Transformation {name} is not supported.{near} {JAVA_PLUGINS}");
         return Err(ConnectError::config(message));
     };
     match (found.sided, side) {
@@ -187,5 +236,16 @@ pub(super) fn transform(name: &str) -> Result<(&'static TransformClass, Side), C
 
 pub(super) fn predicate(name: &str) -> Result<&'static PredicateClass, ConnectError> {
     let found = PREDICATES.iter().find(|p| named(p.class, name.trim()));
-    found.ok_or_else(|| ConnectError::config(format!("Predicate {name} is not supported")))
+    found.ok_or_else(|| {
+        ConnectError::config(format!("Predicate {name} is not supported. {JAVA_PLUGINS}"))
+    })
+}
+
+/// The keys of a transform or predicate. `$Key` or `$Value` may be left out.
+pub fn keys(name: &str) -> Option<&'static [Definition]> {
+    let found = transform(name).or_else(|_| transform(&format!("{name}$Value")));
+    let table = found.map(|(class, _)| class.table);
+    table
+        .or_else(|_| predicate(name).map(|class| class.table))
+        .ok()
 }
