@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_proto::ids::NodeId;
 use ottla_proto::metadata::{
     FeatureRange, GROUP_VERSION, Image, METADATA_VERSION, MetadataRecord, OTTLA_VERSION,
-    SHARE_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, records,
+    SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, records,
 };
 use thiserror::Error;
 
@@ -126,7 +126,8 @@ fn decide_among(
     }
 }
 
-/// Transactions, the consumer protocol and share groups store records that `ottla.version` 0 forbids.
+/// Transactions, the consumer protocol and share groups store records that `ottla.version` 0 forbids. Dead-letter
+/// queues and streams groups need its level 2.
 fn check_dependency(
     image: &Image,
     request: &UpdateFeatures,
@@ -134,12 +135,22 @@ fn check_dependency(
 ) -> Result<(), FeatureError> {
     let requested = request.updates.iter().find(|u| u.feature == OTTLA_VERSION);
     let level = requested.map_or(image.feature(OTTLA_VERSION), |u| u.level);
-    let depends = [TRANSACTION_VERSION, GROUP_VERSION, SHARE_VERSION].contains(&&*update.feature);
-    match depends && update.level > 0 && level < 1 {
+    let depends = [
+        TRANSACTION_VERSION,
+        GROUP_VERSION,
+        SHARE_VERSION,
+        STREAMS_VERSION,
+    ]
+    .contains(&&*update.feature);
+    let needed = match (&*update.feature, update.level) {
+        (SHARE_VERSION, 2..) | (STREAMS_VERSION, _) => 2,
+        _ => 1,
+    };
+    match depends && update.level > 0 && level < needed {
         true => Err(FeatureError::Level {
             feature: update.feature.clone(),
             level: update.level,
-            reason: format!("It requires {OTTLA_VERSION} 1. Raise that feature first."),
+            reason: format!("It requires {OTTLA_VERSION} {needed}. Raise that feature first."),
         }),
         false => Ok(()),
     }

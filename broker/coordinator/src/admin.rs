@@ -13,7 +13,8 @@ use crate::{
 
 impl Shard {
     pub(crate) fn describe(&self, group_id: String) -> DescribedGroup {
-        let is_classic = self.durable.consumer(&group_id).is_none();
+        let is_classic =
+            self.durable.consumer(&group_id).is_none() && !self.is_streams_group(&group_id);
         let state = match is_classic {
             true => self.state_of(&group_id),
             false => GroupState::Dead,
@@ -132,6 +133,7 @@ impl Shard {
         let live = self.groups.get(id).filter(|g| g.state != GroupState::Empty);
         let subscribed = live.map(Group::subscribed_topics);
         let subscribed = subscribed.or_else(|| self.durable.consumer(id).map(Subscribed::from));
+        let subscribed = subscribed.or_else(|| self.durable.streams(id).map(Subscribed::from));
         if matches!(subscribed, Some(Subscribed::NotConsumers)) {
             return Err(GroupError::NonEmptyGroup);
         }

@@ -21,7 +21,7 @@ impl Shard {
         self.missing(records::group_of(key)?)
     }
 
-    fn missing(&self, id: &str) -> Option<Bytes> {
+    pub(crate) fn missing(&self, id: &str) -> Option<Bytes> {
         (!self.durable.knows(id)).then(|| Bytes::copy_from_slice(id.as_bytes()))
     }
 

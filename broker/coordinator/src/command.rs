@@ -209,7 +209,7 @@ pub struct FetchGroup {
     pub topics: Option<Vec<TopicPartitions>>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicPartitions {
     pub name: String,
     pub partitions: Vec<i32>,

@@ -139,7 +139,10 @@ impl Shard {
         }
         if let Some(group) = self.groups.get(&*request.group_id) {
             group.check_commit(request)?;
-        } else if request.generation_id >= 0 && !self.has_consumers(&request.group_id) {
+        } else if request.generation_id >= 0
+            && !self.has_consumers(&request.group_id)
+            && !self.is_streams_group(&request.group_id)
+        {
             return Err(match self.durable.contains(&request.group_id) {
                 true => GroupError::UnknownMemberId,
                 false => GroupError::IllegalGeneration,

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::consumer::ConsumerGroup;
 use crate::durable_group::DurableGroup;
 use crate::records::{Change, GroupValue};
+use crate::streams::{self, StreamsGroup};
 use crate::{ConsumerStates, Record, ReplayError};
 
 #[derive(Debug, Default)]
@@ -86,6 +87,7 @@ impl Entry {
             record_bytes: self.group.metadata_bytes,
             consumer_states: ConsumerStates::of(state.filter(|_| !self.group.is_share())),
             share_states: ConsumerStates::of(state.filter(|_| self.group.is_share())),
+            streams_states: streams::States::of(self.group.streams.as_ref().map(|s| s.state())),
         }
     }
 
@@ -111,6 +113,7 @@ pub(crate) struct Counts {
     pub(crate) record_bytes: usize,
     pub(crate) consumer_states: ConsumerStates,
     pub(crate) share_states: ConsumerStates,
+    pub(crate) streams_states: streams::States,
 }
 
 impl Counts {
@@ -128,6 +131,10 @@ impl Counts {
             .share_states
             .less(old.share_states)
             .plus(new.share_states);
+        self.streams_states = self
+            .streams_states
+            .less(old.streams_states)
+            .plus(new.streams_states);
     }
 }
 
@@ -207,6 +214,11 @@ impl Durable {
         self.groups.get(group)?.group.consumer.as_deref()
     }
 
+    /// Misses a cold group too.
+    pub(crate) fn streams(&self, group: &str) -> Option<&StreamsGroup> {
+        self.groups.get(group)?.group.streams.as_deref()
+    }
+
     /// The groups in memory from the id `from` on, including void ones.
     pub(crate) fn iter_from(&self, from: &str) -> impl Iterator<Item = (&Arc<str>, &DurableGroup)> {
         let entries = self.groups.range::<str, _>((Included(from), Unbounded));
@@ -268,6 +280,12 @@ impl Durable {
                     entry.written_ms = now_ms;
                 }
                 entry.change().change_consumer(change, is_share);
+            }),
+            Change::Streams { group, change } => self.update(&group, |entry| {
+                if value_len > 0 {
+                    entry.written_ms = now_ms;
+                }
+                entry.change().change_streams(change);
             }),
             Change::Offset {
                 group,
@@ -441,8 +459,7 @@ impl Durable {
             if let Some(metadata) = &group.metadata {
                 records.push(Record::group(id, metadata));
             }
-            let changes = group.consumer.iter().flat_map(|group| group.changes());
-            records.extend(changes.map(|change| change.record_of(id, group.is_share())));
+            records.extend(group.protocol_records(id));
             for (topic, partition, value) in group.offsets() {
                 records.push(Record::offset(id, topic, partition, value));
             }

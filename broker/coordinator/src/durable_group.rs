@@ -8,6 +8,7 @@ use crate::memory::{
     OFFSET_BYTES, PENDING_PARTITION_BYTES, STORED_GROUP_BYTES, STORED_MEMBER_BYTES, TOPIC_BYTES,
 };
 use crate::records::{GroupValue, OffsetValue};
+use crate::streams::{self, StreamsChange, StreamsGroup};
 use crate::subscription::CONSUMER;
 use crate::{GroupType, Record};
 
@@ -18,6 +19,8 @@ pub(crate) struct DurableGroup {
     pub(crate) metadata_bytes: usize,
     /// Takes the place of `metadata` in a group of the consumer protocol.
     pub(crate) consumer: Option<Box<ConsumerGroup>>,
+    /// The same in a streams group.
+    pub(crate) streams: Option<Box<StreamsGroup>>,
     /// Boxed, because a map node has room for eleven values even if the topic has one partition.
     pub(crate) offsets: BTreeMap<String, BTreeMap<i32, Box<OffsetValue>>>,
     /// Offsets of open transactions, by topic, partition and producer id.
@@ -70,12 +73,13 @@ impl DurableGroup {
     }
 
     pub(crate) fn has_metadata(&self) -> bool {
-        self.metadata.is_some() || self.consumer.is_some()
+        self.metadata.is_some() || self.consumer.is_some() || self.streams.is_some()
     }
 
-    /// Whether it has members of the consumer protocol.
+    /// Whether it has members of a protocol other than the classic one.
     pub(crate) fn has_consumers(&self) -> bool {
         self.consumer.as_ref().is_some_and(|c| c.has_members())
+            || self.streams.as_ref().is_some_and(|s| s.has_members())
     }
 
     pub(crate) fn is_share(&self) -> bool {
@@ -89,11 +93,25 @@ impl DurableGroup {
         self.consumer.take_if(|group| group.is_void());
     }
 
+    pub(crate) fn change_streams(&mut self, change: StreamsChange) {
+        self.streams.get_or_insert_default().apply(change);
+        self.streams.take_if(|group| group.is_void());
+    }
+
+    /// The records that make `consumer` and `streams`.
+    pub(crate) fn protocol_records(&self, id: &str) -> impl Iterator<Item = Record> {
+        let consumer = self.consumer.iter().flat_map(|group| group.changes());
+        let streams = self.streams.iter().flat_map(|group| group.changes());
+        let consumer = consumer.map(move |change| change.record_of(id, self.is_share()));
+        consumer.chain(streams.map(move |change| change.record(id)))
+    }
+
     /// The records that delete its metadata, but not its offsets.
     pub(crate) fn metadata_tombstones(&self, id: &str) -> Vec<Record> {
         let classic = self.metadata.iter().map(|_| Record::group_tombstone(id));
         let consumer = self.consumer.iter().flat_map(|group| group.tombstones(id));
-        classic.chain(consumer).collect()
+        let streams = self.streams.iter().flat_map(|group| group.tombstones(id));
+        classic.chain(consumer).chain(streams).collect()
     }
 
     /// Members of the stored generation.
@@ -112,6 +130,7 @@ impl DurableGroup {
             + 2 * id.len()
             + self.metadata_weight()
             + self.consumer.as_ref().map_or(0, |group| group.weight())
+            + self.streams.as_ref().map_or(0, |group| group.weight())
             + self.offsets.len() * TOPIC_BYTES
             + self.topic_name_bytes
             + self.held.number * OFFSET_BYTES
@@ -237,6 +256,7 @@ impl DurableGroup {
     /// Empty for a group that only stores offsets (a "simple" consumer).
     pub(crate) fn protocol_type(&self) -> &str {
         match self.group_type() {
+            GroupType::Consumer if self.streams.is_some() => streams::PROTOCOL_TYPE,
             GroupType::Consumer => CONSUMER,
             GroupType::Share => GroupType::Share.as_str(),
             GroupType::Classic => self.metadata.as_ref().map_or("", |m| &m.protocol_type),
@@ -247,6 +267,7 @@ impl DurableGroup {
         match self.consumer {
             Some(_) if self.is_share() => GroupType::Share,
             Some(_) => GroupType::Consumer,
+            None if self.streams.is_some() => GroupType::Consumer,
             None => GroupType::Classic,
         }
     }

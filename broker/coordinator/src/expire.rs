@@ -5,7 +5,7 @@
 //! | Empty | retention after the group became empty; after the commit if that time is not stored |
 //! | without protocol type | retention after its commit |
 //! | Stable consumers | retention after its commit, if its topic is no longer subscribed |
-//! | consumer protocol | retention after its commit, if its topic is not subscribed |
+//! | consumer protocol, streams | retention after its commit, if its topic is not subscribed |
 //! | otherwise | never |
 //!
 //! An expiry time from an old commit request takes the place of commit time and retention.
@@ -82,6 +82,8 @@ enum Rule {
 impl Rule {
     fn of(live: Option<&Group>, stored: &DurableGroup) -> Rule {
         if let Some(group) = stored.consumer.as_deref() {
+            return Rule::SinceCommitUnlessIn(group.into());
+        } else if let Some(group) = stored.streams.as_deref() {
             return Rule::SinceCommitUnlessIn(group.into());
         }
         if let Some(group) = live.filter(|g| g.state != GroupState::Empty) {

@@ -11,6 +11,7 @@ use crate::consumer::ConsumerGroup;
 use crate::durable::Durable;
 use crate::memory::LIVE_MEMBER_BYTES;
 use crate::records::GroupValue;
+use crate::streams::StreamsGroup;
 use crate::subscription::{CONSUMER, collect_topics};
 use crate::timers::{Timer, Timers};
 use crate::usage::States;
@@ -455,6 +456,12 @@ pub(crate) enum Subscribed {
 
 impl From<&ConsumerGroup> for Subscribed {
     fn from(group: &ConsumerGroup) -> Subscribed {
+        Subscribed::Topics(group.subscribed_topics().cloned().collect())
+    }
+}
+
+impl From<&StreamsGroup> for Subscribed {
+    fn from(group: &StreamsGroup) -> Subscribed {
         Subscribed::Topics(group.subscribed_topics().cloned().collect())
     }
 }

@@ -35,8 +35,10 @@ impl Shard {
         }
         if let Some(empty) = self.durable.consumer(&request.group_id) {
             decision.records.extend(empty.tombstones(&request.group_id));
-            self.settle(now, decision);
+        } else if let Some(empty) = self.durable.streams(&request.group_id) {
+            decision.records.extend(empty.tombstones(&request.group_id));
         }
+        self.settle(now, decision);
         let prefix = request.group_instance_id.as_ref();
         let prefix = prefix.unwrap_or(&request.client_id);
         let new_id = match request.member_id.is_empty() {

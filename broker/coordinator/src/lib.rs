@@ -1,4 +1,4 @@
-//! Kafka's group coordinator (classic and consumer protocol) as a pure state machine.
+//! Kafka's group coordinator (classic, consumer, share and streams groups) as a pure state machine.
 //!
 //! One [`Shard`] is the coordinator of one partition of `__consumer_offsets`: the groups that
 //! [`partition_for`] maps there, their members and their committed offsets. There is no I/O, no
@@ -65,6 +65,7 @@ mod join;
 mod leave;
 mod memory;
 mod partition;
+pub mod re2;
 mod rebalance;
 mod records;
 mod recovery;
@@ -72,6 +73,7 @@ mod response;
 mod scan;
 mod shard;
 pub mod share;
+pub mod streams;
 mod subscription;
 mod sweep;
 mod sync;

@@ -21,6 +21,11 @@ pub(crate) const SUBSCRIBED_TOPIC_BYTES: usize = 96;
 pub(crate) const PATTERN_BYTES: usize = 1024;
 pub(crate) const TARGET_BYTES: usize = 32;
 pub(crate) const OWNED_PARTITION_BYTES: usize = 96;
+// The same for streams groups. A name is also a config, a tag or a copartition group.
+pub(crate) const STREAMS_SUBTOPOLOGY_BYTES: usize = 1024;
+pub(crate) const STREAMS_NAME_BYTES: usize = 96;
+pub(crate) const TASK_BYTES: usize = 72;
+pub(crate) const OWNED_TASK_BYTES: usize = 192;
 /// A topic of a distinct subscription, while an assignment is computed.
 pub(crate) const ASSIGNOR_TOPIC_BYTES: usize = 24;
 
@@ -54,11 +59,19 @@ impl Shard {
         (self.config.pinned_bytes_max).saturating_sub(self.pinned_bytes())
     }
 
+    /// Whether a member and its group may take `needed` bytes. `old` is the weight of the member that it replaces.
+    pub(crate) fn may_admit(&self, group: &str, needed: usize, old: Option<usize>) -> bool {
+        let reserved = old.map_or(self.config.pinned_reserve_bytes, |_| 0);
+        let room = self.room_bytes().saturating_sub(reserved);
+        needed.saturating_sub(old.unwrap_or(0)) <= room && self.may_store(group)
+    }
+
     fn pinned_bytes(&self) -> usize {
         self.durable.pinned_bytes()
             + self.groups.len() * LIVE_GROUP_BYTES
             + self.totals.members * LIVE_MEMBER_BYTES
             + self.totals.metadata_bytes
             + self.fences.weight()
+            + self.streams.bytes
     }
 }

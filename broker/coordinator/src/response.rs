@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{
     DescribedConsumerGroup, EndTransaction, GroupError, Guard, Heartbeated, Producer, Record,
-    Rejected, Token,
+    Rejected, Token, streams,
 };
 
 /// What an operation decided. See the crate's contract for the order of records and replies.
@@ -164,6 +164,8 @@ pub struct DescribedMember {
     pub assignment: Bytes,
 }
 
+/// A streams group has [`GroupType::Consumer`] with a protocol type of its own, and
+/// [`GroupState::PreparingRebalance`] while it is not ready. The methods give Kafka's names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
     pub group_id: String,
@@ -191,6 +193,25 @@ impl GroupType {
 }
 
 impl ListedGroup {
+    pub fn is_streams(&self) -> bool {
+        self.group_type == GroupType::Consumer && self.protocol_type == streams::PROTOCOL_TYPE
+    }
+
+    pub fn type_name(&self) -> &'static str {
+        match self.is_streams() {
+            true => streams::PROTOCOL_TYPE,
+            false => self.group_type.as_str(),
+        }
+    }
+
+    pub fn state_name(&self) -> &'static str {
+        let not_ready = streams::State::NotReady;
+        match self.is_streams() && self.state == not_ready.into() {
+            true => not_ready.as_str(),
+            false => self.state.as_str(),
+        }
+    }
+
     /// Estimated memory of the group in a ListGroups response, as a value and encoded.
     pub fn weight(&self) -> usize {
         192 + 2 * (self.group_id.len() + self.protocol_type.len())

@@ -60,7 +60,7 @@ impl Purpose {
     fn visits_idle_groups(&self) -> bool {
         match self {
             Purpose::Sweep { .. } => true,
-            Purpose::List { states, .. } => is_wanted(states, GroupState::Empty),
+            Purpose::List { states, .. } => is_wanted(states, GroupState::Empty.as_str()),
             Purpose::Offsets {
                 with_members_only, ..
             } => !with_members_only,
@@ -170,10 +170,11 @@ impl Shard {
             if work >= STEP_WORK_MAX {
                 break true;
             }
-            let (id, offsets) = (id.clone(), group.held.number);
+            let (id, offsets, has_consumers) =
+                (id.clone(), group.held.number, group.has_consumers());
             scan.from = successor(&id);
             work += GROUP_WORK;
-            if !visits_idle_groups && !self.groups.contains_key(&id) && !self.has_consumers(&id) {
+            if !visits_idle_groups && !self.groups.contains_key(&id) && !has_consumers {
                 continue;
             }
             work += offsets;
@@ -186,7 +187,7 @@ impl Shard {
                 }
                 Purpose::List { states, .. } => {
                     let group = self.listed(&id);
-                    listed.extend(group.filter(|group| is_wanted(states, group.state)));
+                    listed.extend(group.filter(|group| is_wanted(states, group.state_name())));
                 }
                 Purpose::Offsets { found, .. } => found.extend(self.offsets_of(&id)),
             }
@@ -227,7 +228,7 @@ pub fn successor(id: &str) -> String {
 }
 
 /// An empty filter matches all states.
-fn is_wanted(states: &[String], state: GroupState) -> bool {
-    let matches = |s: &String| s.trim().eq_ignore_ascii_case(state.as_str());
+fn is_wanted(states: &[String], state: &str) -> bool {
+    let matches = |s: &String| s.trim().eq_ignore_ascii_case(state);
     states.is_empty() || states.iter().any(matches)
 }

@@ -12,6 +12,7 @@ use crate::fences::Fences;
 use crate::group::{Context, Group, Totals};
 use crate::records::{self, Record};
 use crate::scan::{Purpose, Scans};
+use crate::streams::LiveGroups;
 use crate::sweep::Sweeps;
 use crate::timers::{Timer, Timers};
 use crate::{
@@ -40,6 +41,7 @@ pub struct Shard {
     pub(crate) fences: Fences,
     /// The groups of the consumer protocol that have members.
     pub(crate) checked: HashMap<Arc<str>, Checked>,
+    pub(crate) streams: LiveGroups,
     /// Classic groups that have members or pending member ids. Other groups have only durable state.
     pub(crate) groups: HashMap<Arc<str>, Group>,
     pub(crate) timers: Timers,
@@ -67,6 +69,7 @@ impl Shard {
             durable: Durable::default(),
             fences: Fences::default(),
             checked: HashMap::new(),
+            streams: LiveGroups::default(),
             groups: HashMap::new(),
             timers: Timers::default(),
             totals: Totals::default(),
@@ -168,6 +171,9 @@ impl Shard {
             if self.durable.consumer(&id).is_some() {
                 self.restore_consumers(now, &mut decision, &id);
                 continue;
+            } else if self.is_streams_group(&id) {
+                self.restore_streams(now, &mut decision, &id);
+                continue;
             }
             self.activate(id.clone());
             self.with_group(now, &mut decision, &id, Group::restore);
@@ -175,17 +181,30 @@ impl Shard {
         assert!(decision.records.is_empty(), "loading writes nothing");
     }
 
-    /// Carries out one request. The records of the decision are replayed already.
-    pub fn handle(&mut self, now: Now, token: Token, command: Command) -> Decision {
+    /// Starts the decision of a request with the deletions that its groups are behind.
+    pub(crate) fn begin<'a>(
+        &mut self,
+        now: Now,
+        groups: impl FnOnce() -> Vec<&'a str>,
+    ) -> Decision {
         let mut decision = Decision::default();
-        let out = &mut decision;
         self.replayed = 0;
         if self.has_unswept_deletions() {
-            for id in command.stored_groups() {
-                self.purge(now, id, out);
+            for id in groups() {
+                self.purge(now, id, &mut decision);
             }
         }
-        if let Some(refusal) = self.refuse_share_group(&command) {
+        decision
+    }
+
+    /// Carries out one request. The records of the decision are replayed already.
+    pub fn handle(&mut self, now: Now, token: Token, command: Command) -> Decision {
+        let mut decision = self.begin(now, || command.stored_groups());
+        let out = &mut decision;
+        if let Some(refusal) = self
+            .refuse_share_group(&command)
+            .or_else(|| self.refuse_streams_group(&command))
+        {
             out.replies.push((token, refusal));
             return decision;
         }
@@ -312,6 +331,11 @@ impl Shard {
                     member,
                     deadline,
                 } => self.on_deadline(now, out, &group, member, deadline),
+                Timer::Streams {
+                    group,
+                    member,
+                    deadline,
+                } => self.on_streams_deadline(now, out, &group, &member, deadline),
             }
             self.settle(now, out);
         }
@@ -405,6 +429,8 @@ impl Shard {
     pub(crate) fn state_of(&self, group: &str) -> GroupState {
         if let Some(consumers) = self.durable.consumer(group) {
             return consumers.state();
+        } else if let Some(streams) = self.durable.streams(group) {
+            return streams.state().into();
         }
         match self.groups.get(group) {
             Some(live) => live.state,

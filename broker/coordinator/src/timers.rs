@@ -30,6 +30,12 @@ pub(crate) enum Timer {
         member: Arc<str>,
         deadline: Deadline,
     },
+    /// The same in a streams group.
+    Streams {
+        group: Arc<str>,
+        member: Arc<str>,
+        deadline: Deadline,
+    },
 }
 
 #[derive(Debug, Default)]

@@ -93,7 +93,7 @@ async fn report(command: &MigrateCommand, common: &Common) -> Result<Report, Str
     let source = cluster("source", servers, file)?;
     match command {
         MigrateCommand::Check(_) => {
-            migrate::check(&source, &APIS.each_ref().map(|api| api.key as i16)).await
+            migrate::check(&source, &APIS.each_ref().map(|api| api.key)).await
         }
         MigrateCommand::Verify {
             target,

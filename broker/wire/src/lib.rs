@@ -9,8 +9,9 @@
 //!   allocates whatever an array's count on the wire asks for.
 //! - [`fetch`]: an encoder for Fetch responses that leaves the records where they are.
 //! - [`legacy`]: the request versions that Kafka 3.9 has and `kafka-protocol` lacks.
-//! - [`newer`]: the versions that Kafka 4.3 has and `kafka-protocol` lacks.
+//! - [`newer`]: the versions that Kafka 4.4 has and `kafka-protocol` lacks.
 //! - [`share`]: encoders for responses of share groups.
+//! - [`streams`]: the messages of streams groups, which `kafka-protocol` lacks.
 //!
 //! Every limit is an argument. The crate has no clock, no I/O and no async runtime.
 
@@ -20,5 +21,7 @@ pub mod fetch;
 pub mod guard;
 pub mod legacy;
 pub mod newer;
+mod response;
 pub mod share;
+pub mod streams;
 mod varint;

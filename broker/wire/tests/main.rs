@@ -7,3 +7,4 @@ mod fuzz;
 mod guard;
 mod legacy;
 mod newer;
+mod streams;

@@ -68,13 +68,16 @@ pub fn describe_group(
         let inherited = key.broker.iter().filter_map(|k| broker::find(k.default));
         let inherited = inherited.flat_map(|def| broker_synonyms(def, server.values()));
         let value = match key.broker {
+            Some(_) if def.kind == Kind::List => {
+                group_config::list(server, overrides, key).join(",")
+            }
             Some(_) => group_config::number(server, overrides, key).to_string(),
             None => group_config::text(overrides, key).to_owned(),
         };
         let synonyms = own.into_iter().chain(inherited).collect();
         new_entry(def, Some(value), false, synonyms)
     };
-    group::GROUP.into_iter().map(entry).collect()
+    group::all().into_iter().map(entry).collect()
 }
 
 /// All configs of the broker.

@@ -20,6 +20,43 @@ static SHARE_TIMERS: Timers = [
     &SHARE_ASSIGNMENT_INTERVAL,
 ];
 
+static STREAMS_TIMERS: Timers = [
+    &STREAMS_SESSION_TIMEOUT,
+    &STREAMS_HEARTBEAT_INTERVAL,
+    &STREAMS_ASSIGNMENT_INTERVAL,
+];
+
+/// The settings of a streams group (KIP-1071).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StreamsSettings {
+    pub timers: GroupSettings,
+    pub initial_rebalance_delay_ms: i32,
+    pub standby_replicas: i32,
+    pub rack_tags: Vec<String>,
+    pub max_size: i32,
+}
+
+impl StreamsSettings {
+    pub fn of(server: &ServerConfig, configs: &Configs) -> StreamsSettings {
+        StreamsSettings {
+            timers: timers(server, configs, STREAMS_TIMERS),
+            initial_rebalance_delay_ms: number(server, configs, &STREAMS_INITIAL_DELAY),
+            standby_replicas: number(server, configs, &STREAMS_STANDBY_REPLICAS),
+            rack_tags: list(server, configs, &STREAMS_RACK_TAGS),
+            max_size: server.values().int("group.streams.max.size").max(1),
+        }
+    }
+
+    /// Whether the broker's configuration allows streams groups.
+    pub fn is_enabled(server: &ServerConfig) -> bool {
+        let protocols = server
+            .values()
+            .list("group.coordinator.rebalance.protocols");
+        protocols.iter().any(|protocol| protocol == "streams")
+    }
+}
+
 /// The timers of a group of the consumer protocol, or of a share group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
@@ -37,6 +74,28 @@ pub struct ShareSettings {
     pub may_renew: bool,
     pub read_committed: bool,
     pub reset: OffsetReset,
+}
+
+/// Where a share group's dead letters go (KIP-1191).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeadLetterQueue<'a> {
+    pub topic: &'a str,
+    pub copies_records: bool,
+}
+
+impl DeadLetterQueue<'_> {
+    /// The topic config that lets share groups write to a topic.
+    pub const ENABLE_KEY: &'static str = "errors.deadletterqueue.group.enable";
+
+    /// `None` if a group with these configs has none.
+    pub fn of(configs: &Configs) -> Option<DeadLetterQueue<'_>> {
+        let topic = text(configs, &DEAD_LETTER_TOPIC);
+        (!topic.is_empty()).then(|| DeadLetterQueue {
+            topic,
+            copies_records: text(configs, &DEAD_LETTER_COPY).eq_ignore_ascii_case("true"),
+        })
+    }
 }
 
 /// `share.auto.offset.reset`.
@@ -134,15 +193,38 @@ pub(super) fn number(server: &ServerConfig, configs: &Configs, key: &GroupDef) -
         server.values(),
     );
     let value = match own(configs, key) {
-        Some(value) => value
-            .max(values.int(broker.min))
-            .min(values.int(broker.max)),
+        Some(value) => {
+            let (min, max) = bounds(server, broker);
+            value.max(min).min(max)
+        }
         None => values.int(broker.default),
     };
     match key.def.valid {
         Valid::AtLeast(min) => value.max(min as i32),
         Valid::Between(min, max) => value.clamp(min as i32, max as i32),
         _ => value,
+    }
+}
+
+fn bounds(server: &ServerConfig, broker: &BrokerKeys) -> (i32, i32) {
+    let bound = |key: &str, none| match key {
+        UNBOUNDED => none,
+        key => server.values().int(key),
+    };
+    (bound(broker.min, 0), bound(broker.max, i32::MAX))
+}
+
+/// The value of a list that overrides a broker key.
+pub(super) fn list(server: &ServerConfig, configs: &Configs, key: &GroupDef) -> Vec<String> {
+    match (configs.get(key.def.name), &key.broker) {
+        (None, Some(broker)) => server.values().list(broker.default).to_vec(),
+        _ => {
+            let items = text(configs, key).split(',').map(str::trim);
+            items
+                .filter(|item| !item.is_empty())
+                .map(str::to_owned)
+                .collect()
+        }
     }
 }
 
@@ -158,23 +240,23 @@ fn own(configs: &Configs, key: &GroupDef) -> Option<i32> {
 
 /// Checks well-formed configs against the broker's bounds and against each other.
 pub fn validate_group_configs(server: &ServerConfig, configs: &Configs) -> Result<(), ConfigError> {
-    for key in GROUP {
+    for key in all() {
         let (Some(broker), Some(value)) = (&key.broker, own(configs, key)) else {
             continue;
         };
-        let (min, max) = (
-            server.values().int(broker.min),
-            server.values().int(broker.max),
-        );
+        let (min, max) = bounds(server, broker);
         if !(min..=max).contains(&value) {
             let fault = Fault::Outside(
-                format!("{min} ({})", broker.min),
+                match broker.min {
+                    UNBOUNDED => min.to_string(),
+                    key => format!("{min} ({key})"),
+                },
                 format!("{max} ({})", broker.max),
             );
             return Err(ConfigError::invalid(&key.def, &value.to_string(), fault));
         }
     }
-    for keys @ [session_timeout, ..] in [CONSUMER_TIMERS, SHARE_TIMERS] {
+    for keys @ [session_timeout, ..] in [CONSUMER_TIMERS, SHARE_TIMERS, STREAMS_TIMERS] {
         let settings = timers(server, configs, keys);
         let is_overridden = keys.iter().any(|key| configs.contains_key(key.def.name));
         if is_overridden && settings.session_timeout_ms <= settings.heartbeat_interval_ms {
@@ -182,6 +264,11 @@ pub fn validate_group_configs(server: &ServerConfig, configs: &Configs) -> Resul
             let value = settings.session_timeout_ms.to_string();
             return Err(ConfigError::invalid(&session_timeout.def, &value, fault));
         }
+    }
+    let topic = text(configs, &DEAD_LETTER_TOPIC);
+    if topic.starts_with("__") {
+        let fault = Fault::NotBuilt("the name of a dead-letter topic must not start with __");
+        return Err(ConfigError::invalid(&DEAD_LETTER_TOPIC.def, topic, fault));
     }
     let reset = text(configs, &AUTO_OFFSET_RESET);
     if OffsetReset::parse(reset).is_none() {

@@ -35,6 +35,8 @@ mod topic_config;
 mod values;
 
 #[cfg(test)]
+mod kafka_tests;
+#[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
@@ -48,8 +50,8 @@ pub use describe::{
 pub use environment::{key_of, variable_of};
 pub use error::ConfigError;
 pub use group_config::{
-    GroupSettings, OffsetReset, ShareSettings, group_settings, share_group_settings,
-    share_settings, validate_group_configs,
+    DeadLetterQueue, GroupSettings, OffsetReset, ShareSettings, StreamsSettings, group_settings,
+    share_group_settings, share_settings, validate_group_configs,
 };
 pub use ottla_base::{key_with_prefix, nearest, properties};
 pub use reference::{key_reference, reference_markdown};
@@ -62,7 +64,7 @@ pub use server::{
 pub use stored::{check_feature_level, ineffective_line};
 pub use support::{Support, topic_setting_support};
 pub use topic_config::{
-    Compaction, TimestampType, TopicCompression, TopicConfig, topic_compression, topic_config,
-    validate_topic_config, validate_topic_configs,
+    Compaction, TimestampType, TopicCompression, TopicConfig, max_decompressed_message_bytes,
+    topic_compression, topic_config, validate_topic_config, validate_topic_configs,
 };
 pub use values::{Origin, Setting, Source, Values};

@@ -23,7 +23,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// | --- | --- |
 /// | 0 | The formats of release 0.1.0, to which the cluster can be rolled back. |
 /// | 1 | Data directory format 3. Every node speaks peer version 2, and reads the configs that `config/stored.rs` gates. Producers have rows, batches are stored by lifetime, and empty groups are removed. Transactions, share groups, group configs, ACLs, SCRAM credentials and client quotas are available. |
-/// | 2 | Data directory format 4. SQL rules write state format 2. The metadata records recoveries and disconnected users, and can hold the voters. Replicas can store gaps. |
+/// | 2 | Data directory format 4. SQL rules write state format 2. The metadata records recoveries and disconnected users, and can hold the voters. Replicas can store gaps. Streams groups are available. Share state can hold pending dead letters. |
 pub const OTTLA_VERSION: &str = "ottla.version";
 
 /// KIP-890. Clients use the transaction protocol v2 from level 2 on. The classic protocol works at every level.
@@ -32,8 +32,11 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Level 1 enables the consumer group protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
 
-/// Level 1 enables share groups (KIP-932).
+/// Level 1 enables share groups (KIP-932), and level 2 their dead-letter queues (KIP-1191).
 pub const SHARE_VERSION: &str = "share.version";
+
+/// Level 1 enables streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
 
 /// A feature that is not listed is neither advertised nor can it be finalized.
 pub const SUPPORTED_FEATURES: &[FeatureRange] = &[
@@ -63,6 +66,12 @@ pub const SUPPORTED_FEATURES: &[FeatureRange] = &[
     },
     FeatureRange {
         name: SHARE_VERSION,
+        min_level: 0,
+        max_level: 2,
+        bootstrap_level: 2,
+    },
+    FeatureRange {
+        name: STREAMS_VERSION,
         min_level: 0,
         max_level: 1,
         bootstrap_level: 1,

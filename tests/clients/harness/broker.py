@@ -48,6 +48,11 @@ SETTINGS = {
     "group.min.session.timeout.ms": "1000",
     "group.share.heartbeat.interval.ms": "200",
     "group.share.min.heartbeat.interval.ms": "100",
+    "group.streams.assignment.interval.ms": "0",
+    "group.streams.heartbeat.interval.ms": "200",
+    "group.streams.initial.rebalance.delay.ms": "0",
+    "group.streams.min.heartbeat.interval.ms": "100",
+    "group.streams.min.session.timeout.ms": "1000",
     "log.cleaner.backoff.ms": "100",
     "log.initial.task.delay.ms": "3600000",  # no retention meanwhile: many records have timestamps of 1970
     "num.partitions": "2",

@@ -133,5 +133,6 @@ SUITES = [
     Suite("cli", 600, _pytest("cli", limit_s=180), count_pytest),
     Suite("health", 900, _pytest("health", limit_s=400), count_pytest, shards=2, secure=False),
     Suite("connectors", 900, _pytest("connectors", limit_s=400), count_pytest, shards=2, secure=False),
+    Suite("streams-groups", 400, _with_java_tools("streams_groups", limit_s=120), count_pytest),
     Suite("kcat", 60, _kcat, count_pytest),
 ]

@@ -9,31 +9,35 @@ import collections
 import contextlib
 import itertools
 import os
+import signal
 import subprocess
 import threading
 
 import pytest
+from cli.support import Ottla
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import BROKERS, REPLICAS, wait_for
+from streams_groups.protocol import describe
 
 SERVERS = ",".join(BROKERS)
 CLIENT = {"bootstrap.servers": SERVERS, "log_level": 0}
 PARTITIONS = 3
 WORDS = [f"word-{i}" for i in range(20)]
 WAIT_S = 180
+IDS = ["streams-classic", "streams-protocol", "flink"]
 
 
 class Application:
-    """One of the two JVMs. Its log is kept if the suite fails."""
+    """One JVM. Its log is kept if the suite fails."""
 
-    def __init__(self, framework, source, target, directory):
-        (directory / "state").mkdir()
-        self.log = f"{framework}.log"
+    def __init__(self, framework, source, target, directory, *arguments):
+        (directory / "state").mkdir(parents=True)
+        self.log = f"{framework}-{directory.name}.log"
         self.command = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
         self.command += [f"-Djava.io.tmpdir={directory}", "-Dorg.slf4j.simpleLogger.showDateTime=true"]
         self.command += ["-cp", os.environ[f"{framework.upper()}_CLASS_PATH"], "Count"]
-        self.command += [SERVERS, source, target, directory / "state"]
+        self.command += [SERVERS, source, target, directory / "state", *arguments]
         self.start()
 
     def start(self):
@@ -97,27 +101,43 @@ class Output:
         self.consumer.close()
 
 
+def has_standbys(group):
+    described = describe(group)
+    standbys = [tasks["partitions"] for member in described["members"] for tasks in member["assignment"]["standby"]]
+    return described["state"] == "Stable" and sum(map(len, standbys)) == PARTITIONS
+
+
 @pytest.mark.control
-@pytest.mark.parametrize("framework", ["streams", "flink"])
-def test_counts_are_exact(framework, broker, name, tmp_path):
+@pytest.mark.parametrize("framework, arguments", [("streams", []), ("streams", ["streams"]), ("flink", [])], ids=IDS)
+def test_counts_are_exact(framework, arguments, broker, name, tmp_path):
     source, target = f"{name}-input", f"{name}-output"
     admin = AdminClient(CLIENT)
     for created in admin.create_topics([NewTopic(topic, PARTITIONS, REPLICAS) for topic in (source, target)]).values():
         created.result(WAIT_S)
+    if arguments:
+        configs = ["--config", "streams.num.standby.replicas=1", "--config", "streams.session.timeout.ms=6000"]
+        Ottla("--bootstrap-server", SERVERS)("group", "alter", source, *configs)
 
     with (
         contextlib.closing(Input(source)) as words,
-        contextlib.closing(Application(framework, source, target, tmp_path)) as application,
+        contextlib.ExitStack() as stack,
         contextlib.closing(Output(target, "read_committed")) as committed,
         contextlib.closing(Output(target, "read_uncommitted")) as uncommitted,
     ):
+        # With the streams protocol, a second instance has standby tasks and takes over from the one that is killed.
+        applications = [
+            stack.enter_context(contextlib.closing(Application(framework, source, target, tmp_path / part, *arguments)))
+            for part in ("ab" if arguments else "a")
+        ]
+        victims = itertools.cycle(applications)
 
         def catch_up(ahead):
             """Waits until the committed output covers the input so far, and `ahead` more of each word."""
             goal = {word: words.acknowledged[word] + ahead for word in WORDS}
 
             def reached():
-                assert application.process.poll() is None, f"the application exited, see {application.log}"
+                for one in applications:
+                    assert one.process.poll() in (None, -signal.SIGKILL), f"the application exited, see {one.log}"
                 for word, counts in committed.poll().items():
                     expected = list(itertools.accumulate(range(1, len(counts) + 1)))
                     assert counts == expected, f"a lost or repeated record of {word}"
@@ -126,7 +146,12 @@ def test_counts_are_exact(framework, broker, name, tmp_path):
             wait_for(reached, "the committed output to catch up", WAIT_S)
 
         def kill_application():
+            if arguments:
+                wait_for(lambda: has_standbys(source), "a standby of every stateful task", WAIT_S)
+            application = next(victims)
             application.close()
+            if arguments:
+                catch_up(5)
             application.start()
             catch_up(5)
 
@@ -138,9 +163,9 @@ def test_counts_are_exact(framework, broker, name, tmp_path):
             broker.start(node)
             catch_up(5)
             kill_application()
-        application.close()
+        applications[0].close()
         broker.crash()
-        application.start()
+        applications[0].start()
         catch_up(5)
         # The test proves little unless a kill interrupted a transaction, whose records were then written again.
         for _ in range(10):

@@ -9,7 +9,7 @@ import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThr
  * Reads "WORD INCREMENT" values and writes (word, count so far) for each, with exactly_once_v2, through a repartition
  * topic and a RocksDB store with a changelog. Runs until it is killed.
  *
- * <p>Arguments: bootstrap servers, input topic, output topic, state directory.
+ * <p>Arguments: bootstrap servers, input topic, output topic, state directory, and optionally the group protocol.
  */
 public final class Count {
     private Count() {}
@@ -25,8 +25,12 @@ public final class Count {
         settings.put("num.stream.threads", 2);
         settings.put("commit.interval.ms", 500);
         settings.put("statestore.cache.max.bytes", 0); // emit every update
-        settings.put("session.timeout.ms", 6000);
-        settings.put("heartbeat.interval.ms", 500);
+        if (args.length > 4) {
+            settings.put("group.protocol", args[4]);
+        } else {
+            settings.put("session.timeout.ms", 6000);
+            settings.put("heartbeat.interval.ms", 500);
+        }
         settings.put("enable.metrics.push", false);
 
         StreamsBuilder builder = new StreamsBuilder();

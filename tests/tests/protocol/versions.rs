@@ -171,6 +171,8 @@ async fn every_advertised_version_answers() {
         probe_groups(&mut prober).await;
         probe_transactions(&mut prober).await;
         probe_admin(&mut prober).await;
+        // The crate lacks the APIs of streams groups. The security matrix sends each of their versions.
+        prober.advertised.retain(|key, _| ![88, 89].contains(key));
         let mut failures = prober.failures;
         if !is_reference() {
             failures.extend(

@@ -59,7 +59,7 @@ async fn matrix(server: &Server) -> Vec<(Probe, Vec<i16>)> {
         for version in api.min_version.max(first.map_or(0, |(_, v)| *v))..=api.max_version {
             let mut is_probed = false;
             for (probe, versions) in &mut matrix {
-                if probe.api as i16 == api.api_key && probe.versions.contains(&version) {
+                if probe.api == api.api_key && probe.versions.contains(&version) {
                     versions.push(version);
                     is_probed = true;
                 }
@@ -145,7 +145,7 @@ async fn ask(connection: &mut Connection, probe: &Probe, version: i16, names: &N
 }
 
 fn label(probe: &Probe, version: i16) -> String {
-    format!("{:?} v{version} (line {})", probe.api, probe.line)
+    format!("{} v{version} (line {})", probe.name, probe.line)
 }
 
 /// What the super user sees of the resources that the probes try to change or create.
@@ -197,7 +197,10 @@ fn leak(request: &[u8], response: &[u8]) -> Option<String> {
 async fn without_acls(server: &Server, matrix: &[(Probe, Vec<i16>)], names: &Names) -> Vec<String> {
     let (mut alice, mut problems) = (server.connect("alice").await, Vec::new());
     // After a login, a handshake starts another one.
-    for (probe, versions) in matrix.iter().filter(|m| m.0.api != ApiKey::SaslHandshake) {
+    for (probe, versions) in matrix
+        .iter()
+        .filter(|m| m.0.api != ApiKey::SaslHandshake as i16)
+    {
         for &version in versions {
             let mut problem = |what| problems.push(format!("{}: {what}", label(probe, version)));
             let existing = ask(&mut alice, probe, version, names).await;
@@ -399,7 +402,7 @@ async fn no_api_answers_a_caller_who_has_not_logged_in() {
         for (probe, versions) in &matrix {
             for version in lowest_and_highest(versions) {
                 let frame = || probe.frame(version, &names);
-                let of_api = frames.entry(probe.api as i16).or_insert_with(BTreeMap::new);
+                let of_api = frames.entry(probe.api).or_insert_with(BTreeMap::new);
                 of_api.entry(version).or_insert_with(frame);
             }
         }

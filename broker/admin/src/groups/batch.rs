@@ -29,6 +29,10 @@ pub struct Results<T> {
 }
 
 impl<T> Results<T> {
+    pub fn found(&mut self) -> impl Iterator<Item = &mut T> {
+        self.found.values_mut().flatten()
+    }
+
     pub fn take(&mut self, group: &str) -> Result<T> {
         self.found
             .remove(group)

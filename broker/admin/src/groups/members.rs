@@ -10,12 +10,12 @@ use serde::Serialize;
 
 use super::assignment::{self, Assignment};
 use super::batch::{Batch, Results, ask};
-use super::{CLASSIC, CONSUMER, SHARE};
+use super::{CLASSIC, CONSUMER, SHARE, STREAMS};
 use crate::{Cluster, Result, check};
 
 /// The group types that [`read`] supports.
-pub const TYPES: [&str; 3] = [CLASSIC, CONSUMER, SHARE];
-const ACTION: &str = "describe a group";
+pub const TYPES: [&str; 4] = [CLASSIC, CONSUMER, SHARE, STREAMS];
+pub(super) const ACTION: &str = "describe a group";
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Member {
@@ -43,12 +43,13 @@ pub async fn read(
     match kind {
         CONSUMER => ask::<ConsumerGroupDescribeRequest>(cluster, address, groups).await,
         SHARE => ask::<ShareGroupDescribeRequest>(cluster, address, groups).await,
+        STREAMS => super::streams::read(cluster, address, groups).await,
         _ => ask::<DescribeGroupsRequest>(cluster, address, groups).await,
     }
 }
 
 impl Member {
-    fn new(id: &str, client_id: &str, host: &str, mut assignment: Assignment) -> Member {
+    pub(super) fn new(id: &str, client_id: &str, host: &str, mut assignment: Assignment) -> Member {
         assignment
             .values_mut()
             .for_each(|partitions| partitions.sort_unstable());

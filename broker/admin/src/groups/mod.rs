@@ -9,6 +9,7 @@ mod lag;
 mod list;
 mod members;
 mod seek;
+mod streams;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{DeleteGroupsRequest, GroupId};
@@ -32,13 +33,14 @@ pub use seek::{Change, Plan, Selection, Target, apply_seek, plan_seek};
 const CLASSIC: &str = "classic";
 const CONSUMER: &str = "consumer";
 const SHARE: &str = "share";
+const STREAMS: &str = "streams";
 /// The state of a group without members.
 const EMPTY: &str = "Empty";
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Group {
     pub name: String,
-    /// `classic`, `consumer`, `share`, or another of Kafka's types.
+    /// `classic`, `consumer`, `share`, `streams`, or another of Kafka's types.
     #[serde(rename = "type")]
     pub kind: String,
     /// What the members are, such as `consumer` or `connect`.

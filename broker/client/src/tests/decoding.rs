@@ -87,9 +87,10 @@ fn reencode_key(key: i16, version: i16, bytes: &[u8]) -> Result<Vec<u8>, ErrorKi
     reencode(version, bytes)
 }
 
-/// Every API key and version with a response schema.
+/// Every API key and version with a response schema that `kafka-protocol` decodes.
 fn schemas() -> Vec<(i16, i16)> {
-    let apis = (0..i16::MAX).filter_map(guard::find_response);
+    let keys = (0..i16::MAX).filter(|key| ApiKey::try_from(*key).is_ok());
+    let apis = keys.filter_map(guard::find_response);
     apis.flat_map(|api| api.versions().map(|version| (api.key(), version)))
         .collect()
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::{AssignedTopic, Assignment, Partition, by_topic};
-use crate::TopicPartitions;
+use crate::{TopicPartitions, streams};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TopicInfo {
@@ -30,9 +30,17 @@ pub trait Catalog: Send {
     fn topic_name(&self, id: Uuid) -> Option<String>;
     fn topics_matching(&self, matches: &dyn Fn(&str) -> bool) -> BTreeSet<String>;
     fn timing(&self, group_id: &str, is_share: bool) -> Timing;
+
+    fn streams_settings(&self, _group_id: &str) -> streams::Settings {
+        streams::Settings::default()
+    }
 }
 
 impl dyn Catalog {
+    pub(crate) fn partitions(&self, name: &str) -> Option<i32> {
+        Some(self.topic(name)?.partitions)
+    }
+
     /// Leaves out deleted topics.
     pub(crate) fn named<'a>(
         &self,

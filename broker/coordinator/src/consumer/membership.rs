@@ -72,9 +72,7 @@ impl Shard {
             + matched.map_or(0, |matched| matched.weight(&new.pattern))
             + (group.weight() - stored)
             + self.durable.bytes_to_pin(id);
-        let reserved = old.map_or(self.config.pinned_reserve_bytes, |_| 0);
-        let room = self.room_bytes().saturating_sub(reserved);
-        if needed.saturating_sub(old.unwrap_or(0)) > room || !self.may_store(id) {
+        if !self.may_admit(id, needed, old) {
             decision.refusals.push(Refusal::Memory { group_id });
             return Err(GroupError::CoordinatorNotAvailable);
         }

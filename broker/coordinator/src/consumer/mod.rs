@@ -44,7 +44,11 @@ pub use catalog::{Catalog, Timing, TopicInfo};
 pub(crate) use member::{Classic, Current, Epochs, Progress, Subscription};
 pub(crate) use membership::Deadline;
 pub use pattern::without_quotes;
-pub(crate) use state::{ConsumerChange, ConsumerGroup, GroupEpoch, Matched, TargetEpoch};
+pub(crate) use state::{
+    ConsumerChange, ConsumerGroup, FIRST_EPOCH, GroupEpoch, Matched, Tally, TargetEpoch, add,
+    replace,
+};
+pub(crate) use target::hash;
 pub use viewer::Viewer;
 
 use crate::{Decision, Now, Shard};

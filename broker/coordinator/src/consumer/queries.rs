@@ -50,15 +50,17 @@ impl Shard {
     ) -> Result<(), Cause> {
         let (id, epoch) = (request.member_id.as_str(), request.generation_id);
         let is_transactional = request.producer.is_some();
+        if let Some(group) = self.durable.streams(&request.group_id) {
+            return group.check_commit(request, knows_epochs);
+        }
         let Some(group) = self.durable.consumer(&request.group_id) else {
-            let needs_group = knows_epochs && !is_transactional && epoch >= 0;
+            let needs_group = knows_epochs && epoch >= 0;
             return match needs_group && self.state_of(&request.group_id) == GroupState::Dead {
                 true => Err(GroupError::GroupIdNotFound.into()),
                 false => Ok(()),
             };
         };
-        let is_anonymous = epoch == -1 && id.is_empty() && request.group_instance_id.is_none();
-        if (epoch < 0 && !group.has_members()) || (is_transactional && is_anonymous) {
+        if request.needs_no_member(group.has_members()) {
             return Ok(());
         }
         let (member, current) = (group.member(id, None)?, group.current(id));
@@ -79,8 +81,6 @@ impl Shard {
         };
         if epoch == current.epoch || (epoch < current.epoch && has_owned_all()) {
             Ok(())
-        } else if is_transactional {
-            Err(GroupError::IllegalGeneration.into())
         } else {
             Err(wrong_epoch(member))
         }
@@ -94,6 +94,12 @@ impl Shard {
         epoch: i32,
     ) -> Result<(), Rejected> {
         let groups = request.groups.iter();
+        for group in groups
+            .clone()
+            .filter_map(|g| self.durable.streams(&g.group_id))
+        {
+            group.check_fetch(member_id, epoch)?;
+        }
         for group in groups.filter_map(|g| self.durable.consumer(&g.group_id)) {
             let member = group.member(member_id, None)?;
             if epoch != group.current(member_id).epoch {
@@ -101,6 +107,16 @@ impl Shard {
             }
         }
         Ok(())
+    }
+}
+
+impl CommitOffsets {
+    /// Tools commit while a group is empty, and old transactional producers name no member.
+    pub(crate) fn needs_no_member(&self, has_members: bool) -> bool {
+        let is_anonymous = self.generation_id == -1
+            && self.member_id.is_empty()
+            && self.group_instance_id.is_none();
+        (self.generation_id < 0 && !has_members) || (self.producer.is_some() && is_anonymous)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::memory::{CONSUMER_GROUP_BYTES, OWNED_PARTITION_BYTES, PATTERN_BYTES, 
 use crate::{GroupError, GroupState};
 
 /// The epoch of a group without records, and of its empty target assignment.
-const FIRST_EPOCH: i32 = 1;
+pub(crate) const FIRST_EPOCH: i32 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupEpoch {
@@ -56,7 +56,7 @@ pub(crate) enum ConsumerChange {
 
 /// A multiset.
 #[derive(Debug)]
-struct Tally<K>(BTreeMap<K, u32>);
+pub(crate) struct Tally<K>(pub(crate) BTreeMap<K, u32>);
 
 impl<K> Default for Tally<K> {
     fn default() -> Self {
@@ -65,7 +65,7 @@ impl<K> Default for Tally<K> {
 }
 
 impl<K: Ord + Clone> Tally<K> {
-    fn count<'a>(&mut self, keys: impl IntoIterator<Item = &'a K>, by: i32)
+    pub(crate) fn count<'a>(&mut self, keys: impl IntoIterator<Item = &'a K>, by: i32)
     where
         K: 'a,
     {
@@ -77,6 +77,28 @@ impl<K: Ord + Clone> Tally<K> {
                     *count = count.checked_add_signed(by).expect("counts are balanced");
                 }
             }
+        }
+    }
+}
+
+/// Instance ids and their members.
+impl Tally<(String, Arc<str>)> {
+    pub(crate) fn owner(&self, instance_id: &str) -> Option<&Arc<str>> {
+        let from = (instance_id.to_owned(), Arc::from(""));
+        let ((instance, member_id), _) = self.0.range(from..).next()?;
+        (instance == instance_id).then_some(member_id)
+    }
+
+    /// Fails if a request names an instance id that its member does not have.
+    pub(crate) fn check_owner(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<(), GroupError> {
+        match instance_id.map(|instance| self.owner(instance)) {
+            Some(None) => Err(GroupError::UnknownMemberId),
+            Some(Some(owner)) if **owner != *member_id => Err(GroupError::FencedInstanceId),
+            _ => Ok(()),
         }
     }
 }
@@ -106,14 +128,14 @@ pub(crate) struct ConsumerGroup {
 }
 
 /// Sets or removes a value, and returns the old one.
-fn replace<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> Option<V> {
+pub(crate) fn replace<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> Option<V> {
     match value {
         Some(value) => map.insert(key, value),
         None => map.remove(&key),
     }
 }
 
-fn add(total: &mut usize, bytes: usize, by: i32) {
+pub(crate) fn add(total: &mut usize, bytes: usize, by: i32) {
     *total = match by < 0 {
         true => *total - bytes,
         false => *total + bytes,
@@ -256,9 +278,7 @@ impl ConsumerGroup {
     }
 
     pub(super) fn static_member(&self, instance_id: &str) -> Option<&Arc<str>> {
-        let from = (instance_id.to_owned(), Arc::from(""));
-        let ((instance, member_id), _) = self.instances.0.range(from..).next()?;
-        (instance == instance_id).then_some(member_id)
+        self.instances.owner(instance_id)
     }
 
     /// The member that a request names, unless another has taken over its instance id.
@@ -267,13 +287,10 @@ impl ConsumerGroup {
         member_id: &str,
         instance_id: Option<&str>,
     ) -> Result<&Subscription, GroupError> {
-        match instance_id.map(|instance| self.static_member(instance)) {
-            Some(None) => Err(GroupError::UnknownMemberId),
-            Some(Some(owner)) if **owner != *member_id => Err(GroupError::FencedInstanceId),
-            _ => match self.members.get(member_id) {
-                Some(member) => Ok(member),
-                None => Err(GroupError::UnknownMemberId),
-            },
+        self.instances.check_owner(member_id, instance_id)?;
+        match self.members.get(member_id) {
+            Some(member) => Ok(member),
+            None => Err(GroupError::UnknownMemberId),
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{
     TargetEpoch, TopicInfo, pattern,
 };
 use crate::memory::{ASSIGNOR_TOPIC_BYTES, OWNED_PARTITION_BYTES, TARGET_BYTES};
-use crate::{Event, Refusal};
+use crate::{Event, Now, Refusal, Timing};
 
 impl ConsumerGroup {
     /// The assignor that most members ask for, or the default.
@@ -169,11 +169,8 @@ impl Edit<'_> {
     }
 
     fn is_target_recent(&self) -> bool {
-        let interval_ms = self.timing().assignment_interval_ms;
-        let last = self.group().target_epoch.filter(|t| t.timestamp_ms != 0);
-        // A clock that was set back does not delay the next one.
-        let age_ms = last.map(|last| self.now.wall_ms.saturating_sub(last.timestamp_ms));
-        age_ms.is_some_and(|age_ms| (0..i64::from(interval_ms)).contains(&age_ms))
+        let last = self.group().target_epoch;
+        last.is_some_and(|last| last.is_recent(self.now, self.timing()))
     }
 
     fn existing_topics(&self) -> impl Iterator<Item = (&String, TopicInfo)> {
@@ -195,8 +192,16 @@ impl Edit<'_> {
     }
 }
 
+impl TargetEpoch {
+    /// Whether the next target must wait. A clock that was set back does not delay it.
+    pub(crate) fn is_recent(self, now: Now, timing: Timing) -> bool {
+        let age_ms = now.wall_ms.saturating_sub(self.timestamp_ms);
+        self.timestamp_ms != 0 && (0..i64::from(timing.assignment_interval_ms)).contains(&age_ms)
+    }
+}
+
 /// FNV-1a, except that no topics give 0. The hash is stored, so it must not differ between builds.
-fn hash(topics: impl Iterator<Item = TopicInfo>) -> i64 {
+pub(crate) fn hash(topics: impl Iterator<Item = TopicInfo>) -> i64 {
     const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     let bytes =
         topics.flat_map(|t| (t.id.into_bytes().into_iter()).chain(t.partitions.to_be_bytes()));

@@ -86,12 +86,7 @@ impl ConsumerChange {
             Self::Current(id, _) => (CURRENT_KEY, Some(&**id)),
             Self::Pattern(text, _) => (PATTERN_KEY, Some(&**text)),
         };
-        let mut out = BytesMut::new();
-        out.put_i16(kind);
-        for text in [Some(group), name].into_iter().flatten() {
-            put_string(&mut out, text);
-        }
-        out.freeze()
+        key(kind, group, name)
     }
 
     /// `key` is read up to the end of the group id, and `kind` is a [consumer key](is_consumer_key).
@@ -127,6 +122,15 @@ impl ConsumerChange {
     }
 }
 
+pub(super) fn key(kind: i16, group: &str, name: Option<&str>) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put_i16(kind);
+    for text in [Some(group), name].into_iter().flatten() {
+        put_string(&mut out, text);
+    }
+    out.freeze()
+}
+
 /// Reads the version of a value.
 pub(super) fn open_value(value: &[u8]) -> Result<Reader<'_>, ReplayError> {
     let mut input = Reader::new(value);
@@ -145,14 +149,14 @@ pub(super) fn value(fields: impl FnOnce(&mut BytesMut) -> Option<BytesMut>) -> B
     out.freeze()
 }
 
-fn encode_epoch(epoch: i32, tagged: i64) -> Bytes {
+pub(super) fn encode_epoch(epoch: i32, tagged: i64) -> Bytes {
     value(|out| {
         out.put_i32(epoch);
         (tagged != 0).then(|| BytesMut::from(&tagged.to_be_bytes()[..]))
     })
 }
 
-fn decode_epoch(input: &mut Reader<'_>) -> Result<(i32, i64), ReplayError> {
+pub(super) fn decode_epoch(input: &mut Reader<'_>) -> Result<(i32, i64), ReplayError> {
     let epoch = input.i32("epoch")?;
     let tagged = input.tagged_field(|field| field.i64("hash or timestamp"))?;
     Ok((epoch, tagged.unwrap_or(0)))

@@ -1,8 +1,9 @@
 //! Records of `__consumer_offsets` in Kafka's format, which lag exporters and Kafka itself read.
 //!
 //! A key is an int16 type and its fields: 0 and 1 an offset (group, topic, partition), 2 a group
-//! (group). Types 3, 5 to 8 and 16 belong to the consumer protocol (consumer.rs), and 10 to 14 to share groups
-//! (share.rs). Other types are skipped. A value is an int16 version and its fields; no value is a tombstone.
+//! (group). Types 3, 5 to 8 and 16 belong to the consumer protocol (consumer.rs), 10 to 14 to share groups
+//! (share.rs), and 17 and 19 to 23 to streams groups (streams.rs). Other types are skipped. A value is an int16 version
+//! and its fields; no value is a tombstone.
 //!
 //! Offsets are written as value version 3, or 1 when they have an expiry time of their own; groups
 //! as version 3. Versions 0 to 4 of both are read.
@@ -12,6 +13,7 @@ mod group_value;
 mod offset_value;
 mod row;
 mod share;
+mod streams;
 pub(crate) mod wire;
 
 use std::sync::Arc;
@@ -20,10 +22,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::ReplayError;
 use crate::consumer::ConsumerChange;
+use crate::streams::StreamsChange;
 use consumer::is_consumer_key;
 pub(crate) use group_value::{GroupValue, MemberValue};
 pub(crate) use offset_value::OffsetValue;
 pub(crate) use row::Row;
+use streams::is_streams_key;
 pub(crate) use wire::Reader;
 use wire::put_string;
 
@@ -101,6 +105,10 @@ pub(crate) enum Change {
         change: ConsumerChange,
         is_share: bool,
     },
+    Streams {
+        group: Arc<str>,
+        change: StreamsChange,
+    },
     /// A record of another protocol.
     Foreign,
 }
@@ -111,6 +119,7 @@ pub(crate) fn group_of(key: &[u8]) -> Option<&str> {
     let kind = key.i16("key type").ok()?;
     if !(0..=GROUP_KEY).contains(&kind)
         && !is_consumer_key(kind)
+        && !is_streams_key(kind)
         && share::counterpart(kind).is_none()
     {
         return None;
@@ -151,6 +160,11 @@ pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Change, ReplayE
                 is_share: false,
             })
         }
+        kind if is_streams_key(kind) => {
+            let group = key.string("group id")?.into();
+            let change = StreamsChange::decode(kind, &mut key, value)?;
+            Ok(Change::Streams { group, change })
+        }
         kind => {
             let Some(kind) = share::counterpart(kind) else {
                 return Ok(Change::Foreign);
@@ -182,7 +196,7 @@ mod tests {
 
     #[test]
     fn other_protocols_are_skipped() {
-        for kind in [-1i16, 4, 9, 15, 17, 99] {
+        for kind in [-1i16, 4, 9, 15, 18, 99] {
             assert_eq!(
                 decode(&kind.to_be_bytes(), Some(b"whatever")),
                 Ok(Change::Foreign)
@@ -202,7 +216,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(
-            kind in 0i16..17, key in prop::collection::vec(any::<u8>(), 0..40),
+            kind in 0i16..24, key in prop::collection::vec(any::<u8>(), 0..40),
             version in 0i16..6, body in prop::collection::vec(any::<u8>(), 0..200),
         ) {
             let key = [&kind.to_be_bytes()[..], &key].concat();

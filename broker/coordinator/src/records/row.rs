@@ -3,7 +3,7 @@
 //! Header: last applied topic deletion i64, earliest expiry i64, protocol type string, group
 //! type i8. Then: size of the group's
 //! record i32, group value bytes (empty: none), topics i32, and for each its name string, partitions i32, and for
-//! each its index i32 and offset value bytes. Last, the records of the consumer protocol: a count i32, and key and value bytes.
+//! each its index i32 and offset value bytes. Last, the records of the other protocols: a count i32, and key and value bytes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -43,10 +43,7 @@ impl<'a> Row<'a> {
                 put_bytes(&mut out, &value.encode());
             }
         }
-        let changes = group.consumer.iter().flat_map(|group| group.changes());
-        let records: Vec<_> = changes
-            .map(|change| change.record_of("", group.is_share()))
-            .collect();
+        let records: Vec<_> = group.protocol_records("").collect();
         out.put_i32(count(records.len()));
         for record in records {
             put_bytes(&mut out, &record.key);
@@ -89,11 +86,12 @@ impl<'a> Row<'a> {
         }
         for _ in 0..input.length("records")? {
             let (key, value) = (input.slice("key")?, input.slice("value")?);
-            if let Change::Consumer {
-                change, is_share, ..
-            } = decode(key, Some(value))?
-            {
-                group.change_consumer(change, is_share);
+            match decode(key, Some(value))? {
+                Change::Consumer {
+                    change, is_share, ..
+                } => group.change_consumer(change, is_share),
+                Change::Streams { change, .. } => group.change_streams(change),
+                _ => {}
             }
         }
         input.end()?;

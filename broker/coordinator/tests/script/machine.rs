@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::parse::{Words, command};
 use super::render;
+use super::streams::{self, Shared};
 
 /// What the log holds.
 enum Entry {
@@ -19,6 +20,7 @@ enum Entry {
 pub struct Machine {
     shard: Shard,
     config: GroupConfig,
+    cluster: Shared,
     log: Vec<Entry>,
     now: Now,
     token: Token,
@@ -29,9 +31,11 @@ impl Machine {
     pub fn new() -> Machine {
         let config = GroupConfig::default();
         let ids = Arc::new(AtomicU64::new(0));
+        let cluster = Shared::default();
         Machine {
-            shard: shard(&config, &ids),
+            shard: shard(&config, &cluster, &ids),
             config,
+            cluster,
             log: Vec::new(),
             now: Now::default(),
             token: 0,
@@ -46,7 +50,7 @@ impl Machine {
             "config" => {
                 words.configure(&mut self.config);
                 assert!(self.log.is_empty(), "configure first: {line}");
-                self.shard = shard(&self.config, &self.ids);
+                self.shard = shard(&self.config, &self.cluster, &self.ids);
                 String::new()
             }
             "advance" => self.advance(words.number()),
@@ -69,6 +73,16 @@ impl Machine {
                 };
                 self.log.push(marker);
                 String::new()
+            }
+            "cluster" => {
+                self.cluster.change(&mut words);
+                String::new()
+            }
+            "beat" | "inspect" => {
+                let (decision, reply) = self
+                    .shard
+                    .handle_streams(self.now, streams::request(&mut words));
+                self.take(decision) + &streams::reply(reply)
             }
             "deadline" => format!("{:?}\n", self.shard.next_deadline_ms()),
             "snapshot" => self.shard.snapshot().iter().map(render::record).collect(),
@@ -124,7 +138,7 @@ impl Machine {
 
     /// Loses what waits and loads again from the log.
     fn crash(&mut self) -> String {
-        self.shard = shard(&self.config, &self.ids);
+        self.shard = shard(&self.config, &self.cluster, &self.ids);
         let errors = replay(&mut self.shard, self.now, &self.log);
         let out = errors.iter().map(|e| format!("replay: {e}\n")).collect();
         self.shard.loaded(self.now);
@@ -133,7 +147,7 @@ impl Machine {
 
     /// The log alone always says what the shard holds durably.
     fn check_replay(&self) {
-        let mut copy = shard(&self.config, &self.ids);
+        let mut copy = shard(&self.config, &self.cluster, &self.ids);
         replay(&mut copy, self.now, &self.log);
         assert_eq!(copy.snapshot(), self.shard.snapshot());
     }
@@ -158,8 +172,8 @@ fn replay(shard: &mut Shard, now: Now, log: &[Entry]) -> Vec<ReplayError> {
     log.iter().filter_map(replay).collect()
 }
 
-fn shard(config: &GroupConfig, ids: &Arc<AtomicU64>) -> Shard {
+fn shard(config: &GroupConfig, cluster: &Shared, ids: &Arc<AtomicU64>) -> Shard {
     let ids = ids.clone();
     let next = move || Uuid::from_u128((ids.fetch_add(1, Ordering::Relaxed) + 1).into());
-    Shard::with_ids(config.clone(), Box::new(next))
+    Shard::with_ids(config.clone(), Box::new(next)).with_catalog(Box::new(cluster.clone()))
 }

@@ -60,7 +60,7 @@ impl<'a> Words<'a> {
         Some(value.to_owned())
     }
 
-    fn named_number(&mut self, name: &str, default: i64) -> i64 {
+    pub fn named_number(&mut self, name: &str, default: i64) -> i64 {
         self.named(name)
             .map_or(default, |v| v.parse().expect("a number"))
     }
@@ -117,7 +117,19 @@ pub fn command(words: &mut Words<'_>) -> Command {
             group_instance_id: words.named("instance"),
         }),
         "leave" => leave(words),
-        "commit" => commit(words),
+        "commit" => Command::CommitOffsets(commit(words)),
+        "commit-v9" => Command::CommitWithEpoch(commit(words)),
+        "fetch-v9" => Command::FetchWithEpoch {
+            fetch: FetchOffsets {
+                groups: vec![FetchGroup {
+                    group_id: words.plain(),
+                    topics: None,
+                }],
+                require_stable: false,
+            },
+            member_id: words.member(),
+            member_epoch: words.number() as i32,
+        },
         "fetch" => fetch(words),
         "delete-offsets" => Command::DeleteOffsets(DeleteOffsets {
             group_id: words.plain(),
@@ -227,7 +239,7 @@ fn leave(words: &mut Words<'_>) -> Command {
 }
 
 /// Offsets are `topic/partition:offset`, then optional `:epoch` and `:metadata`.
-fn commit(words: &mut Words<'_>) -> Command {
+fn commit(words: &mut Words<'_>) -> CommitOffsets {
     let group_id = words.plain();
     let generation_id = words.number() as i32;
     let member_id = words.member();
@@ -257,7 +269,7 @@ fn commit(words: &mut Words<'_>) -> Command {
             }),
         }
     }
-    Command::CommitOffsets(CommitOffsets {
+    CommitOffsets {
         group_id,
         generation_id,
         member_id,
@@ -265,7 +277,7 @@ fn commit(words: &mut Words<'_>) -> Command {
         producer,
         retention_time_ms,
         topics,
-    })
+    }
 }
 
 /// `fetch g t/0 t/1 + h` : partitions of g, and all of h.

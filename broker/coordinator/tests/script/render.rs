@@ -113,7 +113,12 @@ fn response(response: &Response) -> String {
             )
         }
         Response::ListGroups(groups) => groups.iter().fold("list:\n".to_owned(), |out, g| {
-            format!("{out}  {} {:?} {}\n", g.group_id, g.protocol_type, g.state)
+            format!(
+                "{out}  {} {:?} {}\n",
+                g.group_id,
+                g.protocol_type,
+                g.state_name()
+            )
         }),
         Response::TopicsDeleted => "topics-deleted\n".to_owned(),
         other => format!("{other:?}\n"),
@@ -196,6 +201,9 @@ pub fn record(record: &Record) -> String {
         }
         (2, None) => format!("> group {group} tombstone\n"),
         (2, Some(value)) => format!("> group {group} {}\n", generation(value)),
+        // The client suite `streams-groups` reads their values.
+        (17 | 20 | 23, None) => format!("> streams {group} type {kind} tombstone\n"),
+        (17 | 19..=23, _) => String::new(),
         (other, _) => panic!("key type {other}"),
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_coordinator::{Catalog, Timing, TopicInfo};
-use ottla_proto::config::{group_settings, share_group_settings};
+use ottla_coordinator::{Catalog, Timing, TopicInfo, streams};
+use ottla_proto::config::{GroupSettings, StreamsSettings, group_settings, share_group_settings};
 use uuid::Uuid;
 
 use crate::metadata::Metadata;
@@ -40,11 +40,28 @@ impl Catalog for ImageCatalog {
         } else {
             group_settings
         };
-        let settings = read(&self.0.config(), self.0.current().group_configs(group_id));
-        Timing {
-            session_timeout_ms: settings.session_timeout_ms,
-            heartbeat_interval_ms: settings.heartbeat_interval_ms,
-            assignment_interval_ms: settings.assignment_interval_ms,
-        }
+        timing(read(
+            &self.0.config(),
+            self.0.current().group_configs(group_id),
+        ))
+    }
+
+    fn streams_settings(&self, group_id: &str) -> streams::Settings {
+        let own = StreamsSettings::of(&self.0.config(), self.0.current().group_configs(group_id));
+        let mut settings = streams::Settings::default();
+        settings.timing = timing(own.timers);
+        settings.initial_rebalance_delay_ms = own.initial_rebalance_delay_ms;
+        settings.standby_replicas = own.standby_replicas as usize;
+        settings.rack_tags = own.rack_tags;
+        settings.max_size = own.max_size as usize;
+        settings
+    }
+}
+
+fn timing(settings: GroupSettings) -> Timing {
+    Timing {
+        session_timeout_ms: settings.session_timeout_ms,
+        heartbeat_interval_ms: settings.heartbeat_interval_ms,
+        assignment_interval_ms: settings.assignment_interval_ms,
     }
 }

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use metrics::Gauge;
 use ottla_coordinator::{
     Command, ConsumerStates, Event, GroupConfig, Memory, Now, Producer, Record, Refusal,
-    ReplayError, Response, Token, Usage,
+    ReplayError, Response, Token, Usage, streams,
 };
 use ottla_proto::limits::{
     GROUP_MEMORY, GROUP_RECORD_OVERHEAD_BYTES, GROUP_RECORD_SIZE, GROUP_REGEX_SIZE,
 };
+use tokio::sync::oneshot;
 
 use super::OFFSETS_TOPIC;
 use super::catalog::ImageCatalog;
@@ -29,6 +30,24 @@ pub struct Settings {
     pub metadata: Option<Arc<Metadata>>,
 }
 
+pub enum Call {
+    Groups(Command),
+    /// The reply is sent at once. It holds only if the runtime then answers with success.
+    Streams(streams::Request, oneshot::Sender<streams::Reply>),
+}
+
+impl From<Command> for Call {
+    fn from(command: Command) -> Call {
+        Call::Groups(command)
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct Counts {
+    all: Usage,
+    streams: streams::States,
+}
+
 pub struct GroupShard {
     partition: String,
     topics: Arc<Topics>,
@@ -39,7 +58,7 @@ pub struct GroupShard {
 impl GroupShard {
     fn report(&mut self, mut decision: ottla_coordinator::Decision) -> Decision<Response> {
         for event in &decision.events {
-            note(&self.partition, event);
+            note(&self.partition, event, &self.groups);
         }
         decision.refusals.iter().for_each(report_refusal);
         self.transactional = match decision.producer {
@@ -55,9 +74,9 @@ impl GroupShard {
 
 impl Shard for GroupShard {
     type Config = Settings;
-    type Command = Command;
+    type Command = Call;
     type Response = Response;
-    type Usage = Usage;
+    type Usage = Counts;
     type ReplayError = ReplayError;
 
     fn new(partition: String, _: i32, settings: Settings) -> GroupShard {
@@ -107,30 +126,44 @@ impl Shard for GroupShard {
     }
 
     /// Markers and commands that are about all groups wait for the load; a client's command is refused.
-    fn waits_for_load(command: &Command) -> bool {
+    fn waits_for_load(call: &Call) -> bool {
         matches!(
-            command,
-            Command::ListGroups { .. }
-                | Command::TopicsDeleted(_)
-                | Command::ScanOffsets { .. }
-                | Command::WriteMarker(_)
+            call,
+            Call::Groups(
+                Command::ListGroups { .. }
+                    | Command::TopicsDeleted(_)
+                    | Command::ScanOffsets { .. }
+                    | Command::WriteMarker(_)
+            )
         )
     }
 
-    fn handle(&mut self, now: Now, token: Token, command: Command) -> Decision<Response> {
+    fn handle(&mut self, now: Now, token: Token, call: Call) -> Decision<Response> {
         if matches!(
-            command,
-            Command::JoinGroup(_)
-                | Command::SyncGroup(_)
-                | Command::ConsumerHeartbeat(_)
-                | Command::ShareHeartbeat(_)
+            call,
+            Call::Streams(..)
+                | Call::Groups(
+                    Command::JoinGroup(_)
+                        | Command::SyncGroup(_)
+                        | Command::ConsumerHeartbeat(_)
+                        | Command::ShareHeartbeat(_)
+                )
         ) && let Ok(offsets) = self.topics.by_name(OFFSETS_TOPIC)
         {
             let batch_bytes = offsets.config.max_message_bytes as usize;
             let record_bytes = batch_bytes.saturating_sub(GROUP_RECORD_OVERHEAD_BYTES);
             self.groups.set_group_record_bytes_max(record_bytes);
         }
-        let decision = self.groups.handle(now, token, command);
+        let decision = match call {
+            Call::Groups(command) => self.groups.handle(now, token, command),
+            Call::Streams(request, sender) => {
+                let (mut decision, reply) = self.groups.handle_streams(now, request);
+                // The client may be gone.
+                let _ = sender.send(reply);
+                decision.replies.push((token, Response::Heartbeat(Ok(()))));
+                decision
+            }
+        };
         self.report(decision)
     }
 
@@ -147,8 +180,11 @@ impl Shard for GroupShard {
         self.groups.next_deadline_ms()
     }
 
-    fn usage(&self) -> Usage {
-        self.groups.usage()
+    fn usage(&self) -> Counts {
+        Counts {
+            all: self.groups.usage(),
+            streams: self.groups.streams_states(),
+        }
     }
 
     fn memory(&self) -> Memory {
@@ -163,8 +199,11 @@ impl Shard for GroupShard {
         self.groups.missing_for_record(key)
     }
 
-    fn missing_for_command(&self, command: &Command) -> Vec<Bytes> {
-        self.groups.missing_for_command(command)
+    fn missing_for_command(&self, call: &Call) -> Vec<Bytes> {
+        match call {
+            Call::Groups(command) => self.groups.missing_for_command(command),
+            Call::Streams(request, _) => Vec::from_iter(self.groups.missing_for_streams(request)),
+        }
     }
 
     fn missing_page(&mut self, now: Now) -> Option<Bytes> {
@@ -192,17 +231,23 @@ impl Shard for GroupShard {
     }
 }
 
-impl bounds::Usage for Usage {
-    fn plus(self, other: Usage) -> Usage {
-        Usage::plus(self, other)
+impl bounds::Usage for Counts {
+    fn plus(self, other: Counts) -> Counts {
+        Counts {
+            all: self.all.plus(other.all),
+            streams: self.streams.plus(other.streams),
+        }
     }
 
-    fn less(self, other: Usage) -> Usage {
-        Usage::less(self, other)
+    fn less(self, other: Counts) -> Counts {
+        Counts {
+            all: self.all.less(other.all),
+            streams: self.streams.less(other.streams),
+        }
     }
 }
 
-pub fn bounds(memory_bytes: usize) -> Arc<Bounds<Usage>> {
+pub fn bounds(memory_bytes: usize) -> Arc<Bounds<Counts>> {
     let gauges = Gauges::new();
     Bounds::new(memory_bytes, move |used, bytes| gauges.show(used, bytes))
 }
@@ -218,6 +263,7 @@ struct Gauges {
     consumer_states: [Gauge; 4],
     share_empty: Gauge,
     share_stable: Gauge,
+    streams_states: Vec<(streams::State, Gauge)>,
     active_bytes: Gauge,
     idle_bytes: Gauge,
 }
@@ -245,12 +291,32 @@ impl Gauges {
             }),
             share_empty: metrics::gauge!("kafka_server_group_coordinator_metrics_share_group_count", "state" => "empty"),
             share_stable: metrics::gauge!("kafka_server_group_coordinator_metrics_share_group_count", "state" => "stable"),
+            streams_states: Vec::from_iter(streams::States::ALL.iter().map(|&state| {
+                let label = match state {
+                    streams::State::NotReady => "not_ready".to_owned(),
+                    _ => state.as_str().to_lowercase(),
+                };
+                (state, metrics::gauge!("kafka_server_group_coordinator_metrics_streams_group_count", "state" => label))
+            })),
             active_bytes: metrics::gauge!("ottla_group_memory_bytes", "state" => "active"),
             idle_bytes: metrics::gauge!("ottla_group_memory_bytes", "state" => "idle"),
         }
     }
 
-    fn show(&self, used: &Usage, bytes: bounds::Bytes) {
+    fn show(&self, counts: &Counts, bytes: bounds::Bytes) {
+        let (used, streams) = (&counts.all, counts.streams);
+        for (state, gauge) in &self.streams_states {
+            gauge.set(streams.count(*state) as f64);
+        }
+        let streams_unsettled = [
+            streams::State::NotReady,
+            streams::State::Assigning,
+            streams::State::Reconciling,
+        ];
+        let streams_unsettled: usize = streams_unsettled
+            .map(|state| streams.count(state))
+            .iter()
+            .sum();
         let states = used.states;
         let counts @ [_, assigning, reconciling, stable] = used.consumer_states.counts();
         for (gauge, count) in self.consumer_states.iter().zip(counts) {
@@ -259,9 +325,9 @@ impl Gauges {
         let [share_empty, _, _, share_stable] = used.share_states.counts();
         self.share_empty.set(share_empty as f64);
         self.share_stable.set(share_stable as f64);
-        let stable = states.stable + stable + share_stable;
+        let stable = states.stable + stable + share_stable + streams.count(streams::State::Stable);
         let rebalancing = states.preparing_rebalance + states.completing_rebalance;
-        let busy = rebalancing + assigning + reconciling + stable;
+        let busy = rebalancing + assigning + reconciling + streams_unsettled + stable;
         self.offsets.set(used.offsets as f64);
         self.groups.set(used.groups as f64);
         self.empty.set(used.groups.saturating_sub(busy) as f64);
@@ -290,7 +356,7 @@ fn report_refusal(refusal: &Refusal) {
 }
 
 /// A line in the log for what an operator may want to know of a group.
-fn note(partition: &str, event: &Event) {
+fn note(partition: &str, event: &Event, groups: &ottla_coordinator::Shard) {
     match event {
         Event::Rebalancing {
             group_id,
@@ -339,6 +405,13 @@ fn note(partition: &str, event: &Event) {
             group_id,
             generation_id,
         } => tracing::info!(partition, group_id, generation_id, "group has no members"),
+        Event::EpochRaised { group_id, epoch } if groups.is_streams_group(group_id) => {
+            metrics::counter!(
+                "kafka_server_group_coordinator_metrics_streams_group_rebalance_total"
+            )
+            .increment(1);
+            tracing::info!(partition, group_id, epoch, "streams group has a new epoch");
+        }
         Event::EpochRaised { group_id, epoch } => {
             metrics::counter!(
                 "kafka_server_group_coordinator_metrics_consumer_group_rebalance_total"

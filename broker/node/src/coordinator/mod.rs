@@ -20,17 +20,19 @@ mod tests;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use ottla_coordinator::{Assignor, Command, ConsumerConfig, GroupConfig, ListedGroup, Response};
+use ottla_coordinator::{
+    Assignor, Command, ConsumerConfig, GroupConfig, ListedGroup, Response, streams,
+};
 use ottla_log::{Store, Table};
 use ottla_proto::config::ServerConfig;
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{GROUP_LIST_SHARDS, GROUP_LIST_SIZE, SMALL_ANSWER_PARTS};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use crate::controller_client::Controllers;
 use crate::metadata::Metadata;
 use crate::partitions::topics::Topics;
-use group_shard::{GroupShard, Settings};
+use group_shard::{Call, GroupShard, Settings};
 use internal_topic::{InternalTopic, Names};
 pub use runtime::CoordinatorError;
 use runtime::shards::{Shards, ask, index_of, put};
@@ -110,7 +112,28 @@ impl Coordinators {
         if group_id.is_empty() && !allows_empty_group(&command) {
             return Err(CoordinatorError::InvalidGroupId);
         }
-        let writes = adds_state(&command);
+        self.call(group_id, adds_state(&command), command.into())
+            .await
+    }
+
+    /// As [`Coordinators::send`], for a streams group.
+    pub async fn send_streams(
+        &self,
+        request: streams::Request,
+    ) -> Result<streams::Reply, CoordinatorError> {
+        let group_id = request.group_id().to_owned();
+        let writes = match &request {
+            streams::Request::Heartbeat(heartbeat) => heartbeat.member_epoch == 0,
+            _ if group_id.is_empty() => return Err(CoordinatorError::InvalidGroupId),
+            _ => false,
+        };
+        let (sender, reply) = oneshot::channel();
+        self.call(&group_id, writes, Call::Streams(request, sender))
+            .await?;
+        reply.await.map_err(|_| CoordinatorError::NotCoordinator)
+    }
+
+    async fn call(&self, group_id: &str, writes: bool, call: Call) -> Answer {
         let topic = match writes {
             true => self.shards.ensure_topic().await?,
             false => (self.shards.topic)
@@ -123,7 +146,7 @@ impl Coordinators {
             return Err(CoordinatorError::NotAvailable);
         }
         let shard = self.shards.shard(&topic, index)?;
-        ask(shard, command).await
+        ask(shard, call).await
     }
 
     /// The groups of all partitions that this broker leads. Waits for those that are being loaded. No other list is
@@ -178,7 +201,8 @@ impl Coordinators {
             return;
         }
         for (_, shard) in self.shards.stored() {
-            let Ok(answer) = put(shard, Command::TopicsDeleted(names.to_vec())).await else {
+            let Ok(answer) = put(shard, Call::Groups(Command::TopicsDeleted(names.to_vec()))).await
+            else {
                 continue;
             };
             tokio::spawn(async move {
@@ -207,7 +231,7 @@ impl Coordinators {
     }
 
     pub(crate) async fn ask_partition(&self, index: i32, command: Command) -> Answer {
-        self.shards.ask_partition(index, command).await
+        self.shards.ask_partition(index, command.into()).await
     }
 
     /// The non-empty partitions that this broker leads, in ascending order.

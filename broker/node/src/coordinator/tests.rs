@@ -432,7 +432,7 @@ async fn what_comes_during_a_pause_is_not_answered_from_before_it() {
     assert_eq!(offsets(&sender, "g").await, []);
     let ask = || {
         let (reply, answer) = oneshot::channel();
-        let command = fetch("g");
+        let command = fetch("g").into();
         (Request { command, reply }, answer)
     };
     let ((first, before), (second, meanwhile)) = (ask(), ask());

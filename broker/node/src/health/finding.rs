@@ -21,6 +21,11 @@ pub(super) struct Finding {
 pub(super) enum Culprit {
     TransactionalId(String),
     Principal(String),
+    /// A text that can name any of these topics.
+    Topics {
+        detail: String,
+        names: Vec<String>,
+    },
 }
 
 impl Finding {
@@ -38,6 +43,11 @@ impl Finding {
             }
             Some(Culprit::Principal(name)) if access.sees_cluster(Operation::Describe) => {
                 problem.cause += &format!(" (principal {name})");
+            }
+            Some(Culprit::Topics { detail, names })
+                if names.iter().all(|name| sees_topic(name)) =>
+            {
+                problem.cause += &format!(" ({})", detail.trim_end_matches('.'));
             }
             _ => {}
         }

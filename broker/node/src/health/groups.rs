@@ -68,11 +68,15 @@ pub(super) struct Check {
     pending: Vec<Sample>,
     pending_bytes: usize,
     reports: Reports,
+    not_ready: super::streams::NotReady,
 }
 
 impl Check {
     pub async fn run(&mut self, sources: &Sources) -> View {
         let mut active = sources.groups_with_members().await;
+        let not_ready = active.iter().filter(|(_, members)| members.is_not_ready);
+        let not_ready: Vec<String> = not_ready.map(|(id, _)| id.clone()).collect();
+        let not_ready = self.not_ready.check(sources, not_ready, now()).await;
         let ends_pass = self.sample_consumer_groups(sources, &mut active).await;
         self.sample_share_groups(sources, &active, ends_pass).await;
         self.measure(sources).await;
@@ -82,7 +86,9 @@ impl Check {
             (self.pass, self.cursor) = (self.pass + 1, Cursor::default());
         }
         self.search(sources).await;
-        self.view(sources).await
+        let mut view = self.view(sources).await;
+        view.findings.extend(not_ready);
+        view
     }
 
     /// Leaves only share groups in `active`. Returns whether the pass has reached its end.

@@ -7,10 +7,12 @@
 //! - `transactions.rs`: transactions that stay open.
 //! - `positions.rs`, `progress.rs`, `groups.rs`: where groups are, whether they advance, and the check that joins both.
 //! - `starts.rs`: where members have started before their first commit.
+//! - `dead_letters.rs`: share groups that cannot write their dead letters.
 //! - `denials.rs`: clients that keep being denied.
 //! - `finding.rs`, `output.rs`: who may see a problem; the report and the metrics.
 
 mod cluster;
+mod dead_letters;
 mod denials;
 mod finding;
 mod groups;
@@ -20,6 +22,7 @@ mod positions;
 mod probe;
 mod progress;
 mod starts;
+mod streams;
 mod transactions;
 
 use std::sync::{Arc, Mutex};
@@ -77,6 +80,13 @@ impl Health {
             open_transactions: Latest::new(),
             groups: Latest::new(),
         })
+    }
+
+    /// The findings that need no check.
+    fn current_findings(&self) -> Vec<Finding> {
+        let mut findings = dead_letters::findings(&self.sources);
+        findings.extend(self.denials.findings());
+        findings
     }
 
     /// Runs the checks until `stopping`. They are independent, so one that waits for a disk delays no other.

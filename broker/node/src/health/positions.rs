@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_coordinator::share::{Operation, Outcome};
+use ottla_coordinator::streams::State;
 use ottla_coordinator::{
     Command, GroupOffsets, GroupState, GroupType, ListedGroup, Response, assigned_partitions,
     by_topic, successor,
@@ -68,6 +69,8 @@ impl Position {
 #[derive(Default)]
 pub(super) struct Members {
     pub is_share: bool,
+    /// A streams group whose topology cannot run.
+    pub is_not_ready: bool,
     is_stable: bool,
     assigned: BTreeMap<String, Readers>,
 }
@@ -76,9 +79,15 @@ pub(super) struct Members {
 pub(super) type Cursor = (i32, String);
 
 impl Sources {
-    /// The groups in these states, or all groups.
-    async fn list(&self, shard: i32, states: &[GroupState]) -> Vec<ListedGroup> {
-        let states = states.iter().map(ToString::to_string).collect();
+    async fn list(&self, shard: i32, with_members_only: bool) -> Vec<ListedGroup> {
+        let states = STATES_WITH_MEMBERS
+            .map(GroupState::as_str)
+            .into_iter()
+            .chain([State::NotReady.as_str()]);
+        let states = states
+            .filter(|_| with_members_only)
+            .map(str::to_owned)
+            .collect();
         let command = Command::ListGroups { states };
         match self.coordinators.ask_partition(shard, command).await {
             Ok(Response::ListGroups(groups)) => groups,
@@ -89,9 +98,10 @@ impl Sources {
     pub(super) async fn groups_with_members(&self) -> BTreeMap<String, Members> {
         let mut found = BTreeMap::new();
         for shard in self.coordinators.stored_partitions() {
-            for group in self.list(shard, &STATES_WITH_MEMBERS).await {
+            for group in self.list(shard, true).await {
                 let mut members = Members {
                     is_share: group.group_type == GroupType::Share,
+                    is_not_ready: group.state_name() == State::NotReady.as_str(),
                     is_stable: group.state == GroupState::Stable,
                     assigned: BTreeMap::new(),
                 };
@@ -113,6 +123,12 @@ impl Sources {
         let id = group.group_id.clone();
         let command = match group.group_type {
             GroupType::Share => Command::DescribeShareGroup(id),
+            GroupType::Consumer if group.is_streams() => {
+                return self
+                    .describe_streams(&id)
+                    .await
+                    .map_or_else(Vec::new, super::streams::assignments);
+            }
             GroupType::Consumer => Command::DescribeConsumerGroup(id),
             GroupType::Classic if group.protocol_type == "consumer" => {
                 Command::DescribeGroups(vec![id])
@@ -145,7 +161,7 @@ impl Sources {
     pub(super) async fn share_group_ids(&self) -> Vec<String> {
         let mut ids = Vec::new();
         for shard in self.coordinators.stored_partitions() {
-            let groups = self.list(shard, &[]).await.into_iter();
+            let groups = self.list(shard, false).await.into_iter();
             let shares = groups.filter(|group| group.group_type == GroupType::Share);
             ids.extend(shares.map(|group| group.group_id));
         }

@@ -4,7 +4,8 @@ pub mod allocator;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Encodable};
+use kafka_protocol::protocol::{Decodable, Encodable, Request};
+use ottla_wire::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
 
 /// A request as `kafka-protocol` sees it.
 pub struct Decoded {
@@ -60,6 +61,8 @@ macro_rules! requests {
         fn visit<V: Visit>(key: i16, version: i16, body: Bytes) -> Result<V::Output, String> {
             match ApiKey::try_from(key) {
                 $(Ok(ApiKey::$api) => V::visit::<$request>(version, body),)*
+                _ if key == StreamsGroupHeartbeatRequest::KEY => V::visit::<StreamsGroupHeartbeatRequest>(version, body),
+                _ if key == StreamsGroupDescribeRequest::KEY => V::visit::<StreamsGroupDescribeRequest>(version, body),
                 _ => panic!("api key {key} has a schema and no type here"),
             }
         }

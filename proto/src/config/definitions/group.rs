@@ -4,7 +4,7 @@ use super::{ConfigDef, Valid, boolean, int, text};
 
 pub struct GroupDef {
     pub def: ConfigDef,
-    /// Set for numbers.
+    /// Set for numbers, and for a list that overrides a broker key.
     pub broker: Option<BrokerKeys>,
 }
 
@@ -14,6 +14,9 @@ pub struct BrokerKeys {
     pub min: &'static str,
     pub max: &'static str,
 }
+
+/// Stands for a bound that no broker key sets.
+pub(in crate::config) const UNBOUNDED: &str = "";
 
 pub static ASSIGNMENT_INTERVAL: GroupDef = GroupDef {
     def: int(
@@ -169,7 +172,132 @@ pub static RENEW_ENABLE: GroupDef = GroupDef {
     broker: None,
 };
 
-/// Sorted by name.
+pub static DEAD_LETTER_TOPIC: GroupDef = GroupDef {
+    def: text(
+        "errors.deadletterqueue.topic.name",
+        "",
+        "The topic that gets a dead letter for each record that the share group rejects or fails to process. \
+         Empty: the group has none.",
+    ),
+    broker: None,
+};
+
+pub static DEAD_LETTER_COPY: GroupDef = GroupDef {
+    def: boolean(
+        "errors.deadletterqueue.copy.record.enable",
+        "false",
+        "Whether a dead letter has the key and value of its record.",
+    ),
+    broker: None,
+};
+
+pub(in crate::config) static STREAMS_SESSION_TIMEOUT: GroupDef = GroupDef {
+    def: int(
+        "streams.session.timeout.ms",
+        "45000",
+        "Session timeout of the streams group's members.",
+    )
+    .at_least(1),
+    broker: Some(BrokerKeys {
+        default: "group.streams.session.timeout.ms",
+        min: "group.streams.min.session.timeout.ms",
+        max: "group.streams.max.session.timeout.ms",
+    }),
+};
+
+pub(in crate::config) static STREAMS_HEARTBEAT_INTERVAL: GroupDef = GroupDef {
+    def: int(
+        "streams.heartbeat.interval.ms",
+        "5000",
+        "Heartbeat interval of the streams group's members.",
+    )
+    .at_least(1),
+    broker: Some(BrokerKeys {
+        default: "group.streams.heartbeat.interval.ms",
+        min: "group.streams.min.heartbeat.interval.ms",
+        max: "group.streams.max.heartbeat.interval.ms",
+    }),
+};
+
+pub(in crate::config) static STREAMS_ASSIGNMENT_INTERVAL: GroupDef = GroupDef {
+    def: int(
+        "streams.assignment.interval.ms",
+        "1000",
+        "The shortest time between two assignments of the streams group.",
+    )
+    .at_least(0),
+    broker: Some(BrokerKeys {
+        default: "group.streams.assignment.interval.ms",
+        min: "group.streams.min.assignment.interval.ms",
+        max: "group.streams.max.assignment.interval.ms",
+    }),
+};
+
+pub(in crate::config) static STREAMS_STANDBY_REPLICAS: GroupDef = GroupDef {
+    def: int(
+        "streams.num.standby.replicas",
+        "0",
+        "Number of standby replicas of each stateful task.",
+    )
+    .at_least(0),
+    broker: Some(BrokerKeys {
+        default: "group.streams.num.standby.replicas",
+        min: UNBOUNDED,
+        max: "group.streams.max.standby.replicas",
+    }),
+};
+
+pub(in crate::config) static STREAMS_INITIAL_DELAY: GroupDef = GroupDef {
+    def: int(
+        "streams.initial.rebalance.delay.ms",
+        "3000",
+        "How long the empty streams group waits for more members before it assigns tasks.",
+    )
+    .at_least(0),
+    broker: Some(BrokerKeys {
+        default: "group.streams.initial.rebalance.delay.ms",
+        min: UNBOUNDED,
+        max: UNBOUNDED,
+    }),
+};
+
+pub(in crate::config) static STREAMS_RACK_TAGS: GroupDef = GroupDef {
+    def: super::list(
+        "streams.rack.aware.assignment.tags",
+        "",
+        "The client tags over whose values the replicas of a task are spread.",
+    ),
+    broker: Some(BrokerKeys {
+        default: "group.streams.rack.aware.assignment.tags",
+        min: UNBOUNDED,
+        max: UNBOUNDED,
+    }),
+};
+
+static STREAMS_ASSIGNOR: GroupDef = GroupDef {
+    def: text(
+        "streams.assignor.name",
+        "sticky",
+        "The task assignor of the streams group.",
+    )
+    .valid(Valid::OneOf(&["sticky"])),
+    broker: None,
+};
+
+/// The configs that need `ottla.version` 2.
+pub(in crate::config) static LEVEL_2: &[&GroupDef] = &[
+    &STREAMS_ASSIGNMENT_INTERVAL,
+    &STREAMS_ASSIGNOR,
+    &STREAMS_HEARTBEAT_INTERVAL,
+    &STREAMS_INITIAL_DELAY,
+    &STREAMS_RACK_TAGS,
+    &STREAMS_SESSION_TIMEOUT,
+    &STREAMS_STANDBY_REPLICAS,
+    &DEAD_LETTER_COPY,
+    &DEAD_LETTER_TOPIC,
+];
+
+/// The configs of `ottla.version` 1, sorted by name.
 pub static GROUP: [&GroupDef; 12] = [
     &ASSIGNMENT_INTERVAL,
     &HEARTBEAT_INTERVAL,
@@ -186,5 +314,13 @@ pub static GROUP: [&GroupDef; 12] = [
 ];
 
 pub fn find(name: &str) -> Option<&'static ConfigDef> {
-    GROUP.iter().map(|g| &g.def).find(|def| def.name == name)
+    let mut defs = GROUP.iter().chain(LEVEL_2).map(|g| &g.def);
+    defs.find(|def| def.name == name)
+}
+
+/// Sorted by name.
+pub fn all() -> Vec<&'static GroupDef> {
+    let mut all: Vec<_> = GROUP.iter().chain(LEVEL_2).copied().collect();
+    all.sort_unstable_by_key(|key| key.def.name);
+    all
 }

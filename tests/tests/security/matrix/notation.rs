@@ -48,8 +48,13 @@ impl Names {
     }
 }
 
+/// The APIs that `kafka-protocol` lacks. All their versions are flexible.
+pub const STREAMS_GROUP_HEARTBEAT: i16 = 88;
+pub const STREAMS_GROUP_DESCRIBE: i16 = 89;
+
 pub struct Probe {
-    pub api: ApiKey,
+    pub api: i16,
+    pub name: String,
     pub versions: RangeInclusive<i16>,
     /// The line number of its first line.
     pub line: usize,
@@ -72,8 +77,15 @@ pub fn probes() -> Vec<Probe> {
             probe.lines.push((first, words.collect()));
         } else {
             let (name, versions) = with_versions(&first);
-            let api = ApiKey::iter().find(|api| format!("{api:?}") == name);
+            let api = match name {
+                "StreamsGroupHeartbeat" => Some(STREAMS_GROUP_HEARTBEAT),
+                "StreamsGroupDescribe" => Some(STREAMS_GROUP_DESCRIBE),
+                _ => ApiKey::iter()
+                    .find(|api| format!("{api:?}") == name)
+                    .map(|api| api as i16),
+            };
             probes.push(Probe {
+                name: name.to_owned(),
                 api: api.unwrap_or_else(|| panic!("line {line}: unknown API {name}")),
                 versions,
                 line,
@@ -124,11 +136,13 @@ impl Probe {
             bytes: Vec::new(),
             is_flexible: false,
         };
-        out.bytes.put_i16(self.api as i16);
+        out.bytes.put_i16(self.api);
         out.bytes.put_i16(version);
         out.put("0i32", names);
         out.put("'matrix", names);
-        out.is_flexible = self.api.request_header_version(version) >= 2;
+        out.is_flexible = ApiKey::try_from(self.api)
+            .ok()
+            .is_none_or(|api| api.request_header_version(version) >= 2);
         out.end_struct();
         for word in self.words("request", version) {
             out.put(word, names);

@@ -9,6 +9,8 @@ use kafka_protocol::protocol::{Decodable, Message};
 use ottla_tests::client::code;
 use uuid::Uuid;
 
+use super::notation::{STREAMS_GROUP_DESCRIBE, STREAMS_GROUP_HEARTBEAT};
+
 const AUTHORIZATION_ERRORS: [i16; 4] = [
     code::TOPIC_AUTHORIZATION_FAILED,
     code::GROUP_AUTHORIZATION_FAILED,
@@ -29,9 +31,25 @@ pub fn contains(bytes: &[u8], part: &[u8]) -> bool {
 }
 
 impl Response {
-    pub fn new(api: ApiKey, version: i16, mut body: Bytes, topic_id: Uuid) -> Response {
-        ResponseHeader::decode(&mut body, api.response_header_version(version)).unwrap();
-        let decoded = decode(api, version, body.clone());
+    pub fn new(key: i16, version: i16, mut body: Bytes, topic_id: Uuid) -> Response {
+        let api = ApiKey::try_from(key);
+        ResponseHeader::decode(
+            &mut body,
+            api.map_or(1, |api| api.response_header_version(version)),
+        )
+        .unwrap();
+        // The one error code follows the throttle time, and the number of groups if there is one.
+        let code_at = |at: usize| {
+            Some(format!(
+                "error_code: {},",
+                i16::from_be_bytes([body[at], body[at + 1]])
+            ))
+        };
+        let decoded = match key {
+            STREAMS_GROUP_HEARTBEAT => code_at(4),
+            STREAMS_GROUP_DESCRIBE => code_at(5),
+            _ => decode(api.unwrap(), version, body.clone()),
+        };
         let errors = match &decoded {
             Some(decoded) => {
                 let fields = decoded.split("error_code: ").skip(1);

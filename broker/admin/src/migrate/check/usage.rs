@@ -40,7 +40,14 @@ pub fn group_types(groups: &Groups, served: &[i16]) -> Vec<Finding> {
             return Some(finding.action(action).names("groups", names));
         }
         let action = match GROUP_TYPES.iter().find(|known| known.0 == kind) {
-            Some((_, _, key, _)) if served.contains(key) => return None,
+            Some((_, _, key, _)) if served.contains(key) => {
+                let action = "Run these applications with group.protocol=classic until they have moved to Ottla.";
+                let finding = Finding::difference(
+                    "streams_offsets",
+                    "MirrorMaker does not copy the offsets of streams groups",
+                );
+                return Some(finding.action(action).names("groups", names));
+            }
             Some((.., action)) => *action,
             None => "Keep these applications on Kafka.",
         };

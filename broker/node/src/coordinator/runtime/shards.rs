@@ -183,8 +183,8 @@ impl<S: Shard> Shards<S> {
     }
 }
 
-pub async fn ask<S: Shard>(shard: Queue<S>, command: S::Command) -> Answer<S> {
-    let answer = put(shard, command).await?;
+pub async fn ask<S: Shard>(shard: Queue<S>, command: impl Into<S::Command>) -> Answer<S> {
+    let answer = put(shard, command.into()).await?;
     answer
         .await
         .unwrap_or(Err(CoordinatorError::NotCoordinator))

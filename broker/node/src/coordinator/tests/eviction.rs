@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use ottla_coordinator::Usage;
 use ottla_log::{IndexRow, Op, StateKey, Store, StoreError, Tag, Write};
 
 use super::*;
@@ -108,7 +107,7 @@ struct Small {
     world: World,
     store: Arc<Faulty>,
     table: Arc<RowTable>,
-    bounds: Arc<Bounds<Usage>>,
+    bounds: Arc<Bounds<group_shard::Counts>>,
     peak_bytes: Arc<AtomicUsize>,
 }
 

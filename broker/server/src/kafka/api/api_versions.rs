@@ -1,4 +1,4 @@
-//! ApiVersions v0 to v4 (KIP-35, KIP-511, KIP-584): what is served, from the API table. The response
+//! ApiVersions v0 to v5 (KIP-35, KIP-511, KIP-584, KIP-1242): what is served, from the API table. The response
 //! header is always version 0, so that any client can read it; an unsupported version is answered in
 //! a v0 body.
 
@@ -9,6 +9,7 @@ use kafka_protocol::messages::api_versions_response::{
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_proto::metadata::{Image, SUPPORTED_FEATURES};
+use ottla_wire::newer::Destination;
 
 use super::{APIS, Malformed, Pending, Reply, RequestContext};
 use crate::kafka::services::Services;
@@ -18,10 +19,30 @@ pub(super) async fn handle(
     context: &RequestContext,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
+    answer(services, context, request, Destination::default())
+}
+
+pub(super) fn answer(
+    services: &Services,
+    context: &RequestContext,
+    request: ApiVersionsRequest,
+    destination: Destination,
+) -> ApiVersionsResponse {
     let named = named(&request.client_software_name) && named(&request.client_software_version);
-    match named || context.version < 3 {
-        true => response(context.version, &services.metadata.current()),
-        false => refused(ResponseError::InvalidRequest),
+    if !named && context.version >= 3 {
+        return refused(ResponseError::InvalidRequest);
+    }
+    let image = services.metadata.current();
+    // A node that has not yet learnt its cluster's id cannot tell.
+    let is_own_cluster = |id: &str| image.cluster_id().is_none_or(|own| own == id);
+    match (destination.cluster_id, destination.node_id) {
+        (Some(_), None) | (None, Some(_)) => refused(ResponseError::InvalidRequest),
+        (Some(cluster), Some(node))
+            if !is_own_cluster(&cluster) || node != services.metadata.node_id() =>
+        {
+            refused(ResponseError::RebootstrapRequired)
+        }
+        _ => response(context.version, &image),
     }
 }
 
@@ -60,7 +81,7 @@ fn response(version: i16, image: &Image) -> ApiVersionsResponse {
 fn api_keys() -> Vec<ApiVersion> {
     let key = |api: &super::Api| {
         ApiVersion::default()
-            .with_api_key(api.key as i16)
+            .with_api_key(api.key)
             .with_min_version(api.advertised.0)
             .with_max_version(api.advertised.1)
     };

@@ -17,7 +17,7 @@ use crate::kafka::services::Services;
 impl Api {
     /// The legacy versions that are served, in ascending order.
     pub fn converted_versions(&self) -> impl Iterator<Item = i16> {
-        let support = |version| legacy::support(self.key as i16, version);
+        let support = |version| legacy::support(self.key, version);
         (0..self.served_from).filter(move |version| support(*version) == Some(Support::Converted))
     }
 
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn legacy_versions_are_exactly_those_below_the_handlers() {
         for api in &APIS {
-            let key = api.key as i16;
+            let key = api.key;
             for version in api.advertised.0..=api.advertised.1 {
                 let is_legacy = legacy::support(key, version).is_some();
                 assert_eq!(is_legacy, !api.serves(version), "{} v{version}", api.name);

@@ -27,7 +27,7 @@ pub(super) async fn handle(
     context.wait_for_place(services).await;
     let types = &request.types_filter;
     let is_wanted = |group: &coordinator::ListedGroup| {
-        types.is_empty() || types.iter().any(|t| t.eq_ignore_ascii_case(group.group_type.as_str()))
+        types.is_empty() || types.iter().any(|t| t.eq_ignore_ascii_case(group.type_name()))
     };
     response(listed.map(|(groups, _permit)| groups.into_iter().filter(is_wanted).collect()))
 }
@@ -46,11 +46,12 @@ fn response(listed_groups: Result<Vec<coordinator::ListedGroup>, CoordinatorErro
 }
 
 fn listed(group: coordinator::ListedGroup) -> ListedGroup {
+    let (state, kind) = (group.state_name(), group.type_name());
     ListedGroup::default()
         .with_group_id(GroupId(StrBytes::from_string(group.group_id)))
         .with_protocol_type(StrBytes::from_string(group.protocol_type))
-        .with_group_state(StrBytes::from_static_str(group.state.as_str()))
-        .with_group_type(StrBytes::from_static_str(group.group_type.as_str()))
+        .with_group_state(StrBytes::from_static_str(state))
+        .with_group_type(StrBytes::from_static_str(kind))
 }
 
 #[cfg(test)]

@@ -26,12 +26,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::Decodable;
+use kafka_protocol::protocol::{Decodable, Request as _};
 use ottla_node::base::counters::RequestCounts;
 use ottla_node::cluster::control_service::ForwardedRequests;
 use ottla_node::controller_client::ForwardedClient;
 use ottla_wire::guard;
 use ottla_wire::newer::is_newer;
+use ottla_wire::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
 use tokio::sync::watch;
 
 use crate::kafka::services::Services;
@@ -45,7 +46,8 @@ use serve::{Origin, Row, is_for_controller, serve};
 
 /// One row of the table.
 pub struct Api {
-    pub key: ApiKey,
+    /// A number, because `ApiKey` lacks the APIs of streams groups.
+    pub key: i16,
     pub name: &'static str,
     /// Versions listed in ApiVersions.
     pub advertised: (i16, i16),
@@ -66,11 +68,13 @@ impl Api {
 }
 
 /// WriteTxnMarkers v0 is the one legacy version that is not advertised: only brokers ever sent it.
-const fn lowest_advertised(key: ApiKey) -> i16 {
+const fn lowest_advertised(key: i16) -> i16 {
     match key {
-        ApiKey::WriteTxnMarkers => 1,
+        WriteTxnMarkersRequest::KEY => 1,
         // Version 0 was an early access that Kafka has removed.
-        ApiKey::ShareGroupHeartbeat | ApiKey::ShareGroupDescribe | ApiKey::ShareAcknowledge => 1,
+        ShareGroupHeartbeatRequest::KEY
+        | ShareGroupDescribeRequest::KEY
+        | ShareAcknowledgeRequest::KEY => 1,
         _ => 0,
     }
 }
@@ -140,17 +144,17 @@ macro_rules! apis {
         })*
 
         pub static APIS: [Api; 3 + [$(stringify!($key)),*].len()] = [
-            Api { key: ApiKey::Produce, name: "Produce", advertised: (0, 13), served_from: 3, counts: RequestCounts::new() },
-            Api { key: ApiKey::Fetch, name: "Fetch", advertised: (0, 18), served_from: 4, counts: RequestCounts::new() },
-            Api { key: ApiKey::ShareFetch, name: "ShareFetch", advertised: (1, 2), served_from: 1, counts: RequestCounts::new() },
-            $(Api { key: ApiKey::$key, name: stringify!($key), advertised: (lowest_advertised(ApiKey::$key), $high), served_from: $low, counts: RequestCounts::new() },)*
+            Api { key: ProduceRequest::KEY, name: "Produce", advertised: (0, 13), served_from: 3, counts: RequestCounts::new() },
+            Api { key: FetchRequest::KEY, name: "Fetch", advertised: (0, 18), served_from: 4, counts: RequestCounts::new() },
+            Api { key: ShareFetchRequest::KEY, name: "ShareFetch", advertised: (1, 2), served_from: 1, counts: RequestCounts::new() },
+            $(Api { key: $request::KEY, name: stringify!($key), advertised: (lowest_advertised($request::KEY), $high), served_from: $low, counts: RequestCounts::new() },)*
         ];
 
         /// Decodes and answers every API but Produce, Fetch and ShareFetch, which `start` dispatches.
         async fn answer(services: &Services, context: &RequestContext, origin: Origin, mut body: Bytes) -> Result<Reply, Malformed> {
             let version = context.version;
             match context.api.key {
-                $(ApiKey::$key => {
+                $($request::KEY => {
                     let request = $request::decode(&mut body, version).map_err(Malformed::decode)?;
                     drop(body);
                     let handle = |request| $module::handle(services, context, request);
@@ -165,15 +169,15 @@ macro_rules! apis {
         #[cfg(test)]
         fn try_responses(api: &'static Api, version: i16) -> Result<u32, String> {
             // A handler serves a newer version as the preceding one.
-            let version = version - i16::from(is_newer(api.key as i16, version));
+            let version = version - i16::from(is_newer(api.key, version));
             match api.key {
-                ApiKey::Produce => {
+                ProduceRequest::KEY => {
                     let responses = produce::tests::responses(version);
                     responses::come_back(api, version, responses, produce::tests::as_of)
                 }
-                ApiKey::Fetch => fetch::tests::come_back(api, version),
-                ApiKey::ShareFetch => share_fetch::tests::come_back(api, version),
-                $(ApiKey::$key => {
+                FetchRequest::KEY => fetch::tests::come_back(api, version),
+                ShareFetchRequest::KEY => share_fetch::tests::come_back(api, version),
+                $($request::KEY => {
                     let responses = $module::tests::responses(version);
                     responses::come_back(api, version, responses, $module::tests::as_of)
                 })*
@@ -204,7 +208,7 @@ apis! {
     DescribeGroups = describe_groups, DescribeGroupsRequest, 0..=6;
     ListGroups = list_groups, ListGroupsRequest, 0..=5;
     SaslHandshake = sasl_handshake, SaslHandshakeRequest, 0..=1;
-    ApiVersions = api_versions, ApiVersionsRequest, 0..=4;
+    ApiVersions = api_versions, ApiVersionsRequest, 0..=5;
     CreateTopics = create_topics, CreateTopicsRequest, 2..=7;
     DeleteTopics = delete_topics, DeleteTopicsRequest, 1..=6;
     DeleteRecords = delete_records, DeleteRecordsRequest, 0..=2;
@@ -214,7 +218,7 @@ apis! {
     AddOffsetsToTxn = add_offsets_to_txn, AddOffsetsToTxnRequest, 0..=4;
     EndTxn = end_txn, EndTxnRequest, 0..=5;
     WriteTxnMarkers = write_txn_markers, WriteTxnMarkersRequest, 1..=2;
-    TxnOffsetCommit = txn_offset_commit, TxnOffsetCommitRequest, 0..=5;
+    TxnOffsetCommit = txn_offset_commit, TxnOffsetCommitRequest, 0..=6;
     DescribeAcls = describe_acls, DescribeAclsRequest, 1..=3;
     CreateAcls = create_acls, CreateAclsRequest, 1..=3;
     DeleteAcls = delete_acls, DeleteAclsRequest, 1..=3;
@@ -223,7 +227,7 @@ apis! {
     DescribeLogDirs = describe_log_dirs, DescribeLogDirsRequest, 1..=5;
     SaslAuthenticate = sasl_authenticate, SaslAuthenticateRequest, 0..=2;
     CreatePartitions = create_partitions, CreatePartitionsRequest, 0..=3;
-    DeleteGroups = delete_groups, DeleteGroupsRequest, 0..=2;
+    DeleteGroups = delete_groups, DeleteGroupsRequest, 0..=3;
     IncrementalAlterConfigs = incremental_alter_configs, IncrementalAlterConfigsRequest, 0..=1;
     ElectLeaders = elect_leaders, ElectLeadersRequest, 0..=2;
     AlterPartitionReassignments = alter_partition_reassignments, AlterPartitionReassignmentsRequest, 0..=1;
@@ -248,6 +252,8 @@ apis! {
     DescribeTopicPartitions = describe_topic_partitions, DescribeTopicPartitionsRequest, 0..=0;
     ShareGroupHeartbeat = share_group_heartbeat, ShareGroupHeartbeatRequest, 1..=1;
     ShareGroupDescribe = share_group_describe, ShareGroupDescribeRequest, 1..=1;
+    StreamsGroupHeartbeat = streams_group_heartbeat, StreamsGroupHeartbeatRequest, 0..=1;
+    StreamsGroupDescribe = streams_group_describe, StreamsGroupDescribeRequest, 0..=1;
     ShareAcknowledge = share_acknowledge, ShareAcknowledgeRequest, 1..=2;
     DescribeShareGroupOffsets = share_offsets_describe, DescribeShareGroupOffsetsRequest, 0..=1;
     AlterShareGroupOffsets = share_offsets_alter, AlterShareGroupOffsetsRequest, 0..=0;
@@ -275,8 +281,8 @@ async fn answer_forwarded(
 ) -> Result<Bytes, Malformed> {
     let header = guard::header(&frame).map_err(Malformed::guard)?;
     let body = frame.slice(header.size_bytes..);
-    let api = APIS.iter().find(|api| api.key as i16 == header.api_key);
-    let api = api.filter(|api| is_for_controller(api.key as i16));
+    let api = APIS.iter().find(|api| api.key == header.api_key);
+    let api = api.filter(|api| is_for_controller(api.key));
     let api = api.ok_or(Malformed::NotServed(header.api_key))?;
     let version = header.api_version;
     if !api.serves(version) {
@@ -318,7 +324,7 @@ pub async fn start(
             &header,
         ));
     }
-    if api.key == ApiKey::ShareFetch {
+    if api.key == ShareFetchRequest::KEY {
         let (request, options) = share_fetch::decode(services, context.version, body)?;
         let permit = Permit::new(services, &context, &request);
         let answer = share_fetch::handle(services.clone(), context, request, options, permit);
@@ -336,12 +342,12 @@ pub async fn start(
     )
     .map_err(Malformed::guard)?;
     match api.key {
-        ApiKey::Produce => {
+        ProduceRequest::KEY => {
             let request = decode::<ProduceRequest>(body, context.version)?;
             let permit = Permit::new(services, &context, &request);
             Ok(produce::start(services, context, request, frame.len(), permit).await)
         }
-        ApiKey::Fetch => {
+        FetchRequest::KEY => {
             let request = decode::<FetchRequest>(body, context.version)?;
             let permit = Permit::new(services, &context, &request);
             let answer = fetch::handle(services.clone(), context, request, permit);
@@ -358,9 +364,9 @@ pub async fn start(
 fn served_api(peer: &Peer, frame: &[u8]) -> Result<&'static Api, Malformed> {
     let field = "RequestHeader";
     let header = unsupported::common_header(frame).ok_or(guard::GuardError::Truncated { field })?;
-    let api = APIS.iter().find(|api| api.key as i16 == header.api_key);
+    let api = APIS.iter().find(|api| api.key == header.api_key);
     api.inspect(|api| api.counts.asked())
-        .filter(|api| api.advertises(header.api_version) || api.key == ApiKey::ApiVersions)
+        .filter(|api| api.advertises(header.api_version) || api.key == ApiVersionsRequest::KEY)
         .ok_or_else(|| unsupported::close(peer, &header, api))
 }
 
@@ -372,7 +378,7 @@ async fn answer_in_room(
     body: Bytes,
 ) -> Result<Reply, Malformed> {
     drop(frame);
-    let mut reply = match is_newer(context.api.key as i16, context.version) {
+    let mut reply = match is_newer(context.api.key, context.version) {
         true => newer::answer(&services, &mut context, body)
             .await?
             .into_inner()?,

@@ -1,9 +1,10 @@
-//! Requests of a version that Kafka 4.3 has and `kafka-protocol` lacks.
+//! Requests of a version that Kafka 4.4 has and `kafka-protocol` lacks.
 //!
 //! `ottla_wire::newer` decodes them into the messages of the preceding version, which the handlers serve. This module
 //! translates the differences, such as topic ids to names and back.
 
 use std::collections::HashMap;
+use std::future::ready;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
@@ -15,9 +16,13 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
+use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
+use kafka_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
 use kafka_protocol::messages::{
-    ListOffsetsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
-    OffsetFetchResponse, TopicName,
+    ApiKey, ListOffsetsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
+    OffsetFetchResponse, TopicName, TxnOffsetCommitRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::balance::is_cordoned;
@@ -31,8 +36,9 @@ use super::serve::Origin::Client;
 use super::serve::{Served, serve};
 use super::share_offsets_describe::Lags;
 use super::{
-    Malformed, Reply, RequestContext, describe_log_dirs, list_offsets, offset_commit, offset_fetch,
-    share_acknowledge, share_offsets_describe, write_txn_markers,
+    Malformed, Reply, RequestContext, api_versions, delete_groups, describe_log_dirs, list_offsets,
+    offset_commit, offset_fetch, share_acknowledge, share_offsets_describe, txn_offset_commit,
+    write_txn_markers,
 };
 use crate::kafka::services::Services;
 
@@ -46,12 +52,47 @@ pub(super) async fn answer(
     context: &mut RequestContext,
     body: Bytes,
 ) -> Result<Served<Result<Reply, Malformed>>, Malformed> {
-    let (key, version) = (context.api.key as i16, context.version);
-    let request = newer::decode(key, version, body, &services.guard_limits);
-    let request = request.map_err(Malformed::guard)?;
+    let (key, version) = (context.api.key, context.version);
     context.version = version - 1;
-    let context = &*context;
+    let (context, limits) = (&*context, &services.guard_limits);
     let correlation_id = context.correlation_id;
+    let request = match ApiKey::try_from(key) {
+        Ok(ApiKey::ApiVersions) => {
+            let (request, destination) =
+                newer::api_versions(body, limits).map_err(Malformed::guard)?;
+            let handle = |request| {
+                ready(api_versions::answer(
+                    services,
+                    context,
+                    request,
+                    destination,
+                ))
+            };
+            let served = serve(services, context, Client, request, handle).await;
+            return Ok(served.map(|response| Reply::encode(context, &response)));
+        }
+        Ok(ApiKey::TxnOffsetCommit) => {
+            let (request, topic_ids) =
+                newer::txn_offset_commit(body, limits).map_err(Malformed::guard)?;
+            let served = commit_in_transaction(services, context, request, topic_ids).await;
+            return Ok(served.map(|frame| Ok(Reply::segments(frame, None))));
+        }
+        Ok(ApiKey::DeleteGroups) => {
+            let request = newer::delete_groups(body, limits).map_err(Malformed::guard)?;
+            let mut messages = HashMap::new();
+            let served = serve(services, context, Client, request, |request| {
+                keep(delete_groups::answer(services, request), &mut messages)
+            });
+            let served = served.await;
+            return Ok(served.map(|response| {
+                let results = response.results.iter();
+                let messages = results.map(|r| messages.remove(&r.group_id)).collect();
+                let frame = newer::delete_groups_response(correlation_id, &response, messages);
+                Ok(Reply::segments(frame, None))
+            }));
+        }
+        _ => newer::decode(key, version, body, limits).map_err(Malformed::guard)?,
+    };
     Ok(match request {
         Request::ListOffsets(request) => {
             let handle = |request| list_offsets::handle(services, context, request);
@@ -201,6 +242,60 @@ fn not_committed(
     OffsetCommitResponseTopic::default()
         .with_topic_id(id)
         .with_partitions(partitions.collect())
+}
+
+/// Returns the response's frame.
+async fn commit_in_transaction(
+    services: &Services,
+    context: &RequestContext,
+    mut request: TxnOffsetCommitRequest,
+    topic_ids: Vec<Uuid>,
+) -> Served<Vec<Bytes>> {
+    let image = services.metadata.current();
+    // A denial of the transactional id or the group applies to every topic, known or not.
+    let access = context.access(services);
+    let (id, group) = (&request.transactional_id, &request.group_id);
+    let error = if !access.sees(Operation::Write, ResourceType::TransactionalId, id) {
+        ResponseError::TransactionalIdAuthorizationFailed
+    } else if !access.sees(Operation::Read, ResourceType::Group, group) {
+        ResponseError::GroupAuthorizationFailed
+    } else {
+        ResponseError::UnknownTopicId
+    };
+    let (mut unknown, mut unknown_ids) = (Vec::new(), Vec::new());
+    for (topic, id) in std::mem::take(&mut request.topics)
+        .into_iter()
+        .zip(topic_ids)
+    {
+        match name_of(&image, id) {
+            Some(name) => request.topics.push(topic.with_name(name)),
+            None => {
+                unknown.push(not_pending(&topic, error));
+                unknown_ids.push(id);
+            }
+        }
+    }
+    let handle = |request| txn_offset_commit::answer(services, 6, request);
+    let served = serve(services, context, Client, request, handle).await;
+    served.map(|mut response| {
+        let known = response.topics.iter().map(|t| image.topic(&t.name));
+        let known_ids = known.map(|topic| topic.map_or(Uuid::nil(), |topic| topic.id));
+        let ids = known_ids.chain(unknown_ids).collect();
+        response.topics.append(&mut unknown);
+        newer::txn_offset_commit_response(context.correlation_id, &response, ids)
+    })
+}
+
+fn not_pending(
+    topic: &TxnOffsetCommitRequestTopic,
+    error: ResponseError,
+) -> TxnOffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        TxnOffsetCommitResponsePartition::default()
+            .with_partition_index(partition.partition_index)
+            .with_error_code(error.code())
+    });
+    TxnOffsetCommitResponseTopic::default().with_partitions(partitions.collect())
 }
 
 async fn fetch_offsets(

@@ -10,8 +10,9 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, SaslAuthenticateRequest, SaslHandshakeRequest,
     SaslHandshakeResponse,
 };
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::protocol::{Message, StrBytes};
 use ottla_wire::guard::{self, GuardLimits};
+use ottla_wire::newer;
 
 use super::{
     APIS, Api, Malformed, Peer, Pending, Reply, RequestContext, decode, sasl_authenticate,
@@ -59,7 +60,7 @@ pub enum LoginMessage {
 }
 
 fn api(key: ApiKey) -> &'static Api {
-    let api = APIS.iter().find(|api| api.key == key);
+    let api = APIS.iter().find(|api| api.key == key as i16);
     api.expect("the login APIs are in the table")
 }
 
@@ -90,18 +91,21 @@ impl LoginRequest {
         let api = api.ok_or(Malformed::BeforeLogin(key))?;
         let message = if api.serves(version) {
             let body = frame.slice(guard::header(frame)?.size_bytes..);
-            guard::check(key, version, &body, &LIMITS)?;
-            match api.key {
-                ApiKey::SaslHandshake => LoginMessage::Handshake {
+            match newer::is_newer(key, version) {
+                true => newer::api_versions(body.clone(), &LIMITS).map(drop)?,
+                false => guard::check(key, version, &body, &LIMITS).map(drop)?,
+            }
+            match ApiKey::try_from(key) {
+                Ok(ApiKey::SaslHandshake) => LoginMessage::Handshake {
                     mechanism: decode::<SaslHandshakeRequest>(body, version)?.mechanism,
                     bare_tokens: version == 0,
                 },
-                ApiKey::SaslAuthenticate => LoginMessage::Token(
+                Ok(ApiKey::SaslAuthenticate) => LoginMessage::Token(
                     decode::<SaslAuthenticateRequest>(body, version)?.auth_bytes,
                 ),
                 _ => LoginMessage::ApiVersions { is_supported: true },
             }
-        } else if api.key == ApiKey::ApiVersions {
+        } else if key == ApiKey::ApiVersions as i16 {
             LoginMessage::ApiVersions {
                 is_supported: false,
             }
@@ -153,11 +157,8 @@ impl LoginRequest {
         self.respond(|context| match self.message {
             LoginMessage::ApiVersions { is_supported } => {
                 let response = ApiVersionsResponse::default().with_error_code(error.code());
-                Reply::encode_as(
-                    context,
-                    &response,
-                    if is_supported { context.version } else { 0 },
-                )
+                let version = context.version.min(ApiVersionsResponse::VERSIONS.max);
+                Reply::encode_as(context, &response, if is_supported { version } else { 0 })
             }
             _ => Reply::encode(context, &response(Some(error), &[])),
         })

@@ -15,6 +15,7 @@ mod operation_responses;
 mod responses;
 mod security;
 mod share;
+mod streams;
 mod topic;
 mod txn;
 
@@ -280,7 +281,7 @@ const fn array(name: &'static str) -> Field {
     Field::new(name, Kind::Structs(&[]))
 }
 
-const AREAS: [&[Api]; 7] = [
+const AREAS: [&[Api]; 8] = [
     data::APIS,
     group::APIS,
     txn::APIS,
@@ -288,6 +289,7 @@ const AREAS: [&[Api]; 7] = [
     cluster::APIS,
     security::APIS,
     share::APIS,
+    streams::APIS,
 ];
 
 const KEY_COUNT: usize = 93;
@@ -327,6 +329,7 @@ pub fn find_response(key: i16) -> Option<&'static Api> {
         responses::APIS,
         admin_responses::APIS,
         operation_responses::APIS,
+        streams::RESPONSES,
     ];
     tables.into_iter().flatten().find(|api| api.key == key)
 }

@@ -1,11 +1,6 @@
-//! Parts of Kafka that do not exist here: tiered storage and streams groups. Their keys are accepted without effect;
-//! clients see that the APIs of streams groups are not offered.
+//! Tiered storage, which does not exist here. Its keys are accepted without effect.
 
-use super::super::{
-    ConfigDef, TIERED, boolean, class, class_unset, double, int, long, text, text_unset,
-};
-
-const STREAMS: &str = "streams groups are not supported";
+use super::super::{ConfigDef, TIERED, boolean, double, int, long, text, text_unset};
 
 pub(super) static DEFS: &[ConfigDef] = &[
     boolean(
@@ -14,7 +9,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Turns tiered storage on.",
     )
     .no_effect(TIERED),
-    class_unset(
+    text_unset(
         "remote.log.storage.manager.class.name",
         "The Java class that stores remote data.",
     )
@@ -30,7 +25,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Prefix of the keys passed to the remote storage manager.",
     )
     .no_effect(TIERED),
-    class(
+    text(
         "remote.log.metadata.manager.class.name",
         "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",
         "The Java class that manages remote log metadata.",
@@ -194,83 +189,4 @@ pub(super) static DEFS: &[ConfigDef] = &[
     )
     .no_effect(TIERED)
     .cluster_wide(),
-    int(
-        "group.streams.session.timeout.ms",
-        "45000",
-        "Session timeout of streams group members.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.min.session.timeout.ms",
-        "45000",
-        "Minimum session timeout of streams group members.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.max.session.timeout.ms",
-        "60000",
-        "Maximum session timeout of streams group members.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.heartbeat.interval.ms",
-        "5000",
-        "Heartbeat interval of streams group members.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.min.heartbeat.interval.ms",
-        "5000",
-        "Minimum heartbeat interval of streams group members.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.max.heartbeat.interval.ms",
-        "15000",
-        "Maximum heartbeat interval of streams group members.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.max.size",
-        "2147483647",
-        "Maximum number of members in a streams group.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.num.standby.replicas",
-        "0",
-        "Number of standby replicas of each task.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.max.standby.replicas",
-        "2",
-        "Maximum number of standby replicas of each task.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.initial.rebalance.delay.ms",
-        "3000",
-        "How long a new group waits for more members.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.assignment.interval.ms",
-        "1000",
-        "The interval between two assignments of a streams group.",
-    )
-    .no_effect(STREAMS)
-    .cluster_wide(),
-    int(
-        "group.streams.min.assignment.interval.ms",
-        "0",
-        "The shortest interval between two assignments of a streams group.",
-    )
-    .no_effect(STREAMS),
-    int(
-        "group.streams.max.assignment.interval.ms",
-        "15000",
-        "The longest interval between two assignments of a streams group.",
-    )
-    .no_effect(STREAMS),
 ];

@@ -103,8 +103,8 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .at_least(1),
     list(
         "group.coordinator.rebalance.protocols",
-        "classic,consumer",
-        "The enabled group protocols: `classic` and `consumer` (KIP-848). `share` and `streams` are ignored.",
+        "classic,consumer,streams",
+        "The enabled group protocols: `classic`, `consumer` (KIP-848) and `streams` (KIP-1071). `share` is ignored.",
     )
     .valid(Valid::EachOf(&["classic", "consumer", "share", "streams"])),
     int(
@@ -125,7 +125,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .no_effect(THREADS),
     int(
         "group.coordinator.append.linger.ms",
-        "5",
+        "-1",
         "How long the group coordinator batches writes.",
     )
     .at_least(-1)

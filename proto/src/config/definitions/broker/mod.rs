@@ -1,4 +1,4 @@
-//! The keys of `server.properties`, by area. Between them the areas hold every key that a Kafka 4.1
+//! The keys of `server.properties`, by area. Between them the areas hold every key that a Kafka 4.4
 //! broker or controller in KRaft mode knows; [`recognise`] also knows what older versions had.
 
 mod absent;
@@ -11,6 +11,7 @@ mod replication;
 mod sasl;
 mod security;
 mod share;
+mod streams;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -55,12 +56,13 @@ fn table() -> &'static BTreeMap<&'static str, &'static ConfigDef> {
     })
 }
 
-static AREAS: [&[ConfigDef]; 10] = [
+static AREAS: [&[ConfigDef]; 11] = [
     node::DEFS,
     network::DEFS,
     log::DEFS,
     coordinator::DEFS,
     share::DEFS,
+    streams::DEFS,
     replication::DEFS,
     security::DEFS,
     sasl::DEFS,

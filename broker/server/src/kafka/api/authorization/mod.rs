@@ -20,6 +20,7 @@ mod groups;
 mod offsets;
 mod records;
 mod share;
+mod streams;
 mod topics;
 mod transactions;
 

@@ -14,6 +14,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Request, StrBytes};
 use ottla_node::security::audit::Event;
 use ottla_proto::metadata::Image;
+use ottla_wire::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
 use uuid::Uuid;
 
 use super::RequestContext;
@@ -35,7 +36,7 @@ macro_rules! not_administrative {
     ($($request:ty),* $(,)?) => { $(impl Audited for $request {})* };
 }
 
-// The Metadata handler records the topics that it creates.
+// The handlers of Metadata and StreamsGroupHeartbeat record the topics that they create.
 not_administrative! {
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ApiVersionsRequest, ConsumerGroupDescribeRequest,
     ConsumerGroupHeartbeatRequest, DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClusterRequest,
@@ -46,7 +47,7 @@ not_administrative! {
     ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest, ListTransactionsRequest,
     MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, SaslAuthenticateRequest,
     SaslHandshakeRequest, ShareAcknowledgeRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest,
-    SyncGroupRequest, TxnOffsetCommitRequest,
+    StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest,
 }
 
 const TOPIC: &str = "TOPIC";
