@@ -23,6 +23,7 @@ TEST_FLAGS += $(SIM_FLAGS)
 KILLS ?= 100
 unit test-crate: export OTTLA_CONNECT_HISTORIES ?= 3
 unit test-crate: export OTTLA_HISTORY_SEEDS ?= 1000
+unit test-crate: export OTTLA_PATTERNS ?= 15000
 unit test-crate: export OTTLA_SQL_CLUSTER_SEEDS ?= 20
 unit test-crate: export OTTLA_SQL_MODEL_SEEDS ?= 2000
 unit test-crate: export OTTLA_SQL_SEEDS ?= 2000
@@ -33,6 +34,7 @@ unit test-crate: export OTTLA_CHAOS_ROUNDS ?= 1
 unit test-crate: export OTTLA_COMPACTION_KILLS ?= 4
 unit test-crate: export OTTLA_CONNECT_KILLS ?= 3
 unit test-crate: export OTTLA_DAMAGES ?= 8
+unit test-crate: export OTTLA_DATABASE_KILLS ?= 3
 unit test-crate: export OTTLA_LEADER_KILLS ?= 2
 unit test-crate: export OTTLA_LIFE_STEPS ?= 60
 unit test-crate: export OTTLA_MEMORY_SECONDS ?= 15
@@ -193,7 +195,7 @@ chaos: setup-tests build ## three to seven brokers in separate network namespace
 sim: setup-tests ## replication and whole brokers, simulated: make sim SEEDS=10000, or make sim SEED=72 for one history
 	OTTLA_SIM_SEEDS=$(SEEDS) OTTLA_SIM_FIRST=$(FIRST) $(if $(SEED),OTTLA_SIM_SEED=$(SEED)) cargo test $(TEST_FLAGS) $(SIM_FLAGS) --test cluster --lib simulation:: -- --nocapture
 
-bench-connect: setup-tests build ## CPU cost and delay of the S3 sink, and OpenSearch throughput; see docs/reference/performance.md
+bench-connect: setup-tests build ## CPU cost and delay of the S3 sink, and throughput of the OpenSearch and database sinks; see docs/reference/performance.md
 	$(call measure,--test e2e) --skip write_fixtures connect::
 
 bench-sql: setup-tests build-broker ## the SQL connector compared with Flink, and its latency, memory and restore time; one part: BENCH_SQL="--part latency"
@@ -202,7 +204,7 @@ bench-sql: setup-tests build-broker ## the SQL connector compared with Flink, an
 bench-console: setup-tests build ## page load times in a large cluster, and the memory of the console; needs 12 GB of disk
 	OTTLA_BIN=$(OTTLA) broker/console/ui/run test --config bench
 
-example: build-broker setup-tests ## runs a complete example with local servers: make example NAME=fraud, or logs, audit, flink
+example: build-broker setup-tests ## runs a complete example with local servers: make example NAME=fraud, or logs, audit, cdc, flink
 	deploy/examples/run $(NAME) $(OTTLA)
 
 bench: setup-tests build ## real Apache Kafka and Ottla in one run, one broker and three; make bench BENCH=--all takes hours, BENCH=--list shows the rows

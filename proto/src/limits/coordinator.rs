@@ -24,7 +24,7 @@ pub static GROUP_LIST_SIZE: Limit = Limit::new(
     "group_list_size",
     "Raise ottla.memory.bytes, lower offsets.retention.minutes, or list only groups in states other than Empty.",
 );
-/// A subscription's regular expression may take 256 KiB when compiled, which limits the time to match it.
+/// Counted repetitions may add 8,192 items to a subscription's regular expression, which limits the time to match it.
 pub static GROUP_REGEX_SIZE: Limit = Limit::new(
     "group_regex_size",
     "Simplify the regular expression, or subscribe to the topics by name.",

@@ -4,14 +4,11 @@ use std::sync::Arc;
 
 use super::membership::Update;
 use super::{
-    ConsumerChange, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat, Current, Deadline, Edit,
-    Epochs, Heartbeated, LEAVE_EPOCH, Matched, Progress, STATIC_LEAVE_EPOCH, Subscription, pattern,
+    ConsumerChange, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat, Current, Deadline, Epochs,
+    Heartbeated, LEAVE_EPOCH, Matched, STATIC_LEAVE_EPOCH, Subscription, pattern,
 };
 use crate::shard::storable;
-use crate::{Cause, Decision, GroupError, GroupState, Now, Refusal, Rejected, Shard};
-
-/// The longest heartbeat interval of a member that waits for partitions, so that they do not stay unread for long.
-const WAITING_INTERVAL_MS: i32 = 500;
+use crate::{Cause, Decision, GroupError, Now, Refusal, Rejected, Shard, re2};
 
 impl Shard {
     pub(crate) fn consumer_heartbeat(
@@ -52,13 +49,12 @@ impl Shard {
             edit.assign();
             let is_changed = edit.reconcile(member_id, request.owned.as_ref(), resubscribed);
             edit.renew_session(member_id);
-            let (group, current) = (edit.group(), edit.group().current(member_id));
-            let waits =
-                current.progress == Progress::Waiting || group.state() == GroupState::Assigning;
+            let current = edit.group().current(member_id);
             Heartbeated {
                 member_id: member_id.clone(),
                 member_epoch: current.epoch,
-                heartbeat_interval_ms: edit.heartbeat_interval_ms(waits),
+                // Never shorter, even while the member waits for partitions: librdkafka uses it as the request timeout.
+                heartbeat_interval_ms: edit.timing().heartbeat_interval_ms,
                 assignment: (is_changed || request.is_full())
                     .then(|| current.assigned.keys().copied().collect()),
             }
@@ -110,18 +106,14 @@ impl Shard {
         decision: &mut Decision,
     ) -> Result<Matched, Rejected> {
         pattern::resolve(text, &*self.catalog, now).map_err(|error| {
-            if matches!(error, regex::Error::CompiledTooBig(_)) {
+            if error == re2::Error::TooLarge {
                 let group_id = group_id.to_owned();
                 decision.refusals.push(Refusal::PatternSize { group_id });
             }
-            // The lines before the last one repeat the expression.
-            let error = error.to_string();
-            let reason = error.lines().last().unwrap_or_default();
-            let reason = reason.trim_start_matches("error: ").trim_end_matches('.');
             Rejected::new(
                 Cause::InvalidRegularExpression,
                 format!(
-                    "SubscribedTopicRegex `{text}` is not a valid regular expression: {reason}."
+                    "SubscribedTopicRegex `{text}` is not a valid regular expression: {error}."
                 ),
             )
         })
@@ -157,13 +149,6 @@ impl Shard {
             heartbeat_interval_ms: 0,
             assignment: None,
         })
-    }
-}
-
-impl Edit<'_> {
-    pub(super) fn heartbeat_interval_ms(&self, waits: bool) -> i32 {
-        let longest_ms = if waits { WAITING_INTERVAL_MS } else { i32::MAX };
-        self.timing().heartbeat_interval_ms.min(longest_ms)
     }
 }
 

@@ -164,10 +164,9 @@ impl Shard {
             edit.assign();
             let is_changed = edit.take_target(member_id, resubscribed);
             edit.renew_session(member_id);
-            let (group, current) = (edit.group(), edit.group().current(member_id));
+            let current = edit.group().current(member_id);
             reply.member_epoch = current.epoch;
-            reply.heartbeat_interval_ms =
-                edit.heartbeat_interval_ms(group.group_epoch() > group.assignment_epoch());
+            reply.heartbeat_interval_ms = edit.timing().heartbeat_interval_ms;
             reply.assignment = (is_changed || needs_assignment)
                 .then(|| current.assigned.keys().copied().collect());
         });

@@ -67,10 +67,7 @@ fn offset_requests_are_fenced_by_the_member_epoch() {
         (Old(commit("x", 3, "a", 0)), Some(Cause::UnsupportedVersion)),
         (transactional("x", 2, 0), None),
         (transactional("", -1, 0), None),
-        (
-            transactional("x", 2, 2),
-            Some(GroupError::IllegalGeneration.into()),
-        ),
+        (transactional("x", 2, 2), stale),
         (transactional("z", 3, 0), unknown),
         (fetch("x", 3), None),
         (fetch("x", 2), stale),

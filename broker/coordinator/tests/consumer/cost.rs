@@ -72,7 +72,7 @@ fn a_waiting_member_looks_up_only_the_topics_of_its_own_partitions() {
     }
     lookups.store(0, Ordering::Relaxed);
     let reply = heartbeat(&mut shard, beat("9", epoch));
-    assert_eq!(reply.heartbeat_interval_ms, 500, "the member waits");
+    assert_eq!(reply.assignment, None, "the member waits");
     assert_eq!(lookups.load(Ordering::Relaxed), 20);
 }
 

@@ -42,7 +42,7 @@ fn a_partition_moves_only_after_it_is_revoked() {
     let waiting = bench.heartbeat(beat("y", 3)).unwrap();
     assert_eq!(
         (waiting.assignment, waiting.heartbeat_interval_ms),
-        (None, 500)
+        (None, 5_000)
     );
     assert_eq!(bench.describe().unwrap().state, GroupState::Reconciling);
     assert_eq!(bench.owning("x", 2, &[0, 1]), (3, None));

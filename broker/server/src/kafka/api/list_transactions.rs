@@ -6,10 +6,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_coordinator::re2::{self, Alphabet, Pattern};
 use ottla_coordinator::transactions::{Filter, Listed, State};
-use ottla_coordinator::without_quotes;
 use ottla_proto::limits::TRANSACTION_PATTERN_BYTES;
-use regex::{Regex, RegexBuilder};
 
 use super::RequestContext;
 use crate::kafka::services::Services;
@@ -41,24 +40,17 @@ fn filter(request: &ListTransactionsRequest) -> Result<Filter, ResponseError> {
         states: (!names.is_empty()).then(|| State::ALL.into_iter().filter(is_named).collect()),
         producer_ids: Arc::new(request.producer_id_filters.iter().map(|id| id.0).collect()),
         duration_ms: Some(request.duration_filter).filter(|ms| *ms >= 0),
-        matches_id: Arc::new(move |id: &str| pattern.as_ref().is_none_or(|p| p.is_match(id))),
+        matches_id: Arc::new(move |id: &str| pattern.as_ref().is_none_or(|p| p.matches(id))),
         bytes_max: usize::MAX,
     })
 }
 
 /// A pattern that must match the whole id.
-fn whole_id(pattern: &str) -> Result<Regex, regex::Error> {
-    let compile = |pattern: &str| {
-        let mut builder = RegexBuilder::new(pattern);
-        builder.size_limit(TRANSACTION_PATTERN_BYTES).build()
-    };
+fn whole_id(pattern: &str) -> Result<Pattern, re2::Error> {
     if pattern.len() > i16::MAX as usize {
-        return Err(regex::Error::CompiledTooBig(TRANSACTION_PATTERN_BYTES));
+        return Err(re2::Error::TooLarge);
     }
-    let pattern = without_quotes(pattern);
-    // On its own first, because the added group could balance its parentheses.
-    compile(&pattern)?;
-    compile(&format!("^(?:{pattern})$"))
+    Pattern::compile(pattern, Alphabet::Unicode, TRANSACTION_PATTERN_BYTES)
 }
 
 fn response(
@@ -113,9 +105,9 @@ pub(super) mod tests {
     #[test]
     fn a_pattern_matches_whole_ids() {
         let pattern = whole_id("a|b.").unwrap();
-        let matches = ["a", "bc", "ab", "bcd"].map(|id| pattern.is_match(id));
+        let matches = ["a", "bc", "ab", "bcd"].map(|id| pattern.matches(id));
         assert_eq!(matches, [true, true, false, false]);
         assert!(whole_id("a)|(b").is_err());
-        assert!(whole_id(r"\Qa(\E.").unwrap().is_match("a(b"));
+        assert!(whole_id(r"\Qa(\E.").unwrap().matches("a(b"));
     }
 }
