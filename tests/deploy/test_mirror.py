@@ -21,7 +21,8 @@ LATE_SETTINGS = {
     "stamped": ("message.timestamp.type", "LogAppendTime"),
     "recent-only": ("message.timestamp.before.max.ms", "60000"),
 }
-CONFIGS, GROUPS = "kafka.admin.ConfigCommand", "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
+CONFIGS = "org.apache.kafka.tools.ConfigCommand"
+GROUPS = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 
 
 def broker_settings(version):
@@ -100,7 +101,8 @@ def test_a_cluster_moves_by_the_guide(source, target, tmp_path):
     # 3. Copy, while producers and consumers run.
     properties = tmp_path / "mm2.properties"
     properties.write_text(PROPERTIES.read_text().replace("KAFKA:9092", source).replace("OTTLA:9092", target))
-    with jvm("mirror-maker", tmp_path / "mirror.log", "org.apache.kafka.connect.mirror.MirrorMaker", properties) as mirror:
+    main = "org.apache.kafka.connect.mirror.MirrorMaker"
+    with jvm("mirror-maker", tmp_path / "mirror.log", main, properties) as mirror:
         wait_for("the topics", lambda: TOPICS.keys() <= new.list_topics(timeout=30).topics.keys(), 300)
         send_live(source, "meanwhile", 300, transactions=True)
         send(producer(source), "compacted", "update", 10)

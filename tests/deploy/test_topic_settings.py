@@ -1,4 +1,4 @@
-"""Ottla accepts every topic setting of Kafka 3.9, Kafka 4.3 and Amazon MSK, so that none can stall a migration."""
+"""Ottla accepts every topic setting of Kafka 3.9, Kafka 4.4 and Amazon MSK, so that none can stall a migration."""
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -50,8 +50,12 @@ SETTINGS = {
     "message.downconversion.enable": BOOLEAN,
     "message.format.version": ["0.8.0", "0.10.2-IV0", "2.8", "3.9-IV0"],
     "message.timestamp.difference.max.ms": ["0", LONG],
-    # Only Kafka 4.3.
+    # Only Kafka 4.4.
+    "errors.deadletterqueue.group.enable": BOOLEAN,
     "internal.segment.bytes": ["1", INT],
+    "max.decompressed.message.bytes": ["1", "2147483639"],
+    "remote.copy.lag.bytes": ["-1", "0", LONG],
+    "remote.copy.lag.ms": ["-1", "0", LONG],
     # Only Amazon MSK.
     "remote.log.msk.disable.policy": ["Delete", "None"],
 }

@@ -1,4 +1,4 @@
-//! Versions that Kafka 4.3 has and `kafka-protocol` lacks. Each is one above the crate's highest.
+//! Versions that Kafka 4.4 has and `kafka-protocol` lacks. Each is one above the crate's highest.
 //!
 //! | Request | Change | Response |
 //! | --- | --- | --- |
@@ -9,22 +9,30 @@
 //! | ShareFetch v2 | Acquire mode and lock renewal (KIP-1206, KIP-1222) | As in v1 |
 //! | ShareAcknowledge v2 | Lock renewal (KIP-1222) | [`crate::share::acknowledge_response`] |
 //! | DescribeShareGroupOffsets v1 | None | [`crate::share::describe_offsets_response`] (KIP-1226) |
+//! | [`api_versions`] v5 | The cluster and node that the client expects (KIP-1242) | As in v4 |
+//! | [`txn_offset_commit`] v6 | Topic ids replace names (KIP-1319) | [`txn_offset_commit_response`] |
+//! | [`delete_groups`] v3 | None | [`delete_groups_response`] |
+//!
+//! [`decode`] reads those without a function of their own.
 
 use bytes::{Buf, BufMut, Bytes};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
+use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::{
-    ApiKey, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeShareGroupOffsetsRequest,
-    ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest, ShareAcknowledgeRequest,
-    ShareFetchRequest, WriteTxnMarkersRequest,
+    ApiKey, ApiVersionsRequest, DeleteGroupsRequest, DeleteGroupsResponse, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, DescribeShareGroupOffsetsRequest, ListOffsetsRequest,
+    OffsetCommitRequest, OffsetFetchRequest, ShareAcknowledgeRequest, ShareFetchRequest,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use uuid::Uuid;
 
 use crate::guard::{self, GuardError, GuardLimits};
+use crate::response::{begin, finish, structs, text};
 use crate::varint::{put_unsigned, read_unsigned};
 
 /// A request as the message of the preceding version, with the fields that this message lacks.
@@ -59,7 +67,7 @@ pub struct ShareFetchOptions {
     pub renews: bool,
 }
 
-/// Whether this version is for [`decode`].
+/// Whether this version is one of this module.
 pub fn is_newer(api_key: i16, version: i16) -> bool {
     guard::find_newer(api_key, version).is_some()
 }
@@ -71,6 +79,29 @@ pub fn decode(
     body: Bytes,
     limits: &GuardLimits,
 ) -> Result<Request, GuardError> {
+    let fields: fn(&mut Reader) -> Option<Request> = match ApiKey::try_from(api_key) {
+        Ok(ApiKey::ListOffsets) => |reader| reader.unchanged().map(Request::ListOffsets),
+        Ok(ApiKey::OffsetCommit) => offset_commit,
+        Ok(ApiKey::OffsetFetch) => offset_fetch,
+        Ok(ApiKey::WriteTxnMarkers) => write_txn_markers,
+        Ok(ApiKey::DescribeLogDirs) => |reader| reader.unchanged().map(Request::DescribeLogDirs),
+        Ok(ApiKey::ShareFetch) => share_fetch,
+        Ok(ApiKey::ShareAcknowledge) => share_acknowledge,
+        Ok(ApiKey::DescribeShareGroupOffsets) => {
+            |reader| reader.unchanged().map(Request::DescribeShareGroupOffsets)
+        }
+        _ => return Err(GuardError::UnsupportedVersion { api_key, version }),
+    };
+    read(api_key, version, body, limits, fields)
+}
+
+fn read<T>(
+    api_key: i16,
+    version: i16,
+    body: Bytes,
+    limits: &GuardLimits,
+    fields: impl FnOnce(&mut Reader) -> Option<T>,
+) -> Result<T, GuardError> {
     let unsupported = GuardError::UnsupportedVersion { api_key, version };
     let api = guard::find_newer(api_key, version).ok_or(unsupported)?;
     guard::check_as(api, version, &body, limits)?;
@@ -78,20 +109,67 @@ pub fn decode(
         rest: body,
         preceding_version: version - 1,
     };
-    let request = match ApiKey::try_from(api_key) {
-        Ok(ApiKey::ListOffsets) => reader.unchanged().map(Request::ListOffsets),
-        Ok(ApiKey::OffsetCommit) => offset_commit(&mut reader),
-        Ok(ApiKey::OffsetFetch) => offset_fetch(&mut reader),
-        Ok(ApiKey::WriteTxnMarkers) => write_txn_markers(&mut reader),
-        Ok(ApiKey::DescribeLogDirs) => reader.unchanged().map(Request::DescribeLogDirs),
-        Ok(ApiKey::ShareFetch) => share_fetch(&mut reader),
-        Ok(ApiKey::ShareAcknowledge) => share_acknowledge(&mut reader),
-        Ok(ApiKey::DescribeShareGroupOffsets) => {
-            reader.unchanged().map(Request::DescribeShareGroupOffsets)
-        }
-        _ => unreachable!("{} has a schema and no decoder", api.name()),
-    };
-    request.ok_or(GuardError::Malformed { field: api.name() })
+    fields(&mut reader).ok_or(GuardError::Malformed { field: api.name() })
+}
+
+/// The broker that a client means to connect to. The default is what older versions mean.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Destination {
+    pub cluster_id: Option<StrBytes>,
+    pub node_id: Option<i32>,
+}
+
+/// Checks and decodes ApiVersions v5.
+pub fn api_versions(
+    body: Bytes,
+    limits: &GuardLimits,
+) -> Result<(ApiVersionsRequest, Destination), GuardError> {
+    read(ApiKey::ApiVersions as i16, 5, body, limits, |reader| {
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(reader.string()??)
+            .with_client_software_version(reader.string()??);
+        let destination = Destination {
+            cluster_id: reader.string()?,
+            node_id: Some(reader.int32()?).filter(|id| *id != -1),
+        };
+        Some((request, destination))
+    })
+}
+
+/// Checks and decodes TxnOffsetCommit v6. The topics have empty names, and one id each.
+pub fn txn_offset_commit(
+    body: Bytes,
+    limits: &GuardLimits,
+) -> Result<(TxnOffsetCommitRequest, Vec<Uuid>), GuardError> {
+    read(ApiKey::TxnOffsetCommit as i16, 6, body, limits, |reader| {
+        let mut topic_ids = Vec::new();
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(reader.string()??.into())
+            .with_group_id(reader.string()??.into())
+            .with_producer_id(i64::from_be_bytes(reader.fixed()?).into())
+            .with_producer_epoch(i16::from_be_bytes(reader.fixed()?))
+            .with_generation_id(reader.int32()?)
+            .with_member_id(reader.string()??)
+            .with_group_instance_id(reader.string()?)
+            .with_topics(reader.structs(|reader| {
+                topic_ids.push(Uuid::from_bytes(reader.fixed()?));
+                let partitions = reader.array(Reader::unchanged)??;
+                Some(TxnOffsetCommitRequestTopic::default().with_partitions(partitions))
+            })??);
+        Some((request, topic_ids))
+    })
+}
+
+/// Checks and decodes DeleteGroups v3.
+pub fn delete_groups(body: Bytes, limits: &GuardLimits) -> Result<DeleteGroupsRequest, GuardError> {
+    read(
+        ApiKey::DeleteGroups as i16,
+        3,
+        body,
+        limits,
+        Reader::unchanged,
+    )
 }
 
 fn offset_commit(reader: &mut Reader) -> Option<Request> {
@@ -282,4 +360,39 @@ pub fn describe_log_dirs_response(
     let length = i32::try_from(frame.len() - 4).map_err(|e| e.to_string())?;
     frame[..4].copy_from_slice(&length.to_be_bytes());
     Ok(frame.into())
+}
+
+/// Encodes a TxnOffsetCommit v6 response with its length and header. `topic_ids` has one id for each topic.
+pub fn txn_offset_commit_response(
+    correlation_id: i32,
+    response: &TxnOffsetCommitResponse,
+    topic_ids: Vec<Uuid>,
+) -> Vec<Bytes> {
+    let mut topic_ids = topic_ids.into_iter();
+    let mut out = begin(correlation_id, response.throttle_time_ms);
+    structs(&mut out, &response.topics, |out, topic| {
+        let id = topic_ids.next().unwrap_or_default();
+        out.fixed.extend_from_slice(id.as_bytes());
+        structs(out, &topic.partitions, |out, partition| {
+            out.int32(partition.partition_index);
+            out.int16(partition.error_code);
+        });
+    });
+    finish(out)
+}
+
+/// Encodes a DeleteGroups v3 response with its length and header. `messages` has one entry for each result.
+pub fn delete_groups_response(
+    correlation_id: i32,
+    response: &DeleteGroupsResponse,
+    messages: Vec<Option<StrBytes>>,
+) -> Vec<Bytes> {
+    let mut messages = messages.into_iter();
+    let mut out = begin(correlation_id, response.throttle_time_ms);
+    structs(&mut out, &response.results, |out, result| {
+        text(out, Some(&result.group_id.0));
+        out.int16(result.error_code);
+        text(out, messages.next().flatten().as_ref());
+    });
+    finish(out)
 }

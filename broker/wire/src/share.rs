@@ -8,25 +8,10 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use crate::fetch::Encoder;
+use crate::response::{begin, finish, structs, text};
 
 /// The version of ShareFetch and ShareAcknowledge that `kafka-protocol` has.
 const KNOWN_VERSION: i16 = 1;
-
-fn begin(correlation_id: i32, throttle_time_ms: i32) -> Encoder {
-    let mut out = Encoder::flexible(correlation_id);
-    out.int32(throttle_time_ms);
-    out
-}
-
-fn text(out: &mut Encoder, text: Option<&StrBytes>) {
-    match text {
-        Some(text) => {
-            out.count(text.len());
-            out.fixed.extend_from_slice(text.as_bytes());
-        }
-        None => out.fixed.push(0),
-    }
-}
 
 fn error(out: &mut Encoder, code: i16, message: &Option<StrBytes>) {
     out.int16(code);
@@ -41,20 +26,6 @@ fn known(out: &mut Encoder, part: &impl Encodable) {
 fn known_array(out: &mut Encoder, parts: &[impl Encodable]) {
     out.count(parts.len());
     parts.iter().for_each(|part| known(out, part));
-}
-
-/// An array of structs without tagged fields.
-fn structs<T>(out: &mut Encoder, elements: &[T], mut fields: impl FnMut(&mut Encoder, &T)) {
-    out.count(elements.len());
-    for element in elements {
-        fields(out, element);
-        out.no_tagged_fields();
-    }
-}
-
-fn finish(mut out: Encoder) -> Vec<Bytes> {
-    out.no_tagged_fields();
-    out.finish().segments
 }
 
 /// ShareFetch v1 or v2. `records` has the batches of each partition in order, and replaces their field.

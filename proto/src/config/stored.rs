@@ -11,6 +11,24 @@ use super::values::Origin;
 const NEEDS_LEVEL_1: &str = "brokers of release 0.1.0 cannot read this setting. Upgrade every node, then run \
     `kafka-features.sh upgrade --feature ottla.version=1`";
 
+const NEEDS_LEVEL_2: &str = "brokers of earlier releases cannot read this setting. Upgrade every node, then run \
+    `kafka-features.sh upgrade --feature ottla.version=2`";
+
+/// Topic configs that need level 2.
+const LEVEL_2_TOPIC: &[&str] = &[
+    "max.decompressed.message.bytes",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+    "errors.deadletterqueue.group.enable",
+];
+
+/// Dynamic broker configs that need level 2.
+const LEVEL_2_DYNAMIC: &[&str] = &[
+    "log.remote.copy.lag.bytes",
+    "log.remote.copy.lag.ms",
+    "max.decompressed.message.bytes",
+];
+
 /// Topic configs of which release 0.1.0 reads only the default.
 const LEVEL_0_DEFAULT_ONLY: &[&str] = &[
     "compression.type",
@@ -71,18 +89,28 @@ pub fn check_feature_level<'a>(
     scope: Scope,
     configs: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Result<(), ConfigError> {
-    if level >= 1 {
-        return Ok(());
-    }
     for (key, value) in configs {
-        if let Some(def) = find(scope, key)
-            && !is_readable_at_level_0(scope, def, value)
-        {
-            let fault = Fault::NotBuilt(NEEDS_LEVEL_1);
-            return Err(ConfigError::invalid(def, value, fault));
-        }
+        let Some(def) = find(scope, key) else {
+            continue;
+        };
+        let reason = if level < 2 && needs_level_2(scope, def) {
+            NEEDS_LEVEL_2
+        } else if level < 1 && !is_readable_at_level_0(scope, def, value) {
+            NEEDS_LEVEL_1
+        } else {
+            continue;
+        };
+        return Err(ConfigError::invalid(def, value, Fault::NotBuilt(reason)));
     }
     Ok(())
+}
+
+fn needs_level_2(scope: Scope, def: &ConfigDef) -> bool {
+    match scope {
+        Scope::Topic => LEVEL_2_TOPIC.contains(&def.name),
+        Scope::Group => group::LEVEL_2.iter().any(|key| key.def.name == def.name),
+        Scope::Broker | Scope::ClusterDefault => LEVEL_2_DYNAMIC.contains(&def.name),
+    }
 }
 
 fn is_readable_at_level_0(scope: Scope, def: &ConfigDef, value: &str) -> bool {
@@ -155,6 +183,21 @@ mod tests {
             let checked = check_feature_level(0, scope, &configs);
             assert_eq!(checked.is_ok(), readable, "{key}={value}");
             assert_eq!(check_feature_level(1, scope, &configs), Ok(()));
+        }
+    }
+
+    #[test]
+    fn the_keys_of_kafka_4_4_need_level_2() {
+        for (scope, key) in [
+            (Scope::Topic, "errors.deadletterqueue.group.enable"),
+            (Scope::Group, "errors.deadletterqueue.topic.name"),
+            (Scope::Topic, "remote.copy.lag.ms"),
+            (Scope::ClusterDefault, "max.decompressed.message.bytes"),
+        ] {
+            let configs = BTreeMap::from([(key.to_owned(), "true".to_owned())]);
+            let error = check_feature_level(1, scope, &configs).unwrap_err();
+            assert!(error.to_string().contains("ottla.version=2"), "{error}");
+            assert_eq!(check_feature_level(2, scope, &configs), Ok(()));
         }
     }
 

@@ -116,6 +116,15 @@ pub fn topic_compression(
     })
 }
 
+/// A topic's `max.decompressed.message.bytes`.
+pub fn max_decompressed_message_bytes(
+    server: &ServerConfig,
+    overrides: &BTreeMap<String, String>,
+) -> u32 {
+    let text = Effective { server, overrides }.text("max.decompressed.message.bytes");
+    text.parse().unwrap_or(u32::MAX)
+}
+
 /// Checks the configs that somebody asks for, each on its own and all together, and returns what
 /// would be in force.
 pub fn validate_topic_configs(

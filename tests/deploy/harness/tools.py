@@ -92,7 +92,7 @@ def operators():
 
 
 def kafka_jars():
-    """A folder with Apache Kafka and MirrorMaker 2, from Maven Central."""
+    """A folder with Apache Kafka and its tools, from Maven Central."""
     return servers.installed("kafka")
 
 

@@ -40,6 +40,7 @@ impl KafkaConnect {
         std::fs::write(at("worker.properties"), properties).expect("a file");
         let log = File::create(at("log")).expect("a log");
         let child = java("org.apache.kafka.connect.cli.ConnectStandalone")
+            .env("CLASSPATH", installed("mirror-maker").join("*"))
             .arg(at("worker.properties"))
             .stdout(log.try_clone().expect("a log"))
             .stderr(log)
@@ -187,7 +188,7 @@ fn what_is_missing_is_a_difference() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_requests_get_the_same_answers() {
-    installed("kafka");
+    installed("mirror-maker");
     within(600, "both workers", async {
         let broker = Broker::start().await;
         let record = (None, Some("{}"), NOON_MS);

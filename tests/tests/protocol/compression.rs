@@ -168,3 +168,26 @@ async fn a_streamed_batch_is_searched_and_compacted() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_compressed_record_may_not_exceed_the_topics_limit() {
+    /// What a record with a key of one byte takes besides a value of 64 to 8,191 bytes.
+    const OVERHEAD: usize = 8;
+    within(TEST_SECONDS, "max.decompressed.message.bytes", async {
+        let mut bench = Bench::with_topic(1, &[("max.decompressed.message.bytes", "1000")]).await;
+        for (codec, record_bytes, expected) in [
+            (Codec::Gzip, 1000, 0),
+            (Codec::Gzip, 1001, code::INVALID_RECORD),
+            (Codec::Lz4, 1001, code::INVALID_RECORD),
+            (Codec::None, 1001, 0),
+        ] {
+            let batch = Batch::filled(3, record_bytes - OVERHEAD).with_codec(codec);
+            let response = bench.connection.produce(&bench.topic, 0, batch.encode());
+            let code = response.await.unwrap().error_code;
+            assert_eq!(code, expected, "{codec:?} {record_bytes}");
+        }
+        let end = bench.connection.list_offset(&bench.topic, 0, -1).await;
+        assert_eq!(end.unwrap().offset, 6);
+    })
+    .await;
+}

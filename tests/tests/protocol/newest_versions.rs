@@ -1,4 +1,6 @@
-//! Versions that Kafka 4.3 has and `kafka-protocol` cannot write. The requests are built by hand.
+//! Versions that Kafka 4.4 has and `kafka-protocol` cannot write. The requests are built by hand.
+
+use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -13,12 +15,15 @@ use uuid::Uuid;
 use super::{Bench, TEST_SECONDS, small};
 
 /// API keys and versions.
-pub const NEWER_THAN_THE_CRATE: [(i16, i16); 8] = [
+pub const NEWER_THAN_THE_CRATE: [(i16, i16); 11] = [
     (2, 11),
     (8, 10),
     (9, 10),
+    (18, 5),
     (27, 2),
+    (28, 6),
     (35, 5),
+    (42, 3),
     (78, 2),
     (79, 2),
     (90, 1),
@@ -43,7 +48,10 @@ async fn call(connection: &mut Connection, api: ApiKey, body: &[u8]) -> Bytes {
     frame.put_slice(body);
     connection.write(&frame).await.unwrap();
     let mut response = connection.read_frame().await.unwrap();
-    assert_eq!((response.get_i32(), response.get_u8()), (7, NO_TAGS));
+    assert_eq!(response.get_i32(), 7);
+    if api != ApiKey::ApiVersions {
+        assert_eq!(response.get_u8(), NO_TAGS);
+    }
     response
 }
 
@@ -63,17 +71,35 @@ fn put_string(body: &mut Vec<u8>, text: &str) {
     body.put_slice(text.as_bytes());
 }
 
+/// KIP-1242.
 #[tokio::test]
-async fn the_newest_versions_are_advertised() {
-    within(TEST_SECONDS, "ApiVersions", async {
+async fn a_client_that_expects_another_broker_must_bootstrap_again() {
+    const REBOOTSTRAP_REQUIRED: i16 = 129;
+    within(TEST_SECONDS, "ApiVersions v5", async {
         let mut bench = Bench::start().await;
-        let apis = bench.connection.api_versions().await.unwrap().api_keys;
-        for newest in NEWER_THAN_THE_CRATE {
-            assert!(
-                apis.iter()
-                    .any(|api| (api.api_key, api.max_version) == newest),
-                "{newest:?}"
-            );
+        let metadata = bench.connection.metadata(&bench.topic).await.unwrap();
+        let (cluster, node) = (metadata.cluster_id.unwrap(), metadata.brokers[0].node_id.0);
+        for (cluster, node, expected) in [
+            (None, -1, 0),
+            (Some(cluster.as_str()), node, 0),
+            (Some(cluster.as_str()), node + 1, REBOOTSTRAP_REQUIRED),
+            (Some("another"), node, REBOOTSTRAP_REQUIRED),
+            (Some(cluster.as_str()), -1, code::INVALID_REQUEST),
+            (None, node, code::INVALID_REQUEST),
+        ] {
+            let mut body = Vec::new();
+            put_string(&mut body, "tests");
+            put_string(&mut body, "1");
+            match cluster {
+                Some(cluster) => put_string(&mut body, cluster),
+                None => body.put_u8(NULL),
+            }
+            body.put_i32(node);
+            body.put_u8(NO_TAGS);
+            let response = call(&mut bench.connect().await, ApiKey::ApiVersions, &body).await;
+            let response: ApiVersionsResponse = decode(response, 4);
+            assert_eq!(response.error_code, expected, "{cluster:?} {node}");
+            assert_eq!(response.api_keys.is_empty(), expected != 0);
         }
     })
     .await;
@@ -297,6 +323,74 @@ async fn a_log_directory_says_whether_it_is_cordoned() {
         let response = bench.connection.call(1, &request).await.unwrap();
         assert_eq!(response.responses[0].error_code, 0);
         assert!(is_cordoned(&mut bench.connection).await);
+    })
+    .await;
+}
+
+/// Sends the offset of a request's first partition with v6 (KIP-1319), for each of these topics in place of its own.
+/// Returns each topic's error code.
+pub async fn commit_in_transaction(
+    connection: &mut Connection,
+    request: &TxnOffsetCommitRequest,
+    topics: &[Uuid],
+) -> Vec<i16> {
+    let mut body = Vec::new();
+    let without_topics = request.clone().with_topics(Vec::new());
+    without_topics.encode(&mut body, 5).unwrap();
+    body.truncate(body.len() - 2); // the count of topics and of tagged fields
+    put_count(&mut body, topics.len());
+    for topic in topics {
+        body.put_slice(topic.as_bytes());
+        put_count(&mut body, 1);
+        request.topics[0].partitions[0]
+            .encode(&mut body, 5)
+            .unwrap();
+        body.put_u8(NO_TAGS);
+    }
+    body.put_u8(NO_TAGS);
+    let mut response = call(connection, ApiKey::TxnOffsetCommit, &body).await;
+    assert_eq!(response.get_i32(), 0);
+    let mut codes = BTreeMap::new();
+    for _ in 1..response.get_u8() {
+        let id = Uuid::from_u128(response.get_u128());
+        assert_eq!((response.get_u8(), response.get_i32()), (2, 0));
+        codes.insert(id, response.get_i16());
+        assert_eq!([response.get_u8(), response.get_u8()], [NO_TAGS; 2]);
+    }
+    assert_eq!(response[..], [NO_TAGS]);
+    topics.iter().map(|id| codes[id]).collect()
+}
+
+#[tokio::test]
+async fn a_group_that_is_not_deleted_has_an_error_message() {
+    within(TEST_SECONDS, "DeleteGroups v3", async {
+        let mut bench = Bench::start().await;
+        let group = bench.topic.clone();
+        wait_for("a coordinator", async || {
+            let mut connection = bench.connect().await;
+            let found = connection.find_coordinator(&group).await;
+            found.map_err(|e| e.to_string())?;
+            let committed = connection.commit(&group, &group, 0, 1).await;
+            committed.map_err(|e| e.to_string())
+        })
+        .await;
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![text(&group).into()]);
+        let mut body = Vec::new();
+        request.encode(&mut body, 2).unwrap();
+        let absent = Some("the group does not exist").filter(|_| !is_reference());
+        for (code, message) in [(0, None), (code::GROUP_ID_NOT_FOUND, absent)] {
+            let mut expected = vec![0; 4];
+            put_count(&mut expected, 1);
+            put_string(&mut expected, &group);
+            expected.put_i16(code);
+            match message {
+                Some(message) => put_string(&mut expected, message),
+                None => expected.put_u8(NULL),
+            }
+            expected.extend([NO_TAGS; 2]);
+            let response = call(&mut bench.connection, ApiKey::DeleteGroups, &body).await;
+            assert_eq!(response, expected);
+        }
     })
     .await;
 }

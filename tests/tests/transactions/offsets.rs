@@ -5,6 +5,7 @@ use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, JoinGroupRequest, 
 use ottla_tests::client::code::*;
 
 use super::*;
+use crate::protocol::newest_versions::commit_in_transaction;
 
 #[tokio::test]
 async fn an_offset_is_pending_until_its_transaction_ends() {
@@ -134,6 +135,44 @@ async fn the_group_fences_a_consumer_that_is_not_its_current_member() {
                 .with_generation_id(generation);
             bench.expect(producer.send_offsets(&request).await, code);
         }
+        finish(&mut producer, COMMIT).await;
+        bench.expect(bench.offset(true).await, (0, 2));
+    }
+}
+
+/// KIP-1319.
+#[tokio::test]
+async fn version_6_has_topic_ids_and_the_errors_of_the_consumer_protocol() {
+    const STALE_MEMBER_EPOCH: i16 = 113;
+    let broker = start_broker().await;
+    for is_classic_group in [true, false] {
+        let mut bench = Bench::on(&broker).await;
+        let (mut producer, group) = (bench.producer(Versions::V2).await, bench.group());
+        bench.ends(0).await;
+        let mut connection = bench.connection().await;
+        let topic = connection.topic_id(&bench.topic).await.unwrap();
+        let of_no_group = producer.offset_request(&group, 1).with_generation_id(1);
+        bench.expect(
+            producer.send_offsets(&of_no_group).await,
+            ILLEGAL_GENERATION,
+        );
+        let codes = commit_in_transaction(&mut connection, &of_no_group, &[topic]).await;
+        bench.expect(codes, [GROUP_ID_NOT_FOUND]);
+
+        let ((member, generation), stale) = match is_classic_group {
+            true => (join_classic(&bench).await, ILLEGAL_GENERATION),
+            false => (join_consumer(&bench).await, STALE_MEMBER_EPOCH),
+        };
+        for (offset, generation, code) in [(2, generation, 0), (3, generation + 1, stale)] {
+            let request = producer.offset_request(&group, offset);
+            let request = request
+                .with_member_id(text(&member))
+                .with_generation_id(generation);
+            let topics = [Uuid::max(), topic];
+            let codes = commit_in_transaction(&mut connection, &request, &topics).await;
+            bench.expect(codes, [UNKNOWN_TOPIC_ID, code]);
+        }
+        bench.expect(bench.offset(true).await, (UNSTABLE_OFFSET_COMMIT, -1));
         finish(&mut producer, COMMIT).await;
         bench.expect(bench.offset(true).await, (0, 2));
     }

@@ -193,6 +193,16 @@ impl Inspector {
 }
 
 impl Accepted {
+    /// Applies `max.decompressed.message.bytes`. As in Kafka, only `max.message.bytes` limits an uncompressed batch.
+    pub(super) fn with_records_up_to(self, max_bytes: u32) -> Result<Accepted, ReadError> {
+        let is_plain = self.validated.header.compression() == Ok(Codec::None);
+        if is_plain || !self.validated.has_record_above(max_bytes) {
+            return Ok(self);
+        }
+        let reason = "a record exceeds max.decompressed.message.bytes when decompressed";
+        Err(BatchError::InvalidRecord(reason).into())
+    }
+
     /// What the batch must be recompressed to, if anything. As in Kafka, a batch that has the topic's codec stays as it
     /// is, whatever its level.
     pub fn recompression(&self, topic: Option<TopicCompression>) -> Option<Compression> {

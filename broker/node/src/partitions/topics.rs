@@ -99,6 +99,7 @@ pub struct ServedTopic {
     pub config: Arc<TopicConfig>,
     /// `None`: batches are stored as they arrive.
     pub compression: Option<TopicCompression>,
+    pub(crate) max_decompressed_message_bytes: u32,
     /// Lives as long as the topic, whatever its configuration becomes.
     pub counts: Arc<TopicCounts>,
     /// Whether any of its partitions has a recovery in the metadata.
@@ -333,6 +334,10 @@ impl Topics {
             topic: topic.clone(),
             config: Arc::new(effective),
             compression: config::topic_compression(config, image.topic_configs(&topic.name)),
+            max_decompressed_message_bytes: config::max_decompressed_message_bytes(
+                config,
+                image.topic_configs(&topic.name),
+            ),
             counts: before.map(|t| t.counts.clone()).unwrap_or_default(),
             is_recovered: (0..replicas.len() as i32)
                 .any(|index| !image.recoveries(topic.id, index).is_empty()),

@@ -13,6 +13,7 @@ use super::{
     Rejection, scan,
 };
 use crate::compress::Codec;
+use crate::varint::unsigned_size;
 
 /// Where record timestamps come from: a topic's `message.timestamp.type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -128,12 +129,20 @@ pub struct Validated {
     pub header: BatchHeader,
     /// The size of its records, decompressed.
     pub(super) records_bytes: usize,
+    /// With its length field.
+    largest_record_bytes: usize,
 }
 
 impl Validated {
     /// The size of its records, decompressed.
     pub fn records_bytes(&self) -> usize {
         self.records_bytes
+    }
+
+    /// Whether a record is larger than this when decompressed. As in Kafka, its length field does not count.
+    pub fn has_record_above(&self, max_bytes: u32) -> bool {
+        let length_bytes = unsigned_size(max_bytes.saturating_mul(2));
+        self.largest_record_bytes > max_bytes as usize + length_bytes
     }
 }
 
@@ -150,6 +159,7 @@ pub fn inspect(
     let mut invalid = InvalidRecords::default();
     let mut error = None;
     let (mut index, mut records_bytes, mut newest_ms) = (0, 0, NO_TIMESTAMP);
+    let mut largest_record_bytes = 0;
     let gap = scan(batch, reading, false, |record| {
         if record.offset != i64::from(index) {
             return Some(BatchError::InvalidRecord("record offsets have gaps"));
@@ -167,6 +177,7 @@ pub fn inspect(
         }
         index += 1;
         records_bytes += record.size_bytes;
+        largest_record_bytes = largest_record_bytes.max(record.size_bytes);
         newest_ms = newest_ms.max(record.timestamp);
         None
     })?;
@@ -185,6 +196,7 @@ pub fn inspect(
     Ok(Validated {
         header,
         records_bytes,
+        largest_record_bytes,
     })
 }
 

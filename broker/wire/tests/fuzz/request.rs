@@ -73,7 +73,12 @@ fn damaged_sample(data: &[u8]) {
 /// Returns whether the body is a valid request of a version that `kafka-protocol` lacks.
 pub fn check_newer(key: i16, version: i16, body: &[u8]) -> bool {
     let bytes = Bytes::copy_from_slice(body);
-    let (decoded, used) = allocated(|| newer::decode(key, version, bytes, &LIMITS));
+    let (decoded, used) = allocated(|| match (key, version) {
+        (18, 5) => newer::api_versions(bytes, &LIMITS).map(drop),
+        (28, 6) => newer::txn_offset_commit(bytes, &LIMITS).map(drop),
+        (42, 3) => newer::delete_groups(bytes, &LIMITS).map(drop),
+        _ => newer::decode(key, version, bytes, &LIMITS).map(drop),
+    });
     assert!(
         used <= 4096 + 512 * body.len(),
         "{used} bytes for {}",

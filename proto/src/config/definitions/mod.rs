@@ -1,7 +1,7 @@
 //! The table of configuration keys: what each is called, what it may hold, and what this server
 //! does with it. [`topic`] lists the configs of a topic, [`broker`] the keys of `server.properties`.
 //!
-//! Names, types, defaults and ranges are those of Kafka 4.1, so that a file or a tool written for
+//! Names, types, defaults and ranges are those of Kafka 4.4, so that a file or a tool written for
 //! Kafka works unchanged. [`Effect`] says where this server differs.
 
 pub mod broker;

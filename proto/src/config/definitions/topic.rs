@@ -95,6 +95,11 @@ pub static TOPIC: &[ConfigDef] = &[
     )
     .at_least(0)
     .supplied_by(&[synonym("log.cleaner.delete.retention.ms")]),
+    boolean(
+        "errors.deadletterqueue.group.enable",
+        "false",
+        "Whether share groups may write their dead letters to the topic.",
+    ),
     long(
         "file.delete.delay.ms",
         "60000",
@@ -165,6 +170,14 @@ pub static TOPIC: &[ConfigDef] = &[
     .at_least(1)
     .supplied_by(&[synonym("log.cleaner.max.compaction.lag.ms")]),
     int(
+        "max.decompressed.message.bytes",
+        "2147483639",
+        "The largest record that is accepted in a compressed batch, when decompressed. Stored records that exceed it \
+         can still be compacted and searched by time.",
+    )
+    .valid(Valid::Between(1, 2_147_483_639))
+    .supplied_by(&[synonym("max.decompressed.message.bytes")]),
+    int(
         "max.message.bytes",
         "1048588",
         "The largest record batch that is accepted, both as it arrives (compressed) and after recompression.",
@@ -223,6 +236,22 @@ pub static TOPIC: &[ConfigDef] = &[
     )
     .no_effect(NO_SEGMENTS)
     .supplied_by(&[synonym("log.preallocate")]),
+    long(
+        "remote.copy.lag.bytes",
+        "-1",
+        "Bytes of newer data after which a segment is copied to remote storage.",
+    )
+    .at_least(-1)
+    .no_effect(TIERED)
+    .supplied_by(&[synonym("log.remote.copy.lag.bytes")]),
+    long(
+        "remote.copy.lag.ms",
+        "0",
+        "The age at which a segment is copied to remote storage.",
+    )
+    .at_least(-1)
+    .no_effect(TIERED)
+    .supplied_by(&[synonym("log.remote.copy.lag.ms")]),
     boolean(
         "remote.log.copy.disable",
         "false",

@@ -460,7 +460,10 @@ impl Replication {
         Self {
             lag_time_max_ms: number(values, "replica.lag.time.max.ms"),
             leader_rebalance: values.boolean("auto.leader.rebalance.enable"),
-            leader_check_interval_s: small(values, "leader.imbalance.check.interval.seconds"),
+            leader_check_interval_s: u32::try_from(
+                values.long("leader.imbalance.check.interval.seconds"),
+            )
+            .unwrap_or(u32::MAX),
             nearest_replica: values.text("replica.selector.class") == Some(RACK_AWARE_SELECTOR),
             drain: values.boolean("ottla.broker.drain"),
             cordoned: values.text("cordoned.log.dirs") == Some("*"),

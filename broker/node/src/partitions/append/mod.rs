@@ -249,7 +249,9 @@ impl<'a> Appender<'a> {
             self.options.max_record_errors - self.record_errors,
             self.topics.now_ms(),
         );
-        validated.await.map_err(|error| match error {
+        let max_bytes = topic.max_decompressed_message_bytes;
+        let validated = (validated.await).and_then(|batch| batch.with_records_up_to(max_bytes));
+        validated.map_err(|error| match error {
             ReadError::Rejected(rejection) => {
                 self.record_errors += rejection.records.listed.len();
                 Error::Rejected(rejection)

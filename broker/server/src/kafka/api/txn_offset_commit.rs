@@ -1,5 +1,6 @@
-//! TxnOffsetCommit v0 to v5 (KIP-320: leader epochs from v2, KIP-447: members from v3, KIP-890: TRANSACTION_ABORTABLE
-//! from v4, and from v5 the request itself adds the group to the transaction).
+//! TxnOffsetCommit v0 to v6 (KIP-320: leader epochs from v2, KIP-447: members from v3, KIP-890: TRANSACTION_ABORTABLE
+//! from v4, and from v5 the request itself adds the group to the transaction; KIP-1319: topic ids and the errors of
+//! the consumer protocol from v6).
 //!
 //! The offsets are pending until the transaction's marker reaches the group's shard.
 
@@ -25,10 +26,31 @@ pub(super) async fn handle(
     context: &RequestContext,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
+    answer(services, context.version, request).await
+}
+
+pub(super) async fn answer(
+    services: &Services,
+    version: i16,
+    request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
     let served = request.topics.iter().map(|t| services.topics.by_name(&t.name));
     let counts: Vec<i32> = served.map(|t| t.map_or(0, |t| t.partitions())).collect();
-    let answer = commit(services, context.version, &request, &counts).await;
+    let answer = commit(services, version, &request, &counts).await;
+    let answer = answer.map_err(|refusal| match version {
+        ..6 if request.generation_id >= 0 => as_illegal_generation(refusal),
+        _ => refusal,
+    });
     response(request.topics, counts, answer)
+}
+
+/// Before v6, producers know one error for a member that is out of date.
+fn as_illegal_generation(refusal: Refusal) -> Refusal {
+    use ResponseError as E;
+    match E::try_from_code(refusal.code) {
+        Some(E::StaleMemberEpoch | E::GroupIdNotFound) => E::IllegalGeneration.into(),
+        _ => refusal,
+    }
 }
 
 /// `counts` has each topic's number of partitions.

@@ -50,6 +50,13 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .high()
     .cluster_wide(),
     int(
+        "max.decompressed.message.bytes",
+        "2147483639",
+        "Default of the topic config of this name: the largest record of a compressed batch, when decompressed.",
+    )
+    .valid(Valid::Between(1, 2_147_483_639))
+    .cluster_wide(),
+    int(
         "message.max.bytes",
         "1048588",
         "Default of `max.message.bytes`: the largest record batch, as it arrives.",
@@ -349,6 +356,22 @@ pub(super) static DEFS: &[ConfigDef] = &[
     .at_least(1)
     .high()
     .no_effect(THREADS)
+    .cluster_wide(),
+    long(
+        "log.remote.copy.lag.ms",
+        "0",
+        "Default of `remote.copy.lag.ms`.",
+    )
+    .at_least(-1)
+    .no_effect(TIERED)
+    .cluster_wide(),
+    long(
+        "log.remote.copy.lag.bytes",
+        "-1",
+        "Default of `remote.copy.lag.bytes`.",
+    )
+    .at_least(-1)
+    .no_effect(TIERED)
     .cluster_wide(),
     long(
         "log.local.retention.ms",

@@ -181,7 +181,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Whether leadership returns to the preferred replicas automatically.",
     )
     .high(),
-    int(
+    long(
         "leader.imbalance.check.interval.seconds",
         "300",
         "How often a broker returns leadership to preferred replicas that have been in sync for 10 seconds.",
@@ -291,7 +291,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     )
     .low()
     .no_effect(ROWS_NOT_FILES),
-    int(
+    long(
         "internal.metadata.delete.delay.millis",
         "60000",
         "The wait before a metadata file is unlinked, for Kafka's own tests.",

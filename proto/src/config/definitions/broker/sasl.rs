@@ -248,6 +248,21 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "30",
         "The clock skew allowed for the expiry and not-before time of a token.",
     ),
+    boolean(
+        "sasl.oauthbearer.allow.unverified.audience",
+        "false",
+        "Whether a token may name any audience if none is expected.",
+    )
+    .only(
+        &["false"],
+        "a token for another service must not log in. List the audiences in sasl.oauthbearer.expected.audience",
+    ),
+    boolean(
+        "sasl.oauthbearer.allow.unverified.issuer",
+        "false",
+        "Whether a token may name any issuer if none is expected.",
+    )
+    .no_effect("the issuer is checked exactly if sasl.oauthbearer.expected.issuer is set"),
     list_unset(
         "sasl.oauthbearer.expected.audience",
         "A token must name one of these audiences. If unset, it must name none.",

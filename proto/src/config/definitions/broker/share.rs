@@ -1,7 +1,7 @@
 //! Share groups (KIP-932) and their state. Release 0.1.0 accepts any number for these keys, so they have no ranges:
 //! values are clamped when they are read.
 
-use super::super::{ConfigDef, boolean, class_unset, int, list, short};
+use super::super::{ConfigDef, boolean, int, list, short, text};
 use super::coordinator::{APPEND_GATHERING, LOADED_FROM_STATE};
 use super::{BOUNDED_WAITS, THREADS};
 
@@ -9,6 +9,22 @@ const SNAPSHOTS: &str =
     "each record holds a partition's whole state, and compaction removes the older ones";
 
 pub(super) static DEFS: &[ConfigDef] = &[
+    boolean(
+        "errors.deadletterqueue.auto.create.topics.enable",
+        "false",
+        "Whether a share group's dead-letter topic is created if it does not exist.",
+    ),
+    text(
+        "errors.deadletterqueue.topic.name.prefix",
+        "dlq.",
+        "The prefix that the dead-letter topics of share groups must have. Empty: any name.",
+    ),
+    text(
+        "group.share.dlq.manager.class.name",
+        "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager",
+        "The Java class that writes dead letters.",
+    )
+    .no_effect("the broker writes dead letters itself"),
     boolean("group.share.enable", "false", "Turns share groups on.")
         .no_effect("the feature share.version enables share groups"),
     list(
@@ -114,8 +130,9 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "2000",
         "Share sessions that a broker holds.",
     ),
-    class_unset(
+    text(
         "group.share.persister.class.name",
+        "org.apache.kafka.server.share.persister.DefaultStatePersister",
         "The Java class that keeps share state.",
     )
     .no_effect("share state is always stored in `__share_group_state`"),
@@ -137,7 +154,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
     ),
     int(
         "share.coordinator.append.linger.ms",
-        "5",
+        "-1",
         "How long the share coordinator batches writes.",
     )
     .no_effect(APPEND_GATHERING),
