@@ -90,9 +90,9 @@ async fn values_of_all_three_formats_are_kept() {
         search.wait_for(name, 1, Duration::from_secs(120)).await;
         let (_, hits) = http(search.address, "GET", &format!("/{name}/_search"), b"").unwrap();
         let hits = String::from_utf8(hits).unwrap();
-        assert!(
-            hits.contains(&expected.replace("20454", "\"2026-01-01\"")),
-            "{hits}"
-        );
+        let expected = expected
+            .replace("20454", r#""2026-01-01""#)
+            .replace("1767225600123456", r#""2026-01-01T00:00:00.123456Z""#);
+        assert!(hits.contains(&expected), "{hits}");
     }
 }
