@@ -782,6 +782,22 @@ tests:
               runbook_url: docs/runbooks/OttlaConsumersStalled.md
       - { alertname: OttlaConsumersStalled, eval_time: 9m, exp_alerts: [] }
 
+  - name: blocked dead letters on two brokers are one alert
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="dead_letters_blocked", subject_type="share_group", subject="workers"}'
+        values: '0+60x7'
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="b", kind="dead_letters_blocked", subject_type="share_group", subject="workers"}'
+        values: '0+60x7'
+    alert_rule_test:
+      - alertname: OttlaConsumersStalled
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, kind: dead_letters_blocked, subject: workers }
+            exp_annotations:
+              summary: "Group workers makes no progress while records wait (dead_letters_blocked)"
+              runbook_url: docs/runbooks/OttlaConsumersStalled.md
+
   - name: the problem group_without_members lasts, and then clears
     interval: 1m
     input_series:

@@ -64,7 +64,7 @@ impl ConfigError {
     }
 
     pub(super) fn unknown_group(key: &str) -> Self {
-        let hint = hint(key, group::GROUP.iter().map(|group| group.def.name));
+        let hint = hint(key, group::all().into_iter().map(|group| group.def.name));
         Self::UnknownGroup {
             key: shortened(key),
             hint,

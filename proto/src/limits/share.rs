@@ -2,8 +2,12 @@
 
 use super::Limit;
 
-pub(super) static REACHABLE: &[&Limit] =
-    &[&SHARE_STATE_MEMORY, &SHARE_DELIVERY_MEMORY, &SHARE_SESSIONS];
+pub(super) static REACHABLE: &[&Limit] = &[
+    &SHARE_STATE_MEMORY,
+    &SHARE_DELIVERY_MEMORY,
+    &SHARE_SESSIONS,
+    &DEAD_LETTER_COPY,
+];
 
 /// The stored progress of the share groups that a broker coordinates must fit into its memory.
 pub static SHARE_STATE_MEMORY: Limit = Limit::new(
@@ -18,6 +22,11 @@ pub static SHARE_DELIVERY_MEMORY: Limit = Limit::new(
 /// Kafka has this limit too.
 pub static SHARE_SESSIONS: Limit =
     Limit::new("share_sessions", "Raise group.share.max.share.sessions.");
+/// A dead letter that is too large with its record's key and value is written without them.
+pub static DEAD_LETTER_COPY: Limit = Limit::new(
+    "dead_letter_copy",
+    "Raise max.message.bytes of the dead-letter topic. A copy may also use at most a 64th of ottla.memory.bytes.",
+);
 
 /// Each of the two memory limits is `ottla.memory.bytes` divided by this.
 pub const SHARE_MEMORY_DIVISOR: u64 = 64;
@@ -40,3 +49,22 @@ pub const SHARE_BATCH_BYTES: usize = 256 << 10;
 pub const SHARE_CALL_QUEUE: usize = 1024;
 /// How often a partition that is fetched, but has nothing to store, checks that its lease on the stored state still holds.
 pub const SHARE_LEASE_CHECK_MS: i64 = 5_000;
+/// While memory is short, how long a session keeps a partition that has records for it before the next one gets a turn.
+pub const SHARE_TURN_MS: i64 = 1_000;
+/// How long a session keeps only some of its partitions before its client has to send all of them again.
+pub const SHARE_PARTIAL_SESSION_MS: i64 = 5_000;
+/// How long a shortage of memory affects share groups after it was last met.
+pub const SHARE_SHORTAGE_MS: i64 = 5_000;
+/// How long a partition that was closed without waiting records stays closed if none arrive.
+pub const SHARE_DRAINED_MS: i64 = 30_000;
+/// Batches of dead letters that a broker builds and writes at a time.
+pub const DEAD_LETTER_WRITES: usize = 4;
+/// The size of such a batch, unless it is a single larger dead letter.
+pub const DEAD_LETTER_BATCH_BYTES: usize = 512 << 10;
+/// How long its write may take.
+pub const DEAD_LETTER_WRITE_MS: u64 = 10_000;
+/// The first and the longest backoff after a failed write.
+pub const DEAD_LETTER_RETRY_FIRST_MS: u64 = 50;
+pub const DEAD_LETTER_RETRY_MAX_MS: u64 = 5_000;
+/// How often a broker looks for pending dead letters in partitions that no member fetches.
+pub const DEAD_LETTER_SWEEP_MS: u64 = 5_000;

@@ -167,7 +167,7 @@ def test_consumer_groups_with_the_consumer_protocol(kafka, filled):
 def test_features(kafka):
     printed = kafka("features", *SERVER, "describe")
     levels = dict(re.findall(r"Feature: (\S+).*FinalizedVersionLevel: (\S+)", printed))
-    assert (levels["transaction.version"], levels["group.version"], levels["share.version"]) == ("2", "1", "1"), printed
+    assert (levels["transaction.version"], levels["group.version"], levels["share.version"]) == ("2", "1", "2"), printed
 
 
 @pytest.fixture

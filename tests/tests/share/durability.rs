@@ -14,7 +14,7 @@ use super::{EARLIEST, INVALID_RECORD_STATE, Queue, SETTINGS};
 use crate::upgrade::features::{UPGRADE, finalized, update};
 
 const SHARE_SESSION_LIMIT_REACHED: i16 = 133;
-const SAFE_DOWNGRADE: i8 = 2;
+pub(super) const SAFE_DOWNGRADE: i8 = 2;
 
 #[tokio::test]
 async fn acknowledgements_and_delivery_counts_survive_kill_9() {
@@ -86,7 +86,7 @@ async fn the_state_topic_is_deleted_only_while_share_groups_are_off_and_its_loss
     assert_eq!(broker.log().matches(WARNING).count(), 1);
 }
 
-async fn set_share_version(queue: &Queue, level: i16, direction: i8) {
+pub(super) async fn set_share_version(queue: &Queue, level: i16, direction: i8) {
     const FEATURE: &str = "share.version";
     let updated = update(&mut queue.leader().await, 2, (FEATURE, level), direction).await;
     assert_eq!(updated.error_code, 0, "{updated:?}");

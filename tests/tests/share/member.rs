@@ -18,6 +18,7 @@ use super::Queue;
 
 pub const ACCEPT: &[i8] = &[1];
 pub const RELEASE: &[i8] = &[2];
+pub const REJECT: &[i8] = &[3];
 pub const RENEW: &[i8] = &[4];
 
 /// The first and last offset, and the acknowledge types.

@@ -3,11 +3,14 @@
 //! The tests that call [`broker`] also run against `OTTLA_REFERENCE`, if that Kafka has [`SETTINGS`] and
 //! internal topics with one replica.
 
+mod dead_letters;
 mod delivery;
 mod durability;
+mod fetch_fields;
 mod groups;
 mod histories;
 pub mod member;
+mod memory;
 mod recovery;
 
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;

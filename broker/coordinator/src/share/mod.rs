@@ -6,10 +6,12 @@
 //! A leader *opens* the stored state and receives a lease. Only the holder of the newest lease can write, so a window
 //! that was opened before a leader change or an offset reset cannot overwrite later state.
 
+mod dead_letters;
 mod progress;
 mod state;
 mod window;
 
+pub use dead_letters::{Archiving, Cause};
 pub use progress::{Progress, Span};
 pub use state::{Call, Failure, IsDeleted, Operation, Outcome, StateShard, Summary};
 pub use window::{

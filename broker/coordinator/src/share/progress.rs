@@ -17,7 +17,8 @@ pub struct Progress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub length: i64,
-    /// Failed deliveries so far. `None` if the records are finished: accepted, rejected or archived.
+    /// Failed deliveries so far. `None` if the records are finished: accepted, rejected or archived. The two
+    /// highest bits mark records that wait for their dead letters.
     pub deliveries: Option<u8>,
 }
 

@@ -130,7 +130,10 @@ impl Entry {
     }
 
     fn weight(&self) -> usize {
-        ENTRY_BYTES + self.progress.spans.len().saturating_sub(FREE_SPANS) * size_of::<Span>()
+        // The first record's own span is free too, so that a group can always advance one record at a time.
+        let spans = &self.progress.spans;
+        let free = FREE_SPANS + usize::from(spans.first().is_some_and(|first| first.length == 1));
+        ENTRY_BYTES + spans.len().saturating_sub(free) * size_of::<Span>()
     }
 
     fn encode(&self) -> Bytes {

@@ -3,11 +3,13 @@
 //! A record is *available*, *locked* by one member, or *finished*. Each delivery locks it. Accepting or rejecting it
 //! finishes it. A release or an expired lock makes it available again, or finishes it at the delivery limit. The start
 //! offset is the first record that is not finished.
+//!
+//! With a dead-letter queue, a rejected or exhausted record is *archiving* until its dead letter is written.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{Progress, Span};
+use super::{Archiving, Cause, Progress, Span, dead_letters};
 
 /// The most offsets of one batch that a fetch acquires. It bounds the state of a window, whatever the size of a batch.
 const BATCH_OFFSETS_MAX: i64 = 10_000;
@@ -119,6 +121,10 @@ enum State {
         member: Arc<str>,
         until_ms: i64,
     },
+    Archiving {
+        deliveries: u8,
+        cause: Cause,
+    },
     Finished,
 }
 
@@ -142,6 +148,7 @@ pub struct Window {
     /// Counts the changes that must be stored.
     revision: i64,
     tally: Tally,
+    has_dead_letter_queue: bool,
 }
 
 fn length(range: &Range<i64>) -> i64 {
@@ -156,13 +163,14 @@ impl Window {
             runs: Vec::new(),
             revision: 0,
             tally: Tally::default(),
+            has_dead_letter_queue: false,
         };
         for span in &progress.spans {
-            let state = span
-                .deliveries
-                .map_or(State::Finished, |deliveries| State::Available {
-                    deliveries,
-                });
+            let state = match span.deliveries.map(dead_letters::decode) {
+                Some((deliveries, None)) => State::Available { deliveries },
+                Some((deliveries, Some(cause))) => State::Archiving { deliveries, cause },
+                None => State::Finished,
+            };
             window.push(window.end() + span.length, state);
         }
         window
@@ -175,6 +183,9 @@ impl Window {
             let deliveries = match state {
                 State::Available { deliveries } => Some(*deliveries),
                 State::Locked { deliveries, .. } => Some(deliveries - 1),
+                State::Archiving { deliveries, cause } => {
+                    Some(dead_letters::encode(*deliveries, *cause))
+                }
                 State::Finished => None,
             };
             match spans
@@ -193,6 +204,41 @@ impl Window {
             start_offset: self.start,
             spans,
         }
+    }
+
+    pub fn start_offset(&self) -> i64 {
+        self.start
+    }
+
+    pub fn has_locks(&self, by: &str) -> bool {
+        let holds =
+            |run: &Run| matches!(&run.state, State::Locked { member, .. } if **member == *by);
+        self.runs.iter().any(holds)
+    }
+
+    /// Applies to the records that fail from now on.
+    pub fn set_dead_letter_queue(&mut self, exists: bool) {
+        self.has_dead_letter_queue = exists;
+    }
+
+    /// The records that wait for their dead letters, in order.
+    pub fn archiving(&self) -> impl Iterator<Item = Archiving> {
+        let pieces = self.pieces(self.start..self.end());
+        pieces.filter_map(|(offsets, state)| match *state {
+            State::Archiving { deliveries, cause } => Some(Archiving {
+                offsets,
+                deliveries,
+                cause,
+            }),
+            _ => None,
+        })
+    }
+
+    /// Finishes records of [`Window::archiving`] whose dead letters are written.
+    pub fn archive(&mut self, written: &[Archiving]) {
+        let pieces = written.iter().flat_map(|w| self.pieces(w.offsets.clone()));
+        let finished = pieces.map(|(range, _)| (range, State::Finished));
+        self.change(finished.collect());
     }
 
     /// Grows whenever [`Window::progress`] changes.
@@ -242,10 +288,13 @@ impl Window {
         wanted
     }
 
-    /// Finishes the records before the log start offset.
+    /// Finishes the records before the log start offset, except those that wait for their dead letters.
     pub fn truncate(&mut self, log_start_offset: i64) {
         if log_start_offset > self.start {
-            self.change(vec![(self.start..log_start_offset, State::Finished)]);
+            let open = self
+                .pieces(self.start..log_start_offset)
+                .filter(|(_, state)| !matches!(state, State::Archiving { .. } | State::Finished));
+            self.change(open.map(|(range, _)| (range, State::Finished)).collect());
         }
     }
 
@@ -377,11 +426,11 @@ impl Window {
                         }
                         REJECT => {
                             tally.rejected += count;
-                            State::Finished
+                            self.failed(deliveries, Cause::Rejected)
                         }
                         RELEASE => {
                             tally.released += count;
-                            unlocked(deliveries, count, rules, &mut tally)
+                            self.unlocked(deliveries, count, rules, &mut tally)
                         }
                         RENEW if rules.may_renew => {
                             tally.renewed += count;
@@ -429,12 +478,28 @@ impl Window {
             {
                 let count = length(&range) as u64;
                 total += count;
-                changes.push((range, unlocked(*deliveries, count, rules, &mut tally)));
+                changes.push((range, self.unlocked(*deliveries, count, rules, &mut tally)));
             }
         }
         self.tally = tally;
         self.change(changes);
         total
+    }
+
+    /// The state of records whose delivery has failed.
+    fn unlocked(&self, deliveries: u8, count: u64, rules: &Rules, tally: &mut Tally) -> State {
+        if deliveries < rules.delivery_limit {
+            return State::Available { deliveries };
+        }
+        tally.exhausted += count;
+        self.failed(deliveries, Cause::Exhausted)
+    }
+
+    fn failed(&self, deliveries: u8, cause: Cause) -> State {
+        match self.has_dead_letter_queue {
+            true => State::Archiving { deliveries, cause },
+            false => State::Finished,
+        }
     }
 
     fn finish_available(&self, range: Range<i64>) -> impl Iterator<Item = (Range<i64>, State)> {
@@ -491,13 +556,4 @@ impl Window {
             _ => self.runs.push(Run { end, state }),
         }
     }
-}
-
-/// The state of records whose delivery has failed.
-fn unlocked(deliveries: u8, count: u64, rules: &Rules, tally: &mut Tally) -> State {
-    if deliveries < rules.delivery_limit {
-        return State::Available { deliveries };
-    }
-    tally.exhausted += count;
-    State::Finished
 }

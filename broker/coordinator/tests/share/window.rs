@@ -1,7 +1,7 @@
 use std::ops::Range;
 
 use ottla_coordinator::share::{
-    AcknowledgeError, Acknowledgement, Batch, Demand, Progress, Rules, Span, Window,
+    AcknowledgeError, Acknowledgement, Batch, Cause, Demand, Progress, Rules, Span, Window,
 };
 
 pub const RULES: Rules = Rules {
@@ -192,4 +192,51 @@ fn extreme_offsets_do_not_overflow() {
         window.acknowledge(0, "a", &RULES, &all),
         Err(AcknowledgeError::NotLocked)
     );
+}
+
+#[test]
+fn failed_records_wait_for_their_dead_letters_through_failovers_and_retention() {
+    let log = [Batch {
+        offsets: 0..4,
+        is_hidden: false,
+    }];
+    let last_attempt = Span {
+        length: 1,
+        deliveries: Some(RULES.delivery_limit - 1),
+    };
+    let mut window = Window::new(&Progress {
+        start_offset: 0,
+        spans: vec![last_attempt],
+    });
+    window.set_dead_letter_queue(true);
+    assert_eq!(
+        fetch(&mut window, 0, &demand("a", 9, false), &log),
+        [(0..1, 5)]
+    );
+    assert_eq!(
+        fetch(&mut window, 0, &demand("a", 9, false), &log),
+        [(1..4, 1)]
+    );
+    acknowledge(&mut window, 0, "a", 0..3, &[RELEASE, ACCEPT, REJECT]).unwrap();
+    assert_eq!(window.progress().finished(), 1);
+
+    let mut window = Window::new(&window.progress());
+    assert_eq!(
+        fetch(&mut window, 0, &demand("b", 9, false), &log),
+        [(3..4, 1)]
+    );
+    window.truncate(4);
+    let revision = window.revision();
+    window.truncate(4);
+    assert_eq!(window.revision(), revision);
+    let waiting: Vec<_> = window.archiving().collect();
+    let found = waiting
+        .iter()
+        .map(|w| (w.offsets.clone(), w.deliveries, w.cause));
+    let expected = [(0..1, 5, Cause::Exhausted), (2..3, 1, Cause::Rejected)];
+    assert_eq!(Vec::from_iter(found), expected);
+    window.archive(&waiting[..1]);
+    assert_eq!(window.start_offset(), 2);
+    window.archive(&waiting[1..]);
+    assert_eq!(window.progress(), Progress::at(4));
 }

@@ -11,6 +11,9 @@ use ottla_proto::limits::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
+/// How long a batch that exceeds its fetch's reservation waits for memory, even if the fetch allows no wait.
+const LARGE_BATCH_WAIT_MIN: Duration = Duration::from_millis(100);
+
 /// What a request holds until it is answered or its records are handed on.
 pub type Room = Vec<OwnedSemaphorePermit>;
 
@@ -168,6 +171,16 @@ impl FetchRoom {
             }
             wanted = (wanted / 2).max(FETCH_ROOM_BYTES_MIN);
         }
+    }
+
+    /// Waits in line for all of `bytes`, or for the whole quota if that is less.
+    pub async fn reserve_whole(
+        &self,
+        bytes: usize,
+        deadline: Instant,
+    ) -> Option<OwnedSemaphorePermit> {
+        let deadline = deadline.max(Instant::now() + LARGE_BATCH_WAIT_MIN);
+        timeout_at(deadline, self.answers.reserve(bytes)).await.ok()
     }
 
     /// Room for `bytes` that are in memory already; a single batch may be larger than all of it.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use ottla_controller::brokers::{Heartbeat, RegisterBroker, supported_features};
-use ottla_controller::create_topics::{CreateTopicError, CreateTopics, auto_topic};
+use ottla_controller::create_topics::{CreateTopicError, CreateTopics, NewTopic, auto_topic};
 use ottla_controller::leaders::LeaderReport;
 use ottla_controller::{AppendError, Controller, ControllerError};
 use ottla_proto::ids::{GroupId, LogPosition, NodeId, PartitionId};
@@ -33,7 +33,7 @@ use crate::controller_client::{
 use crate::health::Health;
 use crate::metadata::Metadata;
 use crate::security::audit::AuditLog;
-use crate::share::ShareGroups;
+use crate::share::{ShareGroups, dead_letters};
 use crate::transactions::Transactions;
 
 type Reply = Result<control_reply::Kind, Refused>;
@@ -211,9 +211,7 @@ impl ControlService {
             ));
         }
         if let Some(Kind::Share(calls)) = request.kind {
-            let share_groups = self.share_groups.get().and_then(Weak::upgrade);
-            let share_groups =
-                share_groups.ok_or_else(|| refused("the broker is starting or stopping"))?;
+            let share_groups = self.share_groups()?;
             return Ok(control_reply::Kind::Share(
                 share_groups.store.answer(calls).await,
             ));
@@ -294,10 +292,21 @@ impl ControlService {
         }
     }
 
+    fn share_groups(&self) -> Result<Arc<ShareGroups>, Refused> {
+        let share_groups = self.share_groups.get().and_then(Weak::upgrade);
+        share_groups.ok_or_else(|| refused("the broker is starting or stopping"))
+    }
+
     async fn extension(&self, caller: NodeId, request: peer::Extension) -> Reply {
         use peer::extension::Kind;
         if let Some(Kind::FindTransactions(asked)) = request.kind {
             return Ok(error_codes(self.transactions()?.find_open(asked).await));
+        }
+        if let Some(Kind::DeadLetters(letters)) = request.kind {
+            let share_groups = self.share_groups()?;
+            let appended = share_groups.dead_letters.append(letters).await;
+            appended.map_err(refused)?;
+            return Ok(control_reply::Kind::Done(Done {}));
         }
         if let Some(Kind::Probe(probe)) = request.kind {
             let health = self.health.get().and_then(Weak::upgrade);
@@ -306,6 +315,9 @@ impl ControlService {
         }
         self.require_active()?;
         match request.kind {
+            Some(Kind::CreateDeadLetterTopic(name)) => {
+                self.create(vec![dead_letters::new_topic(name)]).await
+            }
             Some(Kind::DiskUsage(usage)) => {
                 let reserved = self.controller.report_usage(caller, usage, Instant::now());
                 Ok(control_reply::Kind::carrying(&reserved.await?))
@@ -374,8 +386,12 @@ impl ControlService {
     async fn create_topics(&self, topics: TopicsToCreate) -> Reply {
         let config = self.metadata.config();
         let topics = topics.names.iter().map(|name| auto_topic(&config, name));
+        self.create(topics.collect()).await
+    }
+
+    async fn create(&self, topics: Vec<NewTopic>) -> Reply {
         let request = CreateTopics {
-            topics: topics.collect(),
+            topics,
             validate_only: false,
         };
         let reply = self.controller.create_topics(&request).await?;

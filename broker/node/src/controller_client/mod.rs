@@ -21,9 +21,9 @@ use ottla_controller::features::NodeFeatures;
 use ottla_controller::leaders::LeaderReport;
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_proto::limits::{
-    CONTROL_CALL_WAIT_MS, CONTROL_PAUSE_MS, FEATURES_CALL_WAIT_MS, LEADER_HANDOVER_WAIT_MS,
-    LEADER_REPORT_WAIT_MS, METADATA_COMMIT_WAIT_MS, PARTITION_PULL_WAIT_MS, SHARE_CALL_MS,
-    VOTERS_CALL_WAIT_MS,
+    CONTROL_CALL_WAIT_MS, CONTROL_PAUSE_MS, DEAD_LETTER_WRITE_MS, FEATURES_CALL_WAIT_MS,
+    LEADER_HANDOVER_WAIT_MS, LEADER_REPORT_WAIT_MS, METADATA_COMMIT_WAIT_MS,
+    PARTITION_PULL_WAIT_MS, SHARE_CALL_MS, VOTERS_CALL_WAIT_MS,
 };
 use ottla_proto::metadata::records;
 use ottla_proto::peer::{
@@ -192,6 +192,17 @@ impl Controllers {
     /// Makes topics with the cluster's defaults. Returns once this node's image has them.
     pub async fn create_topics(&self, names: Vec<String>) -> Result<Vec<Made>, ControlError> {
         let kind = control_request::Kind::CreateTopics(TopicsToCreate { names });
+        self.create(kind).await
+    }
+
+    pub(crate) async fn create_dead_letter_topic(&self, name: &str) -> Result<(), String> {
+        let kind = peer::extension::Kind::CreateDeadLetterTopic(name.to_owned());
+        let mut made = self.create(kind.into()).await.map_err(|e| e.to_string())?;
+        let error = made.pop().and_then(|(_, error)| error);
+        error.map_or(Ok(()), |(_, why)| Err(why))
+    }
+
+    async fn create(&self, kind: control_request::Kind) -> Result<Vec<Made>, ControlError> {
         match self.ask(kind, CONTROL_CALL_WAIT_MS).await? {
             control_reply::Kind::CreatedTopics(created) => {
                 self.catch_up(created.metadata_offset).await;
@@ -366,6 +377,19 @@ impl Controllers {
         let kind = control_request::Kind::Share(calls);
         match self.ask_node(broker, kind, SHARE_CALL_MS).await? {
             control_reply::Kind::Share(answers) => Ok(answers),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns once the partition's leader has committed the batch.
+    pub(crate) async fn dead_letters(
+        &self,
+        leader: NodeId,
+        letters: peer::DeadLetters,
+    ) -> Result<(), ControlError> {
+        let kind = peer::extension::Kind::DeadLetters(letters).into();
+        match self.ask_node(leader, kind, DEAD_LETTER_WRITE_MS).await? {
+            control_reply::Kind::Done(_) => Ok(()),
             other => Err(unexpected(&other)),
         }
     }

@@ -41,7 +41,7 @@ impl Health {
         };
         let is_wanted = |problem: &Problem| wants(problem.subject_type, &problem.subject);
         let (cluster, groups) = (self.cluster.get(), self.groups.get());
-        let (transactions, denials) = (self.open_transactions.get(), self.denials.findings());
+        let (transactions, current) = (self.open_transactions.get(), self.current_findings());
         let mut report = Report::default();
         if cluster.is_none() || groups.is_none() || transactions.is_none() {
             let warning = "its health checks are overdue, so problems may be missing";
@@ -58,7 +58,7 @@ impl Health {
         let shared = cluster.problems.iter();
         let shared = shared.filter(|problem| is_wanted(problem) && may_see(access, problem));
         report.shared = shared.take(PROBLEMS_MAX).cloned().collect();
-        let own = transactions.iter().chain(&denials).chain(&groups.findings);
+        let own = transactions.iter().chain(&current).chain(&groups.findings);
         let own = own.filter(|finding| is_wanted(&finding.problem));
         let own = own.filter_map(|finding| finding.shown_to(access));
         report.own = own.take(PROBLEMS_MAX).collect();
@@ -87,9 +87,9 @@ impl Health {
     pub fn write(&self, text: &mut String) {
         let cluster = self.cluster.get().unwrap_or_default();
         let transactions = self.open_transactions.get().unwrap_or_default();
-        let (groups, denials) = (self.groups.get(), self.denials.findings());
+        let (groups, current) = (self.groups.get(), self.current_findings());
         let of_groups = groups.iter().flat_map(|groups| &groups.findings);
-        let own = transactions.iter().chain(&denials).chain(of_groups);
+        let own = transactions.iter().chain(&current).chain(of_groups);
         let own = own.map(|finding| &finding.problem);
         problems::write_metric(text, cluster.problems.iter().chain(own));
         write_lags(text, groups.as_ref().map(|groups| &groups.lags[..]));

@@ -25,6 +25,12 @@ pub const OWN_TOPICS: [&str; 8] = [
     "ottla-connect-status",
 ];
 
+/// [`OWN_TOPICS`], and those in the value of `ottla.protected.topics`.
+pub fn protected_topics(listed: &str) -> Vec<String> {
+    let topics = listed.split(',').map(str::trim).chain(OWN_TOPICS);
+    topics.map(str::to_owned).collect()
+}
+
 /// Cheap to clone. The default is "no authorizer": it allows everything.
 #[derive(Clone, Default)]
 pub struct Authorizer(Option<Arc<Enabled>>);
@@ -49,14 +55,13 @@ impl Authorizer {
     /// only super users are allowed anything.
     pub fn new(lookup: Lookup, audit: Audit) -> Result<Authorizer, SettingsError> {
         let listed = lookup("ottla.protected.topics").unwrap_or_default();
-        let protected = listed.split(',').map(str::trim).chain(OWN_TOPICS);
         let enabled = Settings::new(lookup)?.map(|settings| Enabled {
             indexed: RwLock::new(Indexed {
                 acls: Acls::default(),
                 index: Index::new(settings.allow_if_no_acl),
             }),
             settings,
-            protected_topics: protected.map(str::to_owned).collect(),
+            protected_topics: protected_topics(&listed),
             audit,
             images: OnceLock::new(),
         });

@@ -1,32 +1,41 @@
 //! Share groups (KIP-932) on this broker, apart from their members, which the group coordinator keeps.
 //!
 //! - `sessions.rs`: the share sessions of consumers.
+//! - `turns.rs`: which of its partitions a session holds open.
 //! - `partition.rs`: a group's records in flight on a partition that this broker leads, and the task that stores them.
+//! - `dead_letters/`: writes the dead letters of rejected and exhausted records.
 //! - `store.rs`, `calls.rs`: reach the coordinator of a group's stored state, here or on another broker.
 //! - `shard.rs`: that coordinator, on the shared runtime.
 //! - `memory.rs`, `meters.rs`: the budget and the metrics of sessions and partitions.
 
 mod calls;
+pub(crate) mod dead_letters;
 mod memory;
 mod meters;
 pub mod partition;
 pub mod sessions;
 mod shard;
 pub(crate) mod store;
+pub mod turns;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU32};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use ottla_coordinator::Partition;
 use ottla_coordinator::share::Rules;
 use ottla_proto::config::{ShareSettings, share_settings};
+use ottla_proto::limits::SHARE_SHORTAGE_MS;
 use ottla_proto::memory::MemoryShares;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::controller_client::Controllers;
 use crate::metadata::Metadata;
-use crate::partitions::topics::Topics;
+use crate::partitions::topics::{Replica, Topics};
+use dead_letters::DeadLetters;
 use memory::Budget;
 use meters::Meters;
 use partition::SharePartition;
@@ -40,8 +49,18 @@ const MISSING_STATE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct ShareGroups {
     pub store: StateStore,
+    pub(crate) dead_letters: DeadLetters,
+    topics: Arc<Topics>,
     metadata: Arc<Metadata>,
     budget: Arc<Budget>,
+    /// Until then, partitions take turns.
+    short_until_ms: AtomicI64,
+    /// Changes when a partition has closed and returned its memory.
+    freed: watch::Sender<()>,
+    /// Counts the sessions that have kept only some of their partitions.
+    partial_sessions: AtomicU32,
+    /// The partitions whose state did not fit into its coordinator, and until when they deliver one record at a time.
+    one_by_one: Mutex<BTreeMap<partition::Key, i64>>,
     metrics: Meters,
     /// By group id and member id. Their connections own them.
     sessions: Mutex<BTreeMap<sessions::Key, Weak<Session>>>,
@@ -60,13 +79,32 @@ impl ShareGroups {
         controllers: Arc<Controllers>,
         clock: ottla_raft::Clock,
         memory: &MemoryShares,
+        protected_topics: Vec<String>,
         stopping: watch::Receiver<bool>,
     ) -> Arc<ShareGroups> {
         let state_bytes = memory.share_state_bytes;
         Arc::new(ShareGroups {
-            store: StateStore::new(topics, metadata.clone(), controllers, clock, state_bytes),
+            dead_letters: DeadLetters::new(
+                topics.clone(),
+                metadata.clone(),
+                controllers.clone(),
+                protected_topics,
+                memory.decompressed_bytes,
+            ),
+            store: StateStore::new(
+                topics.clone(),
+                metadata.clone(),
+                controllers,
+                clock,
+                state_bytes,
+            ),
+            topics,
             metadata,
             budget: Budget::new(memory.share_delivery_bytes),
+            short_until_ms: AtomicI64::new(0),
+            freed: watch::Sender::new(()),
+            partial_sessions: AtomicU32::new(0),
+            one_by_one: Mutex::default(),
             metrics: Meters::new(),
             sessions: Mutex::default(),
             partitions: Mutex::default(),
@@ -88,12 +126,37 @@ impl ShareGroups {
         Rules {
             lock_ms: settings.lock_duration_ms.into(),
             delivery_limit: u8::try_from(settings.delivery_count_limit).expect("it is at most 25"),
-            max_locks: match self.budget.has_room(0, "records in flight") {
-                true => settings.max_record_locks.into(),
-                false => 1,
+            max_locks: match self.budget.free_for_partitions() {
+                0 => {
+                    self.budget.report_limit("records in flight");
+                    1
+                }
+                _ => settings.max_record_locks.into(),
             },
             may_renew: settings.may_renew,
         }
+    }
+
+    /// Changes whenever there may be memory for another partition.
+    pub fn freed(&self) -> watch::Receiver<()> {
+        self.freed.subscribe()
+    }
+
+    fn is_short(&self, now_ms: i64) -> bool {
+        now_ms < self.short_until_ms.load(Relaxed)
+    }
+
+    fn report_shortage(&self) {
+        self.budget.report_limit("open partitions");
+        let until_ms = self.now_ms() + SHARE_SHORTAGE_MS;
+        self.short_until_ms.store(until_ms, Relaxed);
+    }
+
+    /// A partition that this broker leads, with its leader epoch.
+    fn led(&self, (topic_id, index): Partition) -> Option<(Replica, i32)> {
+        let topic = self.topics.by_id(topic_id).ok()?;
+        let replica = topic.replica(index).ok()?;
+        Some((replica.clone(), replica.lead(-1).ok()?))
     }
 
     fn warn_of_missing_state(&self, (group_id, (topic_id, index)): &partition::Key) {

@@ -2,8 +2,11 @@
 //!
 //! Requests change the [`Window`] in memory. One task stores its progress, one write at a time, so acknowledgements
 //! that arrive during a write share the next one. The task also expires locks. It ends when no session has the
-//! partition and no record is locked, or when a write is fenced or keeps failing. The next fetch then starts again
-//! from the stored state.
+//! partition and no record is locked or waits for its dead letter, or when a write is fenced or keeps failing. The
+//! next fetch then starts again from the stored state.
+
+mod archive;
+mod holds;
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,12 +20,17 @@ use ottla_coordinator::share::{
 use ottla_proto::limits::{SHARE_LEASE_CHECK_MS, SHARE_WRITE_MS};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
-use uuid::Uuid;
 
 use super::ShareGroups;
+use super::dead_letters::queue_of;
 use super::memory::{Charge, PARTITION_BYTES};
 use super::store::backoff;
 use crate::partitions::topics::Replica;
+use archive::Archiver;
+pub(super) use holds::{Hold, Standing};
+
+/// How long a partition delivers one record at a time after its state did not fit into the coordinator's memory.
+const ONE_BY_ONE_MS: i64 = 30_000;
 
 /// A group id and a partition.
 pub(super) type Key = (Arc<str>, Partition);
@@ -34,6 +42,7 @@ pub struct SharePartition {
     /// batches.
     pub reading: tokio::sync::Mutex<()>,
     key: Key,
+    one_by_one_until_ms: Option<i64>,
     groups: Arc<ShareGroups>,
     inner: Mutex<Inner>,
     /// Wakes the task.
@@ -58,6 +67,9 @@ struct Inner {
     ready_at: i64,
     /// When the last write began.
     written_ms: i64,
+    /// When records were last acquired.
+    delivered_ms: i64,
+    archiver: Archiver,
     charge: Charge,
 }
 
@@ -94,94 +106,6 @@ pub enum Next {
     Position,
     /// The session is woken when that changes. The failure is why the stored state could not be read.
     Wait(Option<Failure>),
-}
-
-/// A session's use of a partition.
-pub(super) struct Hold {
-    pub partition: Arc<SharePartition>,
-    wake: Arc<Notify>,
-}
-
-impl Drop for Hold {
-    fn drop(&mut self) {
-        self.partition
-            .inner()
-            .holders
-            .retain(|holder| !Arc::ptr_eq(holder, &self.wake));
-        self.partition.work.notify_one();
-    }
-}
-
-impl ShareGroups {
-    /// `None` means that the group has no locks there.
-    pub fn partition(
-        &self,
-        group_id: &Arc<str>,
-        partition: Partition,
-    ) -> Option<Arc<SharePartition>> {
-        let partitions = self.partitions.lock().expect("never poisoned");
-        partitions.get(&(group_id.clone(), partition)).cloned()
-    }
-
-    /// Releases a member's locks, also in partitions that have left its session.
-    pub(super) fn release(&self, group_id: &Arc<str>, member_id: &str) {
-        let partitions = self.partitions.lock().expect("never poisoned");
-        let from = partitions.range((group_id.clone(), (Uuid::nil(), 0))..);
-        let of_group: Vec<_> = from
-            .take_while(|((id, _), _)| id == group_id)
-            .map(|(_, partition)| partition.clone())
-            .collect();
-        drop(partitions);
-        let rules = self.rules(&self.settings(group_id));
-        for partition in of_group {
-            partition.update(&rules, |window| window.release(member_id, &rules));
-        }
-    }
-
-    pub(super) fn hold(
-        self: &Arc<Self>,
-        key: Key,
-        replica: &Replica,
-        leader_epoch: i32,
-        wake: Arc<Notify>,
-    ) -> Hold {
-        let mut partitions = self.partitions.lock().expect("never poisoned");
-        if let Some(partition) = partitions.get(&key) {
-            let mut inner = partition.inner();
-            if partition.is_of(replica, leader_epoch) && !matches!(inner.phase, Phase::Closed) {
-                inner.holders.push(wake.clone());
-                // The group's offsets may have been reset while it had no members. A write finds out.
-                inner.raise_barrier();
-                partition.work.notify_one();
-                return Hold {
-                    partition: partition.clone(),
-                    wake,
-                };
-            }
-            partition.close(&mut inner);
-        }
-        let partition = Arc::new(SharePartition {
-            replica: replica.clone(),
-            leader_epoch,
-            reading: Default::default(),
-            inner: Mutex::new(Inner {
-                phase: Phase::Opening(None),
-                holders: vec![wake.clone()],
-                barriers: 0,
-                ready_at: 0,
-                written_ms: self.now_ms(),
-                charge: Charge::new(&self.budget, PARTITION_BYTES),
-            }),
-            key: key.clone(),
-            groups: self.clone(),
-            work: Notify::new(),
-            stored: watch::Sender::default(),
-        });
-        partitions.insert(key, partition.clone());
-        self.metrics.partitions.set(partitions.len() as f64);
-        tokio::spawn(partition.clone().run());
-        Hold { partition, wake }
-    }
 }
 
 /// What the task does next.
@@ -222,22 +146,41 @@ impl SharePartition {
     pub fn next(&self, max_records: i64, rules: &Rules) -> Next {
         let log_start_offset = self.replica.partition.bounds().log_start_offset;
         self.update(rules, |window| window.truncate(log_start_offset));
-        let (mut inner, now_ms) = (self.inner(), self.groups.now_ms());
+        let mut inner = self.inner();
         // A member keeps its session while it is unsubscribed, so the offsets may have been reset meanwhile.
+        self.check_lease(&mut inner);
+        match &inner.phase {
+            Phase::Opening(failure) => Next::Wait(*failure),
+            Phase::Unpositioned => Next::Position,
+            Phase::Active(window) if self.stored.borrow().version >= inner.ready_at => self
+                .wanted(window, max_records, rules)
+                .map_or(Next::Wait(None), Next::Read),
+            _ => Next::Wait(None),
+        }
+    }
+
+    fn is_one_by_one(&self) -> bool {
+        self.one_by_one_until_ms
+            .is_some_and(|until_ms| self.groups.now_ms() < until_ms)
+    }
+
+    fn wanted(&self, window: &Window, max_records: i64, rules: &Rules) -> Option<Range<i64>> {
+        if !self.is_one_by_one() {
+            return window.wanted(max_records, rules);
+        }
+        let first = window.wanted(1, rules);
+        first.filter(|first| first.start == window.start_offset())
+    }
+
+    /// Causes a write if there has been none for a while.
+    fn check_lease(&self, inner: &mut Inner) {
+        let now_ms = self.groups.now_ms();
         if matches!(inner.phase, Phase::Active(_))
             && now_ms - inner.written_ms >= SHARE_LEASE_CHECK_MS
         {
             inner.written_ms = now_ms;
             inner.barriers += 1;
             self.work.notify_one();
-        }
-        match &inner.phase {
-            Phase::Opening(failure) => Next::Wait(*failure),
-            Phase::Unpositioned => Next::Position,
-            Phase::Active(window) if self.stored.borrow().version >= inner.ready_at => window
-                .wanted(max_records, rules)
-                .map_or(Next::Wait(None), Next::Read),
-            _ => Next::Wait(None),
         }
     }
 
@@ -263,12 +206,17 @@ impl SharePartition {
         if self.replica.lead(self.leader_epoch).is_err() {
             return Vec::new();
         }
-        let acquire = |window: &mut Window| {
-            window.acquire(self.groups.now_ms(), demand, rules, read, batches)
-        };
+        let (now_ms, mut demand) = (self.groups.now_ms(), demand.clone());
+        if self.is_one_by_one() {
+            (demand.max_records, demand.is_exact) = (1, true);
+        }
+        let acquire = |window: &mut Window| window.acquire(now_ms, &demand, rules, read, batches);
         let acquired = self
             .update(rules, acquire)
             .map_or_else(Vec::new, |(acquired, _)| acquired);
+        if !acquired.is_empty() {
+            self.inner().delivered_ms = now_ms;
+        }
         self.work.notify_one();
         let delivered = acquired
             .iter()
@@ -290,7 +238,7 @@ impl SharePartition {
         let acknowledge =
             |window: &mut Window| window.acknowledge(self.groups.now_ms(), member_id, rules, all);
         let (result, version) = self
-            .update(rules, acknowledge)
+            .unlock(rules, acknowledge)
             .ok_or(AcknowledgeError::NotLocked)?;
         let mut stored = self.stored.subscribe();
         result.map(|()| async move {
@@ -301,6 +249,15 @@ impl SharePartition {
         })
     }
 
+    /// [`SharePartition::update`] for a change that can reject or exhaust records.
+    fn unlock<R>(&self, rules: &Rules, change: impl FnOnce(&mut Window) -> R) -> Option<(R, i64)> {
+        let has_queue = queue_of(&self.groups.metadata.current(), &self.key.0).is_some();
+        self.update(rules, |window| {
+            window.set_dead_letter_queue(has_queue);
+            change(window)
+        })
+    }
+
     /// Changes the window, and wakes the task and the sessions. Also returns the version after the change.
     fn update<R>(&self, rules: &Rules, change: impl FnOnce(&mut Window) -> R) -> Option<(R, i64)> {
         let mut inner = self.inner();
@@ -308,8 +265,7 @@ impl SharePartition {
             return None;
         };
         let first_wanted = |window: &Window| {
-            window
-                .wanted(1, rules)
+            self.wanted(window, 1, rules)
                 .map_or(i64::MAX, |wanted| wanted.start)
         };
         let (wanted, revision) = (first_wanted(window), window.revision());
@@ -327,7 +283,12 @@ impl SharePartition {
     }
 
     fn close(&self, inner: &mut Inner) {
+        if inner.has_dead_letters() {
+            self.groups.dead_letters.pending.remember(&self.key);
+        }
         inner.phase = Phase::Closed;
+        inner.charge.set(0);
+        self.groups.freed.send_replace(());
         self.stored.send_modify(|stored| stored.is_closed = true);
         inner.wake_holders();
         self.work.notify_one();
@@ -352,7 +313,7 @@ impl SharePartition {
 
     /// Writes go on after the leadership is lost, until the next leader takes the lease. A leadership transfer
     /// therefore fails few acknowledgements.
-    async fn serve(&self) {
+    async fn serve(self: &Arc<Self>) {
         let Some(lease) = self.open().await else {
             return;
         };
@@ -390,6 +351,13 @@ impl SharePartition {
                     }
                 }
                 Err(Failure::Fenced) => return,
+                Err(Failure::NoMemory) => {
+                    let now_ms = self.groups.now_ms();
+                    let mut slowed = self.groups.one_by_one.lock().expect("never poisoned");
+                    slowed.retain(|_, until_ms| now_ms < *until_ms);
+                    slowed.insert(self.key.clone(), now_ms + ONE_BY_ONE_MS);
+                    return;
+                }
                 Err(failure) => {
                     let (since, backoff) =
                         failing.get_or_insert_with(|| (Instant::now(), backoff()));
@@ -436,6 +404,9 @@ impl SharePartition {
                         ..0 => Phase::Unpositioned,
                         _ => Phase::Active(Window::new(&progress)),
                     };
+                    if !inner.has_dead_letters() {
+                        self.groups.dead_letters.pending.forget(&self.key);
+                    }
                     inner.wake_holders();
                     return Some(lease);
                 }
@@ -448,7 +419,7 @@ impl SharePartition {
         }
     }
 
-    fn step(&self) -> Step {
+    fn step(self: &Arc<Self>) -> Step {
         let next_expiry_ms = |inner: &Inner| match &inner.phase {
             Phase::Active(window) => window.next_expiry_ms(),
             _ => None,
@@ -456,10 +427,12 @@ impl SharePartition {
         let now_ms = self.groups.now_ms();
         if next_expiry_ms(&self.inner()).is_some_and(|ms| ms <= now_ms) {
             let rules = self.groups.rules(&self.groups.settings(&self.key.0));
-            self.update(&rules, |window| window.expire(now_ms, &rules));
+            self.unlock(&rules, |window| window.expire(now_ms, &rules));
         }
         let mut inner = self.inner();
+        self.start_archiver(&mut inner);
         let (version, until_ms) = (inner.version(), next_expiry_ms(&inner));
+        let is_used = !inner.holders.is_empty() || inner.archiver == Archiver::Running;
         match &inner.phase {
             Phase::Active(window) if version > self.stored.borrow().version => {
                 let progress = window.progress();
@@ -467,7 +440,7 @@ impl SharePartition {
                 return Step::Write { version, progress };
             }
             Phase::Closed => {}
-            _ if until_ms.is_some() || !inner.holders.is_empty() => return Step::Wait { until_ms },
+            _ if until_ms.is_some() || is_used => return Step::Wait { until_ms },
             _ => {}
         }
         // Under the lock, so that no session takes hold of it in between.

@@ -1,19 +1,25 @@
 //! Share sessions: the partitions that one member fetches from this broker.
 //!
 //! A session ends with its final request or with the connection that opened it, which releases the member's locks.
+//!
+//! A session whose partitions do not fit into memory keeps some of them. It ends after a while, so that the client sends
+//! all again, and the next session keeps others.
 
-use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use ottla_coordinator::Partition;
-use ottla_proto::limits::SHARE_SESSIONS;
+use ottla_proto::limits::{SHARE_PARTIAL_SESSION_MS, SHARE_SESSIONS};
 use tokio::sync::Notify;
 
 use super::ShareGroups;
-use super::memory::{Charge, PARTITION_BYTES, SESSION_BYTES, SESSION_PARTITION_BYTES};
-use super::partition::{Hold, SharePartition};
-use crate::partitions::topics::Replica;
+use super::memory::{Charge, SESSION_BYTES, SESSION_PARTITION_BYTES, Use};
+use super::turns::{Pass, Turn, Turns, Visit};
+
+/// A session of this size is never refused for memory. `group.share.max.share.sessions` bounds their number.
+const SMALL_SESSION_ID_BYTES: usize = 512;
+const SMALL_SESSION_PARTITIONS: usize = 8;
 
 /// The session epochs of the first and the last request.
 pub const INITIAL_EPOCH: i32 = 0;
@@ -44,7 +50,7 @@ pub struct Session {
     pub member_id: Arc<str>,
     /// Notified when one of its partitions may have records to acquire, apart from new ones in the log.
     pub wake: Arc<Notify>,
-    groups: Arc<ShareGroups>,
+    pub(super) groups: Arc<ShareGroups>,
     /// `None` once it has ended.
     state: Mutex<Option<State>>,
 }
@@ -53,8 +59,16 @@ struct State {
     next_epoch: i32,
     /// Not the epoch, which acknowledgements raise too.
     fetches: usize,
-    partitions: BTreeMap<Partition, Option<Hold>>,
+    turns: Turns,
+    /// Set if it lacks some of the client's partitions. From then on it acquires no records.
+    ends_ms: Option<i64>,
     charge: Charge,
+}
+
+impl State {
+    fn is_ending(&self, now_ms: i64) -> bool {
+        self.ends_ms.is_some_and(|ends_ms| ends_ms <= now_ms)
+    }
 }
 
 impl ShareGroups {
@@ -73,7 +87,10 @@ impl ShareGroups {
             if sessions.len() >= max {
                 SHARE_SESSIONS.reached(format_args!("this broker has {max} share sessions"));
                 return Err(SessionError::LimitReached);
-            } else if !self.budget.has_room(bytes, "sessions") {
+            } else if group_id.len() > SMALL_SESSION_ID_BYTES
+                && bytes > self.budget.free_for_sessions()
+            {
+                self.budget.report_limit("sessions with long group ids");
                 return Err(SessionError::LimitReached);
             }
         }
@@ -85,8 +102,9 @@ impl ShareGroups {
             state: Mutex::new(Some(State {
                 next_epoch: 1,
                 fetches: 0,
-                partitions: BTreeMap::new(),
-                charge: Charge::new(&self.budget, bytes),
+                turns: Turns::default(),
+                ends_ms: None,
+                charge: Charge::new(&self.budget, Use::Sessions, bytes),
             })),
         });
         let replaced = sessions.insert(key, Arc::downgrade(&session));
@@ -137,64 +155,77 @@ impl Session {
         self.state.lock().expect("never poisoned")
     }
 
-    /// Returns the session's partitions, each of which comes first in turn. If they do not fit into memory, the session ends.
+    /// Returns the session's partitions, each of which comes first in turn.
     pub fn update(
         &self,
         added: &[Partition],
         forgotten: impl Iterator<Item = Partition>,
     ) -> Result<Vec<Partition>, SessionError> {
+        let (groups, now_ms) = (&self.groups, self.groups.now_ms());
         let mut guard = self.state();
         let state = guard.as_mut().ok_or(SessionError::NotFound)?;
-        let new = added
-            .iter()
-            .filter(|partition| !state.partitions.contains_key(partition))
-            .count();
-        if new > 0
-            && !self.groups.budget.has_room(
-                new * (SESSION_PARTITION_BYTES + PARTITION_BYTES),
-                "partitions",
-            )
-        {
+        if state.is_ending(now_ms) && !groups.has_locks(&self.group_id, &self.member_id) {
             drop(guard);
             self.close();
-            return Err(SessionError::LimitReached);
+            return Err(SessionError::NotFound);
         }
-        for partition in added {
-            state.partitions.entry(*partition).or_default();
+        let new = added.iter().filter(|new| !state.turns.contains(new));
+        let mut new: Vec<Partition> = new.copied().collect();
+        let fitting = (groups.budget.free_for_sessions() / SESSION_PARTITION_BYTES)
+            .max(SMALL_SESSION_PARTITIONS.saturating_sub(state.turns.partitions().len()));
+        if new.len() > fitting {
+            groups.budget.report_limit("partitions in sessions");
+            state
+                .ends_ms
+                .get_or_insert(now_ms + SHARE_PARTIAL_SESSION_MS);
+            // Multiples of the golden ratio spread evenly, whichever sessions draw them.
+            let count = groups.partial_sessions.fetch_add(1, Relaxed);
+            let first = (u64::from(count.wrapping_mul(0x9e37_79b9)) * new.len() as u64) >> 32;
+            new.rotate_left(first as usize);
+            new.truncate(fitting);
+        }
+        for partition in new {
+            state.turns.add(partition);
         }
         for partition in forgotten {
-            state.partitions.remove(&partition);
+            state.turns.remove(&partition);
         }
-        let partition_bytes = state.partitions.len() * SESSION_PARTITION_BYTES;
+        let mut partitions: Vec<_> = state.turns.partitions().collect();
+        let partition_bytes = partitions.len() * SESSION_PARTITION_BYTES;
         state
             .charge
             .set(SESSION_BYTES + self.group_id.len() + partition_bytes);
-        let mut partitions: Vec<_> = state.partitions.keys().copied().collect();
         let first = state.fetches.checked_rem(partitions.len());
         partitions.rotate_left(first.unwrap_or(0));
         state.fetches = state.fetches.wrapping_add(1);
         Ok(partitions)
     }
 
-    /// The group's state in a partition that this broker leads. `None` if the partition has left the session.
-    pub fn hold(
-        &self,
-        partition: Partition,
-        replica: &Replica,
-        leader_epoch: i32,
-    ) -> Option<Arc<SharePartition>> {
-        let mut state = self.state();
-        let slot = state.as_mut()?.partitions.get_mut(&partition)?;
-        slot.take_if(|hold| !hold.partition.serves(replica, leader_epoch));
-        let hold = || {
-            self.groups.hold(
-                (self.group_id.clone(), partition),
-                replica,
-                leader_epoch,
-                self.wake.clone(),
-            )
-        };
-        Some(slot.get_or_insert_with(hold).partition.clone())
+    /// The group's state in a partition, if this session may use it now. After the last partition, call
+    /// [`Session::end_pass`].
+    pub fn visit(&self, visit: &Visit<'_>) -> Turn {
+        let now_ms = self.groups.now_ms();
+        match self.state().as_mut() {
+            None => Turn::Never,
+            Some(state) if state.is_ending(now_ms) => Turn::Later,
+            Some(state) => state.turns.visit(self, visit, now_ms),
+        }
+    }
+
+    /// Returns whether partitions wait for memory.
+    pub fn end_pass(&self) -> bool {
+        let pass = self.state().as_mut().map(|state| state.turns.end_pass());
+        match pass {
+            Some(Pass::LacksMemory) => self.groups.report_shortage(),
+            Some(Pass::Repeat) => self.wake.notify_one(),
+            Some(Pass::Complete) | None => {}
+        }
+        pass == Some(Pass::LacksMemory)
+    }
+
+    /// Where a partition ended when it began to wait for memory, if it did.
+    pub fn waiting_from(&self, partition: Partition) -> Option<i64> {
+        self.state().as_ref()?.turns.waiting_from(&partition)
     }
 
     /// Ends the session. Unless another has replaced it, the member's locks are released.

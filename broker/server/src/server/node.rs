@@ -33,7 +33,7 @@ use ottla_node::metadata::voters::KnownVoters;
 use ottla_node::partitions::max_timestamp_cache::Newest;
 use ottla_node::partitions::topics::Topics;
 use ottla_node::security::audit::{Audit, AuditLog};
-use ottla_node::security::authorizer::Authorizer;
+use ottla_node::security::authorizer::{Authorizer, protected_topics};
 use ottla_node::security::freshness::Freshness;
 use ottla_node::security::listeners::SecuredListeners;
 use ottla_node::security::quotas::Quotas;
@@ -246,12 +246,14 @@ impl Node {
             memory.group_bytes,
         );
         let (stopping, stopped) = watch::channel(false);
+        let protected = config.values().get("ottla.protected.topics");
         let share_groups = ShareGroups::new(
             topics.clone(),
             metadata.clone(),
             controllers.clone(),
             clock.clone(),
             memory,
+            protected_topics(protected.unwrap_or_default()),
             stopped.clone(),
         );
         control.serve_share_groups(Arc::downgrade(&share_groups));
@@ -294,6 +296,7 @@ impl Node {
                 reporting: Default::default(),
             };
             tasks.spawn(leaderships.run());
+            tasks.spawn(share_groups.clone().resume_dead_letters());
             tasks.spawn(transactions.clone().run());
             tasks.spawn(transactions.clone().abort_orphans());
             let moves = Arc::new(Moves {

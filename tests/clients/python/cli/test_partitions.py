@@ -119,10 +119,10 @@ def test_leadership_returns_and_features_are_raised(three_brokers: tuple[Cluster
     feature = b"share.version"
     body = b"\0" + struct.pack(">iBB", 30_000, 2, len(feature) + 1) + feature + struct.pack(">hbB?B", 0, 2, 0, False, 0)
     wire.call(cluster.nodes[preferred].bootstrap, 57, 1, body)
-    wait_for(lambda: ["share.version", "0", "0", "1"] in rows(ottla("feature", "list")), "the downgrade")
-    upgrade = {"feature": "share.version", "current_level": 0, "new_level": 1}
+    wait_for(lambda: ["share.version", "0", "0", "2"] in rows(ottla("feature", "list")), "the downgrade")
+    upgrade = {"feature": "share.version", "current_level": 0, "new_level": 2}
     wait_for(lambda: ottla.json("feature", "upgrade", "--dry-run") == {"upgrades": [upgrade]}, "the plan")
     assert "rollback" in ottla.fails(INVALID, "feature", "upgrade")
-    assert ["share.version", "0", "0", "1"] in rows(ottla("feature", "list"))
+    assert ["share.version", "0", "0", "2"] in rows(ottla("feature", "list"))
     assert "Upgraded 1 feature" in ottla("feature", "upgrade", "--yes")
-    assert ["share.version", "1", "0", "1"] in rows(ottla("feature", "list"))
+    assert ["share.version", "2", "0", "2"] in rows(ottla("feature", "list"))

@@ -238,6 +238,12 @@ impl From<CoordinatorError> for Refusal {
     }
 }
 
+/// Kafka's response to a read under a negative size limit.
+pub(super) fn negative_size() -> Refusal {
+    let message = "The size limit of the fetch is negative.";
+    Refusal::new(ResponseError::UnknownServerError, message)
+}
+
 impl From<SessionError> for Refusal {
     fn from(error: SessionError) -> Refusal {
         Refusal::from(match error {

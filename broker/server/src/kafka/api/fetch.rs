@@ -8,7 +8,7 @@
 //! leader is sent to an in-sync replica in its own, which serves what it has seen committed (KIP-392).
 
 pub(super) mod committed;
-mod read;
+pub(super) mod read;
 #[cfg(test)]
 pub(super) mod tests;
 mod wait;
@@ -96,8 +96,8 @@ pub(super) async fn handle(
         deadline: now + Duration::from_millis(request.max_wait_ms.max(0) as u64),
     };
     let quota = FetchQuota::of(&services, &context);
-    let min_bytes = quota.limit(request.min_bytes.max(0) as usize);
     let max_bytes = (request.max_bytes.max(0) as usize).min(config.fetch.max_bytes as usize);
+    let min_bytes = quota.limit((request.min_bytes.max(0) as usize).min(max_bytes));
     let mut gone = context.peer.gone.clone();
     let has_waited = tokio::select! {
         biased;
@@ -118,7 +118,9 @@ pub(super) async fn handle(
         .then(|| look_up(&services, &context, &permit, &session.set));
     let topics = rechecked.as_ref().unwrap_or(&topics);
     let fetch = Fetch { topics, ..fetch };
-    let (mut answers, memory) = fetch.read(quota.limit(max_bytes)).await;
+    let (mut answers, memory) = fetch
+        .read(quota.limit(max_bytes), request.max_bytes < 0)
+        .await;
     answers.retain(|answer| session.record(answer.at, &answer.partition));
     // Each topic appears once in the response.
     answers.sort_unstable_by_key(|answer| answer.at);

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use super::authorization::Permit;
-use super::errors::{NONE, Refusal};
+use super::errors::{NONE, Refusal, negative_size};
 use super::fetch_leader::LeaderHint;
 use super::share_acknowledge::{
     Acknowledgements, Hints, acknowledgements, apply, by_topic, identify,
@@ -132,12 +132,16 @@ pub(super) async fn handle(
         permit: None,
     };
     // Decided before records are acquired: an empty response must not leave them locked.
-    let wants_records = request.max_records > 0 && !partitions.is_empty();
+    let wants_records =
+        request.max_records != 0 && request.max_bytes != 0 && !partitions.is_empty();
     let throttle_time_ms = match wants_records {
         true => quota.throttled_ms().unwrap_or(0),
         false => throttle::time_ms(services, &context, 0),
     };
-    if wants_records && throttle_time_ms == 0 {
+    if wants_records && request.max_bytes < 0 {
+        let refused = |partition: &Partition| (*partition, Err(negative_size()));
+        fetch.deliveries.extend(partitions.iter().map(refused));
+    } else if wants_records && throttle_time_ms == 0 {
         fetch.run(&partitions, abandoned(services, &context)).await;
     }
     let Fetch {

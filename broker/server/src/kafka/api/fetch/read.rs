@@ -1,18 +1,22 @@
 //! Reads the partitions of a fetch. Reads from disk share one memory quota; when it is short, a response has fewer
 //! records, or none. Only the leader reports an offset beyond the log's end as out of range: see [`offset_error`].
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use futures_util::stream::{self, StreamExt};
+use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use ottla_log::StoreError;
+use ottla_node::base::memory_quota::FetchRoom;
 use ottla_node::partitions::topics::Replica;
 use ottla_proto::limits::{COLD_READS_PER_FETCH, FETCH_READ_BYTES};
 use ottla_wire::fetch;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 use super::Fetch;
 use super::committed::{Lookup, list_aborted};
-use crate::kafka::api::errors::Refusal;
+use crate::kafka::api::errors::{Refusal, negative_size};
 use crate::kafka::api::fetch_role::{Role, Roles, offset_error, other_leader};
 use crate::kafka::api::fetch_sessions::{Position, Wanted};
 
@@ -24,44 +28,50 @@ pub(super) struct Answer {
 }
 
 /// A read that has to go to the disk.
-struct Cold {
+struct Cold<'a> {
     /// The index of its answer.
     answer: usize,
-    replica: Replica,
-    offset: i64,
-    end: i64,
-    budget: usize,
+    replica: &'a Replica,
+    offsets: Range<i64>,
+    /// What the partition's own limit allows.
+    max_bytes: usize,
 }
 
-impl Cold {
-    async fn read(self) -> (usize, usize, Result<Vec<Bytes>, StoreError>) {
-        let result = self
-            .replica
-            .read_cold(self.offset, self.end, self.budget)
-            .await;
-        (self.answer, self.budget, result)
-    }
+/// The reads from disk of one fetch.
+#[derive(Default)]
+struct ColdReads<'a> {
+    reads: Vec<Cold<'a>>,
+    /// What they may read together.
+    bytes: usize,
+    /// What the request allows the first batch. It can exceed `bytes`, so that a short quota stops no consumer.
+    first_batch_bytes: usize,
 }
 
 impl Fetch<'_> {
     /// Reads up to each partition's limit, and up to `max_bytes` in total. The first batch of the first partition that
-    /// has one is returned whatever its size (KIP-74).
+    /// has one is returned whatever its size (KIP-74). As in Kafka, a negative limit fails the first read under it.
     pub(super) async fn read(
         &self,
         max_bytes: usize,
+        mut is_negative: bool,
     ) -> (Vec<Answer>, Option<OwnedSemaphorePermit>) {
         let mut answers = self.changed();
         let mut left = max_bytes;
-        let mut left_on_disk = self.services.fetch_room.fetch_bytes();
+        let max_on_disk = self.services.fetch_room.fetch_bytes();
         let mut none_yet = true;
-        let (mut cold, mut lookups) = (Vec::new(), Vec::new());
+        let (mut cold, mut lookups) = (ColdReads::default(), Vec::new());
         for (i, answer) in answers.iter_mut().enumerate() {
-            let (offset, budget) = (answer.wanted.offset, answer.wanted.max_bytes().min(left));
-            let partition = &mut answer.partition;
+            let (offset, limit) = (answer.wanted.offset, answer.wanted.max_bytes());
+            let (partition, budget) = (&mut answer.partition, limit.min(left));
             let Some(end) = self.readable_end(offset, partition) else {
                 continue;
             };
-            if budget == 0 && !none_yet {
+            if std::mem::take(&mut is_negative) || answer.wanted.has_negative_limit() {
+                partition.error_code = negative_size().code;
+                continue;
+            }
+            // A partition without a budget can still get what the reads from disk leave of theirs.
+            if budget == 0 && !none_yet && (limit == 0 || cold.reads.is_empty()) {
                 continue;
             }
             let replica = self.replica(answer.at.topic, partition.index);
@@ -69,28 +79,30 @@ impl Fetch<'_> {
             if self.read_committed {
                 lookups.push(Lookup::before_read(i, replica));
             }
-            match replica.partition.read_cached(offset, end, budget) {
-                Some(records) => partition.records = fitting(records, budget, none_yet),
-                None if left_on_disk == 0 => {}
-                None => {
-                    let budget = budget.min(FETCH_READ_BYTES).min(left_on_disk);
-                    left = left.saturating_sub(budget);
-                    left_on_disk -= budget;
-                    cold.push(Cold {
-                        answer: i,
-                        replica: replica.clone(),
-                        offset,
-                        end,
-                        budget,
-                    });
-                }
+            let first_batch_bytes = if none_yet { usize::MAX } else { budget };
+            let cached = (first_batch_bytes > 0)
+                .then(|| replica.partition.read_cached(offset, end, budget))
+                .flatten();
+            if let Some(records) = cached {
+                partition.records = fitting(records, first_batch_bytes);
+                left = left.saturating_sub(size(&partition.records));
+                none_yet &= partition.records.is_empty();
+                continue;
             }
-            let bytes = size(&partition.records);
-            left = left.saturating_sub(bytes);
-            none_yet &= bytes == 0 && cold.is_empty();
+            if cold.reads.is_empty() {
+                cold.first_batch_bytes = first_batch_bytes;
+            }
+            let reserved = budget.min(FETCH_READ_BYTES).min(max_on_disk - cold.bytes);
+            (left, cold.bytes, none_yet) = (left - reserved, cold.bytes + reserved, false);
+            cold.reads.push(Cold {
+                answer: i,
+                replica,
+                offsets: offset..end,
+                max_bytes: limit.min(FETCH_READ_BYTES),
+            });
         }
         let mut permit = None;
-        if !cold.is_empty() {
+        if !cold.reads.is_empty() {
             permit = self.read_disk(cold, &mut answers).await;
         }
         list_aborted(&self.services.fetch_room, lookups, &mut answers).await;
@@ -174,57 +186,106 @@ impl Fetch<'_> {
         (is_served && offset < end).then_some(end)
     }
 
-    /// Reads from disk as much as the quota allows. Returns the part of the quota that the records hold.
+    /// Reads from disk as much as the quota allows, a few partitions at a time. What they do not use is left to the next
+    /// ones. Returns the part of the quota that the records hold.
     async fn read_disk(
         &self,
-        mut cold: Vec<Cold>,
+        cold: ColdReads<'_>,
         answers: &mut [Answer],
     ) -> Option<OwnedSemaphorePermit> {
         let room = &self.services.fetch_room;
-        let wanted: usize = cold.iter().map(|c| c.budget.max(1)).sum();
-        let mut permit = room.reserve(wanted, self.deadline).await?;
-        let mut left = permit.num_permits();
-        cold.retain_mut(|c| {
-            let is_read = left > 0;
-            c.budget = c.budget.min(left);
-            left -= c.budget.max(1).min(left);
-            is_read
-        });
-        let first = cold.first()?.answer;
-        let mut done =
-            stream::iter(cold.into_iter().map(Cold::read)).buffered(COLD_READS_PER_FETCH);
-        let mut bytes = 0;
-        while let Some((i, budget, result)) = done.next().await {
-            let partition = &mut answers[i].partition;
-            match result {
-                Ok(records) => partition.records = fitting(records, budget, i == first),
-                Err(error) => partition.error_code = Refusal::from(error).code,
+        let mut permit = room.reserve(cold.bytes.max(1), self.deadline).await?;
+        let (mut left, mut held) = (permit.num_permits(), 0);
+        let mut reads = cold.reads.iter();
+        while left > 0 && reads.len() > 0 {
+            let (mut unassigned, mut running) = (left, Vec::new());
+            while unassigned > 0
+                && running.len() < COLD_READS_PER_FETCH
+                && let Some(read) = reads.next()
+            {
+                let budget = read.max_bytes.min(unassigned);
+                unassigned -= budget;
+                let Range { start, end } = read.offsets;
+                running.push(async move {
+                    (
+                        read,
+                        budget,
+                        read.replica.read_cold(start, end, budget).await,
+                    )
+                });
             }
-            bytes += size(&partition.records);
-        }
-        let spare = permit.num_permits().saturating_sub(bytes);
-        drop(permit.split(spare));
-        if bytes > permit.num_permits() {
-            // A batch that is larger than what was asked for.
-            match room.try_charge(bytes - permit.num_permits()) {
-                Some(more) => permit.merge(more),
-                None => {
-                    answers.iter_mut().for_each(|a| a.partition.records.clear());
-                    return None;
+            let mut oversized = None;
+            for (read, budget, result) in join_all(running).await {
+                let partition = &mut answers[read.answer].partition;
+                let records = result.unwrap_or_else(|error| {
+                    partition.error_code = Refusal::from(error).code;
+                    Vec::new()
+                });
+                // A batch that is discarded counts too, so that a fetch reads few of them.
+                let bytes = size(&records);
+                left = left.saturating_sub(bytes);
+                if oversized.is_some() {
+                    continue;
+                } else if bytes <= budget {
+                    (partition.records, held) = (records, held + bytes);
+                } else if held == 0 && bytes <= cold.first_batch_bytes {
+                    if bytes <= permit.num_permits() {
+                        (partition.records, held) = (records, bytes);
+                    } else {
+                        oversized = Some((read, records));
+                    }
+                }
+                // The first batch may have used what was assigned to this one.
+                if held > permit.num_permits() {
+                    held -= size(&std::mem::take(&mut partition.records));
                 }
             }
+            if let Some((read, records)) = oversized {
+                drop(permit);
+                let partition = &mut answers[read.answer].partition;
+                let offsets = read.offsets.clone();
+                let charged = charge_batch(room, read.replica, offsets, records, self.deadline);
+                let charged = charged.await.unwrap_or_else(|error| {
+                    partition.error_code = Refusal::from(error).code;
+                    None
+                });
+                let (records, permit) = charged?;
+                partition.records = records;
+                return Some(permit);
+            }
         }
-        Some(permit)
+        permit.split(held)
     }
+}
+
+/// Takes quota for the first batch of `offsets`, which was larger than its reservation. The caller must hold no quota. If
+/// there is none now, the batch is dropped and read again after a wait in line, so that smaller reads cannot starve it.
+pub(in crate::kafka::api) async fn charge_batch(
+    room: &FetchRoom,
+    replica: &Replica,
+    offsets: Range<i64>,
+    batch: Vec<Bytes>,
+    deadline: Instant,
+) -> Result<Option<(Vec<Bytes>, OwnedSemaphorePermit)>, StoreError> {
+    let bytes = size(&batch);
+    if let Some(permit) = room.try_charge(bytes) {
+        return Ok(Some((batch, permit)));
+    }
+    drop(batch);
+    let Some(permit) = room.reserve_whole(bytes, deadline).await else {
+        return Ok(None);
+    };
+    let again = replica.read_cold(offsets.start, offsets.end, 1).await?;
+    Ok((size(&again) <= bytes).then_some((again, permit)))
 }
 
 pub(super) fn size(records: &[Bytes]) -> usize {
     records.iter().map(Bytes::len).sum()
 }
 
-/// A single batch that exceeds the budget goes out only where nothing else has.
-fn fitting(records: Vec<Bytes>, budget: usize, whatever_size: bool) -> Vec<Bytes> {
-    if size(&records) > budget && !whatever_size {
+/// A read returns its first batch whatever the size.
+fn fitting(records: Vec<Bytes>, max_bytes: usize) -> Vec<Bytes> {
+    if size(&records) > max_bytes {
         Vec::new()
     } else {
         records

@@ -39,14 +39,15 @@ impl Fetch<'_> {
         let mut bytes = 0;
         self.set.partitions().any(|(at, index, wanted)| {
             let replica = self.replica(at.topic, index).ok();
-            let available =
-                replica.and_then(|r| self.available(&mut roles, r, index, wanted, min_bytes));
+            let available = replica
+                .and_then(|r| self.available(&mut roles, r, index, wanted, min_bytes, bytes == 0));
             bytes += available.unwrap_or(min_bytes);
             bytes >= min_bytes
         })
     }
 
     /// Bytes that can be read now, counted up to `enough`. `None` if the client must get a response at once.
+    /// The first batch of the first partition that has one counts whatever its size.
     fn available(
         &self,
         roles: &mut Roles,
@@ -54,6 +55,7 @@ impl Fetch<'_> {
         index: i32,
         wanted: &Wanted,
         enough: usize,
+        is_first: bool,
     ) -> Option<usize> {
         let role = roles.of(replica, index, wanted.leader_epoch).ok()?;
         if let Role::Pointer(_) = role {
@@ -76,7 +78,11 @@ impl Fetch<'_> {
             }
             _ => partition.cached_bytes(offset, enough),
         };
-        Some(cached.unwrap_or(enough).min(wanted.max_bytes().max(1)))
+        let (bytes, mut limit) = (cached.unwrap_or(enough), wanted.max_bytes());
+        if is_first && bytes > limit {
+            limit = limit.max(partition.cached_bytes(offset, 1).unwrap_or(enough));
+        }
+        Some(bytes.min(limit))
     }
 }
 

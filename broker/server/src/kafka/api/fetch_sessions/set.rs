@@ -50,6 +50,10 @@ impl Wanted {
         self.max_bytes.max(0) as usize
     }
 
+    pub fn has_negative_limit(&self) -> bool {
+        self.max_bytes < 0
+    }
+
     /// False if the response can omit the partition because the client would learn nothing from it.
     pub fn must_send(&self, partition: &fetch::Partition) -> bool {
         self.sent != offsets(partition)

@@ -1,9 +1,10 @@
 //! Reads and acquires the records of a ShareFetch. The long poll is woken by new records, by changes of the group's
-//! locks and by metadata changes. It never polls.
+//! locks and by metadata changes. It polls only while its partitions take turns for lack of memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_coordinator::Partition;
@@ -11,20 +12,24 @@ use ottla_coordinator::share::{Acquired, Batch, Demand, Failure, Rules};
 use ottla_node::partitions::topics::Replica;
 use ottla_node::share::partition::{Next, SharePartition};
 use ottla_node::share::sessions::Session;
+use ottla_node::share::turns::{Turn, Visit};
 use ottla_proto::config::{OffsetReset, ShareSettings};
-use ottla_proto::limits::FETCH_READ_BYTES;
+use ottla_proto::limits::{FETCH_READ_BYTES, SHARE_TURN_MS};
 use ottla_raft::Waiter;
 use ottla_wire::batch::BatchHeader;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::kafka::api::RequestContext;
 use crate::kafka::api::authorization::Permit;
 use crate::kafka::api::errors::{Refusal, share_state_unread};
 use crate::kafka::api::fetch::committed::{Extent, Lookup, batches};
+use crate::kafka::api::fetch::read::charge_batch;
 use crate::kafka::api::list_offsets::first_at_or_after;
 use crate::kafka::api::share_acknowledge::led;
 use crate::kafka::services::Services;
+
+const TURN: Duration = Duration::from_millis(SHARE_TURN_MS as u64);
 
 #[derive(Default)]
 pub(super) struct Delivery {
@@ -90,6 +95,9 @@ struct Survey {
     bytes: usize,
     /// Why the stored state of partitions could not be read.
     failures: Vec<(Partition, Failure)>,
+    /// Whether a partition could deliver records if its log had any.
+    is_ready: bool,
+    lacks_memory: bool,
 }
 
 /// A long poll's registration at the logs of its partitions, taken back however the poll ends.
@@ -110,6 +118,7 @@ impl Fetch<'_> {
     pub async fn run(&mut self, partitions: &[Partition], abandoned: impl Future<Output = ()>) {
         let mut abandoned = std::pin::pin!(abandoned);
         let mut images = self.services.metadata.watch();
+        let mut freed = self.services.share_groups.freed();
         let mut watching = None::<Watching>;
         loop {
             // The permission for the group was revoked during the wait. The next request gets the error.
@@ -120,7 +129,11 @@ impl Fetch<'_> {
                 return;
             }
             let survey = self.survey(partitions, watching.as_mut()).await;
-            let is_due = Instant::now() >= self.deadline || !self.deliveries.is_empty();
+            // As in Kafka, these fetches end without records once they have waited for `min_bytes`.
+            let accepts_none = self.min_bytes == 0 || self.demand.max_records < 0;
+            let is_due = Instant::now() >= self.deadline
+                || !self.deliveries.is_empty()
+                || (accepts_none && survey.is_ready && survey.bytes >= self.min_bytes);
             let mut has_advanced = false;
             if is_due || survey.bytes >= self.min_bytes {
                 for (partition, shared) in survey.readable {
@@ -151,6 +164,8 @@ impl Fetch<'_> {
                     () = watching.waiter.changed() => {}
                     () = self.session.wake.notified() => {}
                     Ok(()) = images.changed() => {}
+                    Ok(()) = freed.changed(), if survey.lacks_memory => {}
+                    () = sleep(TURN), if survey.lacks_memory => {}
                     () = sleep_until(self.deadline) => {}
                 },
             }
@@ -175,26 +190,39 @@ impl Fetch<'_> {
                     continue;
                 }
             };
-            let Some(shared) = self.session.hold(partition, &replica, leader_epoch) else {
-                // The session has ended.
-                self.deadline = Instant::now();
-                continue;
-            };
             if let Some(Watching { waiter, logs }) = watching.as_deref_mut() {
                 logs.entry(partition).or_insert_with(|| {
                     replica.partition.watch(waiter);
                     replica.partition.clone()
                 });
             }
-            match shared.next(1, &self.rules) {
-                Next::Read(wanted) if wanted.start < self.readable_end(&replica) => {
+            let end_offset = self.readable_end(&replica);
+            let visit = Visit {
+                partition,
+                replica: &replica,
+                leader_epoch,
+                end_offset,
+                rules: &self.rules,
+            };
+            let shared = match self.session.visit(&visit) {
+                Turn::Now(shared) => shared,
+                Turn::Later => continue,
+                Turn::Never => {
+                    self.deadline = Instant::now();
+                    continue;
+                }
+            };
+            let next = shared.next(1, &self.rules);
+            survey.is_ready |= matches!(next, Next::Read(_));
+            match next {
+                Next::Read(wanted) if wanted.start < end_offset => {
                     let cached = replica
                         .partition
                         .cached_bytes(wanted.start, self.min_bytes.max(1));
                     survey.bytes += cached.unwrap_or(self.min_bytes);
                     survey.readable.push((partition, shared));
                 }
-                Next::Position => match self.first_offset(&shared).await {
+                Next::Position => match self.first_offset(partition, &shared).await {
                     Ok(offset) => shared.position(offset),
                     Err(refusal) => drop(self.deliveries.insert(partition, Err(refusal))),
                 },
@@ -202,6 +230,7 @@ impl Fetch<'_> {
                 Next::Read(_) | Next::Wait(None) => {}
             }
         }
+        survey.lacks_memory = self.session.end_pass();
         survey
     }
 
@@ -212,8 +241,13 @@ impl Fetch<'_> {
         }
     }
 
-    /// Applies `share.auto.offset.reset`. A group that may have lost its state skips nothing written since the recovery.
-    async fn first_offset(&self, shared: &SharePartition) -> Result<i64, Refusal> {
+    /// Applies `share.auto.offset.reset`. A group that may have lost its state skips nothing written since the recovery,
+    /// and none skips what was written while the partition waited for memory.
+    async fn first_offset(
+        &self,
+        partition: Partition,
+        shared: &SharePartition,
+    ) -> Result<i64, Refusal> {
         let bounds = shared.replica.partition.bounds();
         let time = match self.settings.reset {
             OffsetReset::Latest => None,
@@ -223,7 +257,8 @@ impl Fetch<'_> {
             }
         };
         let Some(time) = time.into_iter().chain(shared.state_recovered_ms()).min() else {
-            return Ok(bounds.high_watermark);
+            let waiting_from = self.session.waiting_from(partition);
+            return Ok(waiting_from.unwrap_or(bounds.high_watermark));
         };
         let found = first_at_or_after(self.services, &shared.replica, bounds, time).await?;
         let offset = found.map_or(bounds.high_watermark, |(offset, _)| offset);
@@ -329,7 +364,11 @@ impl Fetch<'_> {
         if bytes > permit.num_permits() {
             // One batch that is larger than the reservation.
             drop(permit);
-            return Ok(room.try_charge(bytes).map(|permit| (read, Some(permit))));
+            if self.permit.is_some() {
+                return Ok(None);
+            }
+            let charged = charge_batch(room, replica, wanted.start..end, read, deadline).await?;
+            return Ok(charged.map(|(read, permit)| (read, Some(permit))));
         }
         let kept = permit.split(bytes);
         Ok(Some((read, kept)))
