@@ -18,7 +18,7 @@ from harness import chart, tools
 PAGES = [tools.ROOT / "README.md", *sorted((tools.ROOT / "docs").rglob("*.md"))]
 FENCE = re.compile(r"^( *)```(.*)\n((?:.*\n)*?)\1```$", re.M)
 HERE_DOCUMENT = re.compile(r"<<-? *(['\"]?)(\w+)\1(.*)\n((?:.*\n)*?)\2$", re.M)
-CONNECTOR_CLASSES = ["S3Sink", "OpenSearchSink", "WebhookSink", "SnsSink", "HttpSource", "Sql"]
+CONNECTOR_CLASSES = ["S3Sink", "OpenSearchSink", "WebhookSink", "SnsSink", "JdbcSink", "HttpSource", "Sql"]
 
 
 @dataclasses.dataclass(frozen=True)

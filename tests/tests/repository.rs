@@ -132,7 +132,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("broker/connect/s3/src", "connector audit histories"),
     (
         "broker/connect/sinks/src",
-        "opensearch sns webhook confluent_http histories",
+        "database opensearch sns webhook confluent_http histories",
     ),
     ("broker/connect/rules/src", "sql backtest"),
     (
@@ -148,7 +148,7 @@ const LAYERS: &[(&str, &str)] = &[
 /// Defined in a crate's root file, for every layer.
 const ROOT_ITEMS: &[&str] = &["off_reactor"];
 /// A sink imports no other sink.
-const SINKS: &[&str] = &["opensearch", "webhook", "sns"];
+const SINKS: &[&str] = &["database", "opensearch", "webhook", "sns"];
 
 fn root() -> PathBuf {
     // As cargo says when it runs the test: one target directory may serve several checkouts.

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
+use crate::config::Props;
 use crate::data::{RawRecord, SinkRecord};
 use crate::error::{ConnectError, ErrorKind};
 use crate::rotate::Commit;
@@ -175,6 +176,12 @@ pub trait SinkTask: Send {
         false
     }
 
+    /// Whether the task must read again from its committed offsets. The runtime finishes the sink as on a clean stop,
+    /// which lets it commit lower offsets, and starts a new consumer and sink.
+    fn needs_restart(&self) -> bool {
+        false
+    }
+
     /// Sentences for the task's status about what has happened since the last call.
     fn take_warnings(&mut self) -> Vec<String> {
         Vec::new()
@@ -204,6 +211,12 @@ pub trait SinkTask: Send {
     }
 
     fn open(&mut self, partitions: Vec<Assigned>, now_ms: i64) -> Result<(), SinkError>;
+
+    /// The connector's earlier configuration, if the record is in a plan that was made with it. Its
+    /// converters, transforms and `errors.tolerance` then apply to the record.
+    fn planned_config(&self, _record: &RawRecord) -> Option<&Arc<Props>> {
+        None
+    }
 
     /// Takes records, of any open topic-partitions. An empty batch is allowed.
     fn put(&mut self, records: Vec<SinkRecord>, now_ms: i64) -> Result<Report, SinkError>;

@@ -13,6 +13,7 @@ use ottla_tests::within;
 use serde_json::Value;
 
 use super::opensearch::{OpenSearch, installed};
+use super::postgres::{PASSWORD, Postgres, USER};
 use super::receiver::Receiver;
 use super::rest::call;
 use super::search::{NOON_MS, topic};
@@ -34,7 +35,7 @@ const KINDS: [(&str, &str); 6] = [
     ("conflict", "text where the field has numbers"),
     (
         "large",
-        "200 KB, where OpenSearch, the endpoint and SNS accept only 100 KB",
+        "200 KB, where every destination but S3 accepts only 100 KB",
     ),
 ];
 
@@ -44,12 +45,13 @@ enum Sink {
     OpenSearch,
     Webhook,
     Sns,
+    Database,
 }
 
 const VALUE_ONLY: &str = "ottla.body.format=value";
 
 /// A sink's own setting, and the kinds for which it matters; all without one.
-const SETTINGS: [(Sink, &str, &[&str]); 10] = [
+const SETTINGS: [(Sink, &str, &[&str]); 13] = [
     (Sink::S3, "", &[]),
     (Sink::S3, "behavior.on.null.values=ignore", &["null-value"]),
     (Sink::OpenSearch, "", &[]),
@@ -72,6 +74,9 @@ const SETTINGS: [(Sink, &str, &[&str]); 10] = [
     (Sink::Webhook, "", &[]),
     (Sink::Webhook, VALUE_ONLY, &["null-value"]),
     (Sink::Sns, "", &[]),
+    (Sink::Database, "", &[]),
+    (Sink::Database, "delete.enabled=true", &["null-value"]),
+    (Sink::Database, "handle.tombstone=true", &["null-value"]),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +93,7 @@ struct Servers {
     seaweed: Seaweed,
     search: OpenSearch,
     receiver: Receiver,
+    postgres: Postgres,
     sns: (SocketAddr, Arc<Mutex<Seen>>),
 }
 
@@ -129,6 +135,7 @@ impl Servers {
             seaweed: Seaweed::start(),
             search: OpenSearch::start_private(&["http.max_content_length=100kb"]),
             receiver: Receiver::start(&["--largest", "100000"]),
+            postgres: Postgres::start(),
             sns: scripted_sns(|_, _, _| Reply::Accept),
         };
         for (kind, _) in KINDS {
@@ -173,6 +180,18 @@ impl Servers {
                  aws.secret.access.key=dummy-secret\n",
                 self.sns.0
             ),
+            Sink::Database => {
+                let columns = "(id text PRIMARY KEY, n int, text varchar(100000))";
+                let create = |kind| format!("CREATE TABLE \"{name}-{kind}\" {columns};");
+                self.postgres
+                    .sql(&String::from_iter(case.kinds.iter().map(create)));
+                format!(
+                    "connector.class=JdbcSink\nconnection.url={}\nconnection.user={USER}\n\
+                     connection.password={PASSWORD}\ntable.name.format={name}-${{topic}}\ninsert.mode=upsert\n\
+                     pk.mode=record_key\npk.fields=id\n",
+                    self.postgres.jdbc_url()
+                )
+            }
         };
         let errors = match case.tolerance {
             Tolerance::None => "errors.tolerance=none\n".to_owned(),
@@ -221,6 +240,13 @@ impl Servers {
                         .as_ref()
                         .is_some_and(|v| v.contains(&entry["Message"]))
                 })
+            }
+            Sink::Database => {
+                let rows = format!("SELECT id, n FROM \"{name}-{kind}\" WHERE id <> 'last'");
+                match self.postgres.sql(&rows).as_str() {
+                    "" => return "deletes the row",
+                    rows => rows != "x|1",
+                }
             }
         };
         if written {
@@ -303,6 +329,7 @@ fn page(outcomes: &BTreeMap<(usize, &str, Tolerance), &str>) -> String {
         (Sink::OpenSearch, "OpenSearch (Aiven's keys)"),
         (Sink::Webhook, "Webhook (`ottla.body.format=record`)"),
         (Sink::Sns, "SNS (`sns.message.max.bytes=100000`)"),
+        (Sink::Database, "Database (`pk.mode=record_key`)"),
     ] {
         let _ = write!(
             text,

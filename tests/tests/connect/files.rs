@@ -14,7 +14,7 @@ use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(60);
 
-fn validate(text: &str) -> (bool, String) {
+pub fn validate(text: &str) -> (bool, String) {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(file.path(), text).expect("a file");
     let output = Command::new(binary())

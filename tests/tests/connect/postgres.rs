@@ -16,7 +16,7 @@ const START_WAIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(50);
 
 fn command(server: &Server<1>, arguments: &[String]) -> Command {
-    let mut command = Command::new(source_path("tests/postgres.py"));
+    let mut command = Command::new(source_path("postgres.py"));
     command
         .arg(server.directory.join("postgres"))
         .arg(server.addresses[0].port().to_string())

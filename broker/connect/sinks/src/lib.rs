@@ -1,8 +1,9 @@
-//! The sinks that send requests: OpenSearch, webhooks and SNS.
+//! The sinks for databases, OpenSearch, webhooks and SNS.
 //!
 //! This crate is internal to Ottla: its items may change in any release.
 
 mod confluent_http;
+mod database;
 #[cfg(test)]
 mod histories;
 mod opensearch;
@@ -10,6 +11,7 @@ mod sns;
 mod webhook;
 
 pub use confluent_http::ConfluentHttpConnector;
+pub use database::DatabaseConnector;
 pub use opensearch::OpenSearchConnector;
 pub use sns::SnsConnector;
 pub use webhook::WebhookConnector;

@@ -12,6 +12,8 @@ const SINKS: &[&dyn Descriptor] = &[
     &ottla_connect_sinks::ConfluentHttpConnector,
     &ottla_connect_sinks::WebhookConnector,
     &ottla_connect_sinks::SnsConnector,
+    &ottla_connect_sinks::DatabaseConnector::Jdbc,
+    &ottla_connect_sinks::DatabaseConnector::Redshift,
 ];
 
 #[derive(Clone, Copy)]
@@ -73,12 +75,20 @@ pub fn nearest(name: &str) -> Option<&'static str> {
 /// The class that a connector's configuration names.
 pub fn any_class(props: &Props) -> Result<Class, ConnectError> {
     let name = props.get("connector.class").map_or("", String::as_str);
-    Class::named(name).ok_or_else(|| {
-        let near = nearest(name).map_or(String::new(), |n| format!(" Did you mean {n}?"));
-        ConnectError::config(format!(
-            "Failed to find any class that implements Connector and which name matches {name}.{near}"
-        ))
-    })
+    Class::named(name).ok_or_else(|| unknown_class(name))
+}
+
+/// The error for a connector class that is not built in, with what to use instead.
+pub fn unknown_class(name: &str) -> ConnectError {
+    // A vendor's source is only a few letters from its sink.
+    let near = nearest(name).filter(|near| near.contains("Source") || !name.contains("Source"));
+    let advice = match near {
+        Some(near) => format!("Did you mean {near}? {}", classes::JAVA_PLUGINS),
+        None => classes::alternative(name),
+    };
+    ConnectError::config(format!(
+        "Failed to find any class that implements Connector and which name matches {name}. {advice}"
+    ))
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ const SECRET_ENDINGS: &[&str] = &[
     "customer.key",
     "private.key",
     "secret.key",
+    "secret.key.id",
     "keystore.key",
     "key.pem",
     "certificate.chain",
@@ -36,8 +37,11 @@ const DESTINATION_WORDS: &[&str] = &[
     "auth",
     "authorization",
     "bucket",
+    "channelbinding",
+    "domain",
     "endpoint",
     "host",
+    "port",
     "protocol",
     "provider",
     "proxy",
@@ -45,6 +49,9 @@ const DESTINATION_WORDS: &[&str] = &[
     "sasl",
     "servers",
     "ssl",
+    "sslfactory",
+    "sslmode",
+    "sslrootcert",
     "trust",
     "url",
 ];
@@ -63,8 +70,24 @@ fn is_reference(value: &str) -> bool {
     inner.is_some_and(|inner| inner.contains(':') && !inner.contains('}'))
 }
 
+/// The passwords among the parameters of a JDBC URL, as they are written and decoded.
+fn jdbc_secrets(url: &str) -> Vec<String> {
+    let parameters = url.split(['?', '&', ';']).filter_map(|p| p.split_once('='));
+    let passwords = parameters.filter(|(name, value)| {
+        (is_secret_key(name) || name.eq_ignore_ascii_case("pwd")) && !is_reference(value)
+    });
+    let forms = passwords.flat_map(|(_, value)| {
+        let decoded = form_urlencoded::parse(value.as_bytes()).map(|(text, _)| text.into_owned());
+        decoded.chain([value.to_owned()])
+    });
+    forms.collect()
+}
+
 /// The parts of a list of URLs that may be credentials.
 fn url_secrets(value: &str) -> Vec<String> {
+    if value.starts_with("jdbc:") {
+        return jdbc_secrets(value);
+    }
     let mut secrets = Vec::new();
     let urls = value
         .split(',')
@@ -221,6 +244,10 @@ mod tests {
             ),
             ("http.url", "https://example.com/in?key=1", true),
             ("http.url", "https://example.com/in", false),
+            ("connection.url", "jdbc:postgresql://a/b?password=x", true),
+            ("connection.url", "jdbc:redshift://a/b;UID=me;PWD=x", true),
+            ("connection.url", "jdbc:postgresql://a/b?ssl=true", false),
+            ("connection.url", "jdbc:postgresql:b?password=${a:B}", false),
             (
                 "connection.password",
                 "${file:/etc/secrets:password}",
@@ -270,6 +297,8 @@ mod tests {
         for key in [
             "connection.url",
             "connection.trust.all.certificates",
+            "aws.redshift.domain",
+            "connection.sslmode",
             "connector.class",
             "consumer.override.bootstrap.servers",
             "elastic.https.ssl.truststore.certificates",

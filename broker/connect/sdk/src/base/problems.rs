@@ -106,7 +106,8 @@ const KAFKA_DENIALS: [&str; 5] = [
     "not authorized to describe",
     "lacks the acl",
 ];
-const DESTINATION_DENIALS: [&str; 9] = [
+const DESTINATION_DENIALS: [&str; 10] = [
+    "the database denied",
     "status 401",
     "status 403",
     "http 401",

@@ -165,12 +165,37 @@ fn check_value(rights: &Rights, key: &str, value: &str) -> Result<(), String> {
         true => Err("a path cannot contain ..".to_owned()),
         false => rights.require(Read, Kind::Secret, secret),
     };
-    if (key.ends_with("keystore.location") || key.ends_with("key.location"))
-        && !value.trim().is_empty()
-    {
+    let is_key_file = ["keystore.location", "key.location", ".sslkey"]
+        .iter()
+        .any(|ending| key.ends_with(ending));
+    if is_key_file && !value.trim().is_empty() {
         require(&format!("file:{}", value.trim()))?;
     }
+    if key == "connection.url" {
+        for path in jdbc_key_files(value)? {
+            require(&format!("file:{path}"))?;
+        }
+    }
     references(value).try_for_each(require)
+}
+
+/// The paths that the parameter `sslkey` of a JDBC URL names.
+fn jdbc_key_files(url: &str) -> Result<Vec<String>, String> {
+    const NAME: &str = "sslkey=";
+    let mut names = url.split(['?', '&', ';']).skip(1);
+    if names.any(|pair| {
+        pair.split_once('=')
+            .is_some_and(|(name, _)| name.contains("${"))
+    }) {
+        return Err("the name of a parameter cannot contain a reference".into());
+    }
+    let lower = url.to_ascii_lowercase();
+    let paths = lower.match_indices(NAME).map(|(at, _)| {
+        let path = url[at + NAME.len()..].split('&').next().unwrap_or_default();
+        let path = path.replace('+', " ");
+        percent_decode_str(&path).decode_utf8_lossy().into_owned()
+    });
+    Ok(paths.collect())
 }
 
 /// The contents of each `${PROVIDER:..}`, delimited as config providers do.
@@ -203,6 +228,13 @@ mod tests {
         fn file(&self, path: &str) -> Result<String, String> {
             Err(path.into())
         }
+    }
+
+    #[test]
+    fn client_keys_in_a_jdbc_url_are_found() {
+        let url = "jdbc:postgresql://${env:HOST}/b?SslKey=/a/%2e%2e/key&password=${env:P}";
+        assert_eq!(jdbc_key_files(url).unwrap(), ["/a/../key"]);
+        assert!(jdbc_key_files("jdbc:postgresql://a/b?ssl${env:EMPTY}key=/key").is_err());
     }
 
     #[test]

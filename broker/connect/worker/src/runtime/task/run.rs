@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use ottla_client::Backoff;
 use ottla_connect::error::ConnectError;
+use ottla_connect::errors::ErrorHandler;
 use ottla_connect::errors::replay::Replayed;
-use ottla_connect::errors::{ErrorHandler, Pipeline};
 use ottla_connect::sink::{Replaced, SinkError, SinkTask, Source, TopicPartition};
 use ottla_connect_sdk::base::problems::{Problem, REGISTRY_UNAVAILABLE, TASK_BLOCKED};
 use ottla_connect_sdk::base::system::now_ms;
@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 use super::consumer::{Committed, Polled, TaskConsumer};
 use super::job::{WARNINGS_MAX, for_status};
 use super::partitions::Position;
+use super::pipelines::Pipelines;
 use super::rebalance::Progress;
 use super::waiting::Waiting;
 use super::{Builder, Control, Counts, Monitor, Spec, State, Status};
@@ -55,7 +56,7 @@ pub(super) struct Running<'a> {
     pub admin: KafkaConfig,
     pub runtime: Handle,
     pub sink: Box<dyn SinkTask>,
-    pub pipeline: Pipeline,
+    pub pipelines: Pipelines<'a>,
     pub handler: ErrorHandler,
     pub dead_letters: Option<DeadLetters>,
     pub replayed: Option<Replayed>,
@@ -134,13 +135,13 @@ pub fn run(
 
 impl<'a> Running<'a> {
     fn start(
-        spec: &Spec,
+        spec: &'a Spec,
         sink: &Builder<dyn SinkTask>,
         paused: &'a mut bool,
         status: &'a Mutex<Status>,
         recreated: HashMap<TopicPartition, i64>,
     ) -> Result<Running<'a>, ConnectError> {
-        let pipeline = (spec.pipeline)()?;
+        let pipelines = Pipelines::new(spec)?;
         let dead_letters = (spec.dead_letters)()?;
         let mut sink = sink()?;
         let consumer = TaskConsumer::start(spec, recreated)?;
@@ -150,7 +151,7 @@ impl<'a> Running<'a> {
             admin: spec.admin.clone(),
             runtime: spec.runtime.clone(),
             sink,
-            pipeline,
+            pipelines,
             handler: spec.handler.clone(),
             dead_letters,
             replayed: spec.replayed.clone(),
@@ -246,7 +247,7 @@ impl<'a> Running<'a> {
         loop {
             let stopped = self.told_to_stop(commands);
             let changed = self.consumer.sources().has_changed();
-            if stopped || changed || self.must_restart {
+            if stopped || changed || self.must_restart || self.sink.needs_restart() {
                 let recreated = self.abandon_changed()?;
                 self.drain()?;
                 return Ok(match stopped {

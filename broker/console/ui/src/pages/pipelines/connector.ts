@@ -91,7 +91,7 @@ export function typeName(className = ''): string {
     .trim()
     .replace(/^.*\.(AivenKafkaConnect)?|Connector$/g, '')
     .replace(/(Sink|Source)$/, (kind) => ` ${kind.toLowerCase()}`)
-    .replace(/^(Http|Sns) /, (name) => name.toUpperCase())
+    .replace(/^(Http|Jdbc|Sns) /, (name) => name.toUpperCase())
 }
 
 export const reads = (c: Summary) => [...c.inputs, ...c.lookups, ...(c.input_pattern ? [c.input_pattern] : [])]

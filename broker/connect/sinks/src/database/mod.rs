@@ -1,0 +1,98 @@
+//! The database sink: writes each record as a row in PostgreSQL or Redshift, exactly once.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `keys.rs`, `config.rs` | the configuration keys, and what they mean together |
+//! | `url.rs`, `tls.rs`, `session.rs` | the JDBC URL, certificates, and a connection with its errors |
+//! | `sql.rs`, `table.rs`, `ddl.rs` | names and literals, existing tables, and new tables and columns |
+//! | `row.rs`, `mapper.rs` | a record's fields, and the columns that they go to |
+//! | `value.rs`, `number.rs`, `time.rs` | a value's text, if its column holds it exactly |
+//! | `batch.rs` | the rows of one transaction |
+//! | `postgres.rs`, `redshift.rs`, `staging.rs` | the statements that write rows, and Redshift's files in S3 |
+//! | `offsets.rs`, `partition.rs` | a partition's progress in the database, and in the consumer group |
+//! | `writer.rs` | transactions, retries and the search for rejected rows |
+//! | `task/` | the task: buffers records and runs one job of the writer at a time |
+
+mod batch;
+mod config;
+mod ddl;
+mod keys;
+mod mapper;
+mod number;
+mod offsets;
+mod partition;
+mod postgres;
+mod redshift;
+mod row;
+mod session;
+mod sql;
+mod staging;
+mod table;
+mod task;
+#[cfg(test)]
+mod tests;
+mod time;
+mod tls;
+mod url;
+mod value;
+mod writer;
+
+use ottla_connect::config::classes::Vendor;
+use ottla_connect::config::{Definition, Props};
+use ottla_connect::error::ConnectError;
+use ottla_connect::sink::SinkTask;
+use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::sinks::Descriptor;
+use ottla_connect_sdk::sinks::context::Surroundings;
+
+use config::Config;
+use task::DatabaseSink;
+
+/// Describes the database sink. Its classes differ in the keys that name the database.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum DatabaseConnector {
+    /// `connection.url`
+    Jdbc,
+    /// `aws.redshift.*`
+    Redshift,
+}
+
+impl Descriptor for DatabaseConnector {
+    fn classes(&self) -> &'static [(&'static str, Vendor)] {
+        match self {
+            DatabaseConnector::Jdbc => &[
+                (
+                    "io.confluent.connect.jdbc.JdbcSinkConnector",
+                    Vendor::Confluent,
+                ),
+                ("io.aiven.connect.jdbc.JdbcSinkConnector", Vendor::Aiven),
+                ("io.ottla.connect.JdbcSinkConnector", Vendor::Ottla),
+            ],
+            DatabaseConnector::Redshift => &[
+                (
+                    "io.confluent.connect.aws.redshift.RedshiftSinkConnector",
+                    Vendor::Confluent,
+                ),
+                ("io.ottla.connect.RedshiftSinkConnector", Vendor::Ottla),
+            ],
+        }
+    }
+
+    fn keys(&self, _: Vendor) -> Vec<&'static [Definition]> {
+        keys::tables(*self)
+    }
+
+    fn check(&self, _: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
+        Config::of(*self, props, guard).map(drop)
+    }
+
+    fn build(
+        &self,
+        _: Vendor,
+        props: &Props,
+        around: Surroundings,
+    ) -> Result<Box<dyn SinkTask>, ConnectError> {
+        let config = Config::of(*self, props, &around.guard)?;
+        Ok(Box::new(DatabaseSink::new(config, around)))
+    }
+}

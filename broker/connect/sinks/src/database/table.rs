@@ -1,0 +1,222 @@
+//! An existing table, as the catalog describes it.
+
+use super::session::{Failure, Session, columns};
+use super::sql::{Dialect, TableName};
+
+/// A type modifier counts the four bytes of a value's length.
+const MODIFIER_BASE: i32 = 4;
+
+/// What a column holds exactly.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ColumnType {
+    Boolean,
+    /// With this many bits.
+    Integer(u32),
+    /// With precision and scale, if it has them.
+    Numeric(Option<(i64, i64)>),
+    Real,
+    Double,
+    Text {
+        length: Option<usize>,
+        in_bytes: bool,
+        is_padded: bool,
+    },
+    Bytes,
+    Date,
+    /// `step` is the resolution in nanoseconds.
+    Time {
+        step: i128,
+        has_zone: bool,
+    },
+    Timestamp {
+        step: i128,
+        has_zone: bool,
+    },
+    /// With its type modifier.
+    Interval(i32),
+    Json,
+    Bits,
+    Array(Box<ColumnType>),
+    /// The types of its fields could round.
+    Composite,
+    /// The database parses the text: enums, UUIDs, addresses, ranges and the types of extensions.
+    Other,
+}
+
+/// The resolution in nanoseconds of a time type with this precision.
+pub fn step(precision: i32) -> i128 {
+    let digits = u32::try_from(precision).map_or(6, |digits| digits.min(6));
+    10_i128.pow(9 - digits)
+}
+
+impl ColumnType {
+    /// From `pg_type.typname` and `pg_attribute.atttypmod`.
+    pub fn of(name: &str, modifier: i32, dialect: Dialect) -> ColumnType {
+        let declared = modifier
+            .checked_sub(MODIFIER_BASE)
+            .filter(|rest| *rest >= 0);
+        let text = |length, in_bytes, is_padded| ColumnType::Text {
+            length,
+            in_bytes,
+            is_padded,
+        };
+        let (step, has_zone) = (step(modifier), name.ends_with("tz"));
+        match name {
+            "bool" => ColumnType::Boolean,
+            "int2" => ColumnType::Integer(16),
+            "int4" => ColumnType::Integer(32),
+            "int8" => ColumnType::Integer(64),
+            // The scale is a signed number of 11 bits.
+            "numeric" => ColumnType::Numeric(declared.map(|bits| {
+                (
+                    i64::from(bits >> 16),
+                    i64::from(((bits & 0x7ff) ^ 1024) - 1024),
+                )
+            })),
+            "money" => ColumnType::Numeric(Some((19, 2))),
+            "float4" => ColumnType::Real,
+            "float8" => ColumnType::Double,
+            "text" | "citext" | "varchar" | "bpchar" => text(
+                declared.map(|length| length as usize),
+                dialect == Dialect::Redshift,
+                name == "bpchar",
+            ),
+            "name" => text(Some(63), true, false),
+            "char" => text(Some(1), true, false),
+            "bytea" | "varbyte" | "varbinary" => ColumnType::Bytes,
+            "date" => ColumnType::Date,
+            "time" | "timetz" => ColumnType::Time { step, has_zone },
+            "timestamp" | "timestamptz" => ColumnType::Timestamp { step, has_zone },
+            "interval" => ColumnType::Interval(modifier),
+            "json" | "jsonb" | "super" => ColumnType::Json,
+            "bit" | "varbit" => ColumnType::Bits,
+            _ => ColumnType::Other,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Column {
+    pub name: String,
+    pub kind: ColumnType,
+    /// The type to cast text to. For PostgreSQL it has no length, because a cast would truncate to it.
+    pub cast: String,
+    pub is_nullable: bool,
+    /// Whether omitting the column may differ from writing NULL.
+    pub has_default: bool,
+}
+
+#[derive(Debug)]
+pub struct Table {
+    /// With its schema.
+    pub name: TableName,
+    /// `pg_class.relkind`
+    pub kind: String,
+    /// COPY fails on views and with row-level security, and bypasses rules.
+    pub takes_copy: bool,
+    pub columns: Vec<Column>,
+}
+
+/// Follows domains and arrays to each column's base type.
+fn postgres_query(name: &TableName) -> String {
+    let name = Dialect::Postgres.literal(&name.to_string());
+    format!(
+        "WITH RECURSIVE base AS (
+           SELECT attrelid, attnum, attname, attnotnull, atthasdef OR attidentity <> '' AS has_default,
+             atttypid AS type, atttypmod AS modifier, false AS is_array
+           FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass({name}) AND attnum > 0 AND NOT attisdropped
+           UNION ALL
+           SELECT attrelid, attnum, attname, attnotnull, has_default OR typtype = 'd',
+             CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END,
+             CASE typtype WHEN 'd' THEN typtypmod ELSE modifier END, is_array OR typtype <> 'd'
+           FROM base JOIN pg_catalog.pg_type t ON t.oid = type WHERE typtype = 'd' OR typcategory = 'A')
+         SELECT nspname, relkind, relkind <> 'v' AND NOT relrowsecurity AND NOT relhasrules, attname, typname,
+           modifier, format_type(type, -1), attnotnull, has_default, is_array, typtype
+         FROM base JOIN pg_catalog.pg_type t ON t.oid = type JOIN pg_catalog.pg_class c ON c.oid = attrelid
+           JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
+         WHERE typtype <> 'd' AND typcategory <> 'A' ORDER BY attnum"
+    )
+}
+
+fn redshift_query(name: &TableName) -> String {
+    let literal = |text| Dialect::Redshift.literal(text);
+    let in_schema = match &name.schema {
+        Some(schema) => format!("nspname = {}", literal(schema)),
+        None => "pg_table_is_visible(c.oid)".to_owned(),
+    };
+    format!(
+        "SELECT nspname, relkind, true, attname, typname, atttypmod, format_type(atttypid, atttypmod), attnotnull,
+           atthasdef, false, typtype
+         FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = atttypid
+           JOIN pg_catalog.pg_class c ON c.oid = attrelid JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
+         WHERE relname = {} AND {in_schema} AND attnum > 0 AND NOT attisdropped ORDER BY attnum",
+        literal(&name.name)
+    )
+}
+
+impl Table {
+    pub async fn describe(session: &Session, name: &TableName) -> Result<Option<Table>, Failure> {
+        let dialect = session.config.dialect;
+        let query = match dialect {
+            Dialect::Postgres => postgres_query(name),
+            Dialect::Redshift => redshift_query(name),
+        };
+        let rows = session.query(&query).await?;
+        let Some([schema, kind, takes_copy]) = rows.first().map(columns::<3>) else {
+            return Ok(None);
+        };
+        let described = rows.iter().map(|row| {
+            let [
+                _,
+                _,
+                _,
+                name,
+                base,
+                modifier,
+                cast,
+                not_null,
+                has_default,
+                is_array,
+                class,
+            ] = columns(row);
+            let mut kind = match class {
+                "c" => ColumnType::Composite,
+                "e" => ColumnType::Other,
+                _ => ColumnType::of(base, modifier.parse().unwrap_or(-1), dialect),
+            };
+            let mut cast = cast.to_owned();
+            if is_array == "t" {
+                kind = ColumnType::Array(Box::new(kind));
+                cast += "[]";
+            }
+            Column {
+                name: name.to_owned(),
+                kind,
+                cast,
+                is_nullable: not_null != "t",
+                has_default: has_default == "t",
+            }
+        });
+        Ok(Some(Table {
+            name: TableName {
+                schema: Some(schema.to_owned()),
+                name: name.name.clone(),
+            },
+            kind: kind.to_owned(),
+            takes_copy: takes_copy == "t",
+            columns: described.collect(),
+        }))
+    }
+
+    /// The column of each name: the one that has it, or else an unused one that has it in another case.
+    pub fn find(&self, names: &[String]) -> Vec<Option<usize>> {
+        let find = |name: &String| {
+            let exact = self.columns.iter().position(|column| column.name == *name);
+            let is_similar = |column: &Column| {
+                column.name.eq_ignore_ascii_case(name) && !names.contains(&column.name)
+            };
+            exact.or_else(|| self.columns.iter().position(is_similar))
+        };
+        names.iter().map(find).collect()
+    }
+}
