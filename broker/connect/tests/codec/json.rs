@@ -51,7 +51,7 @@ pub fn cases() -> Vec<(Json, &'static str, &'static str)> {
         (
             json!({"anyOf": [{"properties": {"a": integer}}, {"properties": {"b": integer}}]}),
             r#"{"b":1}"#,
-            r#"{"io.confluent.connect.json.OneOf.field.0":null,"io.confluent.connect.json.OneOf.field.1":{"b":1}}"#,
+            r#"{"io.confluent.connect.json.OneOf.field.0":null,"io.confluent.connect.json.OneOf.field.1":{"b":1,"a":null}}"#,
         ),
         (
             json!({"allOf": [{"$ref": "#/definitions/a"}, {"properties": {"b": string}}], "definitions": {"a": {"properties": {"a": integer}}}}),
@@ -98,6 +98,17 @@ fn options_decide_about_nulls_and_defaults() {
             expected
         );
         assert_eq!(text(&decode(&decoder, b"{}").unwrap()), r#"{"a":1,"b":2}"#);
+    }
+}
+
+#[test]
+fn an_integer_that_a_double_would_round_is_a_bad_record() {
+    let decoder = decoder(Format::Json, json!({"type": "number"}), "");
+    for exact in ["9007199254740994", "1152921504606847000", "1e30"] {
+        assert!(decode(&decoder, exact.as_bytes()).is_ok(), "{exact}");
+    }
+    for rounded in ["9007199254740993", "-100000000000000000001"] {
+        assert_fails(decode(&decoder, rounded.as_bytes()), "not a valid float64");
     }
 }
 

@@ -6,6 +6,7 @@ mod debezium;
 mod encoder;
 mod fuzz;
 mod json;
+mod json_declared;
 mod protobuf;
 mod protobuf_differential;
 

@@ -1,5 +1,7 @@
 //! Gives parsed JSON values their Connect types.
 
+use std::collections::HashSet;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -17,14 +19,20 @@ pub enum Node {
     Map(Box<Node>),
     /// A map that is written as an array of objects with this schema.
     Entries(Box<Node>, SchemaRef),
-    Object(Vec<Property>),
+    /// If it keeps the other properties too, they are a map in the last field, and the node is that of its values.
+    Object(Vec<Property>, Option<Box<Node>>),
     Union(Vec<Node>),
 }
 
 pub struct Property {
     pub node: Node,
     pub required: bool,
+    /// Only another branch of the union declares it, so it has no part in the choice of the branch.
+    pub borrowed: bool,
 }
+
+/// The addresses of the non-null values in a payload that a conversion keeps.
+type Kept = HashSet<*const Value>;
 
 pub struct Conversion<'a> {
     pub budget: &'a mut Budget,
@@ -53,19 +61,12 @@ impl Conversion<'_> {
             (Node::Entries(item, entry), Value::Array(items)) => {
                 mapping::map_value(entry.fields[0].kind, self.items(item, entry, items, depth)?)
             }
-            (Node::Map(item), Value::Map(mut map)) => {
-                for (key, value) in &mut map {
-                    *value = self
-                        .value(item, element(schema), take(value), depth)
-                        .map_err(|e| e.in_field(key))?;
-                }
-                Ok(Value::Map(map))
-            }
-            (Node::Object(properties), Value::Map(map)) => {
-                self.object(properties, schema, map, depth)
+            (Node::Map(item), Value::Map(map)) => self.map(item, schema, map, depth),
+            (Node::Object(properties, others), Value::Map(map)) => {
+                self.object(properties, others.as_deref(), schema, map, depth)
             }
             (Node::Union(members), value) => {
-                let Some((index, _)) = self.best(members, schema, &value)? else {
+                let Some(index) = self.choose(members, schema, &value)? else {
                     return fail(format!(
                         "the {} matches no branch of the union",
                         json_type(&value)
@@ -101,9 +102,19 @@ impl Conversion<'_> {
         Ok(items)
     }
 
+    fn map(&mut self, node: &Node, schema: &Schema, mut map: Map, depth: Depth) -> Result<Value> {
+        for (key, value) in &mut map {
+            *value = self
+                .value(node, element(schema), take(value), depth)
+                .map_err(|e| e.in_field(key))?;
+        }
+        Ok(Value::Map(map))
+    }
+
     fn object(
         &mut self,
         properties: &[Property],
+        others: Option<&Node>,
         schema: &SchemaRef,
         mut map: Map,
         depth: Depth,
@@ -117,7 +128,103 @@ impl Conversion<'_> {
             };
             values.push(value.map_err(|e| e.in_field(name))?);
         }
+        if let Some(others) = others {
+            let last = properties.len();
+            map.retain(|name, _| schema.fields.get_index_of(name).is_none_or(|at| at == last));
+            values.push(match map.is_empty() {
+                true => Value::Null,
+                false => self.map(others, &schema.fields[last], map, depth)?,
+            });
+        }
         Ok(Value::Struct(Struct::of(schema.clone(), values)))
+    }
+
+    /// The index of the best branch that keeps everything that a matching branch declares.
+    fn choose(
+        &mut self,
+        members: &[Node],
+        schema: &Schema,
+        value: &Value,
+    ) -> Result<Option<usize>> {
+        if !matches!(value, Value::Map(_) | Value::Array(_)) {
+            return Ok(self.best(members, schema, value)?.map(|(index, _)| index));
+        }
+        let mut matching = self.matching(members, schema, value)?;
+        if matching.len() <= 1 {
+            return Ok(matching.pop().map(|(index, _)| index));
+        }
+        matching.sort_by_key(|(_, score)| std::cmp::Reverse(*score));
+        let (mut declared, mut counts) = (Kept::new(), Vec::new());
+        for (index, _) in matching {
+            let mut kept = Kept::new();
+            self.kept(&members[index], &schema.fields[index], value, &mut kept)?;
+            counts.push((index, kept.len()));
+            declared.extend(kept);
+        }
+        match counts.iter().find(|(_, count)| *count == declared.len()) {
+            Some((index, _)) => Ok(Some(*index)),
+            None => fail(
+                "the value matches several branches of the union, and none has all of its declared properties",
+            ),
+        }
+    }
+
+    /// The index and score of each branch that matches.
+    fn matching(
+        &mut self,
+        members: &[Node],
+        schema: &Schema,
+        value: &Value,
+    ) -> Result<Vec<(usize, usize)>> {
+        let mut matching = Vec::new();
+        for (index, (node, member)) in members.iter().zip(schema.fields.values()).enumerate() {
+            matching.extend(self.score(node, member, value)?.map(|score| (index, score)));
+        }
+        Ok(matching)
+    }
+
+    fn kept(&mut self, node: &Node, schema: &Schema, value: &Value, kept: &mut Kept) -> Result<()> {
+        if value.is_null() {
+            return Ok(());
+        }
+        self.budget.bytes(size_of::<usize>())?;
+        kept.insert(std::ptr::from_ref(value));
+        let (inner, inner_schema): (&Node, &Schema) = match (node, value) {
+            (Node::Any, _) => (node, schema),
+            (Node::Array(item), Value::Array(_)) | (Node::Map(item), Value::Map(_)) => {
+                (item, element(schema))
+            }
+            (Node::Entries(item, entry), Value::Array(_)) => (item, entry),
+            (Node::Object(properties, others), Value::Map(map)) => {
+                for (name, value) in map {
+                    let at = schema.fields.get_index_of(name);
+                    match (at.filter(|at| *at < properties.len()), others) {
+                        (Some(at), _) => {
+                            self.kept(&properties[at].node, &schema.fields[at], value, kept)?;
+                        }
+                        (None, Some(others)) => {
+                            let values = element(&schema.fields[properties.len()]);
+                            self.kept(others, values, value, kept)?;
+                        }
+                        (None, None) => {}
+                    }
+                }
+                return Ok(());
+            }
+            (Node::Union(members), _) => {
+                for (index, _) in self.matching(members, schema, value)? {
+                    self.kept(&members[index], &schema.fields[index], value, kept)?;
+                }
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let mut keep = |value: &Value| self.kept(inner, inner_schema, value, kept);
+        match value {
+            Value::Array(items) => items.iter().try_for_each(&mut keep),
+            Value::Map(map) => map.values().try_for_each(&mut keep),
+            _ => Ok(()),
+        }
     }
 
     /// The index and score of the first branch with the highest score.
@@ -166,8 +273,9 @@ impl Conversion<'_> {
             (Node::Map(item), Value::Map(map)) => {
                 self.total(map.values().map(|v| (&**item, element(schema), v)))
             }
-            (Node::Object(properties), Value::Map(map)) => {
+            (Node::Object(properties, _), Value::Map(map)) => {
                 let fields = properties.iter().zip(&schema.fields);
+                let fields = fields.filter(|(property, _)| !property.borrowed);
                 if fields
                     .clone()
                     .any(|(property, (name, _))| property.required && !map.contains_key(name))
@@ -247,8 +355,16 @@ fn exact(value: &Value) -> Option<Decimal> {
 }
 
 fn float(value: &Value) -> Option<f64> {
+    // JavaScript writes a large double as its shortest digits and zeros.
+    let unrounded = |float: f64, integer: String| {
+        (format!("{float:.0}") == integer || float.to_string() == integer).then_some(float)
+    };
     match value {
-        Value::Int64(number) => Some(*number as f64),
+        Value::Int64(number) if number.unsigned_abs() <= 1 << 53 => Some(*number as f64),
+        Value::Int64(number) => unrounded(*number as f64, number.to_string()),
+        Value::Decimal(number) if number.scale() == 0 && !number.is_float_literal() => {
+            unrounded(number.to_f64(), number.to_string())
+        }
         Value::Float64(number) => Some(*number),
         Value::Decimal(number) => Some(number.to_f64()).filter(|number| number.is_finite()),
         // Java producers write these as strings.

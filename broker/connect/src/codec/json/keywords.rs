@@ -47,6 +47,14 @@ impl<'a> Keywords<'a> {
         nesting.map(|part| std::ptr::from_ref(*part)).collect()
     }
 
+    pub fn parts(&self) -> impl Iterator<Item = &'a Json> {
+        self.0.iter().copied()
+    }
+
+    pub fn retain(&mut self, mut keep: impl FnMut(&'a Json) -> bool) {
+        self.0.retain(|part| keep(part));
+    }
+
     pub fn all(&self, keyword: &str) -> impl Iterator<Item = &'a Json> {
         self.0.iter().filter_map(move |part| part.get(keyword))
     }

@@ -4,6 +4,7 @@
 //! into their Connect types.
 
 mod convert;
+mod declared;
 mod keywords;
 pub mod plan;
 

@@ -2,11 +2,11 @@
 
 use std::collections::HashSet;
 
-use indexmap::IndexMap;
 use ottla_schema::json::JsonSchema;
 use serde_json::Value as Json;
 
 use super::convert::{Conversion, Node, Property};
+use super::declared::{Declared, Place};
 use super::keywords::{Keywords, items};
 use crate::codec::Options;
 use crate::codec::fault::{Fault, Result, fail};
@@ -17,11 +17,13 @@ use crate::data::{Logical, Schema, Type, Value};
 
 const ENUM: &str = "io.confluent.connect.json.Enum";
 const ONE_OF: &str = "io.confluent.connect.json.OneOf";
+/// The field for the declared properties that have no name in the schema.
+const OTHERS: &str = "additionalProperties";
+/// The branches of a larger `anyOf` do not get each other's properties.
+const SHARING_BRANCHES_MAX: usize = 16;
 
 /// The schema is boxed to keep the frames of the recursion small.
 type Compiled = (Box<Schema>, Node);
-/// For each property, the schemas that apply to it.
-type Properties<'a> = IndexMap<&'a str, Vec<&'a Json>>;
 
 pub fn compile(source: &JsonSchema, options: &Options) -> Result<Compiled> {
     let mut compiler = Compiler {
@@ -31,7 +33,7 @@ pub fn compile(source: &JsonSchema, options: &Options) -> Result<Compiled> {
         unions: 0,
         budget: Budget::for_schema(),
     };
-    compiler.schema(&[source.document()], Depth::SCHEMA)
+    compiler.declared(Declared::certain(source.document()), Depth::SCHEMA)
 }
 
 struct Compiler<'a> {
@@ -48,23 +50,24 @@ fn untyped() -> Compiled {
 }
 
 impl<'a> Compiler<'a> {
-    fn keywords(&mut self, schemas: &[&'a Json]) -> Result<Keywords<'a>> {
-        Keywords::of(self.source, schemas, &mut self.budget)
+    fn declared(&mut self, declared: Declared<'a>, depth: Depth) -> Result<Compiled> {
+        let place = declared.place(self.source, &mut self.budget)?;
+        self.schema(&place, depth)
     }
 
-    fn schema(&mut self, schemas: &[&'a Json], depth: Depth) -> Result<Compiled> {
+    fn schema(&mut self, place: &Place<'a>, depth: Depth) -> Result<Compiled> {
         ottla_budget::check();
-        let keywords = self.keywords(schemas)?;
+        let keywords = &place.keywords;
         let identity = keywords.identity();
         let (mut schema, node) = if !identity.is_empty() && self.enclosing.contains(&identity) {
             untyped()
         } else {
             self.enclosing.push(identity);
-            let members = self.members(&keywords, depth.descend()?)?;
+            let members = self.members(place, depth.descend()?)?;
             self.enclosing.pop();
             self.union(members, !keywords.branches().is_empty())
         };
-        self.annotate(&mut schema, &node, &keywords)?;
+        self.annotate(&mut schema, &node, keywords)?;
         self.budget.schema(&schema)?;
         Ok((schema, node))
     }
@@ -103,7 +106,8 @@ impl<'a> Compiler<'a> {
     }
 
     /// The types that a value may have. `None` is null.
-    fn members(&mut self, keywords: &Keywords<'a>, depth: Depth) -> Result<Vec<Option<Compiled>>> {
+    fn members(&mut self, place: &Place<'a>, depth: Depth) -> Result<Vec<Option<Compiled>>> {
+        let keywords = &place.keywords;
         self.budget.values(keywords.constants().len())?;
         let types = keywords.types();
         // Branches beside a complete type only constrain it.
@@ -117,19 +121,19 @@ impl<'a> Compiler<'a> {
             for name in types {
                 let member = match name {
                     "null" => None,
-                    "object" => Some(self.object(keywords, depth)),
-                    "array" => Some(self.array(keywords, depth)),
+                    "object" => Some(self.object(place, depth)),
+                    "array" => Some(self.array(place, depth)),
                     _ => Some(self.scalar(name, keywords)),
                 };
                 members.push(member.transpose()?);
             }
             return Ok(members);
         }
-        for branch in keywords.branches() {
-            let is_null = self.keywords(&[branch])?.types() == ["null"];
+        for branch in place.branches(SHARING_BRANCHES_MAX, &mut self.budget)? {
+            let is_null = branch.keywords.types() == ["null"];
             members.push(
                 (!is_null)
-                    .then(|| self.schema(&[branch], depth))
+                    .then(|| self.schema(&branch, depth))
                     .transpose()?,
             );
         }
@@ -211,15 +215,10 @@ impl<'a> Compiler<'a> {
         ))
     }
 
-    fn array(&mut self, keywords: &Keywords<'a>, depth: Depth) -> Result<Compiled> {
-        // The items of a tuple have no common type.
-        let is_tuple = keywords.get("prefixItems").is_some();
-        let schemas: Vec<_> = keywords
-            .all("items")
-            .filter(|items| items.is_object() && !is_tuple)
-            .collect();
-        let (item, node) = self.schema(&schemas, depth)?;
-        if keywords.text("connect.type") != Some("map") {
+    fn array(&mut self, place: &Place<'a>, depth: Depth) -> Result<Compiled> {
+        let declared = place.items(&mut self.budget)?;
+        let (item, node) = self.declared(declared, depth)?;
+        if place.keywords.text("connect.type") != Some("map") {
             return Ok((Schema::array(item).into(), Node::Array(node.into())));
         }
         if !item.fields.keys().eq(["key", "value"]) {
@@ -229,33 +228,47 @@ impl<'a> Compiler<'a> {
         Ok((schema.into(), Node::Entries(node.into(), item.into())))
     }
 
-    fn object(&mut self, keywords: &Keywords<'a>, depth: Depth) -> Result<Compiled> {
+    fn object(&mut self, place: &Place<'a>, depth: Depth) -> Result<Compiled> {
+        let keywords = &place.keywords;
         if keywords.properties().next().is_none() {
-            return self.map(keywords, depth);
+            return self.map(place, depth);
         }
         let required: HashSet<_> = keywords
             .all("required")
             .flat_map(items)
             .filter_map(Json::as_str)
             .collect();
-        self.budget.values(required.len())?;
+        let all = place.properties(&mut self.budget)?;
         let mut schema = Box::new(Schema::new(Type::Struct));
         let mut properties = Vec::new();
-        for (name, schemas) in self.properties(keywords)? {
-            let (mut field, node) = self.schema(&schemas, depth).map_err(|e| e.in_field(name))?;
-            let required = required.contains(name);
+        for (name, declared) in all.named {
+            let (required, borrowed) = (required.contains(name), declared.is_borrowed());
+            let (mut field, node) = self
+                .declared(declared, depth)
+                .map_err(|e| e.in_field(name))?;
+            field.default.take_if(|_| borrowed);
             field.optional |=
                 !required && (field.default.is_none() || self.options.optional_for_nonrequired);
             schema.fields.insert(name.into(), field.into());
-            properties.push(Property { node, required });
+            properties.push(Property {
+                node,
+                required,
+                borrowed,
+            });
         }
-        Ok((schema, Node::Object(properties)))
+        let Some(others) = all.others else {
+            return Ok((schema, Node::Object(properties, None)));
+        };
+        let (mut value, node) = self.declared(others, depth)?;
+        value.optional = true;
+        add_others(&mut schema, value);
+        Ok((schema, Node::Object(properties, Some(node.into()))))
     }
 
-    fn map(&mut self, keywords: &Keywords<'a>, depth: Depth) -> Result<Compiled> {
-        let schemas: Vec<_> = keywords.all("additionalProperties").collect();
-        let (value, node) = self.schema(&schemas, depth)?;
-        if value.is_open() || keywords.get("patternProperties").is_some() {
+    fn map(&mut self, place: &Place<'a>, depth: Depth) -> Result<Compiled> {
+        let declared = place.values(&mut self.budget)?;
+        let (value, node) = self.declared(declared, depth)?;
+        if value.is_open() || place.keywords.get("patternProperties").is_some() {
             return Ok(untyped());
         }
         Ok((
@@ -263,25 +276,13 @@ impl<'a> Compiler<'a> {
             Node::Map(node.into()),
         ))
     }
+}
 
-    /// Includes the properties that only some objects have. One that they define differently is untyped.
-    fn properties(&mut self, keywords: &Keywords<'a>) -> Result<Properties<'a>> {
-        let mut properties = Properties::new();
-        for (name, schema) in keywords.properties() {
-            properties.entry(name).or_default().push(schema);
-        }
-        properties.sort_by_cached_key(|_, schemas| {
-            schemas[0]["connect.index"].as_u64().unwrap_or(u64::MAX)
-        });
-        let unconditional = properties.len();
-        for (name, schema) in self.keywords(&keywords.conditionals())?.properties() {
-            self.budget.values(1)?;
-            let entry = properties.entry(name);
-            let is_conditional = entry.index() >= unconditional;
-            entry
-                .or_insert(vec![schema])
-                .retain(|other| !is_conditional || *other == schema);
-        }
-        Ok(properties)
+fn add_others(schema: &mut Schema, value: Box<Schema>) {
+    let mut name = OTHERS.to_owned();
+    while schema.fields.contains_key(&name) {
+        name.push('_');
     }
+    let map = Schema::map(Schema::new(Type::String), value).optional();
+    schema.fields.insert(name, map.into());
 }

@@ -5,9 +5,14 @@
 //! with every schema. Confluent's `title`, `connect.type`, `connect.version` and `connect.parameters` say what JSON
 //! Schema has no word for: `{"type":"integer","title":"org.apache.kafka.connect.data.Timestamp"}`.
 
+use std::sync::Arc;
+
+use ottla_schema::Format;
 use serde_json::Value as Json;
 
-use crate::data::{Logical, Schema, Type};
+use crate::codec::Options;
+use crate::codec::describe::{connect_schema, is_union};
+use crate::data::{Logical, Schema, SchemaRef, Type};
 use crate::error::ConnectError;
 
 /// References and schemas within each other at most: one that contains itself ends here.
@@ -23,7 +28,84 @@ pub(super) fn is_json_schema(json: &Json) -> bool {
 
 pub(super) fn read(root: &Json) -> Result<Schema, ConnectError> {
     let mut reader = Reader { root, schemas: 0 };
-    reader.schema(root, "", 0)
+    let mut schema = reader.schema(root, "", 0)?;
+    if has_indirect_properties(root) {
+        add_declared(&mut schema, &*decoded(root)?, "")?;
+    }
+    Ok(schema)
+}
+
+/// Whether the schema may declare properties that [`Reader`] does not see.
+fn has_indirect_properties(json: &Json) -> bool {
+    let Json::Object(keywords) = json else {
+        return json
+            .as_array()
+            .is_some_and(|all| all.iter().any(has_indirect_properties));
+    };
+    let has = |words: &[&str]| words.iter().any(|word| keywords.contains_key(*word));
+    has(&[
+        "allOf",
+        "if",
+        "dependencies",
+        "dependentSchemas",
+        "patternProperties",
+        "prefixItems",
+        "contains",
+    ]) || has(&["properties"]) && has(&["$ref", "oneOf", "anyOf"])
+        || has(&["properties"])
+            && ["additionalProperties", "unevaluatedProperties"]
+                .iter()
+                .any(|word| json[*word].is_object())
+        || keywords.values().any(has_indirect_properties)
+}
+
+/// The schema as JsonSchemaConverter reads it.
+fn decoded(root: &Json) -> Result<SchemaRef, ConnectError> {
+    let parsed = ottla_schema::Schema::parse(Format::Json, &root.to_string(), &[]);
+    let parsed = parsed.or_else(|error| fail("", &error.to_string()))?;
+    let schema = connect_schema(&parsed, None, &Options::default())?;
+    schema.map_or_else(|| fail("", "it has no type"), Ok)
+}
+
+/// Adds the fields that only `all` has.
+fn add_declared(schema: &mut Schema, all: &Schema, path: &str) -> Result<(), ConnectError> {
+    if is_union(all) {
+        return all
+            .fields
+            .values()
+            .try_for_each(|member| add_declared(schema, member, path));
+    }
+    if let (Some(element), Some(all)) = (&mut schema.value, &all.value) {
+        add_declared(Arc::make_mut(element), all, &format!("{path}/items"))?;
+    }
+    if schema.kind != Type::Struct {
+        return Ok(());
+    }
+    for (name, field) in &all.fields {
+        let path = format!("{path}/properties/{name}");
+        if let Some(known) = schema.fields.get_mut(name) {
+            add_declared(Arc::make_mut(known), field, &path)?;
+        } else if is_column(field) && !name.starts_with("additionalProperties") {
+            let field = Schema {
+                default: None,
+                ..Schema::clone(field).optional()
+            };
+            schema.fields.insert(name.clone(), field.into());
+        } else {
+            return fail(
+                &path,
+                "a declared property has no single name and type, so it would be dropped. List it in properties \
+                 with one type, or remove its declaration",
+            );
+        }
+    }
+    Ok(())
+}
+
+fn is_column(schema: &Schema) -> bool {
+    let mut nested = schema.fields.values().chain(&schema.value);
+    let has_others = schema.fields.contains_key("additionalProperties");
+    !schema.is_open() && !is_union(schema) && !has_others && nested.all(|inner| is_column(inner))
 }
 
 struct Reader<'a> {
@@ -246,8 +328,22 @@ mod tests {
     }
 
     #[test]
+    fn conditional_and_included_properties_are_fields() {
+        let text = r#"{"properties":{"kind":{"type":"string"},"data":{"properties":{"id":{"type":"string"}}}},
+            "allOf":[{"properties":{"n":{"type":"integer"}}}],"if":{"properties":{"kind":{"const":"card"}}},
+            "then":{"properties":{"data":{"properties":{"pan":{"type":"string"}}}}}}"#;
+        let schema = parse(text).unwrap();
+        assert!(schema.fields.keys().eq(["kind", "data", "n"]));
+        assert!(schema.fields["data"].fields.keys().eq(["id", "pan"]));
+    }
+
+    #[test]
     fn what_has_no_columns_is_named() {
         for (text, said) in [
+            (
+                r#"{"properties":{"a":{"type":"string"}},"patternProperties":{"^x-":{"type":"string"}}}"#,
+                "it would be dropped",
+            ),
             (r#"{"type":"object"}"#, "at /: an object needs properties"),
             (
                 r#"{"properties":{"a":{"type":["string","number"]}}}"#,
