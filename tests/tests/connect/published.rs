@@ -132,7 +132,7 @@ fn each_error_is_reported_once() {
         (
             S3,
             "connector.class=com.example.S3SourceConnector",
-            "Source connectors are not supported",
+            "Run Java plugins on Apache Kafka Connect",
         ),
         (
             HOOK,

@@ -67,6 +67,19 @@ fn tables(key: &str, props: &Props) -> Vec<(String, &'static [Definition])> {
         .collect()
 }
 
+/// The keys of a converter class, if there is one of this name.
+pub fn keys(class: &str) -> Option<Vec<&'static Definition>> {
+    let mut keys = converter::keys(class)?;
+    let key = KEY_AND_VALUE[0];
+    let props = Props::from_iter([(key.to_owned(), class.to_owned())]);
+    for def in tables(key, &props).into_iter().flat_map(|(_, table)| table) {
+        if keys.iter().all(|known| known.name != def.name) {
+            keys.push(def);
+        }
+    }
+    Some(keys)
+}
+
 fn definitions(props: &Props) -> impl Iterator<Item = (String, &'static Definition)> {
     let tables = KEY_AND_VALUE.into_iter().flat_map(|key| tables(key, props));
     tables.flat_map(|(prefix, table)| {

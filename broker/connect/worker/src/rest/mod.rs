@@ -24,16 +24,17 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use ottla_connect::cluster::configs::Target;
-use ottla_connect::config::classes::PluginKind;
+use ottla_connect::config::classes::{JAVA_PLUGINS, PluginKind};
 use ottla_connect::config::files::{self, InitialState};
+use ottla_connect::config::validate::ConfigKeyInfo;
 use ottla_connect::config::{HIDDEN, Props, tables::connector};
-use ottla_connect::transform::{PREDICATES, TRANSFORMS};
+use ottla_connect::transform::{self, PREDICATES, TRANSFORMS};
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::base::{masking, secrets};
-use ottla_connect_sdk::clients::group_offsets;
+use ottla_connect_sdk::clients::{converters, group_offsets};
 use serde_json::{Value, json};
 
-use crate::registry::Class;
+use crate::registry::{Class, unknown_class};
 use crate::runtime::herder::{Herder, Info, Restart, TaskInfo};
 use crate::runtime::metrics;
 use crate::runtime::replay::Replays;
@@ -474,11 +475,20 @@ async fn plugins(Query(query): Arguments) -> Answer {
     Ok(Json(all).into_response())
 }
 
-/// KIP-769: the keys of a connector.
+/// The keys of a transform, predicate or converter.
+fn other_keys(class: &str) -> Answer {
+    let keys = transform::keys(class).map(Vec::from_iter);
+    let Some(keys) = keys.or_else(|| converters::keys(class)) else {
+        let message = format!("Unknown plugin {class}. {JAVA_PLUGINS}");
+        return Err(RestError::new(StatusCode::NOT_FOUND, message));
+    };
+    Ok(Json(Vec::from_iter(keys.into_iter().map(ConfigKeyInfo::of))).into_response())
+}
+
+/// KIP-769: the keys of a plugin.
 async fn keys(Held(api): Held<Api>, Path(class): Path<String>) -> Answer {
     let Some(class) = Class::named(&class) else {
-        let message = format!("Unknown plugin {class}.");
-        return Err(RestError::new(StatusCode::NOT_FOUND, message));
+        return other_keys(&class);
     };
     blocking(move || {
         let props = Props::from_iter([("connector.class".to_owned(), class.name().to_owned())]);
@@ -507,7 +517,10 @@ async fn validate(
         let props = props(&name, &body)?;
         let given = props.get("connector.class").cloned().unwrap_or_default();
         let of = |name: &str| Class::named(name).map(Class::name);
-        if of(&given) != of(&class) || of(&class).is_none() {
+        if of(&class).is_none() {
+            return Err(RestError::bad(unknown_class(&class).to_string()));
+        }
+        if of(&given) != of(&class) {
             return Err(RestError::bad(format!(
                 "Included connector type {given} does not match request type {class}"
             )));

@@ -1,7 +1,6 @@
 //! Connector classes of every kind: their keys, their validation, and what their tasks run.
 
 use ottla_budget::{COMPILED, Refusal};
-use ottla_connect::config::classes;
 use ottla_connect::config::providers::Resolved;
 use ottla_connect::config::tables::CONNECTOR;
 use ottla_connect::config::validate::{self, Validation};
@@ -16,7 +15,7 @@ use ottla_connect_sdk::sinks::context::{NULL, key};
 use ottla_security::acl::rights::ENABLE;
 
 use crate::ingest;
-use crate::registry::{self, Class, any_class};
+use crate::registry::{Class, any_class};
 use crate::runtime::owners;
 
 const NO_LICENSE: &str = "there is no license to check";
@@ -158,12 +157,8 @@ pub fn validate<'a>(
         Ok(class) => class,
         Err(error) => {
             // A missing class has been reported, and without one no key can be called unknown.
-            if let Some(name) = shown.get("connector.class") {
-                let message = match registry::nearest(name) {
-                    Some(_) => error.to_string(),
-                    None => format!("{error} {}", classes::alternative(name)),
-                };
-                v.error("connector.class", message);
+            if shown.contains_key("connector.class") {
+                v.error("connector.class", error.to_string());
             }
             v.pass("");
             return v;
