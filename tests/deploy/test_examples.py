@@ -18,6 +18,9 @@ FULL_PROFILE = pytest.mark.skipif(os.environ.get("OTTLA_TEST_FULL") != "1", reas
                            "Cards by flagged amount", "labels are generated", "raised every one of their alerts",
                            "All rules together: precision"], marks=FULL_PROFILE),
     pytest.param("logs", ["are in Parquet objects", "Errors per minute", "the SNS topic got 2 alerts"], marks=FULL_PROFILE),
+    pytest.param("cdc", ["connector debezium runs on Kafka Connect",
+                         "\n1|c-100|1234.5|2026-03-01|10\n4|c-400|98765432109876543.21|2026-02-27|3\n"
+                         "7|c-700|1000.000001|2026-01-01|31\n(3 rows)"], marks=FULL_PROFILE),
     pytest.param("flink", ["Both raised the same"], marks=FULL_PROFILE),
 ])
 def test_an_example_plays_to_its_end(name, shown):
