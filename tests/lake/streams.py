@@ -156,7 +156,9 @@ def change(n: int, version: int) -> Row | None:
     if n % 5 == 4:
         return None
     op = "rcud"[n % 5]
-    row = {"n": n, "total": Decimal(n).scaleb(-2), "quantity": -n, "status": None, "created": START_MS * 1000 + n}
+    micros = START_MS * 1000 + n
+    created = Forms(micros, parquet=EPOCH.replace(tzinfo=None) + timedelta(microseconds=micros))
+    row = {"n": n, "total": Decimal(n).scaleb(-2), "quantity": -n, "status": None, "created": created}
     row |= {"currency": "CHF"} if version == 2 else {}
     return {
         "before": row if op in "ud" else None,

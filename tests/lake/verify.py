@@ -22,6 +22,8 @@ from streams import START_MS, STREAMS, Row, version_of, view
 DUCKDB = duckdb.connect(config={"autoinstall_known_extensions": False})
 # Debezium's envelope keeps its `connect.version`, and the row in it has none.
 UNVERSIONED = ("changes", "unwrapped")
+# Each version has a value that the other lacks.
+NEVER_PROJECTED = (*UNVERSIONED, "payments")
 
 
 def avro_rows(path: Path, schema: Any = None) -> list[Any]:
@@ -103,7 +105,7 @@ def check_table(statements: str, paths: list[Path], form: str) -> None:
 
 def check_directory(directory: Path, records: int) -> None:
     stream, form, compatibility = directory.name.split("-")
-    compatibility = "NONE" if stream in UNVERSIONED else compatibility
+    compatibility = "NONE" if stream in NEVER_PROJECTED else compatibility
     versions: dict[int, int] = {}
     paths = []
     for manifest in (json.loads(path.read_bytes()) for path in directory.glob("_manifests/*/0/0*.json")):

@@ -51,7 +51,6 @@ struct History {
     /// For each number, in how many objects it must be. 0: it expired before it was read.
     copies: Vec<usize>,
     layout: usize,
-    previous_layout: usize,
     /// Of the S3 sink; earlier ones keep their chains.
     directory: usize,
 }
@@ -84,7 +83,6 @@ impl History {
     }
 
     fn change(&mut self) {
-        self.previous_layout = self.layout;
         self.layout = (self.layout + 1 + self.random.below(3) as usize) % LAYOUTS.len();
         self.configure_all();
     }
@@ -127,22 +125,12 @@ impl History {
         true
     }
 
-    /// Until all connectors have committed everything. Only the S3 sink may fail, and only for a change.
+    /// Until all connectors have committed everything. None may fail.
     async fn catch_up(&self) {
         for name in CONNECTORS {
             let ended = async || self.has_caught_up(name).await || self.scene.trace(name).is_some();
             self.scene.until(name, ended).await;
-            if let Some(trace) = self.scene.trace(name) {
-                assert!(
-                    trace.contains("Restore the previous configuration"),
-                    "{name}: {trace}"
-                );
-                self.configure(name, self.previous_layout);
-            }
-            self.scene
-                .until(name, async || self.has_caught_up(name).await)
-                .await;
-            self.configure(name, self.layout);
+            assert_eq!(self.scene.trace(name), None, "{name}");
         }
     }
 
@@ -295,7 +283,6 @@ async fn run(mut random: Random) {
         start: 0,
         copies: Vec::new(),
         layout,
-        previous_layout: layout,
         directory: 0,
     };
     history.scene.create_topic(&history.topic).await;

@@ -218,7 +218,7 @@ async fn supersede_plan(end: i64) {
         let plan = async || {
             committed(&scene.broker, name)
                 .await
-                .filter(|c| c.2.starts_with("ottla2:"))
+                .filter(|c| c.2.contains("ottla2:"))
         };
         plans.push((name, eventually("a plan", plan).await));
     }

@@ -3,6 +3,7 @@
 pub mod gate;
 mod isolation;
 pub mod scene;
+mod stalled;
 mod upgrade;
 
 use ottla_tests::within;
@@ -140,6 +141,14 @@ async fn a_change_across_a_crash_continues_or_fails_with_a_way_out() {
     let before = format!("{BY_REGION} ottla.audit.enable=true");
     let insert = "transforms=i transforms.i.type=~InsertField$Value transforms.i.static.field=added \
                   transforms.i.static.value=yes flush.size=3";
+    // A plan has no secret, so it cannot be finished if one that is in its paths has changed.
+    let hashed = |secret: &str| {
+        format!(
+            "{BY_REGION} partition.field.name=k,region transforms=h transforms.h.fields=k \
+             transforms.h.type=io.ottla.connect.transforms.HashField$Value transforms.h.secret={secret:->16}"
+        )
+    };
+    let planned = hashed("old");
     within(300, "changes across a crash", async {
         let mut scene = Scene::prepare().await;
         scene.worker.start();
@@ -147,7 +156,7 @@ async fn a_change_across_a_crash_continues_or_fails_with_a_way_out() {
         for name in names {
             scene.create_topic(name).await;
             scene.produce((name, 0), 0..13, alternating).await;
-            scene.configure(name, if name == "bytes" { &before } else { BY_REGION });
+            scene.configure(name, if name == "bytes" { &before } else { &planned });
         }
         for name in names {
             scene
@@ -165,7 +174,7 @@ async fn a_change_across_a_crash_continues_or_fails_with_a_way_out() {
         scene.gate.hold(None);
         scene.worker.start();
 
-        let changed = format!("{BY_REGION} partition.field.name=region,k {IDLE}");
+        let changed = format!("{} {IDLE}", hashed("new"));
         scene.configure("bytes", &format!("{before} {insert} {IDLE}"));
         scene.configure("restored", &changed);
         scene.configure("discarded", &changed);
@@ -184,7 +193,7 @@ async fn a_change_across_a_crash_continues_or_fails_with_a_way_out() {
             assert_eq!(scene.objects(name).len(), 1);
         }
         assert_eq!(scene.gate.deliver_late("/restored/").await, [200]);
-        scene.configure("restored", BY_REGION);
+        scene.configure("restored", &planned);
         scene.assert_delivered_once("restored", 10).await;
         scene.configure("restored", &changed);
         scene.assert_delivered_once("restored", 13).await;

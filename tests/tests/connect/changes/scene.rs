@@ -33,19 +33,28 @@ pub fn with(mut config: Value, keys: &str) -> Value {
 }
 
 impl Scene {
+    pub const BROKER_KEYS: [(&'static str, &'static str); 3] = [
+        ("log.retention.ms", "-1"),
+        ("group.min.session.timeout.ms", "1000"),
+        ("group.initial.rebalance.delay.ms", "0"),
+    ];
+
+    pub async fn broker() -> Broker {
+        Broker::start_with(&Scene::BROKER_KEYS).await
+    }
+
     /// The worker is not started yet.
     pub async fn prepare() -> Scene {
-        let broker_keys = [
-            ("log.retention.ms", "-1"),
-            ("group.min.session.timeout.ms", "1000"),
-            ("group.initial.rebalance.delay.ms", "0"),
-        ];
-        let broker = Broker::start_with(&broker_keys).await;
+        Scene::on(Scene::broker().await, &[]).await
+    }
+
+    pub async fn on(broker: Broker, more_worker_keys: &[(&str, &str)]) -> Scene {
         let worker_keys = [
             ("consumer.session.timeout.ms", "3000"),
             ("consumer.heartbeat.interval.ms", "300"),
             ("consumer.metadata.max.age.ms", "500"),
         ];
+        let worker_keys = [&worker_keys, more_worker_keys].concat();
         let seaweed = Seaweed::start();
         Scene {
             worker: Worker::prepare(broker.address, &worker_keys, &[]),

@@ -22,6 +22,7 @@ mod source;
 mod store;
 pub mod table;
 mod tags;
+mod typing;
 
 pub use access::{Address, builder};
 pub use audit::ArchiveReader;
@@ -217,44 +218,47 @@ fn build(
     props: &Props,
     around: Surroundings,
 ) -> Result<Box<dyn SinkTask>, ConnectError> {
-    let settings = settings(vendor, props)?;
-    let mut bucket = Bucket::of(vendor, &settings, &around.guard)?;
-    bucket.concealment.is_on = !around.shows_records && concealment::names_have_contents(props);
-    task(vendor, &settings, bucket, around)
+    build_with(vendor, props, around, |bucket| bucket)
 }
 
-/// As [`build`], with this store in place of S3.
+/// As [`build`], with the store of each bucket name in place of S3.
 #[cfg(test)]
 pub fn build_on(
     vendor: Vendor,
     props: &Props,
-    store: std::sync::Arc<dyn object_store::ObjectStore>,
+    store: impl Fn(&str) -> std::sync::Arc<dyn object_store::ObjectStore> + Send + 'static,
     around: Surroundings,
 ) -> Result<Box<dyn SinkTask>, ConnectError> {
-    let settings = settings(vendor, props)?;
-    let bucket = Bucket {
-        name: Bucket::of(vendor, &settings, &around.guard)?.name,
-        ..Bucket::of_store(store)
-    };
-    task(vendor, &settings, bucket, around)
+    build_with(vendor, props, around, move |bucket| Bucket {
+        name: bucket.name.clone(),
+        ..Bucket::of_store(store(&bucket.name))
+    })
 }
 
-fn task(
+fn build_with(
     vendor: Vendor,
-    settings: &Settings,
-    mut bucket: Bucket,
+    props: &Props,
     around: Surroundings,
+    replace: impl Fn(Bucket) -> Bucket + Send + 'static,
 ) -> Result<Box<dyn SinkTask>, ConnectError> {
-    let mut config = config(vendor, settings, around.commit_interval_ms)?;
+    let current = settings(vendor, props)?;
     // A distributed worker also starts connectors that it has never validated.
-    if let Some((_, warning)) = ignored_key(vendor, settings) {
-        tracing::warn!("connector {}: {warning}", settings.required_text("name"));
+    if let Some((_, warning)) = ignored_key(vendor, &current) {
+        tracing::warn!("connector {}: {warning}", current.required_text("name"));
     }
-    if around.is_replay {
-        // No more comes after the last letter that would fill its object.
-        config.policy.idle_ms = Some(around.commit_interval_ms);
-    }
-    bucket.retries.count = around.retries.clone();
-    bucket.retries.requests = around.requests.clone();
-    Ok(Box::new(sink::S3Sink::new(config, bucket, around)))
+    let build = move |props: &Props| -> Result<_, ConnectError> {
+        let settings = settings(vendor, props)?;
+        let mut bucket = replace(Bucket::of(vendor, &settings, &around.guard)?);
+        bucket.concealment.is_on = !around.shows_records && concealment::names_have_contents(props);
+        bucket.retries.count = around.retries.clone();
+        bucket.retries.requests = around.requests.clone();
+        let mut config = config(vendor, &settings, around.commit_interval_ms)?;
+        if around.is_replay {
+            // No more comes after the last letter that would fill its object.
+            config.policy.idle_ms = Some(around.commit_interval_ms);
+        }
+        Ok(sink::S3Sink::new(config, bucket, around.clone()))
+    };
+    let task = sink::S3Task::new(vendor, props, &current, Box::new(build))?;
+    Ok(Box::new(task))
 }

@@ -136,19 +136,19 @@ impl Config {
         }
         props
     }
+}
 
-    pub fn pipeline(&self) -> Pipeline {
-        let plain = Props::from_iter([("schemas.enable".into(), "false".into())]);
-        let build = |class: &str, keys: &Props, header| {
-            converter::build(&format!("org.apache.kafka.connect.{class}"), keys, header).unwrap()
-        };
-        Pipeline {
-            converters: Converters {
-                key: build("storage.StringConverter", &Props::new(), false),
-                value: build("json.JsonConverter", &plain, false),
-                header: build("storage.SimpleHeaderConverter", &Props::new(), true),
-            },
-            transforms: Chain::build(&self.props()).expect("valid transforms"),
-        }
+pub fn pipeline(props: &Props) -> Pipeline {
+    let plain = Props::from_iter([("schemas.enable".into(), "false".into())]);
+    let build = |class: &str, keys: &Props, header| {
+        converter::build(&format!("org.apache.kafka.connect.{class}"), keys, header).unwrap()
+    };
+    Pipeline {
+        converters: Converters {
+            key: build("storage.StringConverter", &Props::new(), false),
+            value: build("json.JsonConverter", &plain, false),
+            header: build("storage.SimpleHeaderConverter", &Props::new(), true),
+        },
+        transforms: Chain::build(props).expect("valid transforms"),
     }
 }

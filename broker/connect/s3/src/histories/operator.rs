@@ -47,6 +47,9 @@ impl World {
         if previous == self.config {
             self.violate("a plan does not fit the configuration that made it");
         }
+        if self.buckets.contains_key(&previous.folder().0) {
+            self.violate("a change of the configuration needs an operator");
+        }
         if self.random.random_bool(0.25) {
             self.discard_plan(index);
             return "plan discarded";

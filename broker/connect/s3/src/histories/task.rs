@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use object_store::ObjectStore;
 use ottla_connect::config::classes::Vendor;
 use ottla_connect::error::ConnectError;
 use ottla_connect::errors::Pipeline;
@@ -14,7 +15,7 @@ use ottla_connect_sdk::sinks::context::Surroundings;
 use rand::RngExt;
 use tokio::runtime::Runtime;
 
-use super::config::Config;
+use super::config::{self, Config};
 use super::store::Unreliable;
 use super::world::{Defect, World};
 use crate::connector as s3;
@@ -32,6 +33,8 @@ pub struct Task {
     pub positions: Vec<i64>,
     pub sink: Box<dyn SinkTask>,
     pipeline: Pipeline,
+    /// A flush has reported a record that is not tolerated.
+    has_bad_record: bool,
     runtime: Runtime,
 }
 
@@ -47,23 +50,27 @@ impl Task {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().unwrap();
         let entered = runtime.enter();
-        let (bucket, _) = config.folder();
-        let store = Unreliable {
-            bucket: world.buckets.get(&bucket).cloned().unwrap_or_default(),
-            forbidden: !world.buckets.contains_key(&bucket),
-            down: world.down.clone(),
-            seed: world.random.random(),
-            began: tokio::time::Instant::now(),
+        let (buckets, down) = (world.buckets.clone(), world.down.clone());
+        let (seed, began): (u64, _) = (world.random.random(), tokio::time::Instant::now());
+        let store = move |name: &str| -> Arc<dyn ObjectStore> {
+            Arc::new(Unreliable {
+                bucket: buckets.get(name).cloned().unwrap_or_default(),
+                forbidden: !buckets.contains_key(name),
+                down: down.clone(),
+                seed,
+                began,
+            })
         };
         let (props, around) = (config.props(), Surroundings::of_test());
-        let sink = s3::build_on(Vendor::Confluent, &props, Arc::new(store), around);
+        let sink = s3::build_on(Vendor::Confluent, &props, store, around);
         drop(entered);
         world.generation += 1;
         Task {
             generation: world.generation,
             positions: Vec::new(),
             sink: sink.expect("a valid configuration"),
-            pipeline: config.pipeline(),
+            pipeline: config::pipeline(&props),
+            has_bad_record: false,
             config,
             runtime,
         }
@@ -121,8 +128,12 @@ impl Task {
                 break;
             };
             self.positions[index] += 1;
-            let tolerates = self.config.tolerates();
-            let (written, bad) = match self.pipeline.process(entry.record) {
+            let planned = self.sink.planned_config(&entry.record);
+            let tolerates =
+                planned.map_or(self.config.tolerates(), |p| p["errors.tolerance"] == "all");
+            let mut planned = planned.map(|props| config::pipeline(props));
+            let pipeline = planned.as_mut().unwrap_or(&mut self.pipeline);
+            let (written, bad) = match pipeline.process(entry.record) {
                 Ok(Some(record)) => {
                     let null = record.value.value.is_null();
                     let bad = !self.sink.put(vec![record], world.now_ms)?.bad.is_empty();
@@ -147,6 +158,12 @@ impl Task {
             .block_on(async { tokio::time::sleep(ROUND).await });
         world.now_ms += ROUND_MS;
         let report = self.sink.flush(world.now_ms, deadline_ms)?;
+        for bad in &report.bad {
+            let entry =
+                &world.logs[bad.record.partition as usize].entries[bad.record.offset as usize];
+            world.fates[entry.number].may_be_absent |= self.config.tolerates();
+            self.has_bad_record |= !self.config.tolerates();
+        }
         let commits = self.sink.pre_commit(world.now_ms)?;
         // One commit in ten is lost, and the answer of another.
         let luck = world.random.random_range(0..10);
@@ -163,7 +180,7 @@ impl Task {
         if self.generation == world.generation {
             self.assign(world)?;
             for index in 0..self.positions.len() {
-                if !self.read(world, index)? {
+                if self.has_bad_record || !self.read(world, index)? {
                     self.drain(world)?;
                     return Err(SinkError::Fatal(ConnectError::data(BAD_RECORD)));
                 }

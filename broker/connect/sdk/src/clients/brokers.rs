@@ -69,6 +69,27 @@ pub fn router(client: &KafkaConfig, failover: Failover) -> Result<Router, String
     Ok(Router::new(client.servers(), config, failover, WAIT))
 }
 
+/// [`Brokers::feature_level`] without blocking.
+pub async fn feature_level(client: &KafkaConfig, name: &str) -> Result<Option<i16>, String> {
+    let mut router = router(client, Failover::RoundRobin)?;
+    let level = level_at(&mut router, name).await;
+    level.map_err(|error| error.to_string())
+}
+
+async fn level_at(router: &mut Router, name: &str) -> Result<Option<i16>, BrokerError> {
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(text("ottla"))
+        .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
+    let response = router.call_any(3..=3, &request).await?;
+    BrokerError::check("ApiVersions", response.error_code)?;
+    let mut finalized = response.finalized_features.iter();
+    if let Some(feature) = finalized.find(|f| f.name.as_str() == name) {
+        return Ok(Some(feature.max_version_level));
+    }
+    let mut supported = response.supported_features.iter();
+    Ok(supported.any(|f| f.name.as_str() == name).then_some(0))
+}
+
 impl Brokers {
     /// Uses the addresses and credentials of this client. Connects on the first request.
     pub fn new(client: &KafkaConfig, runtime: Handle) -> Result<Brokers, String> {
@@ -110,18 +131,7 @@ impl Brokers {
 
     /// The finalized level of a feature: 0 if it has none yet, and `None` if the broker does not know the feature.
     pub fn feature_level(&mut self, name: &str) -> Result<Option<i16>, BrokerError> {
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name(text("ottla"))
-            .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
-        let call = self.router.call_any(3..=3, &request);
-        let response = self.runtime.block_on(call)?;
-        BrokerError::check("ApiVersions", response.error_code)?;
-        let mut finalized = response.finalized_features.iter();
-        if let Some(feature) = finalized.find(|f| f.name.as_str() == name) {
-            return Ok(Some(feature.max_version_level));
-        }
-        let mut supported = response.supported_features.iter();
-        Ok(supported.any(|f| f.name.as_str() == name).then_some(0))
+        self.runtime.block_on(level_at(&mut self.router, name))
     }
 
     pub fn describe<'a>(

@@ -12,7 +12,9 @@
 //! | each: length, records, clock | varints: last offset less first, [`PlannedSegment::records`], milliseconds |
 //! | upload, layout | 8 bytes each |
 //!
-//! Without any it is a form that the first release accepts, so that an idle connector can be rolled back: an
+//! `ottla3:KEYS,` precedes it if the plan has the configuration that made it. `KEYS` is the sink's own text.
+//!
+//! Without segments it is a form that the first release accepts, so that an idle connector can be rolled back: an
 //! `ottla1:` plan with the link alone if there is a manifest chain, otherwise the text of the [`Origin`]. That plan
 //! has the archive in its `sources` field, which has no effect without a cut.
 
@@ -29,6 +31,32 @@ use crate::rotate::{Commit, Plan, PlanError};
 const PREFIX: &str = "ottla2:";
 /// So many segments fit [`MAX_METADATA_BYTES`] with the longest varints.
 pub const PLANNED_MAX: usize = 48;
+const KEYS_PREFIX: &str = "ottla3:";
+/// Keys of this length leave room for 15 segments.
+pub const KEYS_BYTES_MAX: usize = 3000;
+/// With the longest varints.
+const HEADER_BYTES: usize = 79;
+const SEGMENT_BYTES: usize = 46;
+
+/// How many segments fit beside the keys.
+pub(super) fn planned_max(keys: Option<&str>) -> usize {
+    let text = PREFIX.len() + keys.map_or(0, |keys| KEYS_PREFIX.len() + keys.len() + 1);
+    let bytes = MAX_METADATA_BYTES.saturating_sub(text) / 4 * 3;
+    (bytes.saturating_sub(HEADER_BYTES) / SEGMENT_BYTES).min(PLANNED_MAX)
+}
+
+pub(super) fn with_keys(keys: &str, plan: &str) -> String {
+    format!("{KEYS_PREFIX}{keys},{plan}")
+}
+
+/// The keys of a commit's plan, and the rest of its metadata.
+pub fn split_keys(metadata: &str) -> (Option<&str>, &str) {
+    let parts = metadata.strip_prefix(KEYS_PREFIX);
+    match parts.and_then(|text| text.split_once(',')) {
+        Some((keys, plan)) if plan.starts_with(PREFIX) => (Some(keys), plan),
+        _ => (None, metadata),
+    }
+}
 
 /// The cluster and topic that offsets refer to, as hashes of their ids. 0 means that the brokers reported none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -160,7 +188,7 @@ impl Metadata {
 
     /// Metadata of other programs means that there is no plan: somebody has reset the offsets.
     pub fn decode(commit: &Commit) -> Result<Metadata, PlanError> {
-        if let Some(text) = commit.metadata.strip_prefix(PREFIX) {
+        if let Some(text) = split_keys(&commit.metadata).1.strip_prefix(PREFIX) {
             let bytes = URL_SAFE_NO_PAD.decode(text).ok();
             let metadata = bytes.and_then(|bytes| read(Reader(&bytes)));
             return metadata.ok_or(PlanError::Damaged);

@@ -20,7 +20,9 @@ use std::collections::VecDeque;
 
 pub use bounds::Bounds;
 pub use error::SegmentError;
-pub use metadata::{ChainEnd, Metadata, Origin, PLANNED_MAX, PlannedSegment};
+pub use metadata::{
+    ChainEnd, KEYS_BYTES_MAX, Metadata, Origin, PLANNED_MAX, PlannedSegment, split_keys,
+};
 pub use open::Object;
 pub use plans::Version;
 
@@ -75,6 +77,8 @@ pub struct Segments<T> {
     closed: VecDeque<Closed<T>>,
     /// How many of `closed` are in the plan.
     planned: usize,
+    /// The configuration that rebuilds the plan.
+    keys: Option<String>,
     /// Segments up to this offset are in a durable plan.
     durable: i64,
     /// Planned by an earlier task and not read to their ends yet. The first is `open`.
@@ -122,6 +126,7 @@ impl<T> Segments<T> {
             open: Open::new(offset),
             closed: VecDeque::new(),
             planned: 0,
+            keys: split_keys(&start.committed.metadata).0.map(str::to_owned),
             durable: last.or(upgrade.as_ref().map(|u| u.last)).unwrap_or(-1),
             inherited: metadata.segments.into(),
             kept: upgrade.is_some().then(|| start.committed.clone()),
@@ -146,6 +151,11 @@ impl<T> Segments<T> {
         let upgrade = self.upgrade.iter().map(|u| (u.first, u.last));
         let planned = self.inherited.iter().map(|s| (s.first, s.last));
         upgrade.chain(planned).collect()
+    }
+
+    /// The inherited segment that the next record belongs to.
+    pub fn rebuilt(&self) -> Option<&PlannedSegment> {
+        self.inherited.front()
     }
 
     /// Whether the next records belong to an `ottla1:` plan, and so need the first release's outputs and names.

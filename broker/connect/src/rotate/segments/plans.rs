@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::{ChainEnd, Closed, Metadata, PLANNED_MAX, Planner, Segments};
+use super::metadata::{planned_max, with_keys};
+use super::{ChainEnd, Closed, Metadata, Planner, Segments};
 use crate::audit::Link;
 use crate::rotate::Commit;
 
@@ -26,8 +27,16 @@ impl<T> Segments<T> {
 
     /// Adds closed segments to the plan, as far as it has room.
     pub fn plan(&mut self) {
-        if self.kept.is_none() {
-            self.planned = self.closed.len().min(PLANNED_MAX);
+        self.plan_with(None);
+    }
+
+    /// As [`Segments::plan`]. The plan then has these keys: text without a comma, of at most
+    /// [`KEYS_BYTES_MAX`](super::KEYS_BYTES_MAX) bytes. An inherited plan keeps its own until a segment is added.
+    pub fn plan_with(&mut self, keys: Option<&str>) {
+        let planned = self.closed.len().min(planned_max(keys));
+        if self.kept.is_none() && planned > self.planned {
+            self.planned = planned;
+            self.keys = keys.map(str::to_owned);
         }
     }
 
@@ -64,7 +73,11 @@ impl<T> Segments<T> {
             first_format: None,
         };
         let first = self.closed.front().map(|closed| closed.plan.first);
-        (metadata.encode(first.unwrap_or(self.open.first)), version)
+        let mut commit = metadata.encode(first.unwrap_or(self.open.first));
+        if let Some(keys) = self.keys.as_ref().filter(|_| !metadata.segments.is_empty()) {
+            commit.metadata = with_keys(keys, &commit.metadata);
+        }
+        (commit, version)
     }
 
     /// The last [`Segments::commit`] is durable, and nothing was withdrawn since.

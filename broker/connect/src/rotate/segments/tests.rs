@@ -425,6 +425,22 @@ proptest! {
     }
 
     #[test]
+    fn a_plan_fits_beside_its_keys(metadata in metadata(), length in 0..=KEYS_BYTES_MAX) {
+        let (mut metadata, keys) = (metadata, "k".repeat(length));
+        metadata.segments.truncate(super::metadata::planned_max(Some(&keys)));
+        prop_assume!(!metadata.segments.is_empty());
+        let mut commit = metadata.encode(77);
+        commit.metadata = super::metadata::with_keys(&keys, &commit.metadata);
+        prop_assert!(commit.metadata.len() <= MAX_METADATA_BYTES);
+        prop_assert_eq!(Metadata::decode(&commit), Ok(metadata));
+        // A task that is rebuilding the plan leaves its keys alone.
+        let mut s = restore(every(1), &commit);
+        s.plan_with(Some("other"));
+        let again = s.commit().0;
+        prop_assert_eq!(split_keys(&again.metadata).0, Some(keys.as_str()));
+    }
+
+    #[test]
     fn damaged_metadata_is_an_error_or_a_plan_that_can_be_read(
         metadata in metadata(), at in any::<prop::sample::Index>(), text in "[A-Za-z0-9_=,é-]{0,6}", cut in any::<bool>(),
     ) {

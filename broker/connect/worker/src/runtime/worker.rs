@@ -503,7 +503,7 @@ impl Worker {
             ..around
         };
         let (runtime, commit_interval_ms) = (around.runtime.clone(), around.commit_interval_ms);
-        let context = converter_context(name, &around);
+        let (context, worker) = (converter_context(name, &around), job.worker.clone());
         let with_converters = match class {
             Class::Sink(_) => converters::inherit(&self.props, &props),
             Class::Sql | Class::HttpSource => (*props).clone(),
@@ -528,7 +528,7 @@ impl Worker {
             retries: around.retries.clone(),
             monitor: Monitor::of(class, &job, &around),
             replayed: None,
-            pipeline: Box::new(move || pipeline(&with_converters, &context)),
+            pipeline: Box::new(move |props| pipeline(&worker, props, &context)),
             work: owners::guard(work(class, job.clone(), around), self.rights.clone(), &job),
             dead_letters: Box::new(move || {
                 let (Some(topic), factor) = &letters else {
@@ -549,8 +549,8 @@ fn work(class: Class, job: JobContext, around: Surroundings) -> Work {
         })),
         Class::Sql => Work::Job(Box::new(move || {
             let context = converter_context(&job.connector, &around);
-            let props = converters::inherit(&sql::default_converters(), &job.props);
-            sql::start(job.clone(), pipeline(&props, &context)?, context)
+            let pipeline = pipeline(&sql::default_converters(), &job.props, &context)?;
+            sql::start(job.clone(), pipeline, context)
         })),
         Class::HttpSource => Work::Job(Box::new(move || {
             ingest::prepare(&job.props, &job.worker, &job.kafka, &job.runtime)?;
@@ -574,8 +574,9 @@ fn converter_context(connector: &str, around: &Surroundings) -> Context {
     }
 }
 
-/// `connector` includes the converters that it inherits.
-fn pipeline(connector: &Props, context: &Context) -> Result<Pipeline, ConnectError> {
+/// `defaults` has the converters that the connector inherits.
+fn pipeline(defaults: &Props, own: &Props, context: &Context) -> Result<Pipeline, ConnectError> {
+    let connector = &converters::inherit(defaults, own);
     let header = connector
         .get("header.converter")
         .map_or("SimpleHeaderConverter", String::as_str);

@@ -10,7 +10,7 @@ use ottla_connect::audit::{Head, Link};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
 use ottla_connect_sdk::base::system::now_ms;
-use ottla_connect_sdk::clients::brokers::Brokers;
+use ottla_connect_sdk::clients::brokers::feature_level;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::sinks::context::Surroundings;
 use tokio::runtime::Handle;
@@ -241,11 +241,7 @@ async fn locate_all(
 /// Fails while earlier releases must be able to read the chain. The task is restarted, so it continues once the level
 /// is raised. Apache Kafka has no such level.
 async fn check_rewind(consumer: KafkaConfig, opening: &Opening) -> Result<(), ConnectError> {
-    let level = tokio::task::spawn_blocking(move || {
-        let level = Brokers::new(&consumer, Handle::current())?.feature_level("ottla.version");
-        level.map_err(|error| error.to_string())
-    });
-    let message = match level.await.unwrap_or_else(|error| Err(error.to_string())) {
+    let message = match feature_level(&consumer, "ottla.version").await {
         Ok(None | Some(2..)) => return Ok(()),
         Ok(Some(_)) => format!(
             "the brokers have lost records or commits of {}-{}, so its audit chain must go back to offset {}, which needs \

@@ -1,6 +1,7 @@
 //! Avro objects. The same records always give the same file.
 
 mod container;
+mod wide;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use ottla_connect::error::ConnectError;
 use super::buffer::write_framed;
 use super::format::{Compression, Field};
 use super::source::{Source, field_value, header_value, no_row, no_schema};
+use super::typing::Typing;
 use container::Codec;
 
 const FORMAT: &str = "Avro";
@@ -27,6 +29,7 @@ pub struct AvroConfig {
     pub source: Source,
     /// Aiven's `file.compression.type`, which compresses the whole file in addition to its blocks.
     pub compression: Compression,
+    pub typing: Typing,
     codec: Codec,
     options: Options,
 }
@@ -45,6 +48,7 @@ impl AvroConfig {
         Ok(AvroConfig {
             source,
             compression,
+            typing: Typing::of(settings),
             codec: Codec::of(settings.required_text("avro.codec"))?,
             options: Options::read(&props)?,
         })
@@ -56,6 +60,8 @@ pub struct AvroWriter {
     config: AvroConfig,
     datum: Datum,
     encoder: Encoder,
+    /// The schema of a datum, if it has decimals that are written as text.
+    wide: Option<SchemaRef>,
 }
 
 /// What each record becomes.
@@ -110,8 +116,12 @@ impl AvroWriter {
                 (Datum::Envelope(schema.clone(), fields), Some(schema))
             }
         };
+        let wide = schema.clone();
+        let wide = wide.filter(|schema| config.typing == Typing::Logical && wide::occurs(schema));
+        let schema = wide.as_ref().map(wide::text_schema).transpose()?.or(schema);
         Ok(AvroWriter {
             encoder: Encoder::new(schema.as_ref(), &config.options)?,
+            wide,
             config: config.clone(),
             datum,
         })
@@ -145,6 +155,10 @@ impl AvroWriter {
                 });
                 Cow::Owned(Value::Struct(Struct::of(schema.clone(), values.collect())))
             }
+        };
+        let datum = match &self.wide {
+            Some(schema) => Cow::Owned(wide::text_value(Some(schema), &datum)?),
+            None => datum,
         };
         write_framed(out, |out| self.encoder.encode(&datum, out))
     }

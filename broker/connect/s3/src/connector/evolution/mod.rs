@@ -12,7 +12,7 @@ use std::collections::HashMap;
 
 use ottla_connect::data::{SchemaAndValue, SchemaRef, SinkRecord};
 
-pub use project::is_promotable;
+pub use project::{is_promotable, loses_values};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compatibility {
@@ -44,7 +44,7 @@ pub enum Step {
     Adopt,
     /// Closes the segment, then continues as for `Adopt`.
     Rotate,
-    /// Writes this value instead of the record's.
+    /// Writes this value instead of the record's, unless it [`loses_values`].
     Project(SchemaAndValue),
 }
 

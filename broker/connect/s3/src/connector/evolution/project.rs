@@ -1,7 +1,7 @@
 //! Projects a value to another version of its schema. Fields are matched by name.
 
-use ottla_connect::codec::describe::{avro_logical_type, is_union};
-use ottla_connect::data::{Schema, SchemaRef, Struct, Type, Value};
+use ottla_connect::codec::describe::is_union;
+use ottla_connect::data::{Schema, SchemaAndValue, SchemaRef, Semantic, Struct, Type, Value};
 
 /// Each type is promoted to those after it.
 const NUMBERS: [Type; 6] = [
@@ -21,7 +21,57 @@ pub fn is_promotable(from: &Schema, to: &Schema) -> bool {
         && from.name == to.name
         && from.scale() == to.scale()
         && from.is_open() == to.is_open()
-        && avro_logical_type(from) == avro_logical_type(to)
+        && meaning(from) == meaning(to)
+}
+
+/// The logical type, whatever the precision of a decimal.
+fn meaning(schema: &Schema) -> Semantic {
+    match schema.semantic() {
+        Semantic::Decimal { scale, .. } => Semantic::Decimal {
+            precision: None,
+            scale,
+        },
+        other => other,
+    }
+}
+
+/// Whether the projection lacks something that the record says.
+pub fn loses_values(record: &SchemaAndValue, projected: &SchemaAndValue) -> bool {
+    loses(&record.value, projected.schema.as_ref())
+}
+
+fn loses(value: &Value, to: Option<&SchemaRef>) -> bool {
+    let Some(to) = to.filter(|to| !to.is_open()) else {
+        return false;
+    };
+    let element = |value: &Value| loses(value, to.value.as_ref());
+    match value {
+        Value::Struct(fields) => {
+            // A field that is gone may have been renamed to one that now gets a default in place of its null.
+            let is_defaulted = |(name, field): (&String, &SchemaRef)| {
+                field.default.is_some() && !fields.schema().fields.contains_key(name)
+            };
+            fields
+                .iter()
+                .any(|(name, _, value)| match to.fields.get(name) {
+                    None => !value.is_null() || to.fields.iter().any(is_defaulted),
+                    field => loses(value, field),
+                })
+        }
+        Value::Array(items) => items.iter().any(element),
+        Value::Map(map) => map.values().any(element),
+        Value::Pairs(pairs) => pairs
+            .iter()
+            .any(|(k, v)| loses(k, to.key.as_ref()) || element(v)),
+        Value::Decimal(decimal) => match to.semantic() {
+            Semantic::Decimal {
+                precision: Some(digits),
+                ..
+            } => decimal.unscaled().magnitude().to_string().len() > digits as usize,
+            _ => false,
+        },
+        _ => false,
+    }
 }
 
 /// `None` if `to` cannot represent the value.

@@ -18,6 +18,13 @@ const AVRO_ENHANCED: Definition = key(
     text("false"),
     "Avro: whether enums are written as enums instead of strings.",
 );
+const COLUMN_TYPES: Definition = key(
+    "ottla.column.types",
+    Kind::String,
+    text("logical"),
+    "Parquet and Avro: with carried, Debezium's types stay integers, strings and structs, and no decimal becomes text.",
+)
+.one_of(&["logical", "carried"]);
 const AVRO_META_DATA: Definition = key(
     "connect.meta.data",
     Kind::Boolean,
@@ -110,6 +117,7 @@ pub const CONFLUENT: &[Definition] = &[
     AVRO_CODEC,
     AVRO_ENHANCED,
     AVRO_META_DATA,
+    COLUMN_TYPES,
     key(
         "parquet.codec",
         Kind::String,
@@ -172,6 +180,7 @@ pub const AIVEN: &[Definition] = &[
     AVRO_CODEC,
     AVRO_ENHANCED,
     AVRO_META_DATA,
+    COLUMN_TYPES,
 ];
 
 pub fn format_class(value: &str) -> Result<(), String> {

@@ -11,15 +11,18 @@ pub use access::ASSUME_ROLE_PROVIDER;
 pub use formats::format_class;
 
 pub fn tables(vendor: Vendor) -> Vec<&'static [Definition]> {
+    let access = match vendor {
+        Vendor::Confluent | Vendor::Ottla => access::CONFLUENT,
+        Vendor::Aiven => access::AIVEN,
+    };
+    [vec![access], layout_tables(vendor), vec![AUDIT]].concat()
+}
+
+/// The keys that decide the names and contents of objects.
+pub fn layout_tables(vendor: Vendor) -> Vec<&'static [Definition]> {
     match vendor {
-        Vendor::Confluent | Vendor::Ottla => vec![
-            access::CONFLUENT,
-            formats::CONFLUENT,
-            PARTITIONING,
-            ROTATING,
-            AUDIT,
-        ],
-        Vendor::Aiven => vec![access::AIVEN, formats::AIVEN, AIVEN_NAMING, AUDIT],
+        Vendor::Confluent | Vendor::Ottla => vec![formats::CONFLUENT, PARTITIONING, ROTATING],
+        Vendor::Aiven => vec![formats::AIVEN, AIVEN_NAMING],
     }
 }
 

@@ -19,6 +19,7 @@ use crate::connector::format::{Compression, Field, Format};
 use crate::connector::keys::format_class;
 use crate::connector::parquet::Codec;
 use crate::connector::source::Source;
+use crate::connector::typing::Typing;
 use crate::connector::zone;
 
 const PARQUET_TYPE: &str = "application/vnd.apache.parquet";
@@ -241,7 +242,7 @@ fn confluent_file(
         ("ParquetFormat", _) => {
             let codec = Codec::of(settings.required_text("parquet.codec"));
             return Ok(FileKind {
-                encoding: Encoding::Parquet(source, codec),
+                encoding: Encoding::Parquet(source, codec, Typing::of(settings)),
                 extension: format!("{infix}{}.parquet", codec.extension()),
                 content_type: PARQUET_TYPE,
             });
@@ -300,13 +301,13 @@ fn aiven(settings: &Settings, revision: Revision) -> Result<Layout, ConnectError
     let (extension, content_type) = match (&encoding, revision) {
         (Encoding::Text(_, compression), _) => (compression.extension().to_owned(), BYTES_TYPE),
         (Encoding::Avro(avro), _) => (format!(".avro{}", avro.compression.extension()), BYTES_TYPE),
-        (Encoding::Parquet(_, codec), Revision::First) => {
+        (Encoding::Parquet(_, codec, _), Revision::First) => {
             (format!("{}.parquet", codec.extension()), PARQUET_TYPE)
         }
-        (Encoding::Parquet(_, Codec::Zstd), _) => {
+        (Encoding::Parquet(_, Codec::Zstd, _), _) => {
             (Compression::Zstd.extension().to_owned(), PARQUET_TYPE)
         }
-        (Encoding::Parquet(_, codec), _) => (codec.extension().to_owned(), PARQUET_TYPE),
+        (Encoding::Parquet(_, codec, _), _) => (codec.extension().to_owned(), PARQUET_TYPE),
     };
     let is_text = matches!(encoding, Encoding::Text(..));
     let file = FileKind {
@@ -343,6 +344,7 @@ fn aiven_encoding(settings: &Settings) -> Result<Encoding, ConnectError> {
             return Ok(Encoding::Parquet(
                 Source::of_aiven(&fields, envelope),
                 Codec::of(compressed_by),
+                Typing::of(settings),
             ));
         }
         "avro" => {

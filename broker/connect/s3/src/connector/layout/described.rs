@@ -14,6 +14,7 @@ use crate::connector::buffer::{Buffer, read_framed, write_framed};
 use crate::connector::format::{Compression, Field, Format};
 use crate::connector::parquet::{Codec, Table};
 use crate::connector::source::Source;
+use crate::connector::typing::Typing;
 
 /// Combinations of schemas that are cached.
 const CACHED_MAX: usize = 10_000;
@@ -21,12 +22,12 @@ const CACHED_MAX: usize = 10_000;
 #[derive(Clone, Debug)]
 pub enum Encoding {
     Text(Format, Compression),
-    Parquet(Source, Codec),
+    Parquet(Source, Codec, Typing),
     Avro(AvroConfig),
 }
 
 /// One of the files that every object has: values, keys or headers.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct FileKind {
     pub encoding: Encoding,
     /// With its dots.
@@ -35,11 +36,21 @@ pub struct FileKind {
 }
 
 impl FileKind {
+    pub fn carried(&self) -> FileKind {
+        let mut kind = self.clone();
+        if let Encoding::Parquet(.., typing) | Encoding::Avro(AvroConfig { typing, .. }) =
+            &mut kind.encoding
+        {
+            *typing = Typing::Carried;
+        }
+        kind
+    }
+
     /// Whether this field's schema determines the schema of the file.
     pub fn has_columns_of(&self, field: Field) -> bool {
         match &self.encoding {
             Encoding::Text(..) => false,
-            Encoding::Parquet(source, _) | Encoding::Avro(AvroConfig { source, .. }) => {
+            Encoding::Parquet(source, ..) | Encoding::Avro(AvroConfig { source, .. }) => {
                 source.has(field)
             }
         }
@@ -230,7 +241,9 @@ fn describe(
     let file = |kind: &Arc<FileKind>| {
         let writer = match &kind.encoding {
             Encoding::Text(format, compression) => Writer::Text(format.clone(), *compression),
-            Encoding::Parquet(source, codec) => Writer::Parquet(Table::of(record, source, *codec)?),
+            Encoding::Parquet(source, codec, typing) => {
+                Writer::Parquet(Table::of(record, source, *codec, *typing)?)
+            }
             Encoding::Avro(config) => Writer::Avro(AvroWriter::of(record, config)?),
         };
         let kind = kind.clone();

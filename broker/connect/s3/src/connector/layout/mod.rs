@@ -75,10 +75,19 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// The outputs, schema numbers, names and record errors of the first release, for completing its plans. The
-    /// bytes of a record are the current ones.
+    /// The outputs, schema numbers, names and record errors of the first release, for completing its plans.
     pub fn first_revision(&self) -> Layout {
-        self.first_revision.as_deref().unwrap_or(self).clone()
+        let first = self.first_revision.as_deref().unwrap_or(self);
+        first.second_revision()
+    }
+
+    /// The same for release 6d19166e, whose column types decide which records are bad.
+    pub fn second_revision(&self) -> Layout {
+        Layout {
+            files: self.files.iter().map(|f| f.carried().into()).collect(),
+            cache: Cache::default(),
+            ..self.clone()
+        }
     }
 
     fn is_first_revision(&self) -> bool {

@@ -4,16 +4,31 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use arrow_array::builder::{
-    BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float32Builder,
-    Float64Builder, Int8Builder, Int16Builder, Int32Builder, Int64Builder, NullBufferBuilder,
-    StringBuilder, Time32MillisecondBuilder, TimestampMillisecondBuilder,
+    BinaryBuilder, BooleanBuilder, Decimal128Builder, Float32Builder, Float64Builder, Int8Builder,
+    Int16Builder, Int32Builder, Int64Builder, NullBufferBuilder, StringBuilder,
 };
 use arrow_array::{Array, ArrayRef, ListArray, MapArray, StructArray, make_array};
 use arrow_buffer::{OffsetBuffer, ScalarBuffer};
 use arrow_schema::{ArrowError, DataType, Field, Fields, TimeUnit};
+use ottla_connect::data::Unit;
 
 use super::rows::Rows;
-use super::shape::{DECIMAL_DIGITS, Kind, Shape};
+use super::shape::{Kind, Shape};
+use crate::connector::typing::DECIMAL_DIGITS;
+
+fn time_unit(unit: Unit) -> TimeUnit {
+    match unit {
+        Unit::Millis => TimeUnit::Millisecond,
+        Unit::Micros => TimeUnit::Microsecond,
+        Unit::Nanos => TimeUnit::Nanosecond,
+    }
+}
+
+/// Integers as the date, time or timestamp that they stand for.
+fn retyped(integers: impl Array, shape: &Shape) -> Result<ArrayRef, ArrowError> {
+    let data = integers.into_data().into_builder();
+    Ok(make_array(data.data_type(data_type(shape)).build()?))
+}
 
 /// The Arrow type of a column.
 pub fn data_type(shape: &Shape) -> DataType {
@@ -25,13 +40,14 @@ pub fn data_type(shape: &Shape) -> DataType {
         Kind::Int64 => DataType::Int64,
         Kind::Float32 => DataType::Float32,
         Kind::Float64 => DataType::Float64,
-        Kind::String | Kind::Json => DataType::Utf8,
-        Kind::AvroTime(time) => time.clone(),
+        Kind::String | Kind::Text | Kind::Json => DataType::Utf8,
         Kind::Bytes => DataType::Binary,
         Kind::Decimal(scale) => DataType::Decimal128(DECIMAL_DIGITS, *scale),
         Kind::Date => DataType::Date32,
-        Kind::Time => DataType::Time32(TimeUnit::Millisecond),
-        Kind::Timestamp => DataType::Timestamp(TimeUnit::Millisecond, Some("UTC".into())),
+        Kind::Time(Unit::Millis) => DataType::Time32(TimeUnit::Millisecond),
+        Kind::Time(unit) => DataType::Time64(time_unit(*unit)),
+        Kind::Timestamp(unit) => DataType::Timestamp(time_unit(*unit), Some("UTC".into())),
+        Kind::LocalTimestamp(unit) => DataType::Timestamp(time_unit(*unit), None),
         Kind::List(element) => DataType::List(field("element", element).into()),
         Kind::Map(key, value) => {
             let entries = DataType::Struct(entries(key, value));
@@ -68,9 +84,6 @@ pub enum Column {
     String(StringBuilder),
     Bytes(BinaryBuilder),
     Decimal(Decimal128Builder),
-    Date(Date32Builder),
-    Time(Time32MillisecondBuilder),
-    Timestamp(TimestampMillisecondBuilder),
     List(Lists, Box<Column>),
     Map(Lists, Box<[Column; 2]>),
     Struct(NullBufferBuilder, Vec<Column>),
@@ -121,20 +134,19 @@ impl Column {
             Kind::Boolean => Column::Boolean(BooleanBuilder::new()),
             Kind::Int8 => Column::Int8(Int8Builder::new()),
             Kind::Int16 => Column::Int16(Int16Builder::new()),
-            Kind::Int32 => Column::Int32(Int32Builder::new()),
-            Kind::Int64 | Kind::AvroTime(_) => Column::Int64(Int64Builder::new()),
+            Kind::Int32 | Kind::Date | Kind::Time(Unit::Millis) => {
+                Column::Int32(Int32Builder::new())
+            }
+            Kind::Int64 | Kind::Time(_) | Kind::Timestamp(_) | Kind::LocalTimestamp(_) => {
+                Column::Int64(Int64Builder::new())
+            }
             Kind::Float32 => Column::Float32(Float32Builder::new()),
             Kind::Float64 => Column::Float64(Float64Builder::new()),
-            Kind::String | Kind::Json => Column::String(StringBuilder::new()),
+            Kind::String | Kind::Text | Kind::Json => Column::String(StringBuilder::new()),
             Kind::Bytes => Column::Bytes(BinaryBuilder::new()),
             Kind::Decimal(_) => {
                 Column::Decimal(Decimal128Builder::new().with_data_type(data_type(shape)))
             }
-            Kind::Date => Column::Date(Date32Builder::new()),
-            Kind::Time => Column::Time(Time32MillisecondBuilder::new()),
-            Kind::Timestamp => Column::Timestamp(
-                TimestampMillisecondBuilder::new().with_data_type(data_type(shape)),
-            ),
             Kind::List(element) => Column::List(Lists::new(), Column::new(element).into()),
             Kind::Map(key, value) => {
                 Column::Map(Lists::new(), [Column::new(key), Column::new(value)].into())
@@ -166,9 +178,6 @@ impl Column {
             (Column::Float32(b), _) => number!(b, rows, f32),
             (Column::Float64(b), _) => number!(b, rows, f64),
             (Column::Decimal(b), _) => number!(b, rows, i128),
-            (Column::Date(b), _) => number!(b, rows, i32),
-            (Column::Time(b), _) => number!(b, rows, i32),
-            (Column::Timestamp(b), _) => number!(b, rows, i64),
             (Column::Bytes(b), _) => match rows {
                 Some(rows) => b.append_value(rows.bytes()?),
                 None => b.append_null(),
@@ -227,20 +236,13 @@ impl Column {
             (Column::Boolean(b), _) => Arc::new(b.finish()),
             (Column::Int8(b), _) => Arc::new(b.finish()),
             (Column::Int16(b), _) => Arc::new(b.finish()),
-            (Column::Int32(b), _) => Arc::new(b.finish()),
-            (Column::Int64(b), Kind::AvroTime(time)) => {
-                let data = b.finish().into_data().into_builder();
-                make_array(data.data_type(time.clone()).build()?)
-            }
-            (Column::Int64(b), _) => Arc::new(b.finish()),
+            (Column::Int32(b), _) => retyped(b.finish(), shape)?,
+            (Column::Int64(b), _) => retyped(b.finish(), shape)?,
             (Column::Float32(b), _) => Arc::new(b.finish()),
             (Column::Float64(b), _) => Arc::new(b.finish()),
             (Column::String(b), _) => Arc::new(b.finish()),
             (Column::Bytes(b), _) => Arc::new(b.finish()),
             (Column::Decimal(b), _) => Arc::new(b.finish()),
-            (Column::Date(b), _) => Arc::new(b.finish()),
-            (Column::Time(b), _) => Arc::new(b.finish()),
-            (Column::Timestamp(b), _) => Arc::new(b.finish()),
             (Column::List(lists, column), Kind::List(element)) => {
                 let values = column.finish(element)?;
                 let field = field("element", element).into();

@@ -18,7 +18,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use ottla_connect::data::{SchemaAndValue, SchemaRef, SinkRecord, Value};
+use ottla_connect::data::{SchemaAndValue, SchemaRef, SinkRecord, Unit, Value};
 use ottla_connect::error::ConnectError;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
@@ -27,8 +27,9 @@ use parquet::file::properties::WriterProperties;
 
 use super::format::{Field, header_text};
 use super::source::{Source, field_value, no_row, no_schema};
+use super::typing::Typing;
 use rows::Rows;
-pub use shape::{DECIMAL_DIGITS, first_release_rejects};
+pub use shape::first_release_rejects;
 use shape::{Kind, Shape};
 
 const FORMAT: &str = "Parquet";
@@ -95,12 +96,17 @@ pub struct Table {
 
 impl Table {
     /// For records with the schemas of this one.
-    pub fn of(record: &SinkRecord, source: &Source, codec: Codec) -> Result<Table, ConnectError> {
+    pub fn of(
+        record: &SinkRecord,
+        source: &Source,
+        codec: Codec,
+        typing: Typing,
+    ) -> Result<Table, ConnectError> {
         let source = source.typed(record);
         let columns = match &source {
             Source::Value if record.value == SchemaAndValue::NULL => return Err(no_row(FORMAT)),
-            Source::Value => value_columns(record.value.schema.as_ref())?,
-            Source::Key => vec![("key".to_owned(), field_shape(Field::Key, record)?)],
+            Source::Value => value_columns(record.value.schema.as_ref(), typing)?,
+            Source::Key => vec![("key".to_owned(), field_shape(Field::Key, record, typing)?)],
             Source::HeaderList => {
                 let key = ("key".to_owned(), Shape::required(Kind::String));
                 let value = ("value".to_owned(), Shape::optional(Kind::String));
@@ -111,7 +117,8 @@ impl Table {
                 )]
             }
             Source::Fields(fields) => {
-                let column = |f: &Field| Ok((f.name().to_owned(), field_shape(*f, record)?));
+                let column =
+                    |f: &Field| Ok((f.name().to_owned(), field_shape(*f, record, typing)?));
                 fields
                     .iter()
                     .map(column)
@@ -209,9 +216,12 @@ impl Table {
 }
 
 /// The columns of values with this schema.
-fn value_columns(schema: Option<&SchemaRef>) -> Result<Vec<(String, Shape)>, ConnectError> {
+fn value_columns(
+    schema: Option<&SchemaRef>,
+    typing: Typing,
+) -> Result<Vec<(String, Shape)>, ConnectError> {
     let schema = schema.ok_or_else(|| no_schema(FORMAT, "value"))?;
-    match Shape::of(schema)?.kind {
+    match Shape::of(schema, typing)?.kind {
         Kind::Struct(columns) => Ok(columns),
         Kind::Json => Err(ConnectError::data(
             "Parquet cannot store a struct without fields",
@@ -223,9 +233,9 @@ fn value_columns(schema: Option<&SchemaRef>) -> Result<Vec<(String, Shape)>, Con
     }
 }
 
-fn field_shape(field: Field, record: &SinkRecord) -> Result<Shape, ConnectError> {
+fn field_shape(field: Field, record: &SinkRecord, typing: Typing) -> Result<Shape, ConnectError> {
     let of = |data: &SchemaAndValue| match &data.schema {
-        Some(schema) => Shape::of(schema),
+        Some(schema) => Shape::of(schema, typing),
         // A file needs at least one column.
         None if data.value.is_null() => Ok(Shape::optional(Kind::String)),
         None => Err(no_schema(FORMAT, field.name())),
@@ -233,9 +243,9 @@ fn field_shape(field: Field, record: &SinkRecord) -> Result<Shape, ConnectError>
     match field {
         Field::Key => of(&record.key),
         // Tombstones go into the same file.
-        Field::Value => of(&record.value).map(|shape| Shape::optional(shape.kind)),
+        Field::Value => of(&record.value).map(Shape::nullable),
         Field::Offset => Ok(Shape::required(Kind::Int64)),
-        Field::Timestamp => Ok(Shape::optional(Kind::Timestamp)),
+        Field::Timestamp => Ok(Shape::optional(Kind::Timestamp(Unit::Millis))),
         Field::Headers => {
             let (name, text) = (Shape::required(Kind::String), Shape::optional(Kind::String));
             Ok(Shape::required(Kind::Map(name.into(), text.into())))

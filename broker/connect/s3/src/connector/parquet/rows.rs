@@ -8,11 +8,14 @@ use std::borrow::Cow;
 use std::io::{self, Read};
 
 use ottla_connect::converter::write_json;
-use ottla_connect::data::Value;
+use ottla_connect::data::{Semantic, Typed, Unit, Value};
 use ottla_connect::error::ConnectError;
 
-use super::shape::{DECIMAL_DIGITS, Kind, Shape};
+use super::shape::{Kind, Shape};
 use crate::connector::format::JSON;
+use crate::connector::typing::DECIMAL_DIGITS;
+
+const DAY_NANOS: i128 = 86_400_000_000_000;
 
 /// Writes a value of this shape. Hot path: a typed value costs no allocation. `name` is the column, for messages.
 pub fn write(
@@ -35,14 +38,19 @@ pub fn write(
         (Kind::Boolean, Value::Boolean(v)) => out.push(u8::from(*v)),
         (Kind::Int8, Value::Int8(v)) => out.extend_from_slice(&v.to_le_bytes()),
         (Kind::Int16, Value::Int16(v)) => out.extend_from_slice(&v.to_le_bytes()),
-        (Kind::Int32, Value::Int32(v))
-        | (Kind::Date, Value::Date(v))
-        | (Kind::Time, Value::Time(v)) => {
+        (Kind::Int32, Value::Int32(v)) | (Kind::Date, Value::Date(v)) => {
             out.extend_from_slice(&v.to_le_bytes());
         }
-        (Kind::Int64 | Kind::AvroTime(_), Value::Int64(v))
-        | (Kind::Timestamp, Value::Timestamp(v)) => {
+        (Kind::Int64, Value::Int64(v)) | (Kind::Timestamp(Unit::Millis), Value::Timestamp(v)) => {
             out.extend_from_slice(&v.to_le_bytes());
+        }
+        (Kind::Date | Kind::Time(_) | Kind::Timestamp(_) | Kind::LocalTimestamp(_), _)
+            if !value.is_null() =>
+        {
+            time(value, shape, name, out)?;
+        }
+        (Kind::Text, _) if !value.is_null() => {
+            bytes(read(value, shape, name)?.to_string().as_bytes(), name, out)?;
         }
         (Kind::Float32, Value::Float32(v)) => out.extend_from_slice(&v.to_le_bytes()),
         (Kind::Float64, Value::Float64(v)) => out.extend_from_slice(&v.to_le_bytes()),
@@ -60,7 +68,7 @@ pub fn write(
             let fits = digits.filter(|d| -most < *d && *d < most);
             let digits = fits.ok_or_else(|| {
                 ConnectError::data(format!(
-                    "Column {name}: {v:.50} does not fit decimal({DECIMAL_DIGITS},{scale})"
+                    "Column {name}: the value does not fit decimal({DECIMAL_DIGITS},{scale})"
                 ))
             })?;
             out.extend_from_slice(&digits.to_le_bytes());
@@ -95,6 +103,44 @@ pub fn write(
                 "Column {name} of type {} cannot take a value of type {}",
                 shape.athena_type(),
                 other.type_name()
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn read<'a>(value: &'a Value, shape: &Shape, name: &str) -> Result<Typed<'a>, ConnectError> {
+    let typed = shape.semantic.read(value);
+    typed.map_err(|error| ConnectError::data(format!("Column {name}: {}", error.message)))
+}
+
+/// Writes a date, a time or a timestamp. Infinity is the largest number of the column, as DuckDB reads it.
+fn time(value: &Value, shape: &Shape, name: &str, out: &mut Vec<u8>) -> Result<(), ConnectError> {
+    let is_short = matches!(shape.kind, Kind::Date | Kind::Time(Unit::Millis));
+    let most = if is_short { i32::MAX.into() } else { i64::MAX };
+    let is_checked = shape.semantic != Semantic::Plain;
+    let count = match (&shape.kind, read(value, shape, name)?) {
+        (_, Typed::Plain(number)) => number.as_i64(),
+        (_, Typed::Infinity { negative }) => Some(if negative { -most } else { most }),
+        (Kind::Date, Typed::Date(days)) => Some(days.into()),
+        (Kind::Time(_), Typed::Time(nanos, _))
+            if is_checked && !(0..DAY_NANOS).contains(&nanos) =>
+        {
+            None
+        }
+        (Kind::Time(unit), Typed::Time(nanos, _))
+        | (Kind::Timestamp(unit), Typed::Timestamp(nanos, _))
+        | (Kind::LocalTimestamp(unit), Typed::LocalTimestamp(nanos, _)) => unit.count(nanos),
+        _ => None,
+    };
+    match (count, count.and_then(|count| i32::try_from(count).ok())) {
+        (_, Some(count)) if is_short => out.extend_from_slice(&count.to_le_bytes()),
+        (Some(count), _) if !is_short => out.extend_from_slice(&count.to_le_bytes()),
+        _ => {
+            return Err(ConnectError::data(format!(
+                "Column {name}: the {} is outside the range or resolution of its Parquet type. With \
+                 ottla.column.types=carried it is stored as it was sent",
+                shape.semantic.name()
             )));
         }
     }

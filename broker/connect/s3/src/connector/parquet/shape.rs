@@ -1,12 +1,9 @@
 //! What columns a schema makes, and what Athena calls their types.
 
-use arrow_schema::{DataType, TimeUnit};
-use ottla_connect::codec::describe::avro_logical_type;
-use ottla_connect::data::{Logical, Schema, SchemaRef, Type, Value};
+use ottla_connect::data::{Logical, Schema, SchemaRef, Semantic, Type, Unit, Value};
 use ottla_connect::error::ConnectError;
 
-/// Digits of a decimal column: what Parquet's readers take at most.
-pub const DECIMAL_DIGITS: u8 = 38;
+use crate::connector::typing::{DECIMAL_DIGITS, Typing, timestamp_unit};
 
 /// A column, or what is in one.
 #[derive(Clone, Debug, PartialEq)]
@@ -15,6 +12,10 @@ pub struct Shape {
     pub optional: bool,
     /// Replaces a null, unless the column is optional.
     pub default: Option<Value>,
+    /// How its values are read. With `Plain` they are stored as they are.
+    pub semantic: Semantic,
+    /// The type of the values in records, if it is known.
+    carrier: Option<Type>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -31,10 +32,11 @@ pub enum Kind {
     /// With so many digits after the point.
     Decimal(i8),
     Date,
-    Time,
-    Timestamp,
-    /// An Avro time or timestamp that Connect carries as an int64.
-    AvroTime(DataType),
+    Time(Unit),
+    Timestamp(Unit),
+    LocalTimestamp(Unit),
+    /// The text of a logical type that has no column type.
+    Text,
     /// JSON text, for values without columns: untyped JSON, the inner levels of a recursive type, an empty struct.
     Json,
     List(Box<Shape>),
@@ -44,9 +46,14 @@ pub enum Kind {
 }
 
 impl Shape {
-    pub fn of(schema: &Schema) -> Result<Shape, ConnectError> {
+    pub fn of(schema: &Schema, typing: Typing) -> Result<Shape, ConnectError> {
         Ok(Shape {
-            kind: kind(schema)?,
+            kind: kind(schema, typing)?,
+            semantic: match typing {
+                Typing::Logical => schema.semantic(),
+                Typing::Carried => Semantic::Plain,
+            },
+            carrier: Some(schema.kind),
             optional: schema.optional,
             default: schema.default.clone(),
         })
@@ -57,6 +64,8 @@ impl Shape {
             kind,
             optional: false,
             default: None,
+            semantic: Semantic::Plain,
+            carrier: None,
         }
     }
 
@@ -67,12 +76,29 @@ impl Shape {
         }
     }
 
+    /// Optional, and without a default.
+    pub fn nullable(self) -> Shape {
+        Shape {
+            optional: true,
+            default: None,
+            ..self
+        }
+    }
+
     /// What the same values are in JSON: numbers, and bytes in base64.
     pub fn in_json(&self) -> Shape {
         let boxed = |shape: &Shape| Box::new(shape.in_json());
         let kind = match &self.kind {
-            Kind::Date | Kind::Time => Kind::Int32,
-            Kind::Timestamp | Kind::AvroTime(_) => Kind::Int64,
+            Kind::Date
+            | Kind::Time(_)
+            | Kind::Timestamp(_)
+            | Kind::LocalTimestamp(_)
+            | Kind::Text => match self.carrier {
+                Some(Type::Int32) => Kind::Int32,
+                Some(Type::Int64) | None => Kind::Int64,
+                // A query gets any other JSON value as its text.
+                Some(_) => Kind::String,
+            },
             Kind::Bytes => Kind::String,
             Kind::List(element) => Kind::List(boxed(element)),
             // A list of pairs.
@@ -127,16 +153,16 @@ impl Shape {
             Kind::Boolean => "boolean".into(),
             Kind::Int8 => "tinyint".into(),
             Kind::Int16 => "smallint".into(),
-            // There is no type for a time of day: it is milliseconds.
-            Kind::Int32 | Kind::Time => "int".into(),
-            Kind::Int64 | Kind::AvroTime(DataType::Time64(_)) => "bigint".into(),
+            // There is no type for a time of day: it is a number of its unit.
+            Kind::Int32 | Kind::Time(Unit::Millis) => "int".into(),
+            Kind::Int64 | Kind::Time(_) => "bigint".into(),
             Kind::Float32 => "float".into(),
             Kind::Float64 => "double".into(),
-            Kind::String | Kind::Json => "string".into(),
+            Kind::String | Kind::Text | Kind::Json => "string".into(),
             Kind::Bytes => "binary".into(),
             Kind::Decimal(scale) => format!("decimal({DECIMAL_DIGITS},{scale})"),
             Kind::Date => "date".into(),
-            Kind::Timestamp | Kind::AvroTime(_) => "timestamp".into(),
+            Kind::Timestamp(_) | Kind::LocalTimestamp(_) => "timestamp".into(),
             Kind::List(element) => format!("array<{}>", element.athena_type()),
             Kind::Map(key, value) => {
                 format!("map<{},{}>", key.athena_type(), value.athena_type())
@@ -168,33 +194,18 @@ pub fn first_release_rejects(schema: &SchemaRef) -> bool {
     }
 }
 
-fn avro_time(schema: &Schema) -> Option<DataType> {
-    let (kind, unit) = avro_logical_type(schema)?.rsplit_once('-')?;
-    let unit = match unit {
-        "millis" => TimeUnit::Millisecond,
-        "micros" => TimeUnit::Microsecond,
-        "nanos" => TimeUnit::Nanosecond,
-        _ => return None,
-    };
-    match kind {
-        "time" if unit != TimeUnit::Millisecond => Some(DataType::Time64(unit)),
-        "timestamp" => Some(DataType::Timestamp(unit, Some("UTC".into()))),
-        "local-timestamp" => Some(DataType::Timestamp(unit, None)),
-        _ => None,
-    }
-}
-
-fn kind(schema: &Schema) -> Result<Kind, ConnectError> {
+fn kind(schema: &Schema, typing: Typing) -> Result<Kind, ConnectError> {
     let inner = |schema: &Option<SchemaRef>| match schema {
-        Some(schema) => Shape::of(schema).map(Box::new),
+        Some(schema) => Shape::of(schema, typing).map(Box::new),
         None => Err(ConnectError::data(
             "An array or map schema has no element schema",
         )),
     };
-    Ok(match (schema.logical_type(), schema.kind) {
-        (Some(Logical::Decimal), _) => {
+    Ok(match (typing.semantic(schema), schema.kind) {
+        _ if typing.is_wide(schema) => Kind::Text,
+        (Semantic::Decimal { scale, .. }, _) => {
             // A negative scale becomes trailing zeros.
-            let scale = schema.scale().and_then(|s| u8::try_from(s.max(0)).ok());
+            let scale = scale.and_then(|s| u8::try_from(s.max(0)).ok());
             match scale.filter(|s| *s <= DECIMAL_DIGITS) {
                 Some(scale) => Kind::Decimal(scale as i8),
                 None => {
@@ -204,28 +215,33 @@ fn kind(schema: &Schema) -> Result<Kind, ConnectError> {
                 }
             }
         }
-        (Some(Logical::Date), _) => Kind::Date,
-        (Some(Logical::Time), _) => Kind::Time,
-        (Some(Logical::Timestamp), _) => Kind::Timestamp,
-        (None, Type::Boolean) => Kind::Boolean,
-        (None, Type::Int8) => Kind::Int8,
-        (None, Type::Int16) => Kind::Int16,
-        (None, Type::Int32) => Kind::Int32,
-        (None, Type::Int64) => avro_time(schema).map_or(Kind::Int64, Kind::AvroTime),
-        (None, Type::Float32) => Kind::Float32,
-        (None, Type::Float64) => Kind::Float64,
-        (None, Type::String) => Kind::String,
-        (None, Type::Bytes) => Kind::Bytes,
-        (None, Type::Array) => Kind::List(inner(&schema.value)?),
-        (None, Type::Map) => {
+        (Semantic::Date, _) => Kind::Date,
+        (Semantic::Time(unit), _) => Kind::Time(unit),
+        (Semantic::Timestamp(unit), _) => Kind::Timestamp(timestamp_unit(schema, unit)),
+        (Semantic::LocalTimestamp(unit), _) => Kind::LocalTimestamp(timestamp_unit(schema, unit)),
+        (Semantic::Plain, Type::Bytes) => Kind::Bytes,
+        (_, Type::Bytes) => Kind::Text,
+        (_, Type::Boolean) => Kind::Boolean,
+        (_, Type::Int8) => Kind::Int8,
+        (_, Type::Int16) => Kind::Int16,
+        (_, Type::Int32) => Kind::Int32,
+        (_, Type::Int64) => Kind::Int64,
+        (_, Type::Float32) => Kind::Float32,
+        (_, Type::Float64) => Kind::Float64,
+        (_, Type::String) => Kind::String,
+        (_, Type::Array) => Kind::List(inner(&schema.value)?),
+        (_, Type::Map) => {
             let mut key = inner(&schema.key)?;
             key.optional = false;
+            if key.carrier == Some(Type::String) {
+                key.kind = Kind::String;
+            }
             Kind::Map(key, inner(&schema.value)?)
         }
-        (None, Type::Struct) if schema.fields.is_empty() => Kind::Json,
-        (None, Type::Struct) => {
+        (_, Type::Struct) if schema.fields.is_empty() => Kind::Json,
+        (_, Type::Struct) => {
             let fields = schema.fields.iter();
-            let fields = fields.map(|(name, field)| Ok((name.clone(), Shape::of(field)?)));
+            let fields = fields.map(|(name, field)| Ok((name.clone(), Shape::of(field, typing)?)));
             Kind::Struct(fields.collect::<Result<_, ConnectError>>()?)
         }
     })

@@ -83,7 +83,7 @@ fn every_type_and_its_absence() {
         Codec::Lz4,
         Codec::Zstd,
     ] {
-        let table = Table::of(&records[0], &Source::Value, codec).unwrap();
+        let table = Table::of(&records[0], &Source::Value, codec, Typing::Logical).unwrap();
         let rows = rows(&table, &records);
         let file = table.file(Cursor::new(&rows)).unwrap();
         assert_eq!(
@@ -119,7 +119,13 @@ fn aivens_fields_are_columns() {
         Field::Timestamp,
         Field::Headers,
     ];
-    let table = Table::of(&record, &Source::Fields(fields), Codec::Snappy).unwrap();
+    let table = Table::of(
+        &record,
+        &Source::Fields(fields),
+        Codec::Snappy,
+        Typing::Logical,
+    )
+    .unwrap();
     let rows = rows(&table, &[record]);
     let (seen, _) = read(table.file(&rows[..]).unwrap());
     let expected = "{key: \"k\", value: \"v\", offset: 5, timestamp: 1970-01-01 00:00:00.000 +00:00, headers: {}}";
@@ -131,7 +137,7 @@ fn a_row_group_ends_by_bytes() {
     let schema = r#"{"type":"struct","fields":[{"field":"text","type":"string"}]}"#;
     let text = format!("{{\"text\":\"{}\"}}", "x".repeat(1 << 20));
     let records = records(schema, &vec![text; 70]);
-    let table = Table::of(&records[0], &Source::Value, Codec::Zstd).unwrap();
+    let table = Table::of(&records[0], &Source::Value, Codec::Zstd, Typing::Logical).unwrap();
     let rows = rows(&table, &records);
     let (seen, groups) = read(table.file(&rows[..]).unwrap());
     assert_eq!((seen.len(), groups), (70, 2));
@@ -150,7 +156,7 @@ fn what_has_no_columns_is_the_records_fault() {
         (text, "structs, not string"),
         (empty, "a struct without fields"),
     ] {
-        let error = Table::of(&record, &Source::Value, Codec::None).unwrap_err();
+        let error = Table::of(&record, &Source::Value, Codec::None, Typing::Logical).unwrap_err();
         assert!(error.message.contains(why), "{error}");
     }
     let schema = r#"{"type":"struct","fields":[{"field":"price","type":"bytes",
@@ -161,7 +167,7 @@ fn what_has_no_columns_is_the_records_fault() {
         let value = ottla_connect::data::Struct::of(schema.clone(), vec![price]);
         record(SchemaAndValue::new(schema.clone(), Value::Struct(value)))
     };
-    let table = Table::of(&price("1"), &Source::Value, Codec::None).unwrap();
+    let table = Table::of(&price("1"), &Source::Value, Codec::None, Typing::Logical).unwrap();
     assert!(table.write(&price("12.5"), &mut Vec::new()).is_ok());
     for text in ["1.234", "1e37"] {
         let error = table.write(&price(text), &mut Vec::new()).unwrap_err();

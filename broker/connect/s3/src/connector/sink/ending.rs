@@ -1,4 +1,4 @@
-//! A plan that outlives its task binds the next one to the same layout. So before a task stops or fails, it finishes
+//! A plan that outlives its task must be rebuilt by the next one. So before a task stops or fails, it finishes
 //! the segments that may have reached the bucket, withdraws the others, and commits.
 
 use ottla_connect::rotate::segments::{Object, SegmentError};

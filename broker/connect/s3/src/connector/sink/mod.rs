@@ -2,6 +2,9 @@
 //!
 //! | file | what |
 //! | --- | --- |
+//! | `task.rs` | the runtime's interface; which configuration a partition needs |
+//! | `earlier.rs` | finishing the plans of an earlier configuration |
+//! | `plan_keys.rs`, `level.rs` | the configuration as plans have it, and whether they may |
 //! | `partition.rs` | the state of an assigned topic-partition |
 //! | `place.rs` | a record's object, its names, its bytes |
 //! | `room.rs` | what stays in memory, and what waits |
@@ -10,22 +13,29 @@
 //! | `recovery.rs` | continuing after the brokers have lost records or commits |
 //! | `ending.rs` | leaving no plan behind when the task stops or fails |
 
+mod earlier;
 mod ending;
+mod level;
 mod partition;
 mod place;
+mod plan_keys;
 mod recovery;
 mod room;
+mod task;
+#[cfg(test)]
+mod tests;
 mod transfer;
 mod uploads;
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use ottla_connect::data::SinkRecord;
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::rotate::Commit;
 use ottla_connect::rotate::segments::{Bounds, Metadata, Origin, SegmentError, Segments, Start};
 use ottla_connect::sink::{
-    Assigned, BadRecord, Passed, Replaced, Report, SinkError, SinkTask, Source, TopicPartition,
+    Assigned, BadRecord, Passed, Replaced, Report, SinkError, Source, TopicPartition,
 };
 use ottla_connect_sdk::sinks::context::Surroundings;
 
@@ -33,6 +43,7 @@ use self::ending::Failure;
 use self::partition::Partition;
 use self::place::{NotPlaced, Placer};
 use self::recovery::Series;
+pub use self::task::S3Task;
 use super::S3Config;
 use super::audit::{Auditor, Opening};
 use super::store::Bucket;
@@ -42,7 +53,16 @@ const REBUILD_WAIT_MS: i64 = 30_000;
 /// Between two looks at requests in flight.
 const POLL_MS: i64 = 5;
 
+/// Whether closed segments are planned.
+enum Planning {
+    Later,
+    /// With these keys.
+    With(Option<Arc<str>>),
+}
+
+/// The partitions that are written under one configuration. Its methods follow [`ottla_connect::sink::SinkTask`].
 pub struct S3Sink {
+    planning: Planning,
     placer: Placer,
     bounds: Bounds,
     /// What a record is that cannot be written. `None`: it fails the task.
@@ -82,6 +102,7 @@ impl S3Sink {
     pub fn new(config: S3Config, bucket: Bucket, around: Surroundings) -> S3Sink {
         let auditor = |audit| Auditor::new(audit, bucket.clone(), &around);
         S3Sink {
+            planning: Planning::Later,
             auditor: config.audit.clone().map(auditor),
             placer: Placer::new(config.layout, config.audit, &around),
             bounds: Bounds {
@@ -194,27 +215,13 @@ impl S3Sink {
     /// written.
     fn plan(&mut self, now_ms: i64) {
         let rebuilding = self.open.values().any(|p| p.segments.is_rebuilding());
-        if !rebuilding || now_ms >= self.rebuild_deadline_ms {
-            self.open.values_mut().for_each(|p| p.segments.plan());
+        if let Planning::With(keys) = &self.planning
+            && (!rebuilding || now_ms >= self.rebuild_deadline_ms)
+        {
+            for partition in self.open.values_mut() {
+                partition.segments.plan_with(keys.as_deref());
+            }
         }
-    }
-}
-
-impl SinkTask for S3Sink {
-    fn needs_every_record(&self) -> bool {
-        self.auditor.is_some()
-    }
-
-    fn drains_after_bad_record(&self) -> bool {
-        true
-    }
-
-    fn restarts_after_truncation(&self) -> bool {
-        true
-    }
-
-    fn take_warnings(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.warnings)
     }
 
     fn identify(&mut self, partition: &TopicPartition, source: &Source) -> Result<(), SinkError> {
@@ -311,44 +318,21 @@ impl SinkTask for S3Sink {
         Ok(report)
     }
 
-    fn pre_commit(&mut self, _now_ms: i64) -> Result<Vec<(TopicPartition, Commit)>, SinkError> {
+    fn pre_commit(&mut self) -> Vec<(TopicPartition, Commit)> {
         let partitions = self.open.iter_mut();
         let commits = partitions.filter_map(|(name, p)| Some((name.clone(), p.pre_commit()?)));
-        Ok(commits.collect())
+        commits.collect()
     }
 
-    fn committed(&mut self, _now_ms: i64) -> Result<(), SinkError> {
+    fn committed(&mut self) {
         self.open.values_mut().for_each(Partition::note_committed);
         self.start_uploads();
-        Ok(())
     }
 
-    fn finish_partition(&mut self, name: &TopicPartition) {
-        if let Some(partition) = self.open.get_mut(name) {
-            partition.segments.close();
+    fn forget(&mut self, partition: &TopicPartition) {
+        self.open.remove(partition);
+        if let Some(auditor) = &mut self.auditor {
+            auditor.close(partition);
         }
-    }
-
-    fn undelivered(&self, name: &TopicPartition) -> u64 {
-        self.open.get(name).map_or(0, |p| p.segments.records())
-    }
-
-    fn close(&mut self, partitions: &[TopicPartition]) -> Result<(), SinkError> {
-        for partition in partitions {
-            self.open.remove(partition);
-            if let Some(auditor) = &mut self.auditor {
-                auditor.close(partition);
-            }
-        }
-        Ok(())
-    }
-
-    fn finish(&mut self, _now_ms: i64) -> Result<(), SinkError> {
-        self.close_for_stop();
-        Ok(())
-    }
-
-    fn stop(&mut self) {
-        self.open.clear();
     }
 }

@@ -95,6 +95,13 @@ impl Partition {
         self.may_commit() && self.committed.as_ref().is_none_or(differs)
     }
 
+    /// What is committed, if that has no plan and none is to come from the records that were read.
+    pub fn idle_commit(&self) -> Option<&Commit> {
+        let is_planned = self.segments.is_rebuilding() || self.segments.planned() > 0;
+        let is_idle = !is_planned && !self.halted && self.may_commit() && !self.must_commit();
+        self.committed.as_ref().filter(|_| is_idle)
+    }
+
     pub fn pre_commit(&mut self) -> Option<Commit> {
         let (commit, version) = self.commit();
         let new = self.may_commit() && self.committed.as_ref() != Some(&commit);

@@ -11,9 +11,10 @@ use ottla_connect::rotate::Incoming;
 use ottla_connect_sdk::sinks::context::Surroundings;
 
 use super::partition::Partition;
+use super::recovery::Series;
 use crate::connector::audit::Audit;
 use crate::connector::buffer::Buffer;
-use crate::connector::evolution::{Step, with_value};
+use crate::connector::evolution::{Step, loses_values, with_value};
 use crate::connector::layout::{Described, Layout};
 
 /// If a transform has changed a record's topic, its output starts with that topic and this mark. Plans of the first
@@ -46,6 +47,8 @@ pub(super) struct Placer {
     layout: Layout,
     /// For the records in a plan of the first release.
     first_layout: Layout,
+    /// For those in a plan of release 6d19166e, whose upload ids have no series.
+    second_layout: Layout,
     pub audit: Option<Audit>,
     held_bytes: Arc<AtomicUsize>,
     is_replay: bool,
@@ -56,6 +59,7 @@ impl Placer {
     pub fn new(layout: Layout, audit: Option<Audit>, around: &Surroundings) -> Placer {
         Placer {
             first_layout: layout.first_revision(),
+            second_layout: layout.second_revision(),
             layout,
             audit,
             held_bytes: around.held_bytes.clone(),
@@ -71,9 +75,11 @@ impl Placer {
         now_ms: i64,
     ) -> Result<(), NotPlaced> {
         let (raw, upgrading) = (&record.original, partition.segments.is_upgrading());
+        let rebuilt = partition.segments.rebuilt();
+        let is_second = rebuilt.is_some_and(|plan| Series::of_upload(plan.upload).is_none());
         let layout = match upgrading {
             true => &mut self.first_layout,
-            false => &mut self.layout,
+            false => self.layout_mut(is_second),
         };
         let mut described = layout.describe(record)?.ok_or(NotPlaced::Ignored)?;
         let compatibility = layout.compatibility;
@@ -90,10 +96,14 @@ impl Placer {
         if partition.segments.open_objects().is_empty() {
             partition.schemas.clear();
         }
-        let step = partition.schemas.step(compatibility, &record.value);
+        let step = match partition.schemas.step(compatibility, &record.value) {
+            // The plan of that release has the record in the object of the other version.
+            Step::Project(to) if !is_second && loses_values(&record.value, &to) => Step::Keep,
+            step => step,
+        };
         let (rotates, adopts) = (step == Step::Rotate, step == Step::Adopt);
         if let Step::Project(value) = step
-            && let Some(projected) = self.write_projected(record, value)
+            && let Some(projected) = self.write_projected(record, value, is_second)
         {
             described = projected;
         } else {
@@ -138,10 +148,22 @@ impl Placer {
         Ok(())
     }
 
+    fn layout_mut(&mut self, is_second: bool) -> &mut Layout {
+        match is_second {
+            true => &mut self.second_layout,
+            false => &mut self.layout,
+        }
+    }
+
     /// `None` if the format rejects the projected value, such as an enum symbol that the other version lacks.
-    fn write_projected(&mut self, record: &SinkRecord, value: SchemaAndValue) -> Option<Described> {
+    fn write_projected(
+        &mut self,
+        record: &SinkRecord,
+        value: SchemaAndValue,
+        is_second: bool,
+    ) -> Option<Described> {
         let record = with_value(record, value);
-        let described = self.layout.describe(&record).ok()??;
+        let described = self.layout_mut(is_second).describe(&record).ok()??;
         self.line.clear();
         described.write(&record, &mut self.line).ok()?;
         Some(described)

@@ -11,7 +11,7 @@ use super::{S3Sink, fatal};
 const WAITING_MAX: usize = 16;
 
 impl Partition {
-    fn has_closed(&self) -> bool {
+    pub fn has_closed(&self) -> bool {
         !self.segments.closed().is_empty()
     }
 

@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use super::{Storage, wrong};
 use crate::connector::avro::{AvroConfig, AvroWriter};
 use crate::connector::format::Compression;
-use crate::connector::parquet::DECIMAL_DIGITS;
+use crate::connector::typing::DECIMAL_DIGITS;
 
 pub fn storage(
     record: &SinkRecord,

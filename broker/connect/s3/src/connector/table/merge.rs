@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ottla_connect::data::{Schema, SchemaRef, Type};
+use ottla_connect::data::{Schema, SchemaRef, Semantic, Type};
 
 use crate::connector::evolution::is_promotable;
+use crate::connector::typing::Typing;
 
 /// Has the fields of both versions, and the wider of two numeric types. `path` names the column in notes.
 pub fn merge(
@@ -17,9 +18,13 @@ pub fn merge(
         return new.clone();
     }
     let is_record = |schema: &Schema| schema.kind == Type::Struct && !schema.is_open();
-    let mut merged = if is_record(old) && is_record(new) || is_promotable(old, new) {
+    let is_comparable = Typing::Logical.is_wide(old) == Typing::Logical.is_wide(new);
+    let fits = |from: &Schema, to: &Schema| {
+        is_comparable && is_promotable(from, to) && digits(from) <= digits(to)
+    };
+    let mut merged = if is_record(old) && is_record(new) || fits(old, new) {
         Schema::clone(new)
-    } else if is_promotable(new, old) {
+    } else if fits(new, old) {
         Schema::clone(old)
     } else {
         notes.insert(format!(
@@ -42,6 +47,9 @@ pub fn merge(
             *new = merge(old, new, path, notes);
         }
     }
+    let lacks = |a: &Schema, b: &Schema| b.fields.keys().any(|name| !a.fields.contains_key(name));
+    let may_be_renamed = lacks(old, new) && lacks(new, old);
+    let omissible = |field: &Schema| omissible(field, may_be_renamed);
     for (name, field) in &mut merged.fields {
         *field = match old.fields.get(name) {
             Some(old) => merge(
@@ -62,10 +70,18 @@ pub fn merge(
     merged.into()
 }
 
-/// An Avro reader needs a default for a field that a file lacks.
-fn omissible(field: &Schema) -> SchemaRef {
-    field
-        .clone()
-        .with_optional(field.optional || field.default.is_none())
-        .into()
+fn digits(schema: &Schema) -> u32 {
+    match schema.semantic() {
+        Semantic::Decimal { precision, .. } => precision.unwrap_or(u32::MAX),
+        _ => 0,
+    }
+}
+
+/// An Avro reader needs a default for a field that a file lacks. If the file may have the value under another name,
+/// that default is null.
+fn omissible(field: &Schema, may_be_renamed: bool) -> SchemaRef {
+    let mut field = field.clone();
+    field.default.take_if(|_| may_be_renamed);
+    field.optional |= field.default.is_none();
+    field.into()
 }

@@ -25,6 +25,7 @@ use super::format::Format;
 use super::layout::Encoding;
 use super::parquet::{Codec, Table};
 use super::source::Source;
+use super::typing::Typing;
 use super::{config, settings};
 use crate::connector::S3Connector;
 use folders::{Folder, Span, Values, of_pattern};
@@ -173,7 +174,7 @@ fn storage(
 ) -> Result<Storage, ConnectError> {
     let (source, is_parquet) = match encoding {
         Encoding::Avro(config) => return avro::storage(record, config, notes),
-        Encoding::Parquet(source, _) => (source.clone(), true),
+        Encoding::Parquet(source, ..) => (source.clone(), true),
         Encoding::Text(
             Format::Json {
                 decimals: DecimalFormat::Base64,
@@ -196,8 +197,12 @@ fn storage(
             return wrong("the format has no columns: a table needs Parquet, Avro or JSON lines");
         }
     };
+    let typing = match encoding {
+        Encoding::Parquet(.., typing) => *typing,
+        _ => Typing::Logical,
+    };
     let mut columns = Vec::new();
-    for (name, shape) in Table::of(record, &source, Codec::None)?.columns() {
+    for (name, shape) in Table::of(record, &source, Codec::None, typing)?.columns() {
         let is_envelope = matches!(source, Source::Fields(_));
         let kind = match name.as_str() {
             _ if is_parquet => shape.athena_type(),

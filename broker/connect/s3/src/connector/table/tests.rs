@@ -222,7 +222,7 @@ fn a_table_has_the_columns_of_all_versions() {
     let versions = [
         r#"{"name":"id","type":"long"},{"name":"gone","type":"int"},{"name":"code","type":"int"}"#,
         r#"{"name":"id","type":"int"},{"name":"code","type":"string","default":"it's \"a\""},
-           {"name":"price","type":{"type":"bytes","logicalType":"decimal","precision":64,"scale":2}}"#,
+           {"name":"price","type":{"type":"bytes","logicalType":"decimal","precision":38,"scale":2}}"#,
     ];
     let start = "DROP TABLE IF EXISTS `pay_ments`;\nCREATE EXTERNAL TABLE IF NOT EXISTS `pay_ments` (\n  \
                  `id` bigint,\n  `code` string,\n  `price` decimal(38,2),\n  `gone` int\n)";
@@ -237,6 +237,39 @@ fn a_table_has_the_columns_of_all_versions() {
         r#"{"name":"gone","type":["null","int"],"default":null}"#,
     ] {
         assert!(texts[0].contains(part), "{part} is not in {}", texts[0]);
+    }
+}
+
+#[test]
+fn wide_decimals_are_strings_and_a_renamed_field_has_no_default() {
+    let price = |precision: u32| {
+        format!(
+            r#"{{"name":"price","type":{{"type":"bytes","logicalType":"decimal","precision":{precision},"scale":30}}}}"#
+        )
+    };
+    let old = format!(r#"{},{{"name":"amt","type":"int"}}"#, price(38));
+    let new = format!(
+        r#"{},{{"name":"amount","aliases":["amt"],"type":"int","default":0}}"#,
+        price(65)
+    );
+    for class in ["AvroFormat", "ParquetFormat", "JsonFormat"] {
+        let text = ask_versions(&[("format.class", class)], None, &[&old, &new]).unwrap();
+        assert!(
+            text.contains("`price` string,\n  `amount` int,\n  `amt` int"),
+            "{text}"
+        );
+        assert!(text.contains("the type of `price` has changed"), "{text}");
+        assert!(!text.contains(r#""default":0"#), "{text}");
+    }
+}
+
+#[test]
+fn a_debezium_date_is_a_date_in_parquet_and_a_number_in_json() {
+    let versions =
+        [r#"{"name":"day","type":{"type":"int","connect.name":"io.debezium.time.Date"}}"#];
+    for (class, expected) in [("ParquetFormat", "`day` date"), ("JsonFormat", "`day` int")] {
+        let text = ask_versions(&[("format.class", class)], None, &versions).unwrap();
+        assert!(text.contains(expected), "{text}");
     }
 }
 

@@ -7,6 +7,7 @@ mod delivered;
 mod job;
 mod monitor;
 mod partitions;
+mod pipelines;
 mod probe;
 mod rebalance;
 mod records;
@@ -29,8 +30,8 @@ use std::time::{Duration, Instant};
 
 use ottla_connect::config::Props;
 use ottla_connect::error::ConnectError;
-use ottla_connect::errors::ErrorHandler;
 use ottla_connect::errors::replay::Replayed;
+use ottla_connect::errors::{ErrorHandler, Pipeline};
 use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::base::job::Job;
 use ottla_connect_sdk::base::problems::{DESTINATION_UNAVAILABLE, Problem};
@@ -111,10 +112,13 @@ pub struct Spec {
     pub monitor: Arc<Monitor>,
     /// What was in the topic, if it is one of letters that are replayed.
     pub replayed: Option<Replayed>,
-    pub pipeline: Box<dyn Fn() -> Result<ottla_connect::errors::Pipeline, ConnectError> + Send>,
+    pub pipeline: PipelineBuilder,
     pub work: Work,
     pub dead_letters: Box<dyn Fn() -> Result<Option<DeadLetters>, ConnectError> + Send>,
 }
+
+/// Builds the converters and transforms of a connector's configuration.
+pub type PipelineBuilder = Box<dyn Fn(&Props) -> Result<Pipeline, ConnectError> + Send>;
 
 pub type Builder<T> = Box<dyn Fn() -> Result<Box<T>, ConnectError> + Send>;
 
@@ -295,7 +299,7 @@ impl Drop for Task {
 mod tests {
     use ottla_connect::config::Settings;
     use ottla_connect::config::tables::CONNECTOR;
-    use ottla_connect::errors::{ErrorPolicy, Pipeline};
+    use ottla_connect::errors::ErrorPolicy;
 
     use super::*;
 
@@ -325,7 +329,7 @@ mod tests {
             retries: Arc::default(),
             monitor: Monitor::new(0, Arc::default(), true, None),
             replayed: None,
-            pipeline: Box::new(pipeline),
+            pipeline: Box::new(move |_| pipeline()),
             work: Work::Sink(Box::new(|| unreachable!())),
             dead_letters: Box::new(|| Ok(None)),
         })

@@ -63,7 +63,8 @@ impl Running<'_> {
                 continue;
             };
             let record = Arc::new(record);
-            let processed = process(&mut self.pipeline, self.replayed.as_mut(), &record)?;
+            let pipeline = self.pipelines.get(self.sink.planned_config(&record))?;
+            let processed = process(pipeline, self.replayed.as_mut(), &record)?;
             if let Err(failure) = &processed
                 && failure.awaits_schema()
             {
@@ -133,7 +134,9 @@ impl Running<'_> {
             if let Some(why) = self.handle(&failure, attempts)? {
                 return Ok(Converted::Not(why));
             }
-            processed = process(&mut self.pipeline, self.replayed.as_mut(), &failure.record)?;
+            let planned = self.sink.planned_config(&failure.record);
+            let pipeline = self.pipelines.get(planned)?;
+            processed = process(pipeline, self.replayed.as_mut(), &failure.record)?;
         }
     }
 
@@ -146,7 +149,15 @@ impl Running<'_> {
         let now = now_ms();
         self.counts.failures += 1;
         self.counts.last_error_ms = now as u64;
-        let decision = self.handler.decide(failure, attempts, now, rand::random());
+        let planned = self.sink.planned_config(&failure.record).map(|props| {
+            let mut handler = self.handler.clone();
+            let tolerance = props.get("errors.tolerance");
+            handler.policy.tolerate =
+                tolerance.is_some_and(|t| t.trim().eq_ignore_ascii_case("all"));
+            handler
+        });
+        let handler = planned.as_ref().unwrap_or(&self.handler);
+        let decision = handler.decide(failure, attempts, now, rand::random());
         if !matches!(decision, Decision::Retry { .. }) {
             self.counts.errors += 1;
         }

@@ -1,4 +1,5 @@
 mod schemas;
+mod types;
 
 use std::io::Read;
 

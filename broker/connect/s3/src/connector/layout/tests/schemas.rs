@@ -5,9 +5,9 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 
-const AVRO: &str = "format.class=AvroFormat format.output.type=avro file.compression.type=none";
+pub const AVRO: &str = "format.class=AvroFormat format.output.type=avro file.compression.type=none";
 
-fn avro_files(layout: &mut Layout, records: &[SinkRecord]) -> Vec<Json> {
+pub fn avro_files(layout: &mut Layout, records: &[SinkRecord]) -> Vec<Json> {
     let read = |file: &Bytes| {
         let reader = apache_avro::Reader::new(&file[..]).unwrap();
         let rows: Vec<Avro> = reader.map(Result::unwrap).collect();
@@ -18,7 +18,7 @@ fn avro_files(layout: &mut Layout, records: &[SinkRecord]) -> Vec<Json> {
     bodies(layout, records).iter().map(read).collect()
 }
 
-fn with_field(field: Schema, value: Value) -> SinkRecord {
+pub fn with_field(field: Schema, value: Value) -> SinkRecord {
     let schema = Arc::new(Schema::new(Type::Struct).field("c", field));
     record(SchemaAndValue::new(
         schema.clone(),
