@@ -3,6 +3,7 @@
 mod bad_records;
 mod glue;
 mod logins;
+mod mappings;
 pub mod mock;
 mod outages;
 mod validation;

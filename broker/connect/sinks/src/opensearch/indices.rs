@@ -1,4 +1,5 @@
-//! Indexes, data streams and their templates: made when they are first written to.
+//! Indexes, data streams and their templates: created when they are first written to, and extended for each new
+//! schema.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use super::mapping;
+use super::{fields, mapping};
 
 const TYPE: &str = "application/json";
 /// Pairs of an index and a schema that are remembered.
@@ -72,7 +73,7 @@ struct Schemas {
 }
 
 /// Why a request did not do what it should.
-enum Failed {
+pub enum Failed {
     Later(String),
     Refused(String),
     Never(String),
@@ -156,7 +157,7 @@ impl Indices {
         let path = format!("/{}", path_part(&target.index));
         let found = ask(cluster, Method::HEAD, &path, Bytes::new()).await?;
         if found.is_success() {
-            return self.map(cluster, target, &path).await;
+            return self.extend(cluster, target).await.map(|_| ());
         }
         // What is wrong with a name, only an answer with a body says.
         if !matches!(found.status, 400 | 404) {
@@ -167,33 +168,41 @@ impl Indices {
             None => String::new(),
         };
         let made = ask(cluster, Method::PUT, &path, body.into()).await?;
-        // Another task was faster.
-        if made.is_success() || made.reason().contains("resource_already_exists_exception") {
+        if made.is_success() {
             return Ok(());
+        }
+        // Another task was faster, perhaps with another schema.
+        if made.reason().contains("resource_already_exists_exception") {
+            return self.extend(cluster, target).await.map(|_| ());
         }
         Err(failure("index", &target.index, &made))
     }
 
-    /// The mapping of an index that has none.
-    async fn map(&self, cluster: &Cluster, target: &Target, path: &str) -> Result<(), Failed> {
-        let Some(mapping) = self.mapping(target) else {
-            return Ok(());
+    /// Adds the schema's fields that the write index lacks. Returns the mapping that it had, if there is a schema.
+    async fn extend(&self, cluster: &Cluster, target: &Target) -> Result<Option<Value>, Failed> {
+        let Some(wanted) = self.mapping(target) else {
+            return Ok(None);
         };
-        let path = format!("{path}/_mapping");
-        let found = ask(cluster, Method::GET, &path, Bytes::new()).await?;
-        if !found.is_success() {
-            return Err(failure("mapping of", &target.index, &found));
-        }
-        let parsed: Value = serde_json::from_slice(&found.body).unwrap_or_default();
-        let mut mapped = parsed.as_object().into_iter().flat_map(|o| o.values());
-        let empty = |index: &Value| index["mappings"]["properties"].as_object().is_none();
-        if !mapped.all(empty) {
-            return Ok(());
-        }
-        let put = ask(cluster, Method::PUT, &path, mapping.to_string().into()).await?;
-        match put.is_success() {
-            true => Ok(()),
-            false => Err(failure("mapping of", &target.index, &put)),
+        let name = &target.index;
+        let path = format!("/{}/_mapping?write_index_only=true", path_part(name));
+        let mut refused: Option<(Value, Answer)> = None;
+        loop {
+            let Some(existing) = write_mapping(cluster, name).await? else {
+                return Ok(None);
+            };
+            let Some(missing) = fields::missing(&wanted, &existing) else {
+                return Ok(Some(existing));
+            };
+            // After a conflict with another writer, fewer fields are missing.
+            if let Some((_, answer)) = refused.filter(|(asked, _)| *asked == missing) {
+                return Err(failure("mapping of", name, &answer));
+            }
+            let put = ask(cluster, Method::PUT, &path, missing.to_string().into()).await?;
+            match put.status {
+                _ if put.is_success() => return Ok(Some(existing)),
+                400 => refused = Some((missing, put)),
+                _ => return Err(failure("mapping of", name, &put)),
+            }
         }
     }
 
@@ -205,30 +214,106 @@ impl Indices {
         template_name: Option<&str>,
     ) -> Result<(), Failed> {
         let path = format!("/_data_stream/{}", path_part(&target.index));
+        let own = format!("{}-template", target.index);
+        let template_name = template_name.unwrap_or(&own);
         let found = ask(cluster, Method::GET, &path, Bytes::new()).await?;
-        if found.is_success() {
-            return Ok(());
-        }
-        if found.status != 404 {
+        if !found.is_success() && found.status != 404 {
             return Err(failure("data stream", &target.index, &found));
         }
         let mut mapping = self.mapping(target).unwrap_or_else(|| json!({}));
         mapping["properties"][time_field] = json!({"type": "date"});
-        let body = json!({
-            "index_patterns": [target.index],
-            "priority": PRIORITY,
-            "data_stream": {"timestamp_field": {"name": time_field}},
-            "template": {"mappings": mapping},
-        });
-        let own = format!("{}-template", target.index);
-        // With a template of the user's own name, its patterns are the user's matter.
-        template(cluster, template_name.unwrap_or(&own), &body.to_string()).await?;
-        let made = ask(cluster, Method::PUT, &path, Bytes::new()).await?;
-        if made.is_success() || made.reason().contains("resource_already_exists_exception") {
-            return Ok(());
+        if !found.is_success() {
+            let body = json!({
+                "index_patterns": [target.index],
+                "priority": PRIORITY,
+                "data_stream": {"timestamp_field": {"name": time_field}},
+                "template": {"mappings": mapping},
+            });
+            // With a template of the user's own name, its patterns are the user's matter.
+            template(cluster, template_name, &body.to_string()).await?;
+            let made = ask(cluster, Method::PUT, &path, Bytes::new()).await?;
+            if !made.is_success() && !made.reason().contains("resource_already_exists_exception") {
+                return Err(failure("data stream", &target.index, &made));
+            }
         }
-        Err(failure("data stream", &target.index, &made))
+        let Some(existing) = self.extend(cluster, target).await? else {
+            return Ok(());
+        };
+        let wanted = fields::agreeing(&mapping, &existing);
+        extend_template(cluster, template_name, &target.index, &wanted).await
     }
+}
+
+/// The mapping of the index that receives what is written to this index, alias or data stream. `None` if an alias has
+/// no write index.
+pub async fn write_mapping(cluster: &Cluster, name: &str) -> Result<Option<Value>, Failed> {
+    let path = format!("/{}/_mapping", path_part(name));
+    let mut indexes = get(cluster, "mapping of", name, &path).await?;
+    let names: Vec<_> = indexes
+        .as_object()
+        .into_iter()
+        .flat_map(|all| all.keys())
+        .collect();
+    let backing = format!(".ds-{name}-");
+    let chosen = if names.len() == 1 || names.iter().all(|index| index.starts_with(&backing)) {
+        names.into_iter().max_by_key(|index| (index.len(), *index))
+    } else {
+        let path = format!("/{0}/_alias/{0}", path_part(name));
+        let aliases = get(cluster, "alias", name, &path).await?;
+        let is_written =
+            |index: &&String| aliases[*index]["aliases"][name]["is_write_index"] == true;
+        names.into_iter().find(is_written)
+    };
+    Ok(chosen
+        .cloned()
+        .and_then(|index| Some(indexes[index].get_mut("mappings")?.take())))
+}
+
+/// Adds fields to the template that the sink has created for a data stream, so that they survive a rollover.
+async fn extend_template(
+    cluster: &Cluster,
+    name: &str,
+    stream: &str,
+    wanted: &Value,
+) -> Result<(), Failed> {
+    let path = format!("/_index_template/{}", path_part(name));
+    // The server has no conditional update, and another task may write its own fields in between.
+    for is_written in [false, true] {
+        let found = ask(cluster, Method::GET, &path, Bytes::new()).await?;
+        match found.status {
+            _ if found.is_success() => {}
+            // A login that may not read templates has not created this one.
+            403 | 404 if !is_throttled(&found) => break,
+            _ => return Err(failure("index template", name, &found)),
+        }
+        let found: Value = serde_json::from_slice(&found.body).unwrap_or_default();
+        let mut body = found["index_templates"][0]["index_template"].clone();
+        let is_own = body["index_patterns"] == json!([stream])
+            && body["priority"] == PRIORITY
+            && body["composed_of"].as_array().is_none_or(Vec::is_empty);
+        let missing = fields::missing(wanted, &body["template"]["mappings"]);
+        let Some(missing) = missing.filter(|_| is_own) else {
+            break;
+        };
+        if is_written {
+            let why = format!("index template {name} was changed by another writer");
+            return Err(Failed::Later(why));
+        }
+        fields::add(&mut body["template"]["mappings"], &missing);
+        let put = ask(cluster, Method::PUT, &path, body.to_string().into()).await?;
+        if !put.is_success() {
+            return Err(failure("index template", name, &put));
+        }
+    }
+    Ok(())
+}
+
+async fn get(cluster: &Cluster, what: &str, name: &str, path: &str) -> Result<Value, Failed> {
+    let found = ask(cluster, Method::GET, path, Bytes::new()).await?;
+    if !found.is_success() {
+        return Err(failure(what, name, &found));
+    }
+    serde_json::from_slice(&found.body).map_err(|e| Failed::Later(format!("{what} {name}: {e}")))
 }
 
 /// An index template, unless there is one of its name.

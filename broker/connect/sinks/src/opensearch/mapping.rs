@@ -1,6 +1,6 @@
 //! Mappings from schemas.
 
-use ottla_connect::data::{Logical, Schema, Type};
+use ottla_connect::data::{Schema, Semantic, Type};
 use serde_json::{Map, Value, json};
 
 /// How deep schemas may lie in each other.
@@ -16,15 +16,25 @@ fn is_untyped(schema: &Schema) -> bool {
     schema.is_open() || schema.value.as_deref().is_some_and(is_untyped)
 }
 
+/// `None` if the field has the type that carries its values.
+fn logical(schema: &Schema) -> Option<&'static str> {
+    Some(match (schema.semantic(), schema.kind) {
+        (Semantic::Decimal { .. }, _) => "double",
+        // Not date_nanos, which has only the years 1970 to 2262.
+        (Semantic::Date | Semantic::Timestamp(_) | Semantic::LocalTimestamp(_), _) => "date",
+        // Documents have Connect's time of day as a time on the first day of 1970.
+        (Semantic::Time(_), _) if schema.logical_type().is_some() => "date",
+        (Semantic::Uuid | Semantic::Interval | Semantic::Bits(_), Type::Bytes) => "keyword",
+        _ => return None,
+    })
+}
+
 fn of(schema: &Schema, compact: bool, depth: usize) -> Value {
     let Some(depth) = depth.checked_sub(1) else {
         return json!({"type": "object"});
     };
-    if let Some(logical) = schema.logical_type() {
-        return json!({"type": match logical {
-            Logical::Decimal => "double",
-            Logical::Date | Logical::Time | Logical::Timestamp => "date",
-        }});
+    if let Some(kind) = logical(schema) {
+        return json!({"type": kind});
     }
     let kind = match schema.kind {
         Type::Boolean => "boolean",
@@ -67,7 +77,27 @@ fn of(schema: &Schema, compact: bool, depth: usize) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use ottla_connect::data::Logical;
+
     use super::*;
+
+    #[test]
+    fn debeziums_types_are_mapped_by_their_meaning() {
+        let named = |kind, name: &str| Schema::new(kind).named(format!("io.debezium.{name}"));
+        let amount = named(Type::Struct, "data.VariableScaleDecimal")
+            .field("scale", Schema::new(Type::Int32))
+            .field("value", Schema::new(Type::Bytes));
+        for (schema, expected) in [
+            (named(Type::Int32, "time.Date"), "date"),
+            (named(Type::Int64, "time.NanoTimestamp"), "date"),
+            (named(Type::String, "time.ZonedTimestamp"), "date"),
+            (named(Type::Int64, "time.MicroTime"), "long"),
+            (named(Type::Bytes, "data.Bits"), "keyword"),
+            (amount, "double"),
+        ] {
+            assert_eq!(of(&schema, true, 1), json!({"type": expected}));
+        }
+    }
 
     #[test]
     fn untyped_fields_are_left_to_dynamic_mapping() {

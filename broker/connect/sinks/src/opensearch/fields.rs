@@ -1,0 +1,198 @@
+//! The fields of a schema that an existing mapping lacks. A field that is mapped is never changed.
+
+use serde_json::{Map, Value, json};
+
+/// The mapping that adds them, if there are any. It leaves out the fields for which the existing one has its own
+/// rules: a `dynamic` other than true, or a dynamic template.
+pub fn missing(wanted: &Value, existing: &Value) -> Option<Value> {
+    if existing.get("properties").is_none() {
+        return Some(wanted.clone()).filter(|wanted| properties(wanted).next().is_some());
+    }
+    let templates = existing["dynamic_templates"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let templates = templates.filter_map(Value::as_object).flat_map(Map::values);
+    added(wanted, existing, "", true, &Vec::from_iter(templates))
+}
+
+fn properties(mapping: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    mapping["properties"].as_object().into_iter().flatten()
+}
+
+/// The server reads the dots in a name as objects.
+fn property<'a>(mapping: &'a Value, name: &str) -> &'a Value {
+    let names = name.split('.');
+    names.fold(mapping, |mapping, name| &mapping["properties"][name])
+}
+
+fn added(
+    wanted: &Value,
+    existing: &Value,
+    path: &str,
+    is_dynamic: bool,
+    templates: &[&Value],
+) -> Option<Value> {
+    let kind = existing["type"].as_str().unwrap_or("object");
+    if !matches!(kind, "object" | "nested") || existing["enabled"] == false {
+        return None;
+    }
+    let dynamic = existing.get("dynamic");
+    let is_dynamic = dynamic.map_or(is_dynamic, |is| *is == true || *is == "true");
+    let field = |(name, field): (&String, &Value)| {
+        let (found, path) = (property(existing, name), format!("{path}{name}"));
+        if found.is_null() && (!is_dynamic || templates.iter().any(|t| selects(t, &path, field))) {
+            return None;
+        }
+        let new = match field.get("properties") {
+            Some(_) => added(field, found, &format!("{path}."), is_dynamic, templates)?,
+            None => found.is_null().then(|| field.clone())?,
+        };
+        Some((name.clone(), new))
+    };
+    let fields: Map<_, _> = properties(wanted).filter_map(field).collect();
+    match kind {
+        _ if fields.is_empty() => None,
+        "nested" => Some(json!({"type": kind, "properties": fields})),
+        _ => Some(json!({"properties": fields})),
+    }
+}
+
+/// Whether the dynamic template applies to the field.
+fn selects(template: &Value, path: &str, field: &Value) -> bool {
+    let detected = match field["type"].as_str().unwrap_or("object") {
+        "text" | "keyword" | "binary" => "string",
+        "byte" | "short" | "integer" => "long",
+        "float" => "double",
+        same => same,
+    };
+    let name = path.rsplit('.').next().unwrap_or(path);
+    let is_match = |key: &str, text: &str| {
+        let pattern = template[key].as_str()?;
+        Some(
+            match template["match_pattern"] == "regex" && key != "match_mapping_type" {
+                // Java's syntax is not evaluated, so the field is left to the server.
+                true => !key.ends_with("unmatch"),
+                false => is_glob_match(pattern, text),
+            },
+        )
+    };
+    let required = [
+        ("match_mapping_type", detected),
+        ("match", name),
+        ("path_match", path),
+    ];
+    let excluded = [("unmatch", name), ("path_unmatch", path)];
+    required
+        .into_iter()
+        .all(|(key, text)| is_match(key, text) != Some(false))
+        && excluded
+            .into_iter()
+            .all(|(key, text)| is_match(key, text) != Some(true))
+}
+
+fn is_glob_match(pattern: &str, text: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('*') else {
+        return pattern == text;
+    };
+    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inner = text
+        .strip_prefix(start)
+        .and_then(|text| text.strip_suffix(end));
+    let mut parts = middle.split('*');
+    inner
+        .and_then(|inner| parts.try_fold(inner, |left, part| Some(left.split_once(part)?.1)))
+        .is_some()
+}
+
+/// Without the fields that the index has with another type. Documents are written for the types of that index, so the
+/// next one must not differ, except that a guessed `float` becomes a `double`.
+pub fn agreeing(wanted: &Value, index: &Value) -> Value {
+    let field = |(name, field): (&String, &Value)| {
+        let found = property(index, name);
+        let is_widened = found["type"] == "float" && field["type"] == "double";
+        let agrees = found.is_null() || is_widened || found["type"] == field["type"];
+        agrees.then(|| match field.get("properties") {
+            Some(_) => (name.clone(), agreeing(field, found)),
+            None => (name.clone(), field.clone()),
+        })
+    };
+    json!({"properties": Map::from_iter(properties(wanted).filter_map(field))})
+}
+
+/// Adds the result of [`missing`].
+pub fn add(mapping: &mut Value, missing: &Value) {
+    for (name, field) in properties(missing) {
+        match &mut mapping["properties"][name] {
+            found @ Value::Null => *found = field.clone(),
+            found => add(found, field),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn object(fields: Value) -> Value {
+        json!({ "properties": fields })
+    }
+
+    #[test]
+    fn only_fields_without_a_mapping_or_a_rule_are_added() {
+        let (long, text) = (json!({"type": "long"}), json!({"type": "text"}));
+        let inner = object(json!({"n": long, "s": text}));
+        let wanted = object(json!({"id": long, "a.b": long, "in": inner}));
+        let known = |inner: Value| {
+            object(json!({"id": text, "a": object(json!({"b": text})), "in": inner}))
+        };
+        let with = |key: &str, value: Value| {
+            let mut mapping = known(json!({"type": "object"}));
+            mapping[key] = value;
+            mapping
+        };
+        let template = |rule: Value| with("dynamic_templates", json!([{ "rule": rule }]));
+        let only_n = Some(object(json!({"n": long})));
+        for (existing, expected) in [
+            (known(inner.clone()), None),
+            (known(object(json!({"s": long}))), only_n.clone()),
+            (known(json!({"type": "flat_object"})), None),
+            (known(json!({"type": "object", "enabled": false})), None),
+            (
+                known(json!({"type": "nested", "properties": {"s": text}})),
+                Some(json!({"type": "nested", "properties": {"n": long}})),
+            ),
+            (with("dynamic", "strict".into()), None),
+            (with("dynamic", false.into()), None),
+            (
+                template(json!({"match_mapping_type": "string"})),
+                only_n.clone(),
+            ),
+            (
+                template(json!({"path_match": "i*.*", "unmatch": "n"})),
+                only_n,
+            ),
+            (template(json!({"match": "*_at"})), Some(inner.clone())),
+        ] {
+            let expected = expected.map(|inner| object(json!({ "in": inner })));
+            let found = missing(&wanted, &existing);
+            assert_eq!(found, expected, "{existing}");
+            let mut extended = existing.clone();
+            add(&mut extended, &found.unwrap_or_default());
+            assert_eq!(missing(&wanted, &extended), None, "{existing}");
+        }
+        assert_eq!(
+            missing(&wanted, &json!({"dynamic": "strict"})),
+            Some(wanted)
+        );
+    }
+
+    #[test]
+    fn a_template_does_not_contradict_its_index() {
+        let of = |kind: &str| json!({ "type": kind });
+        let wanted = object(json!({"at": of("date"), "price": of("double"), "new": of("date")}));
+        let index = object(json!({"at": of("long"), "price": of("float")}));
+        let expected = object(json!({"price": of("double"), "new": of("date")}));
+        assert_eq!(agreeing(&wanted, &index), expected);
+    }
+}
