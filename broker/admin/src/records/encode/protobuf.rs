@@ -115,7 +115,7 @@ fn message(of: &MessageDescriptor, value: &Value) -> Result<DynamicMessage> {
     }
 }
 
-/// The fields of a wrapper, a decimal or a time that is given as one value.
+/// The fields of a wrapper, a decimal, a time or a map entry that is not given as an object.
 fn expand(of: &MessageDescriptor, value: &Value) -> Result<Map> {
     let fields = Vec::from_iter(of.fields());
     let members = match (of.full_name(), &fields[..]) {
@@ -136,6 +136,12 @@ fn expand(of: &MessageDescriptor, value: &Value) -> Result<Map> {
             vec![("value", value.clone())]
         }
         _ => {
+            if let Value::Array(pair) = value
+                && let ([key, value], true) = (&pair[..], is_entry(of))
+            {
+                let members = [("key".into(), key.clone()), ("value".into(), value.clone())];
+                return Ok(members.into_iter().collect());
+            }
             if let Some(Value::Map(members)) = protobuf_message(of).and_then(|of| of.carry(value)) {
                 return Ok(members);
             }
@@ -149,6 +155,12 @@ fn expand(of: &MessageDescriptor, value: &Value) -> Result<Map> {
         .collect())
 }
 
+/// Connect sources declare the entry of a map as an ordinary message, which the decoder prints as a map too.
+fn is_entry(of: &MessageDescriptor) -> bool {
+    let fields = of.descriptor_proto().field.iter();
+    fields.map(|field| field.name()).eq(["key", "value"])
+}
+
 fn field_value(field: &FieldDescriptor, value: &Value) -> Result<Field> {
     let kind = field.kind();
     match (&kind, value) {
@@ -158,6 +170,13 @@ fn field_value(field: &FieldDescriptor, value: &Value) -> Result<Field> {
             let items =
                 items.map(|(index, item)| single(&kind, item).map_err(|e| e.in_item(index)));
             items.collect::<Result<_>>().map(Field::List)
+        }
+        (Kind::Message(entry), Value::Map(entries)) if field.is_list() && is_entry(entry) => {
+            let entries = entries.iter().map(|(key, value)| {
+                let pair = Value::Array(vec![key.as_str().into(), value.clone()]);
+                single(&kind, &pair).map_err(|e| e.in_field(key))
+            });
+            entries.collect::<Result<_>>().map(Field::List)
         }
         _ if field.is_list() => Err(expected("an array", value).into()),
         _ => single(&kind, value),
