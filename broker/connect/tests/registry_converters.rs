@@ -249,3 +249,28 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_version_that_a_schema_references_wins_over_its_dependencys() {
+    use ottla_connect::converter::registry::references::{Stored, resolve};
+    let stored = |text: &str, references: &[(&str, i32)]| -> Stored {
+        let references = references.iter();
+        let references = references
+            .map(|(name, version)| serde_json::json!({"name": name, "subject": name, "version": version}));
+        let value = serde_json::json!({"schema": text, "references": Vec::from_iter(references)});
+        serde_json::from_value(value).unwrap()
+    };
+    let root = stored("order", &[("line", 1), ("money", 2)]);
+    let resolving = std::pin::pin!(resolve(root, |reference| {
+        std::future::ready(Ok(match reference.subject.as_str() {
+            "line" => stored("line", &[("money", 1)]),
+            _ => stored(&format!("money {}", reference.version), &[]),
+        }))
+    }));
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let std::task::Poll::Ready(Ok(found)) = resolving.poll(&mut context) else {
+        panic!("it is not resolved");
+    };
+    let texts = found.dependencies.iter().map(|(_, text)| text);
+    assert_eq!(Vec::from_iter(texts), ["money 2", "line"]);
+}

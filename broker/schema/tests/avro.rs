@@ -137,6 +137,25 @@ fn defaults_are_checked_on_request() {
 }
 
 #[test]
+fn invalid_names_parse_and_fail_only_their_own_check() {
+    for text in [
+        record("a-b", json!("int")),
+        record("R", json!({"type": "fixed", "name": "1st", "size": 1})),
+        json!({"type": "record", "name": "R", "fields": [{"name": "user-agent", "type": "int"}]}),
+        json!({"type": "enum", "name": "R", "symbols": ["A", "N/A"]}),
+    ] {
+        let (name, text) = (text["name"].as_str().unwrap(), text.to_string());
+        let schema = AvroSchema::parse(&text, &[]).unwrap();
+        assert_error(schema.check_names(), "invalid name");
+        assert!(AvroSchema::parse(&schema.resolved().unwrap(), &[]).is_ok());
+        let user = record("my-app.Größe", json!(name)).to_string();
+        let dependency = ottla_schema::Dependency { name, text: &text };
+        let user = AvroSchema::parse(&user, &[dependency]).unwrap();
+        assert_eq!(user.check_names(), Ok(()));
+    }
+}
+
+#[test]
 fn errors_name_the_cause() {
     for (text, cause) in [
         (
@@ -144,7 +163,6 @@ fn errors_name_the_cause() {
             r#"field "f": the type "n.Gone" is not defined"#,
         ),
         (record("R", record("R", json!("int"))), "already defined"),
-        (record("a-b", json!("int")), "invalid name"),
         (
             json!(["int", {"type": "int", "logicalType": "date"}]),
             "duplicate union branch",

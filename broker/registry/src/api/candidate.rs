@@ -8,6 +8,7 @@ use ottla_schema::{Format, Schema};
 use ottla_security::acl::Operation;
 use serde::Deserialize;
 use serde_json::Value;
+use uuid::Uuid;
 
 use super::config;
 use super::contracts::{self, numbered};
@@ -31,6 +32,7 @@ struct Body {
     #[serde(default)]
     rule_set: Value,
     id: Option<i32>,
+    guid: Option<String>,
     version: Option<i32>,
 }
 
@@ -38,6 +40,8 @@ pub struct Candidate<'a> {
     state: &'a State,
     pub subject: String,
     pub id: Option<i32>,
+    /// Counts only beside an id, as in an import.
+    pub guid: Option<Uuid>,
     pub version: Option<i32>,
     /// The text as it was sent, with the metadata and rules that a new version would get.
     pub content: Content,
@@ -115,10 +119,14 @@ impl<'a> Candidate<'a> {
             ];
             *merged = Annotation::new(contracts::merge(layers));
         }
+        let id = body.id.filter(|id| *id > 0);
+        let guid = body.guid.filter(|text| id.is_some() && !text.is_empty());
+        let guid = guid.map(|text| text.parse::<Uuid>()).transpose();
         Ok(Candidate {
             state,
             subject,
-            id: body.id.filter(|id| *id > 0),
+            id,
+            guid: guid.map_err(|_| invalid_schema("the field guid is not a UUID"))?,
             version: body.version.filter(|version| *version > 0),
             content,
             given: [metadata, rules]
@@ -139,6 +147,14 @@ impl<'a> Candidate<'a> {
             .parsed
             .get_or_init(|| self.state.parse(self.context(), &self.content));
         parsed.as_ref().map_err(Clone::clone)
+    }
+
+    /// Only a new schema needs valid names: a stored or imported one must stay usable.
+    pub fn check_names(&self) -> Result<()> {
+        match self.schema()? {
+            Schema::Avro(schema) => schema.check_names().map_err(invalid_schema),
+            _ => Ok(()),
+        }
     }
 
     fn check_time(&self) -> Result<()> {

@@ -106,6 +106,12 @@ pub fn put(state: &State, request: &Request) -> Result<Change> {
         );
     }
     require_writable(state, &scope)?;
+    // Clients fetch a reference by its subject, and would get the versions of the other one.
+    if response.get("alias").is_some_and(|alias| alias != "")
+        && let Some(referrer) = state.referrers(&scope, None, true).next()
+    {
+        return Err(super::referenced(&scope, referrer));
+    }
     Ok((
         vec![record(KeyType::Config, &scope, config.into())?],
         response.into(),

@@ -3,12 +3,12 @@
 use ottla_security::acl::Operation;
 use serde_json::json;
 
-use super::Change;
 use super::config::require_writable;
 use super::request::{Request, latest};
+use super::{Change, referenced};
 use crate::error::{Code, Result};
-use crate::model::record::{Key, KeyType, Record, SchemaValue};
-use crate::model::state::State;
+use crate::model::record::{Key, KeyType, Record};
+use crate::model::state::{State, Version};
 
 pub fn subject(state: &State, request: &Request) -> Result<Change> {
     let (name, is_permanent) = (
@@ -40,7 +40,7 @@ pub fn subject(state: &State, request: &Request) -> Result<Change> {
             .map(|key| (key, None))
             .collect(),
     };
-    require_unreferenced(state, &name, None)?;
+    require_unreferenced(state, &name, None, is_permanent)?;
     records.extend(settings_tombstones(state, &name));
     Ok((records, json!(numbers)))
 }
@@ -70,18 +70,9 @@ pub fn version(state: &State, request: &Request) -> Result<Change> {
             )));
         }
         (true, true) => (Key::schema(&name, number), None),
-        (false, false) => {
-            let guid = (!stored.is_foreign).then_some(stored.guid);
-            SchemaValue {
-                id: stored.id,
-                guid,
-                is_deleted: true,
-                content: stored.content.clone(),
-            }
-            .record(&name, number)
-        }
+        (false, false) => stored.value(version.guid, true).record(&name, number),
     }];
-    require_unreferenced(state, &name, Some(number))?;
+    require_unreferenced(state, &name, Some(number), is_permanent)?;
     if state
         .versions(&name, is_permanent)
         .all(|other| other.number == number)
@@ -91,16 +82,19 @@ pub fn version(state: &State, request: &Request) -> Result<Change> {
     Ok((records, json!(number)))
 }
 
-fn require_unreferenced(state: &State, name: &str, number: Option<i32>) -> Result<()> {
-    // A subject's references to itself are deleted with it.
-    match state
-        .referrers(name, number)
-        .find(|(other, _)| number.is_some() || *other != name)
-    {
-        Some((other, version)) => Err(Code::Referenced.with(format!(
-            "version {} of subject '{other}' references '{name}'",
-            version.number
-        ))),
+/// A soft delete keeps a version readable, so only a permanent one considers soft-deleted referrers.
+fn require_unreferenced(
+    state: &State,
+    name: &str,
+    number: Option<i32>,
+    is_permanent: bool,
+) -> Result<()> {
+    // References from what is being deleted go with it.
+    let remains = |(other, version): &(&str, &Version)| {
+        *other != name || number.is_some_and(|number| number != version.number)
+    };
+    match state.referrers(name, number, is_permanent).find(remains) {
+        Some(referrer) => Err(referenced(name, referrer)),
         None => Ok(()),
     }
 }

@@ -9,13 +9,15 @@ pub mod request;
 mod rights;
 mod schemas;
 mod subjects;
+#[cfg(test)]
+mod tests;
 
 use ottla_schema::Format;
 use serde_json::{Value, json};
 
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 use crate::model::record::Record;
-use crate::model::state::State;
+use crate::model::state::{State, Version};
 use request::Request;
 
 /// The records to store, and the response once they are stored.
@@ -44,6 +46,19 @@ fn require_room(bytes: usize) -> Result<()> {
         ))
     };
     ottla_budget::SCHEMAS.reserve(bytes).map(drop).map_err(full)
+}
+
+fn referenced(name: &str, (other, version): (&str, &Version)) -> Error {
+    let remedy = match version.is_deleted {
+        true => {
+            ". That version is soft-deleted, and still decodes records: delete it permanently first"
+        }
+        false => "",
+    };
+    let number = version.number;
+    Code::Referenced.with(format!(
+        "version {number} of subject '{other}' references '{name}'{remedy}"
+    ))
 }
 
 pub fn route(method: &str, request: &Request) -> Result<Route> {

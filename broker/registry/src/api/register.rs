@@ -40,6 +40,9 @@ pub fn look_up(state: &State, request: &Request) -> Result<Value> {
 
 pub fn check(state: &State, request: &Request) -> Result<Value> {
     let candidate = Candidate::new(state, request, request.subject(state, Operation::Read)?)?;
+    if let Err(error) = candidate.check_names() {
+        candidate.find(|old| !old.is_deleted)?.ok_or(error)?;
+    }
     let mut versions = state.versions(&candidate.subject, false);
     let reasons = if !request.has_version() {
         candidate.incompatibilities(versions)?
@@ -60,10 +63,11 @@ pub fn check(state: &State, request: &Request) -> Result<Value> {
 /// The response to a registration that changes nothing.
 pub fn existing(state: &State, request: &Request) -> Result<Value> {
     let candidate = Candidate::new(state, request, request.subject(state, Operation::Read)?)?;
-    registered(request, &candidate)?.ok_or_else(|| Code::SchemaNotFound.with("Schema not found"))
+    registered(state, request, &candidate)?
+        .ok_or_else(|| Code::SchemaNotFound.with("Schema not found"))
 }
 
-fn registered(request: &Request, candidate: &Candidate) -> Result<Option<Value>> {
+fn registered(state: &State, request: &Request, candidate: &Candidate) -> Result<Option<Value>> {
     let found = candidate.find(|version| {
         !version.is_deleted
             && candidate.id.is_none_or(|id| id == version.schema.id)
@@ -71,12 +75,47 @@ fn registered(request: &Request, candidate: &Candidate) -> Result<Option<Value>>
                 .version
                 .is_none_or(|number| number == version.number)
     })?;
-    Ok(found.map(|version| {
-        let Stored {
-            id, guid, content, ..
-        } = &*version.schema;
-        response(request, (*id, *guid, version.number), content)
-    }))
+    let Some(version) = found else {
+        return Ok(None);
+    };
+    let Stored { id, content, .. } = &*version.schema;
+    require_given_guid(state, candidate, &version.schema)?;
+    let identity = (*id, version.guid, version.number);
+    Ok(Some(response(request, identity, content)))
+}
+
+/// An import cannot give a known id another GUID.
+fn require_given_guid(state: &State, candidate: &Candidate, known: &Stored) -> Result<()> {
+    let resolves = |guid| {
+        let mut found = state.with_guid(guid);
+        found.any(|(_, stored)| std::ptr::eq(stored, known))
+    };
+    match candidate.guid {
+        Some(guid) if !resolves(guid) => Err(Code::NotPermitted.with(format!(
+            "id {} has the GUID {}, not {guid}; delete its versions permanently first",
+            known.id, known.guid
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The GUID to store for a new id. `None`: an import without one, whose text another registry may have reordered.
+fn new_guid(state: &State, candidate: &Candidate, content: &Content) -> Result<Option<Uuid>> {
+    let is_taken = |guid| state.is_guid_taken(guid, candidate.context(), content);
+    let digest = content.guid();
+    let guid = candidate.guid.unwrap_or(digest);
+    let legacy = content.legacy_guid().filter(|_| guid == digest);
+    match (
+        candidate.guid,
+        is_taken(guid) || legacy.is_some_and(is_taken),
+    ) {
+        (Some(_), true) => Err(Code::NotPermitted.with(format!(
+            "GUID {guid} belongs to another schema; omit the field guid to get a new one"
+        ))),
+        (None, true) => Ok(Some(Uuid::new_v4())),
+        (None, false) if candidate.id.is_some() => Ok(None),
+        (_, false) => Ok(Some(guid)),
+    }
 }
 
 fn response(request: &Request, (id, guid, version): (i32, Uuid, i32), content: &Content) -> Value {
@@ -90,7 +129,7 @@ fn response(request: &Request, (id, guid, version): (i32, Uuid, i32), content: &
 
 pub fn register(state: &State, request: &Request) -> Result<Change> {
     let candidate = Candidate::new(state, request, request.subject(state, Operation::Write)?)?;
-    if let Some(response) = registered(request, &candidate)? {
+    if let Some(response) = registered(state, request, &candidate)? {
         return Ok((Vec::new(), response));
     }
     let name = candidate.subject.as_str();
@@ -99,6 +138,14 @@ pub fn register(state: &State, request: &Request) -> Result<Change> {
         return Err(Code::InvalidSubject.with("the subject name is empty"));
     }
     let is_import = require_writable(state, name)? == Mode::Import;
+    for reference in &candidate.content.references {
+        let target = subject::qualify(candidate.context(), &reference.subject);
+        if state.alias(&target).is_some() {
+            return Err(invalid_schema(format!(
+                "the referenced subject '{target}' is an alias; reference the subject that it stands for"
+            )));
+        }
+    }
     let next = state
         .versions(name, true)
         .next_back()
@@ -126,28 +173,34 @@ pub fn register(state: &State, request: &Request) -> Result<Change> {
             )));
         }
     };
-    // Every record of an id has the same text.
-    let (guid, is_foreign, content) = match state.schema(candidate.context(), id) {
-        Some(known) => (known.guid, known.is_foreign, known.content.clone()),
+    let value = match state.schema(candidate.context(), id) {
+        Some(known) => {
+            require_given_guid(state, &candidate, known)?;
+            let own = state.version(name, number).map(|old| old.guid);
+            known.value(own.unwrap_or(known.guid), false)
+        }
         None => {
             super::require_room(content.stored_bytes())?;
-            (content.guid(), is_import, content)
+            SchemaValue {
+                id,
+                guid: new_guid(state, &candidate, &content)?,
+                is_deleted: false,
+                content,
+            }
         }
     };
-    let response = response(request, (id, guid, number), &content);
-    let value = SchemaValue {
-        id,
-        guid: (!is_foreign).then_some(guid),
-        is_deleted: false,
-        content,
-    };
+    let guid = value.guid.unwrap_or_else(|| value.content.guid());
+    let response = response(request, (id, guid, number), &value.content);
     let mut records = vec![value.record(name, number)];
     // As in Confluent, the new version replaces soft-deleted ones with the same id.
     let replaced = state.versions(name, true).filter(|old| {
         old.is_deleted
             && old.number < number
-            && old.schema.id == id
-            && state.referrers(name, Some(old.number)).next().is_none()
+            && (old.schema.id, old.guid) == (id, guid)
+            && state
+                .referrers(name, Some(old.number), true)
+                .next()
+                .is_none()
     });
     records.extend(replaced.map(|old| (Key::schema(name, old.number), None)));
     Ok((records, response))
@@ -166,10 +219,7 @@ fn imported(state: &State, candidate: &Candidate, id: i32, number: i32) -> Resul
     if candidate.normalizes || is_descriptor {
         content.text = candidate.stored_text()?.into();
     }
-    let is_same = |known: &Stored| {
-        (&known.content.metadata, &known.content.rules) == (&content.metadata, &content.rules)
-            && state.is_equivalent(candidate.context(), known, &content)
-    };
+    let is_same = |known: &Stored| state.is_same(candidate.context(), known, &content);
     if !state.schema(candidate.context(), id).is_none_or(is_same) {
         return Err(Code::NotPermitted.with(format!("id {id} belongs to another schema")));
     }
@@ -199,6 +249,7 @@ fn evolved(
             false,
         )?;
     }
+    candidate.check_names()?;
     if let Schema::Avro(schema) = candidate.schema()?
         && request.settings.validates_defaults
     {
@@ -223,8 +274,10 @@ fn evolved(
         content.references.sort();
     }
     let id_of = |content: &Content| {
-        let found = state
-            .with_guid(content.guid())
+        let found = [content.guid()]
+            .into_iter()
+            .chain(content.legacy_guid())
+            .flat_map(|guid| state.with_guid(guid))
             .find(|(other, known)| *other == context && known.content == *content);
         found.map(|(_, known)| known.id)
     };

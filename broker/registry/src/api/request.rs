@@ -137,14 +137,7 @@ impl Request {
     /// The subject in the path, or the one for which it is an alias, if the caller has this right on it.
     pub fn subject(&self, state: &State, operation: Operation) -> Result<String> {
         let name = self.scope();
-        let alias = state
-            .configs
-            .get(&name)
-            .and_then(|config| config.get("alias")?.as_str());
-        let name = match alias.filter(|alias| !alias.is_empty()) {
-            Some(alias) => subject::qualify(subject::context(&name), alias),
-            None => name,
-        };
+        let name = state.alias(&name).unwrap_or(name);
         self.require(operation, &name).map(|()| name)
     }
 

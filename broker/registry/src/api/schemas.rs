@@ -21,7 +21,15 @@ fn describe(
     mut fields: Value,
 ) -> Result<Value> {
     let content = &stored.content;
-    fields["guid"] = json!(stored.guid.to_string());
+    if fields.get("guid").is_none() {
+        fields["guid"] = json!(stored.guid.to_string());
+    }
+    // Clients resolve references in the context of the schema's subject.
+    if fields.get("subject").is_none() && !context.is_empty() && !content.references.is_empty() {
+        let mut versions = state.in_scope(context);
+        let found = versions.find(|(name, v)| v.schema.id == stored.id && request.sees(name));
+        fields["subject"] = json!(found.map(|(name, _)| name));
+    }
     let mut fields = content.describe(fields);
     let wanted = (content.format, request.parameter("format"));
     if let (Format::Protobuf, Some("serialized")) | (Format::Avro, Some("resolved")) = wanted {
@@ -56,6 +64,7 @@ pub fn describe_version(
     if version.is_deleted {
         fields["deleted"] = true.into();
     }
+    fields["guid"] = json!(version.guid.to_string());
     describe(
         state,
         request,

@@ -59,7 +59,7 @@ pub fn referenced_by(state: &State, request: &Request) -> Result<Value> {
         .version(state, &name, false)
         .or_else(|_| request.version(state, &name, true))?;
     let ids = state
-        .referrers(&name, Some(version.number))
+        .referrers(&name, Some(version.number), false)
         .filter(|(name, _)| request.sees(name))
         .map(|(_, version)| version.schema.id);
     request.page(ids.collect::<BTreeSet<_>>())

@@ -1,11 +1,9 @@
 //! What a schema id stands for.
 
-use openssl::hash::{MessageDigest, hash};
 use openssl::sha::sha256;
 use ottla_schema::{Format, Schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use uuid::Uuid;
 
 /// Checking and merging metadata or rules makes this many trees of them.
 pub const ANNOTATION_COPIES: usize = 4;
@@ -27,20 +25,6 @@ pub struct Content {
 }
 
 impl Content {
-    /// Without metadata and rules, this equals Confluent's GUID for the same text.
-    pub fn guid(&self) -> Uuid {
-        let mut bytes = self.text.as_bytes().to_vec();
-        for reference in &self.references {
-            bytes.extend(reference.name.bytes().chain(reference.subject.bytes()));
-            bytes.extend(reference.version.to_be_bytes());
-        }
-        bytes.extend(self.metadata.0.bytes().chain(self.rules.0.bytes()));
-        // OpenSSL has no MD5 in FIPS mode.
-        let md5 = hash(MessageDigest::md5(), &bytes).ok();
-        md5.and_then(|md5| Uuid::from_slice(&md5).ok())
-            .unwrap_or_else(|| Uuid::from_bytes(digest(&bytes)))
-    }
-
     /// Adds the fields that records and responses have in common.
     pub fn describe(&self, mut object: Value) -> Value {
         if self.format != Format::Avro {
@@ -95,6 +79,11 @@ impl Annotation {
         }
     }
 
+    /// Empty if there is none.
+    pub(super) fn text(&self) -> &str {
+        &self.0
+    }
+
     /// Null if there is none.
     pub fn value(&self) -> Value {
         ottla_budget::expect(ANNOTATION_COPIES * ottla_budget::json_tree_bytes(self.0.as_bytes()));
@@ -135,6 +124,6 @@ impl Fingerprint {
     }
 }
 
-fn digest(bytes: &[u8]) -> [u8; 16] {
+pub(super) fn digest(bytes: &[u8]) -> [u8; 16] {
     *sha256(bytes).first_chunk().expect("SHA-256 has 32 bytes")
 }

@@ -1,6 +1,7 @@
 //! The records of the topic and the state that they add up to. No I/O.
 
 pub mod content;
+mod guid;
 pub mod record;
 mod resolve;
 pub mod state;

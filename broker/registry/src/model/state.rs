@@ -28,7 +28,29 @@ pub struct Stored {
 pub struct Version {
     pub number: i32,
     pub is_deleted: bool,
+    /// It differs from the schema's only if another registry stored the id with several texts.
+    pub guid: Uuid,
     pub schema: Arc<Stored>,
+}
+
+impl Stored {
+    /// The value of a version with this schema and `guid`. Every record of an id has the same text.
+    pub fn value(&self, guid: Uuid, is_deleted: bool) -> SchemaValue {
+        SchemaValue {
+            id: self.id,
+            guid: (!self.is_foreign || guid != self.guid).then_some(guid),
+            is_deleted,
+            content: self.content.clone(),
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Entry {
+    schema: Arc<Stored>,
+    version_count: usize,
+    /// All that lead to this id.
+    guids: Vec<Uuid>,
 }
 
 /// An id and its context's qualifier.
@@ -38,8 +60,7 @@ type ScopedId = (i32, Box<str>);
 pub struct State {
     /// Versions ascend, and there is at least one.
     subjects: BTreeMap<Box<str>, Vec<Version>>,
-    /// Each with its number of versions.
-    ids: BTreeMap<ScopedId, (Arc<Stored>, usize)>,
+    ids: BTreeMap<ScopedId, Entry>,
     guids: BTreeSet<(Uuid, ScopedId)>,
     /// Keys that other registries encoded differently. A deletion needs a tombstone for each.
     other_encodings: HashMap<Key, Vec<Box<[u8]>>>,
@@ -161,12 +182,13 @@ impl State {
         {
             return Err(format!("id {id} already belongs to another schema"));
         }
-        let (schema, uses) = self.ids.entry((id, context.into())).or_insert_with(|| {
-            let guid = value.guid.unwrap_or_else(|| value.content.guid());
-            self.guids.insert((guid, (id, context.into())));
+        let guid = value.guid.unwrap_or_else(|| value.content.guid());
+        let legacy = value.content.legacy_guid();
+        let legacy = legacy.filter(|_| value.guid.is_none() || guid == value.content.guid());
+        let entry = self.ids.entry((id, context.into())).or_insert_with(|| {
             let (is_foreign, content) = (value.guid.is_none(), value.content);
-            (
-                Arc::new(Stored {
+            Entry {
+                schema: Arc::new(Stored {
                     id,
                     guid,
                     is_foreign,
@@ -174,10 +196,16 @@ impl State {
                     content,
                     fingerprint: OnceLock::new(),
                 }),
-                0,
-            )
+                version_count: 0,
+                guids: Vec::with_capacity(1),
+            }
         });
-        *uses += 1;
+        entry.version_count += 1;
+        for guid in [guid].into_iter().chain(legacy) {
+            if self.guids.insert((guid, (id, context.into()))) {
+                entry.guids.push(guid);
+            }
+        }
         let versions = self
             .subjects
             .entry(key.subject.as_str().into())
@@ -188,7 +216,8 @@ impl State {
             Version {
                 number: key.version,
                 is_deleted: value.is_deleted,
-                schema: schema.clone(),
+                guid,
+                schema: entry.schema.clone(),
             },
         );
         self.version_count += 1;
@@ -209,14 +238,16 @@ impl State {
         }
         self.version_count -= 1;
         let id: ScopedId = (schema.id, subject::context(&key.subject).into());
-        let (_, uses) = self
+        let entry = self
             .ids
             .get_mut(&id)
             .expect("every version's id is indexed");
-        *uses -= 1;
-        if *uses == 0 {
+        entry.version_count -= 1;
+        if entry.version_count == 0 {
+            for guid in &entry.guids {
+                self.guids.remove(&(*guid, id.clone()));
+            }
             self.ids.remove(&id);
-            self.guids.remove(&(schema.guid, id));
         }
     }
 
@@ -265,7 +296,7 @@ impl State {
     }
 
     pub fn schema(&self, context: &str, id: i32) -> Option<&Stored> {
-        Some(&self.ids.get(&(id, context.into()))?.0)
+        Some(&self.ids.get(&(id, context.into()))?.schema)
     }
 
     /// Each context's schema with this id, the default context first.
@@ -274,7 +305,7 @@ impl State {
             .ids
             .range((id, Box::default())..)
             .take_while(move |(key, _)| key.0 == id);
-        entries.map(|((_, context), (schema, _))| (&**context, &**schema))
+        entries.map(|((_, context), entry)| (&**context, &*entry.schema))
     }
 
     pub fn with_guid(&self, guid: Uuid) -> impl Iterator<Item = (&str, &Stored)> {
@@ -282,11 +313,17 @@ impl State {
             .guids
             .range((guid, (i32::MIN, Box::default()))..)
             .take_while(move |key| key.0 == guid);
-        entries.map(|(_, id)| (&*id.1, &*self.ids[id].0))
+        entries.map(|(_, id)| (&*id.1, &*self.ids[id].schema))
     }
 
     pub fn other_encodings(&self, key: &Key) -> &[Box<[u8]>] {
         self.other_encodings.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// The subject for which requests to this one are meant.
+    pub fn alias(&self, name: &str) -> Option<String> {
+        let alias = self.configs.get(name)?.get("alias")?.as_str()?;
+        (!alias.is_empty()).then(|| subject::qualify(subject::context(name), alias))
     }
 
     /// Each field comes from the narrowest scope that sets it.

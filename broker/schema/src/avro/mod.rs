@@ -5,6 +5,7 @@
 
 mod defaults;
 mod logical;
+mod names;
 mod parse;
 mod print;
 

@@ -177,15 +177,13 @@ impl Parser {
         Ok(first)
     }
 
-    /// Java Avro before 1.12 did not check namespaces, and Debezium's often contain hyphens.
     fn name(&mut self, object: &Object, enclosing: &str) -> Result<Name, SchemaError> {
         let namespace = object
             .get("namespace")
             .and_then(Value::as_str)
             .unwrap_or(enclosing);
         let full = qualify(string(object, "name")?, namespace)?;
-        let (namespace, simple) = split(&full);
-        check_identifier(simple)?;
+        let (namespace, _) = split(&full);
         let aliases = strings(object, "aliases")?;
         self.elements.spend(aliases.len())?;
         let aliases = aliases
@@ -209,7 +207,7 @@ impl Parser {
                 bail!("a field must be an object, not {item}");
             };
             let name = string(object, "name")?;
-            check_identifier(name)?;
+            limits::check_name(name)?;
             let field = self.field(name, object, namespace);
             fields
                 .push(field.map_err(|error| SchemaError::new(format!("field {name:?}: {error}")))?);
@@ -249,7 +247,7 @@ fn enumeration(object: &Object, name: Name) -> Result<Enum, SchemaError> {
     let symbols = strings(object, "symbols")?;
     symbols
         .iter()
-        .try_for_each(|symbol| check_identifier(symbol))?;
+        .try_for_each(|symbol| limits::check_name(symbol))?;
     check_unique("enum symbol", symbols.iter().map(String::as_str))?;
     match optional_string(object, "default") {
         Some(default) if !symbols.contains(&default) => {
@@ -270,19 +268,6 @@ fn qualify(name: &str, namespace: &str) -> Result<String, SchemaError> {
     };
     limits::check_name(&full)?;
     Ok(full)
-}
-
-/// Like Java Avro, accepts the letters and digits of any script.
-fn check_identifier(name: &str) -> Result<(), SchemaError> {
-    limits::check_name(name)?;
-    if !name.starts_with(|c: char| c.is_alphabetic() || c == '_')
-        || !name.chars().all(|c| c.is_alphanumeric() || c == '_')
-    {
-        bail!(
-            "invalid name {name:?}: use letters, digits and underscores, and do not start with a digit"
-        );
-    }
-    Ok(())
 }
 
 fn check_unique<'a>(

@@ -19,13 +19,18 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// Removes the first reference. Its subject is relative to this schema's context, as in `:.context:subject`.
+    /// Removes the first reference.
     fn next_reference(&mut self) -> Option<Reference> {
-        let mut reference = self
+        let reference = self
             .references
             .as_mut()
             .filter(|all| !all.is_empty())?
             .remove(0);
+        Some(self.qualified(reference))
+    }
+
+    /// A reference's subject is relative to this schema's context, as in `:.context:subject`.
+    fn qualified(&self, mut reference: Reference) -> Reference {
         let qualified = self
             .subject
             .as_deref()
@@ -33,7 +38,7 @@ impl Stored {
         if let Some((context, _)) = qualified.filter(|_| !reference.subject.starts_with(":.")) {
             reference.subject = format!(":.{context}:{}", reference.subject);
         }
-        Some(reference)
+        reference
     }
 }
 
@@ -54,6 +59,8 @@ where
         references: root.references.clone().unwrap_or_default(),
         ..Registered::default()
     };
+    let own = registered.references.iter().cloned();
+    let own: Vec<_> = own.map(|reference| root.qualified(reference)).collect();
     let (mut seen, mut bytes) = (HashSet::new(), root.schema.len());
     let mut stack = vec![(None, root)];
     while let Some((name, mut stored)) = stack.pop() {
@@ -69,7 +76,11 @@ where
             (Some(reference), name) => {
                 stack.push((name, stored));
                 if seen.insert(reference.name.clone()) {
-                    let referenced = fetch(reference.clone()).await?;
+                    // As in the registry, the version that the root names wins over one that a dependency names.
+                    let own = own
+                        .iter()
+                        .find(|own| own.name == reference.name && own.subject == reference.subject);
+                    let referenced = fetch(own.unwrap_or(&reference).clone()).await?;
                     bytes += referenced.schema.len();
                     stack.push((Some(reference.name), referenced));
                 }
