@@ -156,7 +156,10 @@ impl Update<'_> {
                 let names = [read.full_name(), written.full_name()];
                 solver.charge(cost(names))?;
                 // A map's entry type is named after its field, and fields may be renamed.
-                if names[0] == names[1] || (reader.is_map() && writer.is_map()) {
+                if names[0] == names[1]
+                    || (reader.is_map() && writer.is_map())
+                    || (reader.is_map() == writer.is_map() && succeeds(solver, &read, &written)?)
+                {
                     return solver.require(
                         "",
                         (
@@ -185,6 +188,26 @@ impl Update<'_> {
             ),
         )
     }
+}
+
+/// Whether a message under another full name is the same one, moved or renamed. The wire format has no type names, but
+/// an unrelated message would lose the values, and readers interpret the well-known types by their names.
+fn succeeds(
+    solver: &mut Solver<'_>,
+    reader: &MessageDescriptor,
+    writer: &MessageDescriptor,
+) -> Step<bool> {
+    solver.charge(writer.fields().map(|field| cost([field.name()])).sum())?;
+    let is_well_known = |message: &MessageDescriptor| {
+        ["google.protobuf", "google.type", "confluent.type"].contains(&message.package_name())
+    };
+    let is_kept = |field: FieldDescriptor| {
+        let read = reader.get_field(field.number());
+        read.is_some_and(|read| read.name() == field.name())
+    };
+    Ok(!is_well_known(reader)
+        && !is_well_known(writer)
+        && (reader.name() == writer.name() || writer.fields().all(is_kept)))
 }
 
 fn oneofs(

@@ -47,6 +47,7 @@ fn schema(choice: Choice, depth: usize) -> Value {
                 .collect();
             plain
         }
+        9 if depth < 2 => json!({"if": plain, "then": inner("second"), "else": inner("third")}),
         _ => plain,
     }
 }
@@ -89,6 +90,7 @@ fn typed(choice: Choice, kind: &str, depth: usize) -> Value {
                     .collect(),
             });
             maybe("additionalItems", 2, &|choice| member(choice, depth));
+            maybe("contains", 6, &|choice| member(choice, depth));
             maybe("uniqueItems", 3, &|choice| json!(choice.one_in("value", 2)));
             &["minItems", "maxItems"]
         }
@@ -101,6 +103,16 @@ fn typed(choice: Choice, kind: &str, depth: usize) -> Value {
                     .collect()
             });
             maybe("additionalProperties", 2, &|choice| member(choice, depth));
+            maybe(
+                "patternProperties",
+                4,
+                &|choice| json!({choice.pick("pattern", &["^x", "^[ax]"]): member(choice, depth)}),
+            );
+            maybe(
+                "propertyNames",
+                6,
+                &|choice| json!({"maxLength": choice.below("value", 3)}),
+            );
             maybe("required", 3, &|choice| {
                 json!(choice.subset("names", &NAMES))
             });
@@ -118,21 +130,37 @@ fn typed(choice: Choice, kind: &str, depth: usize) -> Value {
     schema
 }
 
-/// Gives every object the same `patternProperties`, because changes to those are not compared.
-fn add_patterns(schema: &mut Value) {
-    match schema {
-        Value::Array(schemas) => schemas.iter_mut().for_each(add_patterns),
-        Value::Object(keywords) => {
-            keywords.values_mut().for_each(add_patterns);
-            if keywords.contains_key("properties") {
-                keywords.insert(
-                    "patternProperties".to_owned(),
-                    json!({"^x": {"type": "number"}}),
-                );
-            }
+/// Draft 2020-12: an object or a tuple that subschemas declare, and that `unevaluated*` may close.
+fn composed(choice: Choice, kind: &str, depth: usize) -> Value {
+    let leaf = |choice: Choice| choice.pick("leaf", &[json!(true), json!({"type": "number"})]);
+    let mut schema = json!({"type": kind});
+    let rest = if kind == "object" {
+        let names = choice.subset("names", &NAMES).into_iter();
+        schema["properties"] = names.map(|name| (name, leaf(choice.at(name)))).collect();
+        if choice.one_in("required", 3) {
+            schema["required"] = json!([choice.pick("name", &NAMES)]);
+        }
+        "unevaluatedProperties"
+    } else {
+        let items = 0..1 + choice.below("length", 3);
+        schema["prefixItems"] = items.map(|index| leaf(choice.at(index))).collect();
+        "unevaluatedItems"
+    };
+    if !choice.one_in("open", 4) && (depth == 0 || choice.one_in("nested", 8)) {
+        schema[rest] = choice.pick("rest", &[json!(false), json!({"type": "string"})]);
+    }
+    let inner = |label: &str| composed(choice.at(label), kind, depth + 1);
+    match choice.below("form", 4 + 4 * depth) {
+        _ if depth == 2 => {}
+        0 => schema["allOf"] = json!([inner("first"), inner("second")]),
+        1 => schema["anyOf"] = json!([inner("first"), inner("second")]),
+        2 => {
+            schema["if"] = json!({"type": kind, "required": ["a"], "minItems": 2});
+            (schema["then"], schema["else"]) = (inner("first"), inner("second"));
         }
         _ => {}
     }
+    schema
 }
 
 fn scalar(choice: Choice, kind: &str) -> Value {
@@ -165,6 +193,20 @@ fn accepts(schema: &Schema, value: &Value) -> bool {
 
 #[test]
 fn a_compatible_reader_accepts_the_writers_values() {
+    check(|choice| schema(choice, 0));
+}
+
+#[test]
+fn the_same_holds_with_unevaluated_properties_and_items() {
+    check(|choice| {
+        let kind = choice.pick("type", &["object", "object", "array"]);
+        let mut schema = composed(choice, kind, 0);
+        schema["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
+        schema
+    });
+}
+
+fn check(generate: fn(Choice) -> Value) {
     let mut values: Vec<_> = (0..400)
         .map(|seed| value(Choice::original_and_mutant(seed)[0], 0))
         .collect();
@@ -172,12 +214,9 @@ fn a_compatible_reader_accepts_the_writers_values() {
     values.dedup();
     let (mut total, mut compatible, mut checked) = (0, 0, 0);
     for seed in seeds() {
-        let mut texts = Choice::original_and_mutant(seed).map(|choice| schema(choice, 0));
+        let texts = Choice::original_and_mutant(seed).map(generate);
         if texts[0] == texts[1] {
             continue;
-        }
-        if seed % 4 == 0 {
-            texts.iter_mut().for_each(add_patterns);
         }
         let [a, b] = texts.map(|text| parse(Format::Json, text));
         for (writer, reader) in [(&a, &b), (&b, &a)] {

@@ -23,6 +23,24 @@ fn narrowing(narrow: Schema, wide: Schema) -> Vec<String> {
 }
 
 #[test]
+fn branches_under_unevaluated_properties_cannot_multiply() {
+    let next = |index: usize, name: &str| json!({"properties": {format!("{name}{index}"): {}}, "anyOf": [{"$ref": format!("#/$defs/{}", index + 1)}]});
+    let mut levels: serde_json::Value = (0..40)
+        .map(|index| {
+            (
+                index.to_string(),
+                json!({"anyOf": [next(index, "a"), next(index, "b")]}),
+            )
+        })
+        .collect();
+    levels["40"] = json!({"type": "object"});
+    let schema = json!({"$schema": "https://json-schema.org/draft/2020-12/schema", "$ref": "#/$defs/0", "$defs": levels,
+        "unevaluatedProperties": false});
+    let schema = parse(Format::Json, schema);
+    assert_eq!(refusals(&schema, &schema), ["COMPARISON_TOO_COMPLEX #/"]);
+}
+
+#[test]
 fn a_long_chain_of_shared_avro_records() {
     // The field that defines the records has a different name in each schema, so the comparison starts at the last link.
     let chain = |leaf: &str| {

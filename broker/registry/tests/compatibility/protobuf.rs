@@ -51,6 +51,40 @@ fn scalars_change_only_within_their_encoding() {
 }
 
 #[test]
+fn an_imported_message_can_move_or_be_renamed() {
+    let order = |package: &str, name: &str, fields: &str| {
+        parse_with_reference(
+            Format::Protobuf,
+            &format!(
+                "syntax = 'proto3'; import 'm'; message Order {{ {package}.{name} total = 1; }}"
+            ),
+            "m",
+            &format!("syntax = 'proto3'; package {package}; message {name} {{ {fields} }}"),
+        )
+    };
+    let (old, unrelated) = (
+        order("a", "Money", "int64 cents = 1;"),
+        "FIELD_NAMED_TYPE_CHANGED #/Order/1",
+    );
+    for (package, name, fields, expected) in [
+        ("b", "Money", "int64 cents = 1;", ""),
+        ("b", "Money", "int64 minor = 1; string currency = 2;", ""),
+        ("a", "Amount", "int64 cents = 1; string currency = 2;", ""),
+        (
+            "b",
+            "Money",
+            "string cents = 1;",
+            "FIELD_SCALAR_KIND_CHANGED #/Money/1",
+        ),
+        ("a", "Weight", "int64 grams = 1;", unrelated),
+        ("google.type", "Money", "int64 cents = 1;", unrelated),
+    ] {
+        let found = refusals(&old, &order(package, name, fields));
+        assert_eq!(found.concat(), expected, "{package}.{name} {fields}");
+    }
+}
+
+#[test]
 fn imported_messages_are_compared_where_they_are_used() {
     let order = |path: &str, imported: &str| {
         let text =

@@ -13,6 +13,7 @@ use crate::compatibility::solver::{Pair, Solver, Step, cost};
 #[derive(Clone, Copy)]
 enum Member<'a> {
     Property(&'a str),
+    Pattern(&'a str),
     Item(usize),
 }
 
@@ -20,6 +21,7 @@ impl Display for Member<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Property(name) => write!(f, "/properties/{}", escape(name)),
+            Self::Pattern(pattern) => write!(f, "/patternProperties/{}", escape(pattern)),
             Self::Item(index) => write!(f, "/items/{index}"),
         }
     }
@@ -63,7 +65,7 @@ impl Member<'_> {
             return Ok(());
         }
         let noun = match self {
-            Self::Property(_) => "PROPERTY",
+            Self::Property(_) | Self::Pattern(_) => "PROPERTY",
             Self::Item(_) => "ITEM",
         };
         solver.refuse(format_args!("{noun}_{change}"), self, text)
@@ -94,6 +96,9 @@ pub fn objects(
             }
         }
     }
+    pattern_properties(solver, patterns, reader, writer)?;
+    conditional_properties(solver, patterns, reader, writer)?;
+    solver.require("/propertyNames", (reader.names, writer.names))?;
     required(solver, reader, writer)?;
     additional(
         solver,
@@ -130,6 +135,8 @@ pub fn arrays(solver: &mut Solver<'_>, reader: &Array<'_>, writer: &Array<'_>) -
             (reader.rest, writer.rest),
         )?;
     }
+    conditional_items(solver, reader, writer)?;
+    contains(solver, reader, writer)?;
     if reader.keywords["uniqueItems"] == true && writer.keywords["uniqueItems"] != true {
         constraints::refuse(
             solver,
@@ -140,6 +147,127 @@ pub fn arrays(solver: &mut Solver<'_>, reader: &Array<'_>, writer: &Array<'_>) -
         )?;
     }
     constraints::range(solver, constraints::ITEMS, reader.keywords, writer.keywords)
+}
+
+fn pattern_properties(
+    solver: &mut Solver<'_>,
+    patterns: &Patterns,
+    reader: &Object<'_>,
+    writer: &Object<'_>,
+) -> Step {
+    let find = |object: &Object<'_>, pattern: &str| {
+        let found = object.patterns.iter().find(|(own, _)| *own == pattern);
+        found.map(|(_, schema)| *schema)
+    };
+    for &(pattern, read) in &reader.patterns {
+        solver.charge(cost([pattern]) * (1 + writer.patterns.len()))?;
+        if let Some(written) = find(writer, pattern) {
+            solver.require(Member::Pattern(pattern), (read, written))?;
+            continue;
+        }
+        // Any of the writer's patterns can match the same names.
+        let others = writer.patterns.iter().map(|(_, schema)| *schema);
+        for written in others.chain([writer.additional]) {
+            Member::Pattern(pattern).added(solver, read, written)?;
+        }
+        for (name, &written) in writer.properties.iter().filter(|_| read != ANY) {
+            if reader.properties.contains_key(name)
+                && patterns.matches(solver, pattern, name)? != Some(false)
+            {
+                Member::Pattern(pattern).added(solver, read, written)?;
+            }
+        }
+    }
+    for &(pattern, written) in &writer.patterns {
+        solver.charge(cost([pattern]) * (1 + reader.patterns.len()))?;
+        if find(reader, pattern).is_none() {
+            Member::Pattern(pattern).removed(solver, reader.additional, written)?;
+        }
+    }
+    Ok(())
+}
+
+/// A property that a branch of the writer may declare can have any value. If the reader declares it in the same places,
+/// the comparison of the branches decides.
+fn conditional_properties(
+    solver: &mut Solver<'_>,
+    patterns: &Patterns,
+    reader: &Object<'_>,
+    writer: &Object<'_>,
+) -> Step {
+    let (read, written) = (&reader.conditional, &writer.conditional);
+    solver.charge(cost(written.names.keys()) + cost(written.patterns.keys()))?;
+    let covers = |read: Option<&Vec<u64>>, written: &[u64]| {
+        let mut read = read.into_iter().flatten();
+        written.iter().all(|place| read.any(|other| other == place))
+    };
+    for (name, places) in &written.names {
+        solver.charge(places.len())?;
+        if covers(read.names.get(name), places) {
+            continue;
+        }
+        let schemas = match reader.properties.get(name) {
+            Some(schema) => vec![*schema],
+            None => patterns.schemas_for(solver, reader, name)?,
+        };
+        for schema in schemas {
+            Member::Property(name).removed(solver, schema, ANY)?;
+        }
+    }
+    for (pattern, places) in &written.patterns {
+        if !covers(read.patterns.get(pattern), places) {
+            Member::Pattern(pattern).removed(solver, reader.additional, ANY)?;
+        }
+    }
+    Ok(())
+}
+
+/// An item that a branch of the writer, or its `contains`, may evaluate can have any value. The reader exempts it from
+/// `unevaluatedItems` only if its subschemas evaluate the same items.
+fn conditional_items(solver: &mut Solver<'_>, reader: &Array<'_>, writer: &Array<'_>) -> Step {
+    solver.charge(writer.conditional.len())?;
+    let longest = writer.conditional.iter().copied().max().unwrap_or_default();
+    let items = reader.tuple.iter().enumerate().take(longest);
+    for (index, &read) in items.skip(writer.tuple.len()) {
+        Member::Item(index).added(solver, read, ANY)?;
+    }
+    let declared = reader.tuple.len().max(writer.tuple.len());
+    match longest > declared && reader.conditional != writer.conditional {
+        true => Member::Item(declared).removed(solver, reader.rest, ANY),
+        false => Ok(()),
+    }
+}
+
+fn contains(solver: &mut Solver<'_>, reader: &Array<'_>, writer: &Array<'_>) -> Step {
+    let Some(read) = reader.contains else {
+        return Ok(());
+    };
+    let Some(written) = writer.contains else {
+        return solver.refuse(
+            "CONTAINS_ADDED",
+            "/contains",
+            "only the reader requires an item of this kind",
+        );
+    };
+    solver.require("/contains", (read, written))?;
+    let bounds = |array: &Array<'_>| {
+        let bound = |keyword: &str| array.keywords[keyword].as_f64();
+        let max = bound("maxContains").unwrap_or(f64::INFINITY);
+        (bound("minContains").unwrap_or(1.0), max)
+    };
+    let ((min, max), (written_min, written_max)) = (bounds(reader), bounds(writer));
+    // A schema that matches more items can exceed the maximum.
+    if min > written_min
+        || max < written_max
+        || (max.is_finite() && !solver.holds((written, read))?)
+    {
+        return solver.refuse(
+            "CONTAINS_NARROWED",
+            "/contains",
+            "the writer allows a number of matching items that the reader does not",
+        );
+    }
+    Ok(())
 }
 
 fn additional(solver: &mut Solver<'_>, name: &str, path: &str, pair: Pair) -> Step {

@@ -1,19 +1,26 @@
 //! Splits JSON schemas into nodes that each make one kind of assertion.
 //!
 //! `{"type": "string", "enum": [..]}` becomes an `allOf` of two nodes, and a list of types becomes an `anyOf`.
+//! `unevaluatedProperties` closes the object in each subschema that applies to the same value.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     ptr,
+    rc::Rc,
 };
 
 use ottla_schema::json::JsonSchema;
 use serde_json::Value;
 
+use super::evaluated::{EVERY_NAME, Evaluated};
+
 pub type Id = usize;
 /// The schemas `true` and `false`.
 pub const ANY: Id = 0;
 pub const NEVER: Id = 1;
+
+/// The subschemas and names that are visited or copied for the `unevaluated*` keywords of one schema.
+const MAX_WORK: usize = 1_000_000;
 
 /// Without `type`, these keywords imply one.
 const IMPLIED_TYPES: [(&str, &[&str]); 4] = [
@@ -30,6 +37,7 @@ const IMPLIED_TYPES: [(&str, &[&str]); 4] = [
             "dependentRequired",
             "dependentSchemas",
             "propertyNames",
+            "unevaluatedProperties",
         ],
     ),
     (
@@ -42,6 +50,7 @@ const IMPLIED_TYPES: [(&str, &[&str]); 4] = [
             "maxItems",
             "uniqueItems",
             "contains",
+            "unevaluatedItems",
         ],
     ),
     (
@@ -64,7 +73,8 @@ pub enum Node<'a> {
     /// The JSON texts of the values of `enum` or `const`.
     Enum(BTreeSet<String>),
     Not(Id),
-    Conditional,
+    /// `if`, `then` and `else`.
+    Conditional([Id; 3]),
     Combined(Combined),
     /// A type name and the schema that holds its constraints.
     Scalar(&'a str, &'a Value),
@@ -91,6 +101,9 @@ pub struct Object<'a> {
     pub properties: BTreeMap<&'a str, Id>,
     pub patterns: Vec<(&'a str, Id)>,
     pub additional: Id,
+    /// What only some branches declare. `additional` applies to it unless such a branch matches.
+    pub conditional: Evaluated<'a>,
+    pub names: Id,
     /// For each required property, whether it has a default.
     pub required: BTreeMap<&'a str, bool>,
     pub dependent_names: BTreeMap<&'a str, BTreeSet<&'a str>>,
@@ -102,6 +115,9 @@ pub struct Array<'a> {
     pub tuple: Vec<Id>,
     /// The schema of the items after the tuple.
     pub rest: Id,
+    /// The numbers of leading items that subschemas may evaluate, and so exempt from `rest`.
+    pub conditional: Vec<usize>,
+    pub contains: Option<Id>,
 }
 
 impl Combinator {
@@ -122,7 +138,7 @@ impl Node<'_> {
             Self::Reference(_) => "$ref",
             Self::Enum(_) => "enum",
             Self::Not(_) => "not",
-            Self::Conditional => "if",
+            Self::Conditional(_) => "if",
             Self::Combined(combined) if combined.explicit => combined.combinator.keyword(),
             Self::Combined(Combined {
                 combinator: Combinator::All,
@@ -144,47 +160,74 @@ enum Draft {
 }
 
 /// The nodes of both schemas, and the ids of their roots. They share one list because `not` swaps their roles.
-pub fn build<'a>(schemas: [&'a JsonSchema; 2]) -> (Vec<Node<'a>>, [Id; 2]) {
+/// `None` if that takes too much work.
+pub fn build<'a>(schemas: [&'a JsonSchema; 2]) -> Option<(Vec<Node<'a>>, [Id; 2])> {
     let mut nodes = vec![Node::Any, Node::Never];
-    let roots = schemas.map(|schema| {
+    let [first, second] = schemas.map(|schema| {
         let mut builder = Builder {
             schema,
             nodes: &mut nodes,
             ids: HashMap::new(),
             pending: Vec::new(),
             draft: Draft::UpTo7,
+            closures: Vec::new(),
+            closure: None,
+            work: 0,
         };
         let root = builder.id(schema.document());
-        while let Some((id, value, inherited)) = builder.pending.pop() {
+        while let Some((id, value, inherited, closure)) = builder.pending.pop() {
             builder.draft = match value["$schema"].as_str() {
                 None => inherited,
                 Some(url) if url.contains("2020-12") => Draft::Of2020,
                 Some(url) if url.contains("2019-09") => Draft::Of2019,
                 Some(_) => Draft::UpTo7,
             };
+            builder.closure = builder.own_closure(value).or(closure);
             builder.nodes[id] = builder.node(value);
+            if builder.work > MAX_WORK {
+                return None;
+            }
         }
-        root
+        Some(root)
     });
-    (nodes, roots)
+    Some((nodes, [first?, second?]))
+}
+
+/// An `unevaluatedProperties`, as it applies to the schema that has it or to one of its branches.
+#[derive(Clone)]
+struct Closure<'a> {
+    owner: &'a Value,
+    rest: Id,
+    certain: Evaluated<'a>,
+    possible: Rc<Evaluated<'a>>,
 }
 
 struct Builder<'a, 'b> {
     schema: &'a JsonSchema,
     nodes: &'b mut Vec<Node<'a>>,
-    ids: HashMap<*const Value, Id>,
-    pending: Vec<(Id, &'a Value, Draft)>,
+    ids: HashMap<(*const Value, Option<usize>), Id>,
+    pending: Vec<(Id, &'a Value, Draft, Option<usize>)>,
     draft: Draft,
+    closures: Vec<Closure<'a>>,
+    /// The position of the one that applies to the node being built.
+    closure: Option<usize>,
+    work: usize,
 }
 
 impl<'a> Builder<'a, '_> {
     /// Reserves an id for a subschema, whose node is built later. An absent subschema allows everything.
     fn id(&mut self, value: &'a Value) -> Id {
+        self.id_within(value, None)
+    }
+
+    fn id_within(&mut self, value: &'a Value, closure: Option<usize>) -> Id {
         match value {
             Value::Bool(false) => NEVER,
             Value::Object(keywords) if !keywords.is_empty() => {
-                *self.ids.entry(ptr::from_ref(value)).or_insert_with(|| {
-                    self.pending.push((self.nodes.len(), value, self.draft));
+                self.work += usize::from(closure.is_some());
+                let key = (ptr::from_ref(value), closure);
+                *self.ids.entry(key).or_insert_with(|| {
+                    (self.pending).push((self.nodes.len(), value, self.draft, closure));
                     self.nodes.push(Node::Any);
                     self.nodes.len() - 1
                 })
@@ -193,11 +236,56 @@ impl<'a> Builder<'a, '_> {
         }
     }
 
+    /// What a schema evaluates for certain, and what it may evaluate.
+    fn evaluated(&mut self, value: &'a Value) -> [Evaluated<'a>; 2] {
+        [false, true].map(|branches| {
+            let mut evaluated = Evaluated::default();
+            self.work += evaluated.add(self.schema, value, value, branches);
+            evaluated
+        })
+    }
+
+    fn own_closure(&mut self, owner: &'a Value) -> Option<usize> {
+        let rest = owner.get("unevaluatedProperties");
+        let rest = rest.filter(|_| self.draft != Draft::UpTo7)?;
+        let (rest, [certain, possible]) = (self.id(rest), self.evaluated(owner));
+        self.close(Closure {
+            owner,
+            rest,
+            certain,
+            possible: Rc::new(possible),
+        })
+    }
+
+    /// `None` if it has no effect.
+    fn close(&mut self, closure: Closure<'a>) -> Option<usize> {
+        if closure.rest == ANY || closure.certain.patterns.contains_key(EVERY_NAME) {
+            return None;
+        }
+        self.closures.push(closure);
+        Some(self.closures.len() - 1)
+    }
+
+    /// The id of a subschema that applies to only some values, in which it evaluates more properties.
+    fn branch(&mut self, value: &'a Value) -> Id {
+        let Some(outer) = self.closure.filter(|_| self.work <= MAX_WORK) else {
+            return self.id(value);
+        };
+        let mut inner = self.closures[outer].clone();
+        let before = inner.certain.size();
+        self.work += before + inner.certain.add(self.schema, value, inner.owner, false);
+        let closure = match inner.certain.size() == before {
+            true => Some(outer),
+            false => self.close(inner),
+        };
+        self.id_within(value, closure)
+    }
+
     fn node(&mut self, value: &'a Value) -> Node<'a> {
         ottla_budget::check();
         let mut parts = Vec::new();
         if let Some(target) = self.schema.resolve(value) {
-            let reference = Node::Reference(self.id(target));
+            let reference = Node::Reference(self.id_within(target, self.closure));
             if self.draft == Draft::UpTo7 {
                 return reference;
             }
@@ -214,7 +302,11 @@ impl<'a> Builder<'a, '_> {
             }
             _ => {
                 for (name, keywords) in IMPLIED_TYPES {
-                    if keywords.iter().any(|keyword| value.get(keyword).is_some()) {
+                    let mut present = keywords
+                        .iter()
+                        .filter(|keyword| value.get(keyword).is_some());
+                    let is_old = self.draft == Draft::UpTo7;
+                    if present.any(|keyword| !is_old || !keyword.starts_with("unevaluated")) {
                         parts.push(self.typed(name, value));
                     }
                 }
@@ -231,10 +323,17 @@ impl<'a> Builder<'a, '_> {
                 .map(|value| Node::Enum([comparable(value)].into())),
         );
         parts.extend(value.get("not").map(|inner| Node::Not(self.id(inner))));
-        parts.extend(value.get("if").map(|_| Node::Conditional));
+        if let Some(condition) = value.get("if") {
+            let [then, otherwise] = ["then", "else"].map(|keyword| self.branch(&value[keyword]));
+            parts.push(Node::Conditional([self.id(condition), then, otherwise]));
+        }
         for combinator in [Combinator::All, Combinator::Any, Combinator::One] {
             if let Some(members) = value[combinator.keyword()].as_array() {
-                let members = members.iter().map(|member| self.id(member)).collect();
+                let id = |member| match combinator {
+                    Combinator::All => self.id_within(member, self.closure),
+                    _ => self.branch(member),
+                };
+                let members = members.iter().map(id).collect();
                 parts.push(Node::Combined(Combined {
                     combinator,
                     members,
@@ -272,11 +371,25 @@ impl<'a> Builder<'a, '_> {
             (Value::Array(tuple), rest) if self.draft == Draft::Of2020 => (&tuple[..], rest),
             (_, rest) => (&[][..], rest),
         };
-        Array {
+        let mut array = Array {
             keywords,
             tuple: tuple.iter().map(|item| self.id(item)).collect(),
             rest: self.id(rest),
+            conditional: Vec::new(),
+            contains: keywords.get("contains").map(|item| self.id(item)),
+        };
+        let unevaluated = keywords.get("unevaluatedItems");
+        if let Some(rest) = unevaluated.filter(|_| self.draft != Draft::UpTo7) {
+            let [certain, possible] = self.evaluated(keywords);
+            let length = certain.items.into_iter().max().unwrap_or_default();
+            if length != usize::MAX {
+                self.work += length;
+                array.tuple.resize(length, ANY);
+                array.rest = self.id(rest);
+                array.conditional = possible.items;
+            }
         }
+        array
     }
 
     fn object(&mut self, keywords: &'a Value) -> Object<'a> {
@@ -291,11 +404,17 @@ impl<'a> Builder<'a, '_> {
             .into_iter()
             .partition(|(_, value)| value.is_array());
         let properties = &keywords["properties"];
-        Object {
+        let dependent_schemas = schemas
+            .into_iter()
+            .map(|(name, schema)| (name, self.branch(schema)))
+            .collect();
+        let mut object = Object {
             keywords,
             properties: self.named_ids(entries(properties)),
             patterns: self.named_ids(entries(&keywords["patternProperties"])),
             additional: self.id(&keywords["additionalProperties"]),
+            conditional: Evaluated::default(),
+            names: self.id(&keywords["propertyNames"]),
             required: strings(&keywords["required"])
                 .into_iter()
                 .map(|name| (name, properties[name].get("default").is_some()))
@@ -304,8 +423,26 @@ impl<'a> Builder<'a, '_> {
                 .into_iter()
                 .map(|(name, list)| (name, strings(list)))
                 .collect(),
-            dependent_schemas: self.named_ids(schemas),
+            dependent_schemas,
+        };
+        if let Some(position) = self.closure {
+            let Closure {
+                rest,
+                certain,
+                possible,
+                ..
+            } = &self.closures[position];
+            self.work += possible.size();
+            object.additional = *rest;
+            for name in certain.names.keys() {
+                object.properties.entry(name).or_insert(ANY);
+            }
+            let own = &keywords["patternProperties"];
+            let others = certain.patterns.keys().filter(|p| own.get(p).is_none());
+            (object.patterns).extend(others.map(|pattern| (*pattern, ANY)));
+            object.conditional = possible.without(certain);
         }
+        object
     }
 
     fn named_ids<C: FromIterator<(&'a str, Id)>>(

@@ -1,21 +1,25 @@
-//! JSON Schema compatibility by Confluent's documented rules: the reader may only relax the writer's constraints.
+//! JSON Schema compatibility by Confluent's documented rules, extended to all assertions: the reader may only relax the writer's constraints.
 //!
 //! The specification defines no compatibility. These rules compare structure, so they refuse some safe changes.
 
 mod combined;
 mod constraints;
 mod content;
+mod evaluated;
 mod graph;
 mod patterns;
 
 use ottla_schema::json::JsonSchema;
 
 use super::solver::{Pair, Reason, Rules, Solver, Step, cost, solve};
-use graph::Node;
+use graph::{Id, Node};
 use patterns::Patterns;
 
 pub fn reasons(reader: &JsonSchema, writer: &JsonSchema) -> Vec<Reason> {
-    let (nodes, roots) = graph::build([reader, writer]);
+    let Some((nodes, roots)) = graph::build([reader, writer]) else {
+        let text = "unevaluatedProperties or unevaluatedItems spans too many subschemas; use fewer branches or the level NONE";
+        return vec![Reason::at_root("COMPARISON_TOO_COMPLEX", text.into())];
+    };
     solve(
         &Comparison {
             nodes,
@@ -33,7 +37,10 @@ struct Comparison<'a> {
 impl Rules for Comparison<'_> {
     fn compare(&self, solver: &mut Solver<'_>, pair @ (reader, writer): Pair) -> Step {
         match (&self.nodes[reader], &self.nodes[writer]) {
-            (Node::Any, _) | (_, Node::Never) | (Node::Conditional, Node::Conditional) => Ok(()),
+            (Node::Any, _) | (_, Node::Never) => Ok(()),
+            (Node::Conditional(reader), Node::Conditional(writer)) => {
+                conditionals(solver, *reader, *writer)
+            }
             (Node::Reference(reader), Node::Reference(writer)) => {
                 solver.require("", (*reader, *writer))
             }
@@ -88,4 +95,20 @@ impl Rules for Comparison<'_> {
             (reader, writer) => constraints::type_changed(solver, reader, writer),
         }
     }
+}
+
+/// Each branch of the reader must accept every branch of the writer from which a value can arrive.
+fn conditionals(solver: &mut Solver<'_>, reader: [Id; 3], writer: [Id; 3]) -> Step {
+    solver.require("/then", (reader[1], writer[1]))?;
+    solver.require("/else", (reader[2], writer[2]))?;
+    let stays_true = [(reader[0], writer[0]), (reader[2], writer[1])];
+    let stays_false = [(writer[0], reader[0]), (reader[1], writer[2])];
+    if solver.any_holds(stays_true)? && solver.any_holds(stays_false)? {
+        return Ok(());
+    }
+    solver.refuse(
+        "CONDITION_CHANGED",
+        "/if",
+        "the reader's condition sends values to a branch that may reject them",
+    )
 }

@@ -22,22 +22,11 @@ impl Patterns {
         object: &Object<'_>,
         name: &str,
     ) -> Step<Vec<Id>> {
-        let mut compiled = self.0.borrow_mut();
         let mut schemas = Vec::new();
         let mut matched = false;
         for &(pattern, schema) in &object.patterns {
-            solver.charge((1 + name.len()).saturating_mul(cost([name, pattern])))?;
-            if !compiled.contains_key(pattern) {
-                solver.charge(STEPS_PER_COMPILATION + pattern.len())?;
-                compiled.insert(
-                    pattern.to_owned(),
-                    ottla_budget::compile_regex(pattern, || compile(pattern)),
-                );
-            }
             // A pattern that cannot be evaluated counts as both matching and not matching.
-            let matches = compiled[pattern]
-                .as_ref()
-                .map(|regex| regex.is_match(name.as_bytes()));
+            let matches = self.matches(solver, pattern, name)?;
             matched |= matches == Some(true);
             if matches != Some(false) {
                 schemas.push(schema);
@@ -47,6 +36,26 @@ impl Patterns {
             schemas.push(object.additional);
         }
         Ok(schemas)
+    }
+
+    /// `None` if the pattern cannot be evaluated.
+    pub fn matches(
+        &self,
+        solver: &mut Solver<'_>,
+        pattern: &str,
+        name: &str,
+    ) -> Step<Option<bool>> {
+        let mut compiled = self.0.borrow_mut();
+        solver.charge((1 + name.len()).saturating_mul(cost([name, pattern])))?;
+        if !compiled.contains_key(pattern) {
+            solver.charge(STEPS_PER_COMPILATION + pattern.len())?;
+            compiled.insert(
+                pattern.to_owned(),
+                ottla_budget::compile_regex(pattern, || compile(pattern)),
+            );
+        }
+        let regex = compiled[pattern].as_ref();
+        Ok(regex.map(|regex| regex.is_match(name.as_bytes())))
     }
 }
 
