@@ -90,9 +90,9 @@ def application(name, source=None):
     return f"{_classes(f'{name}-classes', source, libraries)}:{libraries}/*"
 
 
-def node_modules():
+def node_modules(name="kafkajs", source=HERE / "kafkajs"):
     """A folder that holds package.json and node_modules."""
-    pins = [HERE / "kafkajs" / name for name in ("package.json", "package-lock.json")]
+    pins = [source / file for file in ("package.json", "package-lock.json")]
 
     def fill(folder, run):
         for pin in pins:
@@ -100,7 +100,7 @@ def node_modules():
         run("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund")
 
     need_programs({"node": "nodejs", "npm": "npm"})
-    return _install("kafkajs", pins, fill, "npm")
+    return _install(name, pins, fill, "npm")
 
 
 def sarama():

@@ -1,6 +1,5 @@
 """Calls the HTTP sources that aws.rs has created with boto3, and checks the answers and boto3's retries."""
 
-import contextlib
 import datetime
 import sys
 from typing import Any
@@ -9,7 +8,6 @@ from unittest import mock
 import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from botocore.parsers import RpcV2CBORParser
 
 SESSION = boto3.Session()
 
@@ -61,9 +59,12 @@ def writes() -> None:
     small = client("kinesis", "small")
     answer = small.put_records(StreamName="small", Records=records)
     failed, written = answer["Records"]
-    assert answer["FailedRecordCount"] == 1 and failed["ErrorCode"] == "InternalFailure", answer
+    assert answer["FailedRecordCount"] == 1 and failed["ErrorCode"] == "InvalidArgumentException", answer
     assert written["SequenceNumber"] == "0", answer
     refused(small.put_records, "InvalidArgumentException", "max.message.bytes", StreamName="small", Records=records[:1])
+    # Together, these exceed the topic's limit.
+    answer = small.put_records(StreamName="small", Records=[{"PartitionKey": "k", "Data": b"y" * 500}] * 7)
+    assert answer["FailedRecordCount"] == 0, answer
 
 
 def refusals(mode: str) -> None:
@@ -97,22 +98,6 @@ def refusals(mode: str) -> None:
     refused(paused, "ServiceUnavailableException", "PAUSED", 1, DeliveryStreamName="paused", Record={"Data": b""})
 
 
-def cbor() -> None:
-    def as_cbor(request: Any, **_: Any) -> None:
-        request.headers.replace_header("Content-Type", "application/x-amz-cbor-1.1")
-
-    bodies = []
-    kinesis = client("kinesis")
-    kinesis.meta.events.register("before-sign", as_cbor)
-    kinesis.meta.events.register("before-parse", lambda response_dict, **_: bodies.append(response_dict["body"]))
-    with contextlib.suppress(ClientError, UnicodeDecodeError):
-        kinesis.put_record(StreamName="events", PartitionKey="k", Data=b"refused")
-    parser = RpcV2CBORParser()
-    error = parser.parse_data_item(parser.get_peekable_stream_from_bytes(bodies[0]))
-    assert error["__type"] == "SerializationException" and "aws.cborEnabled=false" in error["message"], error
-
-
 writes()
 refusals("standard")
 refusals("legacy")
-cbor()

@@ -4,6 +4,7 @@ mod aws;
 mod durability;
 mod lines;
 mod logins;
+mod sdks;
 mod shutdown;
 mod workers;
 

@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::http2;
 use super::policy::Failure;
 use super::report::Outcome;
 use super::routes::{FAILURE_DELAY, Service, closing};
@@ -155,7 +156,7 @@ async fn connection(
         if !stream.peek(&mut [0]).await.is_ok_and(|read| read > 0) {
             return;
         }
-        match tls.accept(stream).await {
+        match tls.accept_http(stream, service.speaks_http2).await {
             Ok((stream, certificate)) => {
                 let client = Client {
                     certificate,
@@ -185,22 +186,29 @@ async fn connection(
 }
 
 async fn requests(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     client: Client,
     service: Service,
     bounds: Bounds,
 ) {
     let router = TowerToHyperService::new(service.router);
-    let answer = service_fn(move |mut request: hyper::Request<Incoming>| {
+    let respond = move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(client.clone());
         let (response, client) = (router.call(request), client.clone());
         async move {
             let Ok(response) = response.await;
-            Ok::<_, Infallible>(match client.is_admitted() {
+            match client.is_admitted() {
                 true => response,
                 false => closing(response),
-            })
+            }
         }
+    };
+    if service.speaks_http2 {
+        return http2::serve(stream, respond, bounds).await;
+    }
+    let answer = service_fn(move |request| {
+        let response = respond(request);
+        async move { Ok::<_, Infallible>(response.await) }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())

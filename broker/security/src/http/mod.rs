@@ -8,6 +8,7 @@ mod changes;
 pub mod common;
 mod guesses;
 mod hooks;
+mod http2;
 mod listener;
 mod passwords;
 mod policy;

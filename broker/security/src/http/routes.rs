@@ -45,13 +45,24 @@ pub struct Routes<S>(Vec<(&'static str, Permission, MethodRouter<S>)>);
 pub struct Service {
     pub(super) router: Router,
     pub(super) policy: Arc<Policy>,
+    pub(super) speaks_http2: bool,
 }
 
 impl Service {
     /// For handlers whose logins depend on the request. Each finds the [`Client`] among the request's extensions, and
     /// admits it after a login. `policy` only reports failed TLS handshakes.
     pub fn unguarded(router: Router, policy: Arc<Policy>) -> Service {
-        Service { router, policy }
+        Service {
+            router,
+            policy,
+            speaks_http2: false,
+        }
+    }
+
+    /// Also accepts HTTP/2: by ALPN, or with prior knowledge.
+    pub fn with_http2(mut self) -> Service {
+        self.speaks_http2 = true;
+        self
     }
 }
 
@@ -105,10 +116,7 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         for (path, permission, route) in self.0 {
             router = router.route(path, route.route_layer(guard(permission)));
         }
-        Service {
-            router: router.with_state(state),
-            policy: policy.clone(),
-        }
+        Service::unguarded(router.with_state(state), policy.clone())
     }
 }
 

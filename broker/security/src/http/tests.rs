@@ -76,6 +76,77 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
     matches!(read, Ok(Err(_)))
 }
 
+/// Sends `GET /` on this many HTTP/2 streams, each after the previous response, and never acknowledges GOAWAY. Returns
+/// the types of the frames that arrive until the server closes the connection.
+async fn http2_frames(is_admitted: bool, wait: Duration, requests: u32) -> Vec<u8> {
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut stream = TcpStream::connect(socket.local_addr().unwrap())
+        .await
+        .unwrap();
+    let handler = move |client: axum::Extension<super::Client>| async move {
+        if is_admitted {
+            client.admit();
+        }
+    };
+    let router = axum::Router::new().fallback(handler);
+    let service = super::Service::unguarded(router, Arc::new(policy(&USER).unwrap()));
+    let bounds = Bounds {
+        login_wait: wait,
+        header_wait: wait,
+        ..super::common::BOUNDS
+    };
+    let tls = None;
+    tokio::spawn(
+        Listener {
+            socket,
+            tls,
+            bounds,
+        }
+        .serve(service.with_http2()),
+    );
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    stream.write_all(preface).await.unwrap();
+    let (mut kinds, mut ids) = (Vec::new(), (0..requests).map(|index| 2 * index + 1));
+    loop {
+        if kinds.last().is_none_or(|kind| *kind == HEADERS)
+            && let Some(id) = ids.next()
+        {
+            let frame = [
+                &[0, 0, 3, HEADERS, 5][..],
+                &id.to_be_bytes(),
+                b"\x82\x86\x84",
+            ];
+            let _ = stream.write_all(&frame.concat()).await;
+        }
+        let mut head = [0; 9];
+        let read = tokio::time::timeout(Duration::from_secs(60), stream.read_exact(&mut head));
+        if read.await.expect("the connection ends").is_err() {
+            return kinds;
+        }
+        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+        let _ = stream.read_exact(&mut vec![0; length as usize]).await;
+        kinds.push(head[3]);
+    }
+}
+
+const HEADERS: u8 = 1;
+const GOAWAY: u8 = 7;
+
+#[tokio::test]
+async fn an_http2_connection_ends_when_it_idles_or_fails_to_log_in() {
+    let responses = |kinds: &[u8]| kinds.iter().filter(|kind| **kind == HEADERS).count();
+    let idle = http2_frames(true, Duration::from_secs(2), 100).await;
+    assert!(
+        responses(&idle) == 100 && idle.contains(&GOAWAY),
+        "{idle:?}"
+    );
+    let refused = http2_frames(false, LONG, 100).await;
+    assert!(
+        responses(&refused) < 70 && refused.contains(&GOAWAY),
+        "{refused:?}"
+    );
+}
+
 #[tokio::test]
 async fn only_a_connection_that_logs_in_outlives_the_login_wait() {
     let address = serve(10, Duration::from_secs(1)).await;

@@ -197,6 +197,7 @@ fn builder(
         let prime = BigNum::get_rfc3526_prime_2048()?;
         let group = Dh::from_pqg(prime, None, BigNum::from_u32(2)?)?;
         builder.set_tmp_dh(&group)?;
+        super::alpn::prepare(&mut builder);
     }
     if verify != SslVerifyMode::NONE {
         trust(&mut builder, trusted, settings.role)?;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tracing::warn;
 
-use super::name;
 use super::reload::Reloading;
 use super::settings::{ClientAuth, Role};
 use super::stream::TlsStream;
 use super::trial::Uses;
+use super::{alpn, name};
 use crate::{Lookup, Principal, SettingsError};
 
 /// Subjects in error messages are cut to this many characters.
@@ -73,8 +73,20 @@ impl Acceptor {
         &self,
         stream: S,
     ) -> io::Result<(TlsStream<S>, Option<Principal>)> {
+        self.accept_http(stream, false).await
+    }
+
+    pub(crate) async fn accept_http<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        offers_http2: bool,
+    ) -> io::Result<(TlsStream<S>, Option<Principal>)> {
         let context = self.0.current();
-        let stream = TlsStream::handshake(context.server()?, stream).await?;
+        let mut ssl = context.server()?;
+        if offers_http2 {
+            alpn::offer_http2(&mut ssl);
+        }
+        let stream = TlsStream::handshake(ssl, stream).await?;
         let Some(certificate) = stream.ssl().peer_certificate() else {
             return Ok((stream, None));
         };

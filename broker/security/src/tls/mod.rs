@@ -3,6 +3,7 @@
 //! [`Acceptor`] and [`Connector`] run handshakes. Both reload their files when these change, and keep the previous
 //! certificates if the new ones cannot be used. [`Stores`] converts the same settings for libraries that take PEM.
 
+mod alpn;
 mod context;
 mod crl;
 mod der;

@@ -85,7 +85,7 @@ pub fn service(
         }
     });
     let router = Router::new().route("/health", get(health));
-    Service::unguarded(router.fallback(handle).with_state(server), policy)
+    Service::unguarded(router.fallback(handle).with_state(server), policy).with_http2()
 }
 
 async fn health(State(server): State<Arc<Server>>) -> (StatusCode, &'static str) {

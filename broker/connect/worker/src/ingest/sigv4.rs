@@ -16,6 +16,8 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SKEW_MAX_MS: i64 = 15 * 60_000;
 /// Without these, a signature could be used for another host, time or operation.
 const REQUIRED_HEADERS: [&str; 3] = ["host", "x-amz-date", "x-amz-target"];
+/// HTTP/2's name for `Host`. The SDK for JavaScript signs the host under this name.
+const AUTHORITY: &str = ":authority";
 const ENCODED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -104,7 +106,10 @@ impl Signature {
                 &date[..8]
             )));
         }
-        let is_signed = |name: &str| signed.split(';').any(|signed| signed == name);
+        let is_signed = |name: &str| {
+            let mut all = signed.split(';');
+            all.any(|signed| signed == name || (signed, name) == (AUTHORITY, "host"))
+        };
         if let Some(name) = REQUIRED_HEADERS.iter().find(|name| !is_signed(name)) {
             return Err(bad(&format!("the header {name} must be signed")));
         }
@@ -154,7 +159,15 @@ fn canonical(request: &Parts, signed: &str) -> Sha256 {
     let mut hash = Sha256::new();
     hash.update(format!("{}\n{path}\n{}\n", request.method, query.join("&")));
     for name in signed.split(';') {
-        let values = request.headers.get_all(name).into_iter().map(|value| {
+        let header = if name == AUTHORITY { "host" } else { name };
+        if header == "host"
+            && !request.headers.contains_key(header)
+            && let Some(authority) = request.uri.authority()
+        {
+            hash.update(format!("{name}:{authority}\n"));
+            continue;
+        }
+        let values = request.headers.get_all(header).into_iter().map(|value| {
             let value = String::from_utf8_lossy(value.as_bytes());
             value.split_ascii_whitespace().collect::<Vec<_>>().join(" ")
         });

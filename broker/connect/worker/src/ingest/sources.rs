@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 
 use super::keys::Config;
 use super::refusal::{Reason, Refusal};
+use super::topic;
 use super::writer::Writer;
 use crate::registry::Class;
 
@@ -107,12 +108,15 @@ impl Sources {
             let open = || -> Result<Source, WorkerError> {
                 let (resolved, kafka) = connectors.clients(&shown)?;
                 let config = Config::read(&resolved, connectors.worker())?;
+                let runtime = Handle::current();
+                let batch_limit = topic::batch_limit(&config.topic, &kafka, &runtime);
                 let writer = Writer::new(
                     kafka.producer,
                     &name,
                     &config,
+                    batch_limit,
                     memory_bytes,
-                    Handle::current(),
+                    runtime,
                 )?;
                 Ok(Source {
                     config,

@@ -26,11 +26,21 @@ use super::writer::{Position, Written};
 const DELIVERY: (&str, &str) = ("x-amz-firehose-request-id", "id");
 const PUT_RECORDS: (&str, &str) = ("x-amz-target", "Kinesis_20131202.PutRecords");
 const PUT_BATCH: (&str, &str) = ("x-amz-target", "Firehose_20150804.PutRecordBatch");
+const CBOR_ONE: (&str, &str) = ("x-amz-target", "Kinesis_20131202.PutRecord cbor");
+const CBOR_RECORDS: (&str, &str) = ("x-amz-target", "Kinesis_20131202.PutRecords cbor");
+/// Maps and arrays without a length, as the SDKs for Java write them; data in chunks; a null and an unknown field.
+const CBOR: &[u8] = b"\xbf\x67Records\x9f\xbf\x64Data\x5f\x41\xff\x42\x00z\xff\x6cPartitionKey\x62\xc3\xa9\xff\
+    \xa3\x64Data\x40\x61?\xc1\x81\xa1\x01\x02\x6cPartitionKey\x61k\xff\x69StreamARN\xf6\x6aStreamName\x61t\xff";
 const LINES: (&str, &str) = ("content-type", "application/x-ndjson");
 
+/// A target that ends with ` cbor` also selects that encoding.
 fn protocol((name, value): (&'static str, &str)) -> Protocol {
-    let header = (HeaderName::from_static(name), value.parse().unwrap());
-    Protocol::of(&HeaderMap::from_iter([header]))
+    let (value, encoding) = value.split_once(' ').unwrap_or((value, "json"));
+    let content_type = format!("application/x-amz-{encoding}-1.1");
+    let headers = [("content-type", content_type.as_str()), (name, value)];
+    let headers =
+        headers.map(|(name, value)| (HeaderName::from_static(name), value.parse().unwrap()));
+    Protocol::of(&HeaderMap::from_iter(headers))
 }
 
 fn format(is_cloudwatch: bool, key_field: Option<&str>) -> Format {
@@ -203,6 +213,41 @@ fn limits_name_their_cause() {
 }
 
 #[test]
+fn cbor_carries_binary_data() {
+    let read = |header, body: &[u8]| {
+        let found = records(header, &format(false, None), body).map_err(|refusal| refusal.message);
+        found.map(|all| Vec::from_iter(all.into_iter().map(|r| (r.key.unwrap(), r.value))))
+    };
+    let pair = |key: &'static str, value| (Bytes::from(key), Bytes::from_static(value));
+    let expected = vec![pair("é", b"\xff\x00z"), pair("k", b"")];
+    assert_eq!(read(CBOR_RECORDS, CBOR), Ok(expected));
+    let one = b"\xa3\x6aStreamName\x61t\x6cPartitionKey\x61k\x64Data\x41x";
+    assert_eq!(read(CBOR_ONE, one), Ok(vec![pair("k", b"x")]));
+    let many = [
+        &b"\xa1\x67Records\x9f"[..],
+        &b"\xa1\x64Data\x40".repeat(501),
+    ]
+    .concat();
+    for (body, why) in [
+        (&many[..], "more than 500 records"),
+        (
+            &[&b"\xa1\x61?"[..], &[0x9f; 100_000]].concat(),
+            "nested too deeply",
+        ),
+        (&[CBOR, b"\x00"].concat(), "trailing bytes"),
+        (&CBOR[..CBOR.len() - 1], "end of input"),
+        (
+            b"\xa1\x67Records\x9b\xff\xff\xff\xff\xff\xff\xff\xff\xa0",
+            "no Data",
+        ),
+        (one, "has no record"),
+    ] {
+        let message = read(CBOR_RECORDS, body).unwrap_err();
+        assert!(message.contains(why), "{why}: {message}");
+    }
+}
+
+#[test]
 fn memory_is_shared_and_returned() {
     let whole = Budget::new(100);
     let share = whole.share(50);
@@ -268,6 +313,10 @@ async fn failed_records_are_listed_unless_all_failed() {
         answer(PUT_BATCH, vec![good.clone(), bad.clone()]).await,
         (200, expected)
     );
+    let large = Err(Reason::TooLarge.because("large"));
+    let (_, body) = answer(PUT_RECORDS, vec![good.clone(), bad.clone(), large]).await;
+    assert_eq!(body["Records"][1]["ErrorCode"], "InternalFailure");
+    assert_eq!(body["Records"][2]["ErrorCode"], "InvalidArgumentException");
     assert_eq!(
         answer(PUT_RECORDS, vec![bad.clone(), bad.clone()]).await.0,
         503
@@ -300,6 +349,7 @@ fn bodies() -> impl Strategy<Value = Vec<u8>> {
                 .to_string()
                 .into_bytes()
         ),
+        mutated(CBOR.to_vec()),
         mutated(delivery(&[gzip(&payload("g", 2))])),
         mutated(payload("g", 2)).prop_map(|payload| delivery(&[gzip(&payload)])),
         mutated(gzip(&payload("g", 2))).prop_map(|data| delivery(&[data])),
@@ -311,7 +361,7 @@ proptest! {
 
     #[test]
     fn any_body_is_refused_or_gives_valid_records(body in bodies()) {
-        for header in [LINES, DELIVERY, PUT_RECORDS, PUT_BATCH, ("x-amz-target", "Kinesis_20131202.PutRecord")] {
+        for header in [LINES, DELIVERY, PUT_RECORDS, PUT_BATCH, CBOR_ONE, CBOR_RECORDS, ("x-amz-target", "Kinesis_20131202.PutRecord")] {
             for format in [format(false, None), format(true, None), format(false, Some("a.b"))] {
                 for record in records(header, &format, &body).unwrap_or_default() {
                     if format.is_cloudwatch || format.key_field.is_some() {

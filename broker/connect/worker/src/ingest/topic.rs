@@ -1,4 +1,4 @@
-//! The work of an HTTP source's task: it creates the topic, or reports why it cannot be used.
+//! An HTTP source's topic. The task creates it, or reports why it cannot be used.
 
 use std::time::Duration;
 
@@ -6,14 +6,30 @@ use ottla_connect::config::Props;
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::clients::brokers::Brokers;
 use ottla_connect_sdk::sinks::context::KafkaClients;
-use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::error::RDKafkaErrorCode;
 use tokio::runtime::Handle;
 
 use super::keys::Config;
+use super::writer::FRAMING_BYTES;
 
 const CREATE_WAIT: Duration = Duration::from_secs(10);
 const CREATION: &str = "topic.creation.enable";
+/// A request waits for this while its source opens.
+const DESCRIBE_WAIT: Duration = Duration::from_secs(2);
+const BATCH_LIMIT: &str = "max.message.bytes";
+/// Kafka's default. A record of 1 MiB does not fit it, because of its framing.
+const DEFAULT_BATCH_LIMIT: usize = (1 << 20) + 12;
+
+/// The topic's `max.message.bytes`, if the brokers respond and the ACLs show it. Blocks for a bounded time.
+pub fn batch_limit(topic: &str, kafka: &KafkaClients, runtime: &Handle) -> Option<usize> {
+    let admin = kafka.admin.admin().ok()?;
+    let options = AdminOptions::new().request_timeout(Some(DESCRIBE_WAIT));
+    let resource = ResourceSpecifier::Topic(topic);
+    let described = runtime.block_on(admin.describe_configs([&resource], &options));
+    let config = described.ok()?.pop()?.ok()?;
+    config.get(BATCH_LIMIT)?.value.as_ref()?.parse().ok()
+}
 
 /// Blocks for a bounded time. An existing topic needs no permission to create topics.
 pub fn prepare(
@@ -50,11 +66,16 @@ pub fn prepare(
         )));
     }
     let admin = kafka.admin.admin().map_err(|error| failed(&error))?;
-    let new = NewTopic::new(
+    let needed = config.format.record_bytes + FRAMING_BYTES;
+    let limit = needed.to_string();
+    let mut new = NewTopic::new(
         topic,
         config.partitions,
         TopicReplication::Fixed(config.replication),
     );
+    if needed > DEFAULT_BATCH_LIMIT {
+        new = new.set(BATCH_LIMIT, &limit);
+    }
     let options = AdminOptions::new().request_timeout(Some(CREATE_WAIT));
     let results = runtime.block_on(admin.create_topics([&new], &options));
     match results.map_err(|error| failed(&error))?.pop() {

@@ -1,6 +1,7 @@
 //! Writes records to a connector's topic, and waits until all in-sync replicas have them.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
@@ -18,7 +19,7 @@ use super::refusal::{Reason, Refusal};
 /// librdkafka checks its own timeout once a second, and not while a broker holds the request.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The room that a record's and a batch's headers need.
-const FRAMING_BYTES: usize = 1024;
+pub const FRAMING_BYTES: usize = 1024;
 /// librdkafka's default.
 const BATCH_BYTES: usize = 1_000_000;
 /// At most one error of the producer is logged in this time.
@@ -73,25 +74,32 @@ pub struct Writer {
     /// `None` only while it is dropped.
     producer: Option<Producer>,
     topic: String,
+    batch_bytes: usize,
+    /// The topic has rejected a batch that may have had several records, so its limit must be read again.
+    has_overfilled: AtomicBool,
     wait: Duration,
     runtime: Handle,
 }
 
 impl Writer {
+    /// `batch_limit` is the topic's `max.message.bytes`, if it is known.
     pub fn new(
         mut kafka: KafkaConfig,
         name: &str,
         config: &Config,
+        batch_limit: Option<usize>,
         memory_bytes: usize,
         runtime: Handle,
     ) -> Result<Writer, ConnectError> {
         let record_bytes = config.format.record_bytes;
+        // Batches fit the topic, so that it rejects only a record that is too large by itself.
+        let fitting = batch_limit.map_or(usize::MAX, |limit| limit.saturating_sub(FRAMING_BYTES));
+        let batch_bytes = record_bytes.min(BATCH_BYTES).min(fitting.max(1));
         for (key, value) in [
             ("client.id", format!("connector-producer-{name}")),
             ("linger.ms", "1".into()),
             ("reconnect.backoff.max.ms", "1000".into()),
-            // A topic that takes the largest record also takes every batch.
-            ("batch.size", record_bytes.min(BATCH_BYTES).to_string()),
+            ("batch.size", batch_bytes.to_string()),
         ] {
             if kafka.get(key).is_none() {
                 kafka.set(key, value);
@@ -128,6 +136,8 @@ impl Writer {
         Ok(Writer {
             producer: Some(producer),
             topic: config.topic.clone(),
+            batch_bytes,
+            has_overfilled: AtomicBool::new(false),
             wait: config.write_wait + TIMEOUT_MARGIN,
             runtime,
         })
@@ -137,9 +147,11 @@ impl Writer {
         self.producer.as_ref().expect("it is not being dropped")
     }
 
-    /// Whether it must be replaced, because of new certificates or a fatal error.
+    /// Whether it must be replaced, because of new certificates, a fatal error or a lower limit of the topic.
     pub fn is_stale(&self) -> bool {
-        self.producer().is_outdated() || self.producer().client().fatal_error().is_some()
+        self.has_overfilled.load(Ordering::Relaxed)
+            || self.producer().is_outdated()
+            || self.producer().client().fatal_error().is_some()
     }
 
     /// Sends the records in their order, and adds their outcomes to `written`.
@@ -171,7 +183,7 @@ impl Writer {
             let entry = &mut written.entries[record.entry];
             if entry.is_ok() {
                 *entry = delivery
-                    .map_err(|error| self.refusal(&error))
+                    .map_err(|error| self.refusal(&error, record))
                     .map(|delivery| Position {
                         partition: delivery.partition,
                         // The acknowledgement of a retried batch may lack the offset.
@@ -182,14 +194,21 @@ impl Writer {
     }
 
     /// Everything that an operator can repair is retriable, so that senders keep their data.
-    fn refusal(&self, error: &KafkaError) -> Refusal {
+    fn refusal(&self, error: &KafkaError, record: &Record) -> Refusal {
         use RDKafkaErrorCode::{
             InvalidRecord, MessageBatchTooLarge, MessageSizeTooLarge, MessageTimedOut,
         };
         let topic = &self.topic;
         match error.rdkafka_error_code() {
+            Some(MessageSizeTooLarge | MessageBatchTooLarge) if record.size() < self.batch_bytes => {
+                self.has_overfilled.store(true, Ordering::Relaxed);
+                Reason::TooLarge.because(format_args!(
+                    "a record or its batch exceeds max.message.bytes of the topic {topic}; set http.record.max.bytes below that"
+                ))
+            }
             Some(MessageSizeTooLarge | MessageBatchTooLarge) => Reason::TooLarge.because(format_args!(
-                "a record or its batch exceeds max.message.bytes of the topic {topic}; set http.record.max.bytes below that"
+                "a record of {} bytes, with its framing, exceeds max.message.bytes of the topic {topic}",
+                record.size()
             )),
             Some(InvalidRecord) => Reason::Invalid.because(format_args!(
                 "the topic {topic} rejected a record; a compacted topic requires a key"

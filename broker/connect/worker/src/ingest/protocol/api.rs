@@ -1,20 +1,18 @@
-//! Kinesis PutRecord and PutRecords, and Firehose PutRecord and PutRecordBatch, in AWS's JSON 1.1 protocol.
-
-use std::borrow::Cow;
+//! Kinesis PutRecord and PutRecords, and Firehose PutRecord and PutRecordBatch, in JSON or CBOR.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use serde::Deserialize;
+use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::{AtMost, Parsed, decode, parse_json};
+use super::request::Data;
+use super::{Parsed, cbor, decode, entry, invalid_request, parse_json};
 use crate::ingest::memory::Lease;
 use crate::ingest::refusal::{Reason, Refusal};
 use crate::ingest::writer::{Position, Written};
 
 /// Kinesis takes 10 MiB in a request, before base64.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
-const RECORDS_MAX: usize = 500;
 const KEY_CHARS_MAX: usize = 256;
 /// The start of a record that the Kinesis Producer Library has aggregated.
 const KPL_MAGIC: [u8; 4] = [0xf3, 0x89, 0x9a, 0xc2];
@@ -33,29 +31,6 @@ pub struct Call {
     /// `None`: not supported.
     operation: Option<Operation>,
     is_cbor: bool,
-}
-
-/// The fields of all four operations.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request<'a> {
-    stream_name: Option<String>,
-    #[serde(rename = "StreamARN")]
-    stream_arn: Option<String>,
-    delivery_stream_name: Option<String>,
-    dry_run: Option<bool>,
-    #[serde(borrow)]
-    records: Option<AtMost<Item<'a>, RECORDS_MAX>>,
-    #[serde(borrow)]
-    record: Option<Item<'a>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Item<'a> {
-    #[serde(borrow)]
-    data: Cow<'a, str>,
-    partition_key: Option<String>,
 }
 
 impl Call {
@@ -84,13 +59,11 @@ impl Call {
         }
     }
 
+    pub fn is_cbor(&self) -> bool {
+        self.is_cbor
+    }
+
     pub fn operation(&self) -> Result<Operation, Refusal> {
-        if self.is_cbor {
-            return Err(Reason::Unsupported.because(
-                "CBOR is not supported: make the AWS SDK for Java send JSON, with -Daws.cborEnabled=false (2.x) or \
-                 AWS_CBOR_DISABLE=true (1.x)",
-            ));
-        }
         self.operation.ok_or_else(|| {
             Reason::UnknownOperation
                 .because("only Kinesis PutRecord and PutRecords, and Firehose PutRecord and PutRecordBatch, are supported")
@@ -98,7 +71,10 @@ impl Call {
     }
 
     pub fn parse(&self, body: &[u8], topic: &str, lease: &mut Lease) -> Result<Parsed, Refusal> {
-        let request: Request = parse_json(body)?;
+        let (request, own) = match self.is_cbor {
+            true => cbor::parse(body).map_err(invalid_request)?,
+            false => (parse_json(body)?, None),
+        };
         let of_arn = request
             .stream_arn
             .as_ref()
@@ -119,6 +95,7 @@ impl Call {
         let items = match self.operation()? {
             Operation::Batch => request.records.map(|records| records.0).unwrap_or_default(),
             Operation::One if self.is_firehose => request.record.into_iter().collect(),
+            Operation::One if self.is_cbor => own.into_iter().collect(),
             Operation::One => vec![parse_json(body)?],
         };
         if items.is_empty() {
@@ -127,7 +104,12 @@ impl Call {
         let mut entries = Vec::with_capacity(items.len());
         for (index, item) in items.iter().enumerate() {
             let key = item.partition_key.as_deref().filter(|_| !self.is_firehose);
-            let entry = decode(index, key, &item.data, lease)?;
+            let entry = match &item.data {
+                Data::Base64(text) => decode(index, key, text, lease)?,
+                Data::Binary(data) => entry(index, key, data.len(), lease, || {
+                    Ok(Bytes::copy_from_slice(data))
+                })?,
+            };
             let invalid = |message: &str| Err(Reason::Invalid.because(message).at(entry.place));
             if key.is_some_and(|key| !(1..=KEY_CHARS_MAX).contains(&key.chars().count())) {
                 return invalid("PartitionKey must have 1 to 256 characters");
@@ -173,11 +155,22 @@ impl Call {
             true => body["Encrypted"] = false.into(),
             false => body["EncryptionType"] = "NONE".into(),
         }
+        self.respond(&body)
+    }
+
+    fn respond(&self, body: &Value) -> Response {
+        let (content_type, body) = match self.is_cbor {
+            true => (CBOR, cbor::encode(body)),
+            false => (JSON, body.to_string().into_bytes()),
+        };
         let headers = [
-            ("content-type", JSON.to_owned()),
-            ("x-amzn-requestid", request_id()),
+            ("content-type", content_type.to_owned()),
+            (
+                "x-amzn-requestid",
+                format!("{:032x}", rand::random::<u128>()),
+            ),
         ];
-        (headers, body.to_string()).into_response()
+        (headers, body).into_response()
     }
 
     fn result(&self, entry: &Result<Position, Refusal>) -> Value {
@@ -189,11 +182,9 @@ impl Call {
                 json!({"ShardId": format!("shardId-{partition:012}"), "SequenceNumber": offset.to_string()})
             }
             Err(refusal) => {
-                let is_unavailable = self.is_firehose && refusal.reason == Reason::Unavailable;
-                let code = if is_unavailable {
-                    "ServiceUnavailableException"
-                } else {
-                    "InternalFailure"
+                let code = match refusal.reason {
+                    Reason::Unavailable if !self.is_firehose => "InternalFailure",
+                    reason => self.code(reason).1,
                 };
                 json!({"ErrorCode": code, "ErrorMessage": refusal.message})
             }
@@ -201,9 +192,9 @@ impl Call {
     }
 
     /// SDKs retry status 503, and none of the codes that have status 400.
-    fn error(&self, refusal: &Refusal) -> Response {
+    fn code(&self, reason: Reason) -> (StatusCode, &'static str) {
         let (bad, later) = (StatusCode::BAD_REQUEST, StatusCode::SERVICE_UNAVAILABLE);
-        let (status, code) = match refusal.reason {
+        match reason {
             Reason::Invalid | Reason::TooLarge => (bad, "InvalidArgumentException"),
             Reason::Unsupported => (bad, "SerializationException"),
             Reason::UnknownOperation => (bad, "UnknownOperationException"),
@@ -216,36 +207,12 @@ impl Call {
                 (later, "ServiceUnavailableException")
             }
             Reason::TooSlow | Reason::Unavailable => (later, "ServiceUnavailable"),
-        };
-        let (content_type, body) = match self.is_cbor {
-            true => (CBOR, cbor_error(code, &refusal.message)),
-            false => (
-                JSON,
-                json!({"__type": code, "message": refusal.message})
-                    .to_string()
-                    .into_bytes(),
-            ),
-        };
-        let headers = [
-            ("content-type", content_type.to_owned()),
-            ("x-amzn-errortype", code.to_owned()),
-            ("x-amzn-requestid", request_id()),
-        ];
-        (status, headers, body).into_response()
+        }
     }
-}
 
-fn request_id() -> String {
-    format!("{:032x}", rand::random::<u128>())
-}
-
-/// A client that sends CBOR can only read the remedy in CBOR: a map of two pairs of texts (RFC 8949).
-fn cbor_error(code: &str, message: &str) -> Vec<u8> {
-    let mut bytes = vec![0xa2];
-    for text in ["__type", code, "message", message] {
-        bytes.push(0x79);
-        bytes.extend((text.len() as u16).to_be_bytes());
-        bytes.extend(text.as_bytes());
+    fn error(&self, refusal: &Refusal) -> Response {
+        let (status, code) = self.code(refusal.reason);
+        let response = self.respond(&json!({"__type": code, "message": refusal.message}));
+        (status, [("x-amzn-errortype", code)], response).into_response()
     }
-    bytes
 }

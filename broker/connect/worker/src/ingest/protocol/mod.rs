@@ -1,8 +1,10 @@
 //! The protocols of an HTTP source. They share a URL, and a request's headers say which one it uses.
 
 mod api;
+mod cbor;
 mod delivery;
 mod lines;
+mod request;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -67,9 +69,13 @@ impl Protocol {
 
     /// The lease already covers the body, and afterwards covers the entries.
     pub fn parse(&self, body: Bytes, topic: &str, lease: &mut Lease) -> Result<Parsed, Refusal> {
-        // The parser copies strings that have escapes.
-        let has_escapes = !matches!(self, Protocol::Lines) && body.contains(&b'\\');
-        let copies = if has_escapes { body.len() } else { 0 };
+        // The parsers copy JSON strings that have escapes, and CBOR strings.
+        let copies = match self {
+            Protocol::Lines => 0,
+            Protocol::Api(call) if call.is_cbor() => body.len(),
+            _ if body.contains(&b'\\') => body.len(),
+            _ => 0,
+        };
         lease.grow(copies)?;
         let parsed = match self {
             Protocol::Lines => return lines::parse(&body, lease),
@@ -89,9 +95,12 @@ impl Protocol {
     }
 }
 
+fn invalid_request(error: impl fmt::Display) -> Refusal {
+    Reason::Invalid.because(format_args!("invalid request: {error}"))
+}
+
 fn parse_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Refusal> {
-    let invalid = |error| Reason::Invalid.because(format_args!("invalid request: {error}"));
-    serde_json::from_slice(body).map_err(invalid)
+    serde_json::from_slice(body).map_err(invalid_request)
 }
 
 /// The entry for a record of Kinesis or Firehose, whose data is base64.
@@ -101,16 +110,25 @@ fn decode(
     data: &str,
     lease: &mut Lease,
 ) -> Result<Entry, Refusal> {
-    let place = Place::Index(index);
-    lease.grow(size_of::<Entry>() + key.map_or(0, str::len) + data.len() / 4 * 3)?;
     let invalid = |error| Reason::Invalid.because(format_args!("the data is not base64: {error}"));
-    let data = STANDARD
-        .decode(data)
-        .map_err(|error| invalid(error).at(place))?;
+    let decoded = || STANDARD.decode(data).map(Bytes::from).map_err(invalid);
+    entry(index, key, data.len() / 4 * 3, lease, decoded)
+}
+
+/// Leases the memory of an entry before `data` takes it.
+fn entry(
+    index: usize,
+    key: Option<&str>,
+    data_bytes: usize,
+    lease: &mut Lease,
+    data: impl FnOnce() -> Result<Bytes, Refusal>,
+) -> Result<Entry, Refusal> {
+    let place = Place::Index(index);
+    lease.grow(size_of::<Entry>() + key.map_or(0, str::len) + data_bytes)?;
     Ok(Entry {
         place,
         key: key.map(|key| Bytes::copy_from_slice(key.as_bytes())),
-        data: data.into(),
+        data: data().map_err(|refusal| refusal.at(place))?,
     })
 }
 
