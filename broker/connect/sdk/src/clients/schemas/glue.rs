@@ -23,6 +23,7 @@ struct SchemaVersion {
     schema_definition: String,
     data_format: String,
     version_number: i32,
+    status: Option<String>,
 }
 
 impl Glue {

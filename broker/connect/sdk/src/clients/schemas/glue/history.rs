@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{Glue, Retrier};
 
 impl Glue {
-    /// Oldest first, without deleted versions.
+    /// The available versions, oldest first. Glue also numbers those that it has refused or not yet checked.
     pub async fn history(
         &self,
         registry: &str,
@@ -20,7 +20,8 @@ impl Glue {
         let latest = get(json!({"LatestVersion": true})).await;
         let mut history = Vec::new();
         for number in 1..=latest.map_or(0, |latest| latest.version_number) {
-            match get(json!({"VersionNumber": number})).await {
+            let found = get(json!({"VersionNumber": number})).await;
+            match found.filter(|found| found.status.as_ref().is_none_or(|s| s == "AVAILABLE")) {
                 Some(found) if found.data_format != "AVRO" => {
                     return Err(format!("its format is {}, not AVRO", found.data_format));
                 }
