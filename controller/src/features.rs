@@ -314,6 +314,23 @@ mod tests {
     }
 
     #[test]
+    fn streams_groups_need_level_2() {
+        let mut cluster = ClusterImage::with_brokers(1);
+        for level in [1, 2] {
+            cluster.apply(Decision {
+                records: vec![record(OTTLA_VERSION, level), record(STREAMS_VERSION, 0)],
+                reply: (),
+            });
+            let request = UpdateFeatures {
+                updates: vec![update(STREAMS_VERSION, 1, false)],
+                validate_only: false,
+            };
+            let reply = decide(&cluster.image(), &request).reply;
+            assert_eq!(reply.is_ok(), level == 2, "{reply:?}");
+        }
+    }
+
+    #[test]
     fn all_or_none() {
         let cluster = ClusterImage::with_brokers(1);
         let decide = |updates: &[FeatureUpdate], validate_only| {

@@ -30,6 +30,7 @@ pub struct Settings {
     pub metadata: Option<Arc<Metadata>>,
 }
 
+#[allow(clippy::large_enum_variant, reason = "most calls are the large one")]
 pub enum Call {
     Groups(Command),
     /// The reply is sent at once. It holds only if the runtime then answers with success.

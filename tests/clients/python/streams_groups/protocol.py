@@ -10,7 +10,7 @@ from typing import Any
 
 from conftest import BOOTSTRAP, wait_for
 
-from harness import wire
+from harness.wire import call as exchange
 
 FIND_COORDINATOR, HEARTBEAT, DESCRIBE = 10, 88, 89
 COORDINATOR_ERRORS = (14, 15, 16)
@@ -65,7 +65,7 @@ def encode(kind: Any, value: Any) -> bytes:
     if value is None:
         return b"\0"
     if kind is str:
-        return varint(len(value.encode()) + 1) + value.encode()
+        return varint(len(value.encode()) + 1) + str(value).encode()
     return varint(len(value) + 1) + b"".join(encode(kind[0], element) for element in value)
 
 
@@ -85,11 +85,11 @@ def decode(kind: Any, data: io.BytesIO) -> Any:
 
 def call(group: str, key: int, request: bytes, response: dict[str, Any]) -> Any:
     """Version 1, at the group's coordinator. None if there is none yet."""
-    found = wire.call(BOOTSTRAP, FIND_COORDINATOR, 0, struct.pack(">h", len(group)) + group.encode())
+    found = exchange(BOOTSTRAP, FIND_COORDINATOR, 0, struct.pack(">h", len(group)) + group.encode())
     if found[:2] != b"\0\0":
         return None
     address = f"{found[8:-4].decode()}:{int.from_bytes(found[-4:], 'big')}"
-    data = io.BytesIO(wire.call(address, key, 1, b"\0" + request)[1:])
+    data = io.BytesIO(exchange(address, key, 1, b"\0" + request)[1:])
     decoded = decode(response, data)
     assert not data.read()
     return decoded
@@ -121,7 +121,7 @@ class Member:
     """Takes up and gives up tasks at once, and reports them with its next heartbeat."""
 
     def __init__(self, group: str, member: str, subtopologies: list[dict[str, Any]], **joining: Any) -> None:
-        self.fields = {"group": group, "member": member, "instance": joining.pop("instance", None)}
+        self.fields: dict[str, Any] = {"group": group, "member": member, "instance": joining.pop("instance", None)}
         self.fields |= {role: [] for role in ROLES} | {"epoch": 0, "rebalance_ms": -1, "endpoints_epoch": -1}
         self.joining = {"topology": {"epoch": 0, "subtopologies": subtopologies}, "rebalance_ms": 60_000}
         self.joining |= {"process": member, "tags": []} | joining
@@ -153,7 +153,7 @@ class Member:
 def settle(*members: Member) -> None:
     """Sends heartbeats until the group is stable. No task may ever be active twice."""
 
-    def is_stable() -> bool:
+    def is_stable() -> Any:
         for member in members:
             member.beat()
             active = [task for one in members for task in one.tasks()]

@@ -158,25 +158,25 @@ impl<U: Usage> Drop for Part<U> {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use ottla_coordinator::{Memory, Usage};
+    use ottla_coordinator::Memory;
 
     use super::{Part, Room};
-    use crate::coordinator::group_shard;
+    use crate::coordinator::group_shard::{self, Counts};
 
     const MIB: usize = 1 << 20;
 
-    fn parts() -> [Part<Usage>; 2] {
+    fn parts() -> [Part<Counts>; 2] {
         let bounds = group_shard::bounds(32 * MIB);
         [Part::new(bounds.clone()), Part::new(bounds)]
     }
 
-    fn holds(part: &mut Part<Usage>, pinned_mib: usize, idle_mib: usize, since_ms: i64) -> Room {
+    fn holds(part: &mut Part<Counts>, pinned_mib: usize, idle_mib: usize, since_ms: i64) -> Room {
         let memory = Memory {
             pinned_bytes: pinned_mib * MIB,
             idle_bytes: idle_mib * MIB,
             idle_since_ms: (idle_mib > 0).then_some(since_ms),
         };
-        part.update(Usage::default(), memory, 0)
+        part.update(Counts::default(), memory, 0)
     }
 
     #[test]
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn the_shard_with_the_oldest_idle_state_evicts_first() {
         let [mut quiet, mut busy] = parts();
-        let is_woken = |part: &Part<Usage>| part.turn.notified().now_or_never().is_some();
+        let is_woken = |part: &Part<Counts>| part.turn.notified().now_or_never().is_some();
         assert!(!holds(&mut quiet, 0, 20, 1).must_evict);
         assert!(!holds(&mut busy, 0, 10, 2).must_evict && !is_woken(&quiet));
         assert!(!holds(&mut busy, 0, 11, 2).must_evict && is_woken(&quiet));

@@ -218,7 +218,7 @@ mod tests {
                 partitions: vec![partition],
             }],
         });
-        shard().handle(Now::default(), 1, command).records
+        shard().handle(Now::default(), 1, command.into()).records
     }
 
     fn batch(base_offset: i64, records: &[Record], change: fn(&mut BatchBuilder)) -> Bytes {
