@@ -82,9 +82,10 @@ impl Random {
     }
 }
 
+/// RE2/J's Unicode tables are old, so these are characters whose properties have not changed since.
 fn texts() -> Vec<String> {
     let letters = || "aAbk1-.\n{é".chars();
-    let singles = ('\0'..='\x7f').chain("éÉſ\u{212a}\u{a0}٣α中😀".chars());
+    let singles = ('\0'..='\x7f').chain("éÉſ\u{212a}\u{a0}５α中€𝐀".chars());
     let pairs = letters().flat_map(|a| letters().map(move |b| format!("{a}{b}")));
     let longer = ["", "aaa", "aab", "a\nb", "a-b", "a{,2}", "orders.eu-1"];
     let singles = singles.map(String::from);

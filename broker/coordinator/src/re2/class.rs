@@ -8,7 +8,7 @@ use super::{Alphabet, Error, Input, escape};
 
 const INVALID: Error = Error::Syntax("invalid character class range");
 
-/// The names that RE2/J knows: those of Unicode 6.0, without aliases.
+/// The names that RE2/J knows: no aliases, and no recent scripts. Their members are those of current Unicode.
 const CATEGORIES: &str = "Cc Cf Co L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So Z Zl Zp Zs";
 const SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum Batak Bengali Bopomofo Brahmi Braille Buginese Buhid \
     Canadian_Aboriginal Carian Cham Cherokee Common Coptic Cuneiform Cypriot Cyrillic Deseret Devanagari \
