@@ -192,6 +192,7 @@ CHECKS = {
     "yaml": lambda text: list(yaml.safe_load_all(text)),
     "json connector": lambda text: connector_file("connector.json", text),
     "json": json_values,
+    "json other": json_values,
     "sql": sql,
     "python": lambda text: compile(text, "example", "exec"),
 }
