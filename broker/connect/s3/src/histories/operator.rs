@@ -2,8 +2,6 @@
 
 use std::sync::atomic::Ordering;
 
-use rand::RngExt;
-
 use super::task::BAD_RECORD;
 use super::world::World;
 
@@ -15,7 +13,17 @@ impl World {
     pub fn remedy(&mut self, error: &str) {
         self.note(format!("FAILED: {error}"));
         let kind = if error.contains("Restore the previous configuration") {
-            self.finish_plan(error)
+            self.violate("a change of the configuration needs an operator");
+            self.discard_plan(partition_of(error));
+            "unknown"
+        } else if error.contains("discard the plan") {
+            // The previous configuration would have failed too.
+            let causes = ["AccessDenied", "exists and does not match", "topics.dir"];
+            if !causes.iter().any(|cause| error.contains(cause)) {
+                self.violate("a plan was not finished");
+            }
+            self.discard_plan(partition_of(error));
+            "previous configuration unusable"
         } else if error.contains("retention or compaction") {
             self.discard_plan(partition_of(error));
             "records lost"
@@ -34,51 +42,6 @@ impl World {
             "unknown"
         };
         *self.remedies.entry(kind).or_insert(0) += 1;
-    }
-
-    /// Runs the configuration that made the plan until the plan is finished.
-    fn finish_plan(&mut self, error: &str) -> &'static str {
-        let index = partition_of(error);
-        let last = self.logs[index].plan().last().map(|segment| segment.last);
-        let (Some(last), Some(previous)) = (last, self.logs[index].planned_by.clone()) else {
-            self.violate("the failure is about no plan");
-            return "unknown";
-        };
-        if previous == self.config {
-            self.violate("a plan does not fit the configuration that made it");
-        }
-        if self.buckets.contains_key(&previous.folder().0) {
-            self.violate("a change of the configuration needs an operator");
-        }
-        if self.random.random_bool(0.25) {
-            self.discard_plan(index);
-            return "plan discarded";
-        }
-        self.down.store(false, Ordering::Relaxed);
-        self.note(format!("restore {}", previous.text()));
-        let mut task = self.start(previous);
-        let mut ended = Ok(());
-        for _ in 0..ROUNDS_MAX {
-            ended = task.round(self);
-            if ended.is_err() || self.logs[index].offset() > last {
-                break;
-            }
-        }
-        match ended {
-            Ok(()) if self.logs[index].offset() > last => {
-                self.task = Some(task);
-                self.stop();
-            }
-            Ok(()) => self.violate("the previous configuration does not finish its plan"),
-            // For example, that configuration has no access to its bucket.
-            Err(error) if !self.logs[index].plan().is_empty() => {
-                self.note(format!("FAILED again: {error}"));
-                self.discard_plan(index);
-                return "previous configuration unusable";
-            }
-            Err(_) => {}
-        }
-        "configuration restored"
     }
 
     /// Moves the objects of the plan away, except those that a manifest names, and continues at the first offset that

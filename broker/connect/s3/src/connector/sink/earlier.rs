@@ -10,6 +10,9 @@ use ottla_connect::sink::{Assigned, Passed, Report, SinkError, TopicPartition};
 use super::{POLL_MS, S3Sink};
 use crate::connector::buffer::Share;
 
+/// In every error that has a remedy for a plan.
+const UNFINISHED: &str = "has an unfinished upload";
+
 /// What has arrived from beyond the end of a plan.
 pub(super) enum Waiting {
     Record(Box<SinkRecord>),
@@ -138,17 +141,17 @@ impl Earlier {
         Some(finishing)
     }
 
-    /// Adds the remedies to the error of a bucket that the configuration no longer names.
-    pub fn explain(&self, error: SinkError, current_bucket: &str) -> SinkError {
+    /// Adds the remedy to a failed request. No further change of the configuration affects a plan.
+    pub fn explain(&self, error: SinkError) -> SinkError {
         let (SinkError::Fatal(mut error) | SinkError::Retriable(mut error)) = error;
-        let bucket = &self.sink.bucket.name;
         let stuck = self.sink.open.iter().find(|(_, partition)| partition.stuck);
-        if let Some((name, _)) = stuck.filter(|_| bucket != current_bucket) {
+        if let Some((name, _)) = stuck.filter(|_| !error.message.contains(UNFINISHED)) {
             error.message = format!(
-                "{}-{} has an unfinished upload to its previous bucket {bucket}, which failed. Restore the previous \
-                 configuration or allow access to that bucket until the committed offset is at least {}, or discard \
-                 the upload plan. The cause: {}",
-                name.topic, name.partition, self.partitions[name].end, error.message
+                "{}-{} {UNFINISHED} to bucket {} that the previous configuration planned, and it failed. Remove the \
+                 cause, or discard the plan: stop the connector, move the plan's objects that no manifest names out \
+                 of the previous directory, set the offset to the committed value or after the last manifest (PATCH \
+                 /connectors/NAME/offsets), and resume it. The cause: {}",
+                name.topic, name.partition, self.sink.bucket.name, error.message
             );
         }
         SinkError::Fatal(error)

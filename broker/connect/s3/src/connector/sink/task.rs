@@ -137,8 +137,7 @@ impl S3Task {
                     add(&mut all, report);
                 }
                 Err(error) => {
-                    let error = earlier.explain(error, &self.current.bucket.name);
-                    self.current.fail(error);
+                    self.current.fail(earlier.explain(error));
                     earlier.partitions.clear();
                 }
             }
