@@ -215,6 +215,14 @@ fn conditional_properties(
         }
     }
     for (pattern, places) in &written.patterns {
+        for (name, &schema) in &reader.properties {
+            solver.charge(cost([name]))?;
+            if !writer.properties.contains_key(name)
+                && patterns.matches(solver, pattern, name)? != Some(false)
+            {
+                Member::Property(name).added(solver, schema, ANY)?;
+            }
+        }
         if !covers(read.patterns.get(pattern), places) {
             Member::Pattern(pattern).removed(solver, reader.additional, ANY)?;
         }
