@@ -114,6 +114,12 @@ const CELLS: &[(&str, &str, &str)] = &[
         r#""P1Y-2DT100H0.5S""#,
         "1 year -2 days +100:00:00.5",
     ),
+    (
+        "tsrange",
+        r#""[2026-03-01 10:00:00.5,)""#,
+        r#"["2026-03-01 10:00:00.5",)"#,
+    ),
+    ("tsrange", r#""[2026-03-01 10:00:00.1234567,)""#, BAD),
     ("interval(0)", r#""PT0.5S""#, BAD),
     ("interval day to minute", r#""P1DT2M""#, "1 day 00:02:00"),
     ("interval day to minute", r#""PT2S""#, BAD),

@@ -34,12 +34,14 @@ pub enum ColumnType {
     },
     /// With its type modifier.
     Interval(i32),
+    /// Ranges of timestamps, given as text.
+    TimeRange,
     Json,
     Bits,
     Array(Box<ColumnType>),
     /// The types of its fields could round.
     Composite,
-    /// The database parses the text: enums, UUIDs, addresses, ranges and the types of extensions.
+    /// The database parses the text: enums, UUIDs, addresses, other ranges and the types of extensions.
     Other,
 }
 
@@ -88,6 +90,7 @@ impl ColumnType {
             "time" | "timetz" => ColumnType::Time { step, has_zone },
             "timestamp" | "timestamptz" => ColumnType::Timestamp { step, has_zone },
             "interval" => ColumnType::Interval(modifier),
+            "tsrange" | "tstzrange" | "tsmultirange" | "tstzmultirange" => ColumnType::TimeRange,
             "json" | "jsonb" | "super" => ColumnType::Json,
             "bit" | "varbit" => ColumnType::Bits,
             _ => ColumnType::Other,

@@ -17,6 +17,7 @@ const SECOND: i128 = 1000 * MILLISECOND;
 const DAY: i128 = 86_400 * SECOND;
 /// The years 1 to 9999, in days since 1970.
 const COMMON_DAYS: RangeInclusive<i128> = -719_162..=2_932_896;
+const TOO_PRECISE: &str = "the value is more precise than the column";
 const OUT_OF_RANGE: &str = "the time is out of range";
 
 /// The bits of an interval's type modifier that name its fields.
@@ -33,17 +34,19 @@ enum Moment {
     Infinite { negative: bool },
 }
 
+/// Whether a fraction in the text needs more than so many digits.
+fn exceeds(text: &str, digits: usize) -> bool {
+    text.split(['.', ',']).skip(1).any(|rest| {
+        let fraction = rest.bytes().take_while(u8::is_ascii_digit);
+        fraction.skip(digits).any(|digit| digit != b'0')
+    })
+}
+
 fn check_step(field: &Field<'_>, nanos: i128, step: i128) -> Result<(), Unfit> {
     // Parsers drop the digits after the ninth.
-    let fraction = field
-        .value
-        .as_str()
-        .and_then(|text| text.split_once(['.', ',']))
-        .map_or("", |(_, rest)| rest);
-    let mut dropped = fraction.bytes().take_while(u8::is_ascii_digit).skip(9);
-    match nanos % step == 0 && dropped.all(|digit| digit == b'0') {
-        true => Ok(()),
-        false => Err("the value is more precise than the column".into()),
+    match nanos % step != 0 || field.value.as_str().is_some_and(|text| exceeds(text, 9)) {
+        true => Err(TOO_PRECISE.into()),
+        false => Ok(()),
     }
 }
 
@@ -251,7 +254,7 @@ pub fn interval(
     check_step(field, nanos, step)?;
     let keeps_days = has(DAYS | HOURS | MINUTES | SECONDS);
     if !keeps_days && (days != 0 || !has(MONTHS) && months % 12 != 0) {
-        return Err("the value is more precise than the column".into());
+        return Err(TOO_PRECISE.into());
     }
     // With a sign on each part, IntervalStyle does not matter.
     let (sign, clock) = (
@@ -262,5 +265,14 @@ pub fn interval(
         out,
         format_args!("{months:+} mons {days:+} days {sign}{clock}"),
     );
+    Ok(())
+}
+
+pub fn range(field: &Field<'_>, out: &mut String) -> Result<(), Unfit> {
+    let text = field.value.as_str().ok_or_else(|| mismatch(field))?;
+    if exceeds(text, Unit::Micros.digits()) {
+        return Err(TOO_PRECISE.into());
+    }
+    out.push_str(text);
     Ok(())
 }
