@@ -131,7 +131,7 @@ class Member:
         fields = self.fields | (self.joining if self.fields["epoch"] == 0 else {}) | changes
 
         def answered() -> Any:
-            response = call(fields["group"], HEARTBEAT, encode(REQUEST, fields), RESPONSE)
+            response = call(str(fields["group"]), HEARTBEAT, encode(REQUEST, fields), RESPONSE)
             return response and response["error"] not in COORDINATOR_ERRORS and response
 
         return wait_for(answered, "the coordinator")

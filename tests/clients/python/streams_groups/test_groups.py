@@ -174,7 +174,12 @@ def test_a_member_that_does_not_revoke_is_removed(app):
 
 
 def test_the_records_have_kafkas_format(app):
-    member = Member(app, "a", counting(app), endpoint={"host": "h", "port": 1}, tags=[{"key": "k", "value": "v"}])
+    member = Member(app, "a", counting(app))
+    settle(member)
+    assigned = member.fields["epoch"]
+    # Kafka fails a join with an endpoint if its coordinator has not seen the source topic yet.
+    said = {"endpoint": {"host": "h", "port": 1}, "tags": [{"key": "k", "value": "v"}]}
+    member.beat(**said)
     settle(member)
     details = {"instance": str, "rack": str, "client": str, "host": str, "rebalance_ms": "i", "topology_epoch": "i"}
     details |= {"process": str, "endpoint": protocol.Nullable(protocol.ENDPOINT), "tags": protocol.PAIRS}
@@ -197,9 +202,9 @@ def test_the_records_have_kafkas_format(app):
     consumer.close()
     configs = protocol.encode(protocol.PAIRS, [{"key": "num.standby.replicas", "value": "0"}])
     assert (last[17]["epoch"], last[17][0], last[17][1], last[20]["epoch"]) == (epoch, bytes(4), configs, epoch)
-    assert [last[19][key] for key in ("endpoint", "tags")] == [member.joining[key] for key in ("endpoint", "tags")]
+    assert {key: last[19][key] for key in said} == said
     assert last[21]["active"] == [{"id": number, "partitions": [0, 1]} for number in "01"]
-    assert (last[22]["state"], last[22]["active"][0][0]) == (1, protocol.encode(["i"], [epoch, epoch]))
+    assert (last[22]["state"], last[22]["active"][0][0]) == (1, protocol.encode(["i"], [assigned, assigned]))
     assert last[23] == member.joining["topology"]
 
 
