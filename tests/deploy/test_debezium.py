@@ -118,7 +118,10 @@ def test_the_guide_works_with_tls_a_login_and_only_its_acls(tmp_path, monkeypatc
     Path("java-connect.properties").write_text(worker)
     Path("plugins").mkdir()
     Path("plugins/debezium").symlink_to(servers.installed("debezium"))
-    source = json.loads(blocks(page, "json other")[0]) | {"database.port": database, "database.password": postgres.PASSWORD}
+    source = json.loads(blocks(page, "json other")[0]) | {
+        "database.port": database,
+        "database.password": postgres.PASSWORD,
+    }
     output = tmp_path / "lake.txt"
     sink = {"connector.class": "FileStreamSink", "topics": "billing.public.invoices", "file": str(output)}
 
