@@ -27,6 +27,8 @@ class Sample:
     carried: Any
     # What the serializer is given, if that differs.
     given: Any = None
+    # The meaning with all its digits, if the converter cuts it to milliseconds.
+    uncut: int | None = None
 
 
 @dataclass(frozen=True)
@@ -289,7 +291,7 @@ def protobuf_types(*, structs: bool) -> list[Type]:
                 samples[label] = Sample(meaning, give(meaning))
             else:
                 # Connect's Timestamp and Time end at the millisecond, as with Confluent's converter.
-                samples[label] = Sample(meaning // unit * unit, meaning // unit, give(meaning))
+                samples[label] = Sample(meaning // unit * unit, meaning // unit, give(meaning), meaning)
         return Type(name, kind, schema, samples, 0 if structs else unit)
 
     def seconds(nanos: int) -> dict[str, int]:

@@ -134,6 +134,8 @@ def is_exact(place: Place, family: Family, cell: Cell, row: Row) -> bool:
         of, sample = dataclasses.replace(of, kind="timestamp"), Sample(floor, None)
     if place.name == "field-partitioner" and str(sample.carried) == str(row[TIME]):
         return True
+    if place.name in ("console", "produce") and sample.uncut is not None:
+        sample = Sample(sample.uncut, None)
     # JSON is shown as it is stored.
     if place.name in ("console", "produce") and family.is_json:
         notation = places.CARRIED
