@@ -19,7 +19,7 @@ use reqwest::Method;
 use serde_json::Value as Json;
 
 use super::bulk::{Batch, Bulk, fatal};
-use super::indices::{Target, is_throttled};
+use super::indices::{Failed, Target, is_throttled, write_mapping};
 
 /// Pairs of an index and a schema whose mapping is remembered.
 const REMEMBERED: usize = 256;
@@ -218,9 +218,18 @@ impl Bulk {
         };
         let indexes: HashMap<String, Json> = serde_json::from_slice(&answer.body)
             .map_err(|error| fatal(format!("mapping of {}: {error}", target.index)))?;
-        // Behind an alias or a data stream, the newest index has the highest number.
-        let newest = indexes.into_iter().max_by(|a, b| a.0.cmp(&b.0));
-        let mapping = newest.and_then(|(_, mut index)| index.get_mut("mappings").map(Json::take));
+        let mapping = if indexes.len() == 1 {
+            let only = indexes.into_values().next();
+            only.and_then(|mut index| index.get_mut("mappings").map(Json::take))
+        } else {
+            loop {
+                match write_mapping(&self.cluster, &target.index).await {
+                    Ok(mapping) => break mapping,
+                    Err(Failed::Later(why)) => self.pause(pauses, &why).await?,
+                    Err(Failed::Refused(why) | Failed::Never(why)) => return Err(fatal(why)),
+                }
+            }
+        };
         let found = (schema.clone(), Arc::new(mapping.unwrap_or_default()));
         self.mappings.with(|known| {
             if known.len() >= REMEMBERED {
