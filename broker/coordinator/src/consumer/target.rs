@@ -93,9 +93,9 @@ impl Edit<'_> {
                 catalog_version: version,
                 timestamp_ms: self.now.wall_ms,
             },
-            None => match pattern::resolve(text, catalog, self.now) {
-                Ok(matched) => self.without_hidden_additions(text, matched),
-                Err(_) => return false,
+            None => match pattern::resolve_stored(text, catalog, self.now) {
+                Some(matched) => self.without_hidden_additions(text, matched),
+                None => return false,
             },
         };
         if let Some(viewer) = viewer {

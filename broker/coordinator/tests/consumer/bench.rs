@@ -119,6 +119,25 @@ impl Bench {
 
     /// Replaces the shard with one loaded from the log, and checks that it has the same state.
     pub fn reload(&mut self) {
+        let mut paged = self.load();
+        assert_eq!(state(&mut paged), state(&mut self.paged));
+        self.paged = paged;
+    }
+
+    /// Loads the log with a text replaced by another of the same length.
+    pub fn reload_replacing(&mut self, old: &str, new: &str) {
+        for record in &mut self.log {
+            for bytes in record.value.iter_mut().chain([&mut record.key]) {
+                if let Some(at) = bytes.windows(old.len()).position(|w| w == old.as_bytes()) {
+                    let parts = [&bytes[..at], new.as_bytes(), &bytes[at + old.len()..]];
+                    *bytes = parts.concat().into();
+                }
+            }
+        }
+        self.paged = self.load();
+    }
+
+    fn load(&self) -> Paged {
         let ids = self.ids.clone();
         let next = move || Uuid::from_u128(ids.fetch_add(1, Ordering::Relaxed).into());
         let shard = Shard::with_ids(self.config.clone(), Box::new(next));
@@ -127,8 +146,7 @@ impl Bench {
             paged.replay(self.now, None, record);
         }
         paged.shard.loaded(self.now);
-        assert_eq!(state(&mut paged), state(&mut self.paged));
-        self.paged = paged;
+        paged
     }
 
     /// Among the first `end` records, keeps the last of each key unless it is a tombstone.

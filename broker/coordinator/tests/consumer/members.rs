@@ -193,6 +193,21 @@ fn a_pattern_follows_topics_as_they_come_grow_and_go() {
 }
 
 #[test]
+fn a_stored_pattern_that_only_earlier_releases_accept_still_follows_topics() {
+    for (valid, stored) in [(r"b\d*?", r"b\d*+"), (r"\p{Latin}1", r"\p{Lower}1")] {
+        let mut bench = Bench::new();
+        let refused = bench.heartbeat(matching(stored, join("x")));
+        assert_eq!(refused.err(), Some(Cause::InvalidRegularExpression));
+        assert_eq!(bench.told(matching(valid, join("x"))), (2, Some(vec![])));
+        bench.reload_replacing(valid, stored);
+        bench.set_topic("ab1", 2);
+        bench.set_topic("b1", 1);
+        assert_eq!(bench.told(beat("x", 2)), (3, Some(vec![0])));
+        assert!(bench.heartbeat(matching(stored, join("y"))).is_ok());
+    }
+}
+
+#[test]
 fn assignments_wait_for_their_interval_but_revocations_do_not() {
     let mut bench = Bench::new();
     bench.cluster.lock().unwrap().assignment_interval_ms = 1_000;
