@@ -55,7 +55,8 @@ impl SecuredListener {
         let lookup = |key: &str| config.listener_value(name, key);
         let sasl = protocol.uses_sasl().then(|| {
             let store = Arc::new(credentials.clone());
-            Mechanisms::new(&lookup, name, config.serves_peers(name), store)
+            let mechanisms = Mechanisms::new(&lookup, name, config.serves_peers(name), store)?;
+            check_issuer(config, name, &mechanisms).map(|()| mechanisms)
         });
         let number = |key| lookup(key).and_then(|value| value.parse::<usize>().ok());
         let frame_bytes = number("sasl.server.max.receive.size").unwrap_or(usize::MAX);
@@ -71,6 +72,31 @@ impl SecuredListener {
             audit: audit.clone(),
         })
     }
+}
+
+/// Kafka requires an expected issuer by default. Earlier releases did not, so only an explicit `false` does here.
+fn check_issuer(
+    config: &ServerConfig,
+    listener: &str,
+    mechanisms: &Mechanisms,
+) -> Result<(), SettingsError> {
+    const ALLOW: &str = "sasl.oauthbearer.allow.unverified.issuer";
+    const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+    let explicit = |key: &str| {
+        let is_set = config.values().is_set(key);
+        let own = config.listener_override(listener, &format!("oauthbearer.{key}"));
+        own.or_else(|| config.listener_override(listener, key))
+            .or_else(|| config.listener_value(listener, key).filter(|_| is_set))
+            .filter(|value| !value.trim().is_empty())
+    };
+    if mechanisms.names().contains(&"OAUTHBEARER")
+        && explicit(ALLOW).is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
+        && explicit("sasl.oauthbearer.jwks.endpoint.url").is_some()
+        && explicit(ISSUER).is_none()
+    {
+        return Err(SettingsError(format!("{ALLOW}=false requires {ISSUER}")));
+    }
+    Ok(())
 }
 
 /// With SASL, the principal comes from the login, and client certificates are requested only if the listener's own

@@ -170,6 +170,26 @@ async fn each_issuer_names_only_its_own_users() {
 }
 
 #[tokio::test]
+async fn forbidding_an_unverified_issuer_requires_an_expected_one() {
+    const ALLOW: &str = "sasl.oauthbearer.allow.unverified.issuer";
+    let (security, mut broker) = (Security::generate(), Broker::prepare(&[]));
+    broker.secure(&security);
+    let own = |key: &str| format!("listener.name.sasl_ssl.{key}");
+    broker.set(ALLOW, "false");
+    broker.restart().await;
+    broker.terminate().await;
+    broker.set(&own("sasl.oauthbearer.expected.issuer"), "");
+    let log = broker.refusal().await;
+    let cause = format!("{ALLOW}=false requires sasl.oauthbearer.expected.issuer");
+    assert!(log.contains(&cause), "{log}");
+    broker.set(&own(ALLOW), "true");
+    broker.restart().await;
+    let token = security.signing_key.token(ADMIN);
+    let login = security.tls().with_sasl(Sasl::Bearer(token));
+    Connection::open_as(broker.address, &login).await.unwrap();
+}
+
+#[tokio::test]
 async fn an_issuer_that_hangs_does_not_affect_the_others() {
     let (security, mut broker) = (Security::generate(), Broker::prepare(&[]));
     let [up, mut down] = ["up", "down"].map(|name| Issuer::eks(&security, name));
