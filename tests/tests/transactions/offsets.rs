@@ -163,6 +163,12 @@ async fn version_6_has_topic_ids_and_the_errors_of_the_consumer_protocol() {
             true => (join_classic(&bench).await, ILLEGAL_GENERATION),
             false => (join_consumer(&bench).await, STALE_MEMBER_EPOCH),
         };
+        if !is_classic_group {
+            let request = producer.offset_request(&group, 1);
+            let without_epoch = request.with_member_id(text(&member));
+            let code = producer.send_offsets(&without_epoch).await;
+            bench.expect(code, ILLEGAL_GENERATION);
+        }
         for (offset, generation, code) in [(2, generation, 0), (3, generation + 1, stale)] {
             let request = producer.offset_request(&group, offset);
             let request = request

@@ -38,17 +38,18 @@ pub(super) async fn answer(
     let counts: Vec<i32> = served.map(|t| t.map_or(0, |t| t.partitions())).collect();
     let answer = commit(services, version, &request, &counts).await;
     let answer = answer.map_err(|refusal| match version {
-        ..6 if request.generation_id >= 0 => as_illegal_generation(refusal),
+        ..6 => as_illegal_generation(refusal, request.generation_id),
         _ => refusal,
     });
     response(request.topics, counts, answer)
 }
 
 /// Before v6, producers know one error for a member that is out of date.
-fn as_illegal_generation(refusal: Refusal) -> Refusal {
+fn as_illegal_generation(refusal: Refusal, generation_id: i32) -> Refusal {
     use ResponseError as E;
     match E::try_from_code(refusal.code) {
-        Some(E::StaleMemberEpoch | E::GroupIdNotFound) => E::IllegalGeneration.into(),
+        Some(E::StaleMemberEpoch) => E::IllegalGeneration.into(),
+        Some(E::GroupIdNotFound) if generation_id >= 0 => E::IllegalGeneration.into(),
         _ => refusal,
     }
 }
