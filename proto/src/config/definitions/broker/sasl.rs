@@ -262,7 +262,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "false",
         "Whether a token may name any issuer if none is expected.",
     )
-    .no_effect("the issuer is checked exactly if sasl.oauthbearer.expected.issuer is set"),
+    .partly("only an explicit false makes sasl.oauthbearer.expected.issuer mandatory"),
     list_unset(
         "sasl.oauthbearer.expected.audience",
         "A token must name one of these audiences. If unset, it must name none.",
