@@ -6,11 +6,11 @@ use std::process::Command;
 use ottla_tests::broker::{binary, free_address};
 use ottla_tests::{installed, source_path};
 
-use super::lake::Node;
 use super::opensearch::OpenSearch;
 use super::postgres::Postgres;
 use super::seaweed::{ACCESS_KEY, SECRET_KEY};
 use super::worker::Worker;
+use crate::registry::support::{Rest, prepare};
 
 async fn run_matrix(arguments: &[String]) {
     // The serializers are in one environment, and pyarrow is in the other.
@@ -19,8 +19,13 @@ async fn run_matrix(arguments: &[String]) {
     let version = versions.next().expect("a Python").expect("a directory");
     let paths = [source_path(""), version.path().join("site-packages")];
 
-    let node = Node::start().await;
-    let mut worker = Worker::prepare(node.broker.address, &[], &[]);
+    let mut broker = prepare();
+    // Rules write in transactions.
+    broker.set("transaction.state.log.replication.factor", "1");
+    broker.set("transaction.state.log.min.isr", "1");
+    let registry = Rest::on(&mut broker, "");
+    registry.restart(&mut broker).await;
+    let mut worker = Worker::prepare(broker.address, &[], &[]);
     worker.environment = [
         ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
         ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
@@ -34,8 +39,8 @@ async fn run_matrix(arguments: &[String]) {
         .arg(source_path("values/matrix.py"))
         .env("PYTHONPATH", std::env::join_paths(paths).expect("paths"))
         .arg(format!("--ottla={}", binary().display()))
-        .arg(format!("--broker={}", node.broker.address))
-        .arg(format!("--registry={}", node.registry))
+        .arg(format!("--broker={}", broker.address))
+        .arg(format!("--registry=http://{}", registry.0))
         .arg(format!("--worker=http://{}", worker.rest))
         .arg(format!("--console-address={}", free_address()))
         .args(arguments)
