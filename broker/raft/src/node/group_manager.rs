@@ -413,8 +413,8 @@ impl Groups {
         tokio::spawn(producer_expiry::run(swept, memory, clock, expiration));
         if self.clustered {
             tokio::spawn(failure_detector::run(Arc::downgrade(&group)));
-            tokio::spawn(repair::run(Arc::downgrade(&group)));
         }
+        tokio::spawn(repair::run(Arc::downgrade(&group)));
         let mut groups = self.directory.running.write().expect("never poisoned");
         groups.insert(id, group.clone());
         group
