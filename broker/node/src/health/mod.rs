@@ -42,7 +42,7 @@ use crate::share::ShareGroups;
 use crate::transactions::Transactions;
 pub use denials::Denials;
 use finding::Finding;
-pub use starts::Starts;
+pub use starts::{Fetched, Starts};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(GROUP_LAG_LOOK_MS);
 /// An older result counts as unknown.

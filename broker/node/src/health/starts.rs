@@ -3,8 +3,10 @@
 //! Brokers do not know a consumer's `auto.offset.reset`, and librdkafka commits nothing until it has read a record. So
 //! leaders note each client's request for the start or the end of a partition, and the coordinator asks for that of the
 //! member's client. Without an answer the member is assumed to be at the start of the log.
+//!
+//! A member that seeks to an offset of its own can also ask for the end. The records that it fetches give it away.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Mutex;
 
@@ -12,6 +14,8 @@ use ottla_coordinator::Partition;
 
 /// About 1 MiB each. A note is needed for two checks, and again only if the coordinator moves.
 const NOTES_PER_GENERATION: usize = 28_000;
+/// About 300 KiB.
+const FETCHED_MAX: usize = 14_000;
 /// Below every offset.
 const LOG_START: i64 = -1;
 
@@ -57,6 +61,22 @@ impl Reader {
     }
 }
 
+/// The partitions from which a connection has got records.
+#[derive(Debug, Default)]
+pub struct Fetched(Mutex<HashSet<Partition>>);
+
+impl Fetched {
+    /// Returns whether the partition is new. None is beyond the limit.
+    pub fn insert(&self, partition: Partition) -> bool {
+        let mut partitions = self.0.lock().expect("never poisoned");
+        partitions.len() < FETCHED_MAX && partitions.insert(partition)
+    }
+
+    pub fn contains(&self, partition: Partition) -> bool {
+        self.0.lock().expect("never poisoned").contains(&partition)
+    }
+}
+
 /// The notes of a leader: the current generation and the one before.
 #[derive(Default)]
 pub struct Starts(Mutex<[HashMap<(Client, Partition), i64>; 2]>);
@@ -81,6 +101,16 @@ impl Starts {
             generations[1] = std::mem::take(&mut generations[0]);
         }
         generations[0].insert((client, partition), offset);
+    }
+
+    /// Notes that a client has fetched the records from `offset` on, so it has not started after them.
+    pub fn note_fetch(&self, client_id: &str, address: IpAddr, partition: Partition, offset: i64) {
+        let client = Client::of(client_id, &address.to_canonical().to_string());
+        for notes in self.0.lock().expect("never poisoned").iter_mut() {
+            if let Some(start) = notes.get_mut(&(client, partition)) {
+                *start = offset.min(*start);
+            }
+        }
     }
 
     pub(super) fn get(&self, client: Client, partition: Partition) -> Option<i64> {

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from confluent_kafka import AcknowledgeType, Consumer, Producer, ShareConsumer, TopicPartition
+from confluent_kafka import OFFSET_END, AcknowledgeType, Consumer, Producer, ShareConsumer, TopicPartition
 from conftest import wait_for
 
 from ports import free_port
@@ -94,6 +94,19 @@ def member_at_end(site: Deployment, name: str, *later: str) -> Iterator[None]:
         consumer.subscribe([name])
         wait_for(lambda: consumer.poll(0.2) is not None, "the end of the partition", WAIT_S)
         topic(site, name, *later)
+        yield
+
+
+@contextlib.contextmanager
+def seeking_member(site: Deployment, name: str) -> Iterator[None]:
+    """It starts at an offset of its own, asks for the end to compute its lag, and commits nothing."""
+    topic(site, name, "old", "old")
+    config = site.client | {"group.id": name, "client.id": name, "enable.auto.commit": False}
+    with contextlib.closing(Consumer(config)) as consumer:
+        consumer.offsets_for_times([TopicPartition(name, 0, OFFSET_END)], WAIT_S)
+        consumer.subscribe([name], on_assign=lambda own, _: own.assign([TopicPartition(name, 0, 0)]))
+        wait_for(lambda: consumer.poll(0.2) is not None, "the first record", WAIT_S)
+        consumer.offsets_for_times([TopicPartition(name, 0, OFFSET_END)], WAIT_S)
         yield
 
 

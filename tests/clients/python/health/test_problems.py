@@ -43,6 +43,7 @@ COMMON = [
     Fault("stalled", faults.stuck_member, ("group_stalled group",), "partition 0 (lag 2)"),
     Fault("uncommitted", partial(faults.stuck_member, offset=None), ("group_never_committed group",), "(lag 3)"),
     Fault("late", lambda *at: faults.member_at_end(*at, "new"), ("group_never_committed group",), "(lag 1)"),
+    Fault("seeking", faults.seeking_member, ("group_never_committed group",), "(lag 2)"),
     Fault("stopped", faults.stopped_group, ("group_without_members group",)),
     Fault("held", faults.open_transaction, ("transaction_open topic", "group_blocked group"), "id held-writer"),
     Fault("unavailable", faults.failing_destination, ("destination_unavailable connector",), "503"),

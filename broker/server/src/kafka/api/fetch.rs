@@ -260,6 +260,12 @@ fn count(services: &Services, context: &RequestContext, topics: &[Readable], ans
         if let (Ok(served), 1..) = (&topics[answer.at.topic], bytes) {
             served.counts.add_out(bytes);
             services.topics.counts.add_out(bytes);
+            let partition = (served.topic.id, answer.partition.index);
+            if context.peer.fetched.insert(partition) {
+                let client_id = context.client_id.as_deref().unwrap_or_default();
+                let (starts, address) = (&services.health.starts, context.peer.address);
+                starts.note_fetch(client_id, address, partition, answer.wanted.offset);
+            }
         }
     }
 }

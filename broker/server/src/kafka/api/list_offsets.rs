@@ -65,6 +65,7 @@ pub(super) async fn handle(
                 };
                 if let (Some(topic_id), Ok((Some((offset, _)), _))) = (topic_id, &answer)
                     && matches!(asked.timestamp, LATEST | EARLIEST)
+                    && !context.peer.fetched.contains((topic_id, asked.partition_index))
                 {
                     services.health.starts.note(
                         context.client_id.as_deref().unwrap_or_default(),

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ottla_node::health::Fetched;
 use ottla_node::partitions::append::{FirstBatches, SequenceGaps};
 use ottla_node::security::authorizer::Access;
 use ottla_node::security::quotas::Throttle;
@@ -30,6 +31,7 @@ pub struct Peer {
     pub first_batches: FirstBatches,
     pub sequence_gaps: SequenceGaps,
     pub share_sessions: Opened,
+    pub(super) fetched: Fetched,
 }
 
 impl Peer {
@@ -48,6 +50,7 @@ impl Peer {
             first_batches: Default::default(),
             sequence_gaps: Default::default(),
             share_sessions: Default::default(),
+            fetched: Default::default(),
         }
     }
 }
