@@ -3,6 +3,7 @@
 import json
 import subprocess
 import time
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -252,6 +253,49 @@ def test_a_record_that_arrived_after_the_alert_is_left_out_and_an_edit_is_notice
 
     stack.topic("produce", "late-alerts", text=json.dumps(alert | {"most": 10}, separators=(",", ":")))
     assert listed(stack.evidence("late", *options))[0] == "differs"
+
+
+def test_a_late_record_with_its_event_time_as_timestamp_replaces_no_other(stack: Stack) -> None:
+    def pay(*payments: tuple[str, int, int, int]) -> None:
+        lines = []
+        for name, second, amount, partition in payments:
+            value = {"name": name, "card": name[0], "ts": START_MS + 1000 * second, "amount": amount}
+            lines.append(json.dumps({"partition": partition, "timestamp": value["ts"], "value": value}))
+        stack.topic("produce", "stamped", "--import", "-", text="\n".join(lines))
+
+    stack.topic("create", "stamped", "--partitions", 2)
+    # The amounts of card c do not tell its payments apart.
+    for card, amount in [("a", 1), ("b", 2), ("c", 1)]:
+        pay((f"{card}1", 50, 1, 0), (f"{card}2", 40, amount, 0))
+    pay(("z", 900, 0, 0), ("z", 900, 0, 1))
+    select = windowed("TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE)", "card <> 'z'")
+    stack.rule("stamped", select)
+    ids = {alert["card"]: alert["_alert_id"] for alert in stack.alerts("stamped", 3)}
+    pay(("a3", 10, 1, 0), ("b3", 10, 4, 1), ("c3", 10, 1, 1))
+    assert [listed(stack.evidence("stamped", ids[card])) for card in "abc"] == [
+        ("reproduced", "a2 a1"),
+        ("reproduced", "b2 b1"),
+        ("incomplete", "c3 c2 c1"),
+    ]
+
+    # An earlier statement names the topic that has its alerts.
+    (stack.directory / "stamped.sql").write_text(f"INSERT INTO `stamped-alerts` {select}")
+    stack.rule("stamped", select, {"sql": f"INSERT INTO elsewhere {select}"})
+    evidence = stack.evidence("stamped", ids["a"], "--rule", stack.directory / "stamped.sql")
+    assert listed(evidence) == ("reproduced", "a2 a1")
+
+
+def test_the_status_of_an_archive_names_only_the_topics_of_its_connector(stack: Stack) -> None:
+    def chains(name: str) -> list[str]:
+        with urllib.request.urlopen(f"{stack.url[1]}/connectors/{name}/audit", timeout=60) as response:
+            return [chain["topic"] for chain in json.load(response)["chains"]]
+
+    for name in ("ours", "theirs"):
+        stack.topic("create", name)
+        stack.pay(name, ("a1", 0, 1), ("a2", 1, 1))
+        assert stack.sink(name, name, {"s3.bucket.name": "common"}).returncode == 0
+    wait_for("the checkpoints", lambda: all(name in chains(name) for name in ("ours", "theirs")))
+    assert chains("ours") == ["ours"]
 
 
 def test_deleted_records_are_reported(stack: Stack) -> None:

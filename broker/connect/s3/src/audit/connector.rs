@@ -46,7 +46,8 @@ pub async fn status(archive: ArchiveReader) -> Result<Status, String> {
         next_offset: known.head.next_offset,
         checkpoint_ms: known.checkpoint.time_ms,
     });
-    let mut chains: Vec<Chain> = chains.collect();
+    // Other teams' connectors can write to the same directory.
+    let mut chains: Vec<Chain> = chains.filter(|chain| archive.reads(&chain.topic)).collect();
     chains.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     let scheme = archive.keys.strongest();
     Ok(Status {

@@ -75,6 +75,14 @@ impl EvidenceCommand {
         let client = self.consumer_config.clone();
         let client = client.or_else(|| self.worker.command_config.clone());
         let command = Command::new(servers, client, keys, self.rule.as_deref()).map_err(invalid)?;
+        // An earlier version can have written to another topic.
+        let earlier = self
+            .rule
+            .is_some()
+            .then(|| Flow::of(&self.name, command.keys()));
+        let topic = earlier
+            .and_then(|flow| flow.outputs.into_iter().next())
+            .unwrap_or(topic);
         let alert = command.find(&topic, &self.name, self.alert_id.as_deref());
         let alert = alert.map_err(invalid)?.ok_or_else(|| {
             let id = self

@@ -62,6 +62,11 @@ impl Command {
         })
     }
 
+    /// The rule's keys, with what the file has replaced.
+    pub fn keys(&self) -> &Props {
+        &self.keys
+    }
+
     /// The newest alert of a rule, among those with this id if one is given.
     pub fn find(&self, topic: &str, rule: &str, id: Option<&str>) -> Result<Option<Alert>, Stop> {
         let (mut newest, mut count) = (None::<Alert>, 0);

@@ -1,5 +1,6 @@
 //! Reads the events of an alert's key, and finds those from which the engine computes the alert.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_base::time::iso_timestamp;
@@ -27,6 +28,8 @@ const MARGINS_MS: [Option<i64>; 4] = [
 ];
 /// The most records that are left out, one by one, because they may have arrived after the alert.
 const LATECOMERS_MAX: usize = 32;
+/// The most partitions in which each of them is looked for.
+const LATE_PARTITIONS_MAX: usize = 8;
 
 struct Entry {
     event: Event,
@@ -179,6 +182,11 @@ impl Search<'_> {
                 }
                 return Ok(Finding(Verdict::Reproduced, reason, found));
             }
+            if attempt.verdict == Verdict::Incomplete && is_covered {
+                let reason = "Some of these records arrived after the alert and did not contribute. \
+                              Their offsets and timestamps do not show which.";
+                return Ok(Finding(Verdict::Incomplete, reason.to_owned(), found));
+            }
             if range.is_none() {
                 let reason = "The rule does not compute this alert from the records that it would read now. Retention may \
                               have removed some, or the rule skipped some, or its settings have changed.";
@@ -263,36 +271,67 @@ impl Search<'_> {
 
     /// A record that arrived after the alert is in its frame now, but did not contribute. `None` if `last` was dropped.
     fn choose<'e>(&self, entries: &'e [Entry], last: &Event) -> Option<Attempt<'e>> {
-        let own = last.origin();
-        let may_be_later = |entry: &Entry| match entry.event.origin() {
-            other if other.partition == own.partition => other.offset > own.offset,
-            other => other.timestamp >= own.timestamp.saturating_sub(CLOCK_SKEW_MS),
-        };
         let raised = self.question.alert.timestamp.unwrap_or(i64::MAX);
-        let is_later =
-            |entry: &Entry| may_be_later(entry) && entry.event.origin().timestamp > raised;
+        let is_later = |entry: &Entry| {
+            may_be_later(&entry.event, last) && entry.event.origin().timestamp > raised
+        };
         let earlier = Vec::from_iter(entries.iter().filter(|entry| !is_later(entry)));
         let first = self.attempt(&earlier, last)?;
         if first.verdict != Verdict::Differs {
             return Some(first);
         }
         // The clocks can be wrong, and a rule reads partitions at different speeds.
-        for mut chosen in [earlier, entries.iter().collect()] {
-            for _ in 0..=LATECOMERS_MAX {
-                let attempt = self.attempt(&chosen, last)?;
-                if attempt.verdict != Verdict::Differs {
-                    return Some(attempt);
-                }
-                let later = attempt.read.iter().filter(|entry| may_be_later(entry));
-                let origins = later.map(|entry| entry.event.origin());
-                let Some(latest) = origins.max_by_key(|origin| (origin.timestamp, origin.offset))
-                else {
-                    break;
-                };
-                chosen.retain(|entry| entry.event.origin() != latest);
-            }
+        let mut choices = [earlier, entries.iter().collect()].into_iter();
+        let found = choices.find_map(|chosen| self.without_latecomers(&chosen, last));
+        Some(found.unwrap_or(first))
+    }
+
+    /// Leaves out records until the result no longer differs. `None` if that fails.
+    fn without_latecomers<'e>(&self, entries: &[&'e Entry], last: &Event) -> Option<Attempt<'e>> {
+        let without = |left_out: &[Origin], also: Origin| {
+            let mut rest = entries.to_vec();
+            rest.retain(|entry| {
+                let origin = entry.event.origin();
+                origin != also && !left_out.contains(&origin)
+            });
+            self.attempt(&rest, last)
+        };
+        let all = self.attempt(entries, last)?;
+        if all.verdict != Verdict::Differs {
+            return Some(all);
         }
-        Some(first)
+        let (mut left_out, mut candidates) = (Vec::new(), newest_by_partition(&all.read, last));
+        for _ in 0..LATECOMERS_MAX {
+            let tries = candidates.iter().map(|event| event.origin());
+            let tries = tries.filter_map(|origin| Some((origin, without(&left_out, origin)?)));
+            let (origin, attempt) =
+                tries.min_by_key(|(_, attempt)| attempt.verdict == Verdict::Differs)?;
+            left_out.push(origin);
+            candidates = newest_by_partition(&attempt.read, last);
+            if attempt.verdict == Verdict::Differs {
+                continue;
+            }
+            // Another choice can give the same result, as with COUNT.
+            let is_alternative = |other: Origin| {
+                (0..left_out.len()).any(|index| {
+                    let mut swapped = left_out.clone();
+                    swapped.remove(index).partition != other.partition
+                        && without(&swapped, other)
+                            .is_some_and(|attempt| attempt.verdict == Verdict::Reproduced)
+                })
+            };
+            let is_ambiguous = candidates
+                .iter()
+                .any(|event| hides_arrival(event) && is_alternative(event.origin()));
+            return Some(match is_ambiguous {
+                true => Attempt {
+                    verdict: Verdict::Incomplete,
+                    ..all
+                },
+                false => attempt,
+            });
+        }
+        None
     }
 
     fn attempt<'e>(&self, entries: &[&'e Entry], last: &Event) -> Option<Attempt<'e>> {
@@ -340,6 +379,33 @@ impl Search<'_> {
         rows.retain(|row| row.origin == last.origin());
         rows
     }
+}
+
+/// A Kafka timestamp that the producer has set to the event time says nothing about the order of arrival.
+fn hides_arrival(event: &Event) -> bool {
+    event.origin().timestamp == event.time()
+}
+
+/// Whether the rule can have read `event` after `last`.
+fn may_be_later(event: &Event, last: &Event) -> bool {
+    let (other, own) = (event.origin(), last.origin());
+    match other.partition == own.partition {
+        true => other.offset > own.offset,
+        false => {
+            hides_arrival(event) || other.timestamp >= own.timestamp.saturating_sub(CLOCK_SKEW_MS)
+        }
+    }
+}
+
+/// The events that can have arrived last, the likeliest first. A rule reads each partition in the order of its offsets.
+fn newest_by_partition<'e>(entries: &[&'e Entry], last: &Event) -> Vec<&'e Event> {
+    let mut events = Vec::from_iter(entries.iter().map(|&entry| &entry.event));
+    events.retain(|event| may_be_later(event, last));
+    events.sort_by_key(|event| (event.origin().partition, Reverse(event.origin().offset)));
+    events.dedup_by_key(|event| event.origin().partition);
+    events.sort_by_key(|event| Reverse((event.origin().timestamp, event.origin().offset)));
+    events.truncate(LATE_PARTITIONS_MAX);
+    events
 }
 
 /// The part of a row before the fields that the engine adds.
