@@ -169,3 +169,83 @@ async fn rows_that_the_database_rejects_are_bad_records() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upserts_keep_required_columns_and_commit_in_bounded_transactions() {
+    const CHANGES: usize = 7000;
+    within(240, "upserts", async {
+        let (broker, postgres) = servers().await;
+        let unchanged = r#"{"body":"__debezium_unavailable_value","n":2}"#;
+        fill(&broker, "posts", &[("1", r#"{"body":"long","n":1}"#), ("1", unchanged), ("2", unchanged)]).await;
+        let counts = (0..CHANGES).map(|n| ((n % 100).to_string(), format!(r#"{{"n":{n}}}"#)));
+        fill(&broker, "counts", &Vec::from_iter(counts)).await;
+        postgres.sql(
+            "CREATE TABLE posts (id int PRIMARY KEY, body text NOT NULL, n int, c0 int);
+             CREATE TABLE counts (id int PRIMARY KEY, n int); CREATE TABLE history (n int);
+             CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO history VALUES (NEW.n); RETURN NULL; END $$;
+             CREATE TRIGGER keep AFTER INSERT OR UPDATE ON counts FOR EACH ROW EXECUTE FUNCTION keep()",
+        );
+        let (url, upsert) = (postgres.jdbc_url(), "insert.mode=upsert\npk.mode=record_key\npk.fields=id\n");
+        let posts = connector("posts", &url, &format!("{upsert}{}", dead_letters("posts")));
+        let mut worker = started(&broker, &[posts, connector("counts", &url, upsert)]);
+        assert_eq!(outcome(&worker, "posts", 3).await, Ok(()));
+        assert_eq!(postgres.sql("SELECT id, body, n FROM posts"), "1|long|2");
+        let letters = records(broker.address, "dead-posts", 1).await;
+        assert_eq!(Vec::from_iter(letters.iter().map(|letter| letter.key.as_deref())), [Some(&b"2"[..])]);
+
+        // The statement names the omitted column.
+        postgres.sql("ALTER TABLE posts DROP body");
+        let mut connection = Connection::open(broker.address).await.unwrap();
+        produce(&mut connection, "posts", &[(Some("1"), Some(r#"{"n":3}"#), NOON_MS)]).await;
+        postgres.wait_for("SELECT n FROM posts", "3");
+
+        assert_eq!(outcome(&worker, "counts", CHANGES).await, Ok(()));
+        let by_transaction = "SELECT count(*) AS rows FROM history GROUP BY xmin::text";
+        let sizes = postgres.sql(&format!("SELECT sum(rows), max(rows) <= 3000 FROM ({by_transaction}) t"));
+        assert_eq!(sizes, format!("{CHANGES}|t"));
+        assert_eq!(postgres.sql("SELECT min(n) FROM counts"), (CHANGES - 100).to_string());
+        assert_eq!(worker.stop(), 0, "{}", worker.log());
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_the_database_cannot_take_does_not_stop_the_task() {
+    within(240, "unusual records", async {
+        let (broker, postgres) = servers().await;
+        let of = |name, kind, value| with_schema(&[(optional(name, kind), value)]);
+        let deep = "[".repeat(100_000) + &"]".repeat(100_000);
+        let routed = [
+            ("boxes", of("xmin", "int32", json!(1))),
+            ("notes", of("xmax", "int32", json!(1))),
+            ("notes_pkey", of("added", "int32", json!(1))),
+            ("notes", of("body", "string", json!(deep))),
+            ("notes", of("body", "string", json!("[]"))),
+        ];
+        fill(&broker, "routed", &routed).await;
+        postgres.sql("CREATE TABLE notes (id serial PRIMARY KEY, body jsonb)");
+        let keys = format!(
+            "{WITH_SCHEMAS}{}auto.create=true\nauto.evolve=true\ntransforms=route\n\
+             transforms.route.type=io.confluent.connect.transforms.ExtractTopic$Key\n",
+            dead_letters("routed")
+        );
+        let url = postgres.jdbc_url();
+        let option = "topics=routed\nconnection.options=-c work_mem=much\n";
+        let mut worker = started(
+            &broker,
+            &[
+                connector("routed", &url, &keys),
+                connector("option", &url, option),
+            ],
+        );
+        assert_eq!(outcome(&worker, "routed", 5).await, Ok(()));
+        assert_eq!(records(broker.address, "dead-routed", 4).await.len(), 4);
+        assert_eq!(postgres.sql("SELECT body FROM notes"), "[]");
+        let trace = outcome(&worker, "option", 5)
+            .await
+            .expect_err("a bad option");
+        assert!(trace.contains("work_mem"), "{trace}");
+        assert_eq!(worker.stop(), 0, "{}", worker.log());
+    })
+    .await;
+}

@@ -29,7 +29,9 @@ const CELLS: &[(&str, &str, &str)] = &[
         "123456789012345678901234567890.10",
     ),
     ("numeric", r#""NaN""#, "NaN"),
+    ("money", "-1.5", "-$1.50"),
     ("money", "1.005", BAD),
+    ("money", r#""NaN""#, BAD),
     ("price", "1.25", "1.25"),
     ("price", "1.255", BAD),
     ("price[]", "[1.25,null]", "{1.25,NULL}"),
@@ -76,6 +78,11 @@ const CELLS: &[(&str, &str, &str)] = &[
         r#""A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11""#,
         "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11",
     ),
+    ("tsvector", r#""'a""#, BAD),
+    ("tsquery", r#""a &""#, BAD),
+    ("jsonpath", r#""$.""#, BAD),
+    ("hstore", r#""a""#, BAD),
+    ("ltree", r#""a..b""#, BAD),
     ("mood", r#""calm""#, "calm"),
     ("mood", r#""other""#, BAD),
     ("pair", r#""(1.255,2)""#, BAD),
@@ -137,6 +144,7 @@ async fn a_value_that_its_column_would_change_is_a_bad_record() {
         let columns = String::from_iter(cells.clone().map(|(id, (kind, ..))| format!(", c{id} {kind}")));
         postgres.sql(&format!(
             "CREATE DOMAIN price AS numeric(5,2); CREATE TYPE mood AS ENUM ('calm'); CREATE TYPE pair AS (a price, b int);
+             CREATE EXTENSION hstore; CREATE EXTENSION ltree;
              CREATE TABLE insert (id int PRIMARY KEY{columns}); CREATE TABLE upsert (LIKE insert INCLUDING ALL)"
         ));
         let modes = ["insert", "upsert"];

@@ -30,6 +30,15 @@ impl Target {
         self.columns.iter().map(|index| &self.table.columns[*index])
     }
 
+    /// The columns of this version of its table that an upsert omits, although a new row would need them.
+    pub fn omitted<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = &'a Column> {
+        table.columns.iter().filter(move |column| {
+            self.action == Action::Upsert
+                && !(column.is_nullable || column.has_default)
+                && self.columns().all(|own| own.name != column.name)
+        })
+    }
+
     /// The quoted names of these of its columns, each formatted with its position.
     pub fn list(
         &self,

@@ -18,6 +18,8 @@ use super::value;
 const FRESH: Duration = Duration::from_secs(1);
 const TABLES_MAX: usize = 10_000;
 const PLANS_MAX: usize = 64;
+/// Every table has them, and no other column can have their names.
+const SYSTEM_COLUMNS: [&str; 6] = ["cmax", "cmin", "ctid", "tableoid", "xmax", "xmin"];
 
 /// Asks the writer to describe a table, and to create or extend it if the connector may.
 pub struct Preparation {
@@ -205,6 +207,14 @@ fn new_columns(row: &Row<'_>, config: &Config) -> Result<Vec<NewColumn>, String>
         let column = NewColumn::of(field, index < row.keys, config);
         let column = column.ok_or("auto.create and auto.evolve need records with a schema")?;
         config.dialect.check_name(&column.name)?;
+        if SYSTEM_COLUMNS.contains(&column.name.as_str())
+            || column.name == "oid" && config.dialect == Dialect::Redshift
+        {
+            return Err(format!(
+                "{} is the name of a system column; rename the field with ReplaceField",
+                column.name
+            ));
+        }
         if columns.iter().any(|other| other.name == column.name) {
             return Err(format!("two fields would have the column {}", column.name));
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::batch::{Batch, Line, Target};
 use super::config::Action;
 use super::session::{Failure, Session};
-use super::sql::joined;
+use super::sql::{joined, quoted};
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -76,20 +76,28 @@ fn chunks<'a>(batch: &'a Batch, lines: &[Line]) -> Vec<&'a [u8]> {
 fn statement(target: &Target) -> Option<String> {
     let (table, count) = (&target.table.name, target.columns.len());
     let (keys, others) = (0..target.keys, target.keys..count);
-    let casts = target
-        .columns()
-        .enumerate()
-        .map(|(n, column)| format!("c{n}::{} AS v{n}", column.cast));
+    let values = target.columns().enumerate();
+    let values = Vec::from_iter(values.map(|(n, column)| format!("u.c{n}::{}", column.cast)));
+    let mut casts = Vec::from_iter((0..count).map(|n| format!("{} AS v{n}", values[n])));
+    let mut names = target.names();
+    // PostgreSQL checks NOT NULL before it looks for a conflict, so these get the values of the existing row.
+    for column in target.omitted(&target.table) {
+        let name = quoted(&column.name);
+        let is_row = target.list(keys.clone(), " AND ", |n, key| {
+            format!("t.{key} = {}", values[n])
+        });
+        casts.push(format!(
+            "(SELECT t.{name} FROM {table} t WHERE {is_row} LIMIT 1)"
+        ));
+        names += &format!(", {name}");
+    }
     let rows = format!(
         "{} FROM unnest({}) WITH ORDINALITY AS u({}, n)",
         joined(casts, ", "),
         joined((1..=count).map(|n| format!("${n}")), ", "),
         joined((0..count).map(|n| format!("c{n}")), ", ")
     );
-    let insert = format!(
-        "INSERT INTO {table} ({}) OVERRIDING SYSTEM VALUE SELECT {rows}",
-        target.names()
-    );
+    let insert = format!("INSERT INTO {table} ({names}) OVERRIDING SYSTEM VALUE SELECT {rows}");
     let matches = target.list(keys.clone(), " AND ", |n, name| {
         format!("t.{name} = r.v{n}")
     });

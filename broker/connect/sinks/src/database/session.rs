@@ -24,6 +24,14 @@ const REDSHIFT_ROW_ERRORS: [&str; 4] = [
     "cannot insert a null value",
     "value too long",
 ];
+/// The source files of PostgreSQL that report bad text of a value as a syntax error or an internal error.
+const VALUE_PARSERS: [&str; 5] = [
+    "hstore_io.c",
+    "jsonpath_scan.l",
+    "ltree_io.c",
+    "tsquery.c",
+    "tsvector_parser.c",
+];
 
 #[derive(Debug)]
 pub enum Failure {
@@ -67,7 +75,8 @@ impl From<tokio_postgres::Error> for Failure {
                 Failure::Transient(described)
             }
             ("28", _) | (_, "42501") => denied(&described),
-            ("21" | "22" | "23" | "44" | "P0", _) | (_, "54000") => of_row(),
+            ("21" | "22" | "23" | "44" | "P0", _) | (_, "54000" | "54001") => of_row(),
+            _ if VALUE_PARSERS.contains(&reported.file().unwrap_or_default()) => of_row(),
             // A trigger can raise any code.
             _ if reported.routine() == Some("exec_stmt_raise") => of_row(),
             _ if of_redshift(&REDSHIFT_ROW_ERRORS) => of_row(),
@@ -122,6 +131,12 @@ impl Session {
             let connecting = within(config.endpoint.login_timeout, "loginTimeout", connecting);
             match config.retries.requests.attempt(0, connecting).await {
                 Err(Failure::Transient(why)) => errors.push(format!("{host}: {why}")),
+                // No row has been sent, so a setting is at fault.
+                Err(Failure::Row { code, message }) => {
+                    return Err(Failure::Fatal(format!(
+                        "the database rejected the connection: {message} (SQLSTATE {code})"
+                    )));
+                }
                 connected => return connected,
             }
         }

@@ -14,6 +14,11 @@ pub enum ColumnType {
     Integer(u32),
     /// With precision and scale, if it has them.
     Numeric(Option<(i64, i64)>),
+    /// `lc_monetary` decides its scale and its decimal point.
+    Money {
+        scale: i64,
+        point: char,
+    },
     Real,
     Double,
     Text {
@@ -75,7 +80,6 @@ impl ColumnType {
                     i64::from(((bits & 0x7ff) ^ 1024) - 1024),
                 )
             })),
-            "money" => ColumnType::Numeric(Some((19, 2))),
             "float4" => ColumnType::Real,
             "float8" => ColumnType::Double,
             "text" | "citext" | "varchar" | "bpchar" => text(
@@ -95,6 +99,14 @@ impl ColumnType {
             "bit" | "varbit" => ColumnType::Bits,
             _ => ColumnType::Other,
         }
+    }
+
+    /// From the text of `1::money`, such as `$1.00` or `1,00 €`.
+    pub fn money(one: &str) -> ColumnType {
+        let mut rest = one.chars().skip_while(|c| *c != '1').skip(1);
+        let point = rest.next().unwrap_or('.');
+        let scale = rest.take_while(|c| *c == '0').count() as i64;
+        ColumnType::Money { scale, point }
     }
 }
 
@@ -134,7 +146,8 @@ fn postgres_query(name: &TableName) -> String {
              CASE typtype WHEN 'd' THEN typtypmod ELSE modifier END, is_array OR typtype <> 'd'
            FROM base JOIN pg_catalog.pg_type t ON t.oid = type WHERE typtype = 'd' OR typcategory = 'A')
          SELECT nspname, relkind, relkind <> 'v' AND NOT relrowsecurity AND NOT relhasrules, attname, typname,
-           modifier, format_type(type, -1), attnotnull, has_default, is_array, typtype
+           CASE typname WHEN 'money' THEN 1::pg_catalog.money::text ELSE modifier::text END,
+           format_type(type, -1), attnotnull, has_default, is_array, typtype
          FROM base JOIN pg_catalog.pg_type t ON t.oid = type JOIN pg_catalog.pg_class c ON c.oid = attrelid
            JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
          WHERE typtype <> 'd' AND typcategory <> 'A' ORDER BY attnum"
@@ -185,6 +198,7 @@ impl Table {
             let mut kind = match class {
                 "c" => ColumnType::Composite,
                 "e" => ColumnType::Other,
+                _ if base == "money" => ColumnType::money(modifier),
                 _ => ColumnType::of(base, modifier.parse().unwrap_or(-1), dialect),
             };
             let mut cast = cast.to_owned();

@@ -376,3 +376,25 @@ proptest! {
         prop_assert_eq!(read.as_deref(), Some(&*text));
     }
 }
+
+#[test]
+fn money_follows_the_databases_locale() {
+    let config = config(URL, "").unwrap();
+    for (one, amount, expected) in [
+        ("$1.00", "-1.25", Some("-1.25")),
+        ("1,00 €", "1234.5", Some("1234,5")),
+        ("1,00 €", "1.255", None),
+        ("KD 1.000", "1.255", Some("1.255")),
+        ("￥1", "100.0", Some("100")),
+        ("￥1", "1.25", None),
+    ] {
+        let field = Field {
+            name: "amount",
+            schema: None,
+            value: &read_json(amount.as_bytes()).unwrap(),
+        };
+        let mut text = String::new();
+        let written = value::write(&field, &ColumnType::money(one), &config, &mut text);
+        assert_eq!(written.ok().map(|_| &*text), expected, "{amount} as {one}");
+    }
+}

@@ -49,6 +49,11 @@ pub fn write(
         }),
         ColumnType::Integer(bits) => integer(field, &typed, *bits, out)?,
         ColumnType::Numeric(size) => numeric(field, &typed, *size, config, out)?,
+        ColumnType::Money { scale, point } => {
+            let mut amount = String::new();
+            numeric(field, &typed, Some((19, *scale)), config, &mut amount)?;
+            out.extend(amount.chars().map(|c| if c == '.' { *point } else { c }));
+        }
         ColumnType::Real | ColumnType::Double => {
             float(field, &typed, *column == ColumnType::Real, out)?
         }

@@ -196,10 +196,9 @@ async fn prepare(session: &Session, preparation: &Preparation) -> Result<Option<
         ddl::create(session, name, columns).await?;
         table = Table::describe(session, name).await?;
     }
-    if let Some(found) = table
-        .as_ref()
-        .filter(|table| config.evolves && table.kind != "v")
-    {
+    let may_alter =
+        |kind: &str| config.evolves && kind != "v" && config.table_kinds.contains(&kind);
+    if let Some(found) = table.as_ref().filter(|table| may_alter(&table.kind)) {
         ddl::evolve(session, found, columns).await?;
         table = Table::describe(session, name).await?;
     }
@@ -301,6 +300,7 @@ async fn is_stale(session: &Session, batch: &Batch) -> Result<bool, Failure> {
         };
         for target in targets {
             if target.table.takes_copy != table.takes_copy
+                || target.omitted(&target.table).ne(target.omitted(&table))
                 || target
                     .columns()
                     .any(|column| !table.columns.contains(column))

@@ -17,14 +17,18 @@ use ottla_connect_sdk::base::system;
 use ottla_connect_sdk::sinks::context::Surroundings;
 
 use super::batch::{Batch, Line, RECORD_BYTES};
-use super::config::Config;
+use super::config::{Action, Config};
 use super::mapper::{Mapped, Mapper, Preparation};
 use super::partition::{Partition, Restart};
+use super::sql::Dialect;
 use super::writer::Writer;
 use jobs::Running;
 
 /// The memory at which a batch is full, if the worker's budget is at least eight times as much.
 const BATCH_BYTES: usize = 32 << 20;
+/// The most rows that a transaction upserts or updates, unless `batch.size` is larger. PostgreSQL keeps every version of
+/// a row until the commit, so the time for the changes of one key grows with the square of their number.
+const CHANGES_MAX: usize = 3000;
 /// A job that takes this long is slow, so the partitions are paused once the next batch is full.
 const PAUSE_AFTER: Duration = Duration::from_secs(2);
 /// A decoded record takes about this many times its size.
@@ -58,7 +62,7 @@ pub struct DatabaseSink {
     sources: HashMap<TopicPartition, Source>,
     partitions: HashMap<TopicPartition, Partition>,
     opened: u64,
-    /// What waits, in order, for its partition's claim or its table's description.
+    /// What waits, in order, for its partition's claim, its table's description or the next batch.
     waiting: VecDeque<Input>,
     waiting_bytes: usize,
     preparation: Option<Preparation>,
@@ -178,7 +182,10 @@ impl DatabaseSink {
             return Ok(true);
         };
         partition.received = partition.received.max(raw.offset + 1);
-        if !partition.is_claimed() {
+        let is_full = self.config.action != Action::Insert
+            && self.config.dialect == Dialect::Postgres
+            && self.filling.lines.len() >= self.config.batch_rows.max(CHANGES_MAX);
+        if is_full || !partition.is_claimed() {
             return Ok(false);
         }
         match partition.is_written(raw) {
