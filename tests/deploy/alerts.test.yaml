@@ -782,6 +782,26 @@ tests:
               runbook_url: docs/runbooks/OttlaConsumersStalled.md
       - { alertname: OttlaConsumersStalled, eval_time: 9m, exp_alerts: [] }
 
+  - name: streams groups get no tasks
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="streams_group_not_ready", subject_type="group", subject="joins"}'
+        values: '0+60x7'
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="streams_assignment_blocked", subject_type="group", subject="counts"}'
+        values: '0+60x7'
+    alert_rule_test:
+      - alertname: OttlaConsumersStalled
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, kind: streams_group_not_ready, subject: joins }
+            exp_annotations:
+              summary: "Group joins makes no progress while records wait (streams_group_not_ready)"
+              runbook_url: docs/runbooks/OttlaConsumersStalled.md
+          - exp_labels: { severity: warning, ottla_cluster: x, kind: streams_assignment_blocked, subject: counts }
+            exp_annotations:
+              summary: "Group counts makes no progress while records wait (streams_assignment_blocked)"
+              runbook_url: docs/runbooks/OttlaConsumersStalled.md
+
   - name: blocked dead letters on two brokers are one alert
     interval: 1m
     input_series:

@@ -366,8 +366,40 @@ fn at_the_memory_limit_nobody_joins_and_members_keep_getting_tasks() {
     let Reply::Heartbeated(beat) = world.send("a", world.clients["a"].epoch) else {
         panic!("the member stays");
     };
-    assert_eq!(beat.assignment, None);
-    assert!(beat.statuses[0].1.contains("memory limit"), "{beat:?}");
+    // Kafka Streams would pause its tasks at ASSIGNMENT_DELAYED.
+    assert_eq!((beat.assignment, beat.statuses), (None, Vec::new()));
+    let Reply::Described(group) = world.ask(Request::Describe("g".into())) else {
+        panic!("the group exists");
+    };
+    assert!(group.obstacle.unwrap().1.contains("memory limit"));
+}
+
+#[test]
+fn standbys_that_do_not_fit_leave_no_task_without_an_owner() {
+    let mut world = World::new(0);
+    (0..4).for_each(|process| world.join(format!("m{process}"), process));
+    world.settle();
+    world.cluster.0.lock().unwrap().settings.standby_replicas = 2;
+    world.fail_over();
+    world.shard.may_pin(0);
+    world.clients.remove("m0");
+    world.wait(SESSION_MS + 3);
+    let describe = |world: &mut World| {
+        world.wait(6_000);
+        (0..5).for_each(|_| world.round(true));
+        match world.ask(Request::Describe("g".into())) {
+            Reply::Described(group) => group,
+            other => panic!("{other:?}"),
+        }
+    };
+    let group = describe(&mut world);
+    assert_eq!((world.owners().len(), group.state), (13, State::Assigning));
+    assert!(group.obstacle.unwrap().1.contains("memory limit"));
+    assert_eq!(describe(&mut world).group_epoch, group.group_epoch);
+
+    world.shard.may_pin(usize::MAX);
+    assert_eq!(describe(&mut world).obstacle, None);
+    world.check_assignment();
 }
 
 #[test]

@@ -202,7 +202,7 @@ pub struct Described {
     pub assignment_epoch: i32,
     /// Once the group is ready, its internal topics have their numbers of partitions.
     pub topology: Topology,
-    /// Why the topology cannot run.
+    /// Why the topology cannot run, or the limit that blocks the assignment.
     pub obstacle: Option<Status>,
     pub members: Vec<DescribedMember>,
 }

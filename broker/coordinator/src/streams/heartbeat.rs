@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_base::Backoff;
 
 use super::admission::Update;
+use super::queries::delayed;
 use super::state::tasks_weight;
 use super::{
     ChangelogOffsets, Current, Edit, Heartbeat, Heartbeated, InternalTopic, Member, Reply, Role,
@@ -14,7 +15,7 @@ use super::{
 };
 use crate::consumer::{Deadline, Progress};
 use crate::group::Group;
-use crate::memory::TASK_BYTES;
+use crate::memory::{OWNED_TASK_BYTES, TASK_BYTES};
 use crate::timers::Timer;
 use crate::{
     Decision, Event, GroupState, LEAVE_EPOCH, Now, Record, Refusal, Rejected, STATIC_LEAVE_EPOCH,
@@ -69,6 +70,10 @@ impl Shard {
                 edit.set_deadline(id, Deadline::Session, Some(timeout_ms));
                 edit.watch_revocation(id);
             }
+            // Members may not have taken up their targets yet.
+            let replicas: usize = edit.group().targets.values().map(Tasks::len).sum();
+            let bytes = replicas * (TASK_BYTES + OWNED_TASK_BYTES);
+            edit.live.task_bytes = edit.live.task_bytes.max(bytes);
         });
     }
 
@@ -120,6 +125,8 @@ impl Edit<'_> {
             || request
                 .owned
                 .is_some_and(|owned| !same_tasks(&owned, &current.assigned));
+        // A member that is told of a delay pauses all its tasks, and a limit can last.
+        let delay = delay.filter(|_| self.live.limit.is_none() || current.assigned.is_empty());
         let endpoints_epoch = self.live.endpoints_epoch;
         Ok(Heartbeated {
             member_id: request.member_id,
@@ -312,12 +319,7 @@ impl Edit<'_> {
                 );
                 (StatusCode::StaleTopology, detail)
             });
-        let delay = delay.map(|cause| {
-            (
-                StatusCode::AssignmentDelayed,
-                format!("Assignment delayed due to {cause}."),
-            )
-        });
+        let delay = delay.map(delayed);
         let obstacle = self.live.explain(self.live.layout.obstacle.clone());
         let shutdown = self.live.shutdown_by.as_ref().map(|id| {
             let detail = format!("Streams group member {id} encountered a fatal error and requested a shutdown for the entire application.");

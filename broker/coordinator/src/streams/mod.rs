@@ -66,6 +66,8 @@ struct Live {
     offsets: HashMap<Arc<str>, ChangelogOffsets>,
     /// The memory of the last target's tasks, including those that have lost their owner since.
     task_bytes: usize,
+    /// The limit that kept the last heartbeat from computing the target.
+    limit: Option<&'static str>,
     creation: Creation,
 }
 

@@ -8,6 +8,11 @@ use crate::{
     Rejected, Response, Shard,
 };
 
+pub(super) fn delayed(cause: &str) -> Status {
+    let detail = format!("Assignment delayed due to {cause}.");
+    (StatusCode::AssignmentDelayed, detail)
+}
+
 impl Live {
     /// Adds why the missing internal topics were not created.
     pub(super) fn explain(&self, obstacle: Option<Status>) -> Option<Status> {
@@ -51,7 +56,7 @@ impl Shard {
             }
         }
         if let Some(live) = live {
-            obstacle = live.explain(obstacle);
+            obstacle = live.explain(obstacle).or(live.limit.map(delayed));
         }
         let members = group.members.iter().map(|(id, member)| DescribedMember {
             member_id: id.to_string(),

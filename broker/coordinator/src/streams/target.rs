@@ -1,12 +1,15 @@
 //! Keeps the group epoch in step with members, topics and settings, and computes the target assignment of an epoch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::assignor::{self, Candidate, Work};
 use super::{Edit, GroupEpoch, Settings, StreamsChange, Tasks, Topology, by_subtopology};
 use crate::consumer::{TargetEpoch, hash};
 use crate::memory::{OWNED_TASK_BYTES, TASK_BYTES};
 use crate::{Event, Refusal};
+
+/// This much of a subtopology's id needs no room, so that the same tasks fit however they are spread over the members.
+const SHORT_ID_BYTES: usize = 16;
 
 impl Edit<'_> {
     /// Lays the topology out again if topics may have changed. `new` is the topology that the group is about to get.
@@ -75,6 +78,7 @@ impl Edit<'_> {
 
     /// Computes the target assignment of the group epoch. Fails with what delays it.
     pub(super) fn assign(&mut self, settings: &Settings) -> Result<(), &'static str> {
+        self.live.limit = None;
         let group = self.group();
         if self
             .live
@@ -90,12 +94,42 @@ impl Edit<'_> {
         {
             return Err("the configured assignment interval");
         }
-        let subtopologies = group
-            .topology
-            .iter()
-            .flat_map(|topology| &topology.subtopologies);
-        let standbys = settings.standby_replicas.min(group.members.len() - 1);
-        let work = subtopologies.map(|one| Work {
+        let assigned = self.assign_within_memory(settings);
+        self.live.limit = assigned.err();
+        assigned
+    }
+
+    /// Tasks without an owner do not wait for memory that only standbys need. They get a target with fewer standbys,
+    /// and the next epoch waits for the rest.
+    fn assign_within_memory(&mut self, settings: &Settings) -> Result<(), &'static str> {
+        let group = self.group();
+        let processes = group.members.values().map(|member| &member.process_id);
+        let processes = processes.collect::<BTreeSet<_>>().len();
+        let wanted = settings.standby_replicas.min(processes - 1);
+        // Only additional tasks need room. Otherwise those of a departed member would stay without an owner.
+        let room = self.live.task_bytes.saturating_add(self.shard.room_bytes());
+        let fits = |standbys: &usize| self.task_bytes(*standbys) <= room;
+        let affordable = (0..=wanted).rev().find(fits);
+        if affordable == Some(wanted) {
+            return self.write_targets(wanted, settings);
+        }
+        let roles = group.targets.values().flat_map(Tasks::values);
+        let owned = roles.filter(|role| role.is_active()).count();
+        let tasks: usize = self.work(0).map(|work| work.tasks as usize).sum();
+        if let Some(standbys) = affordable.filter(|_| owned < tasks) {
+            self.write_targets(standbys, settings)?;
+            self.raise_epoch(self.group().epoch.clone().unwrap_or_default());
+        }
+        let group_id = self.id.to_string();
+        self.decision.refusals.push(Refusal::Memory { group_id });
+        Err("the coordinator's memory limit")
+    }
+
+    /// `standbys` is the number for each task with state.
+    fn work(&self, standbys: usize) -> impl Iterator<Item = Work<'_>> {
+        let topology = self.group().topology.iter();
+        let subtopologies = topology.flat_map(|topology| &topology.subtopologies);
+        subtopologies.map(move |one| Work {
             id: &one.id,
             tasks: self.live.layout.tasks.get(&one.id).copied().unwrap_or(0),
             standbys: if one.changelogs.is_empty() {
@@ -103,21 +137,22 @@ impl Edit<'_> {
             } else {
                 standbys
             },
+        })
+    }
+
+    /// The memory of a target assignment, once the members have their tasks.
+    fn task_bytes(&self, standbys: usize) -> usize {
+        let members = self.group().members.len();
+        let bytes = self.work(standbys).map(|work| {
+            let replicas = work.tasks as usize * (1 + work.standbys);
+            let id_bytes = 4 * work.id.len().saturating_sub(SHORT_ID_BYTES);
+            replicas * (TASK_BYTES + OWNED_TASK_BYTES) + id_bytes * replicas.min(members)
         });
-        let work: Vec<_> = work.collect();
-        let replicas = |work: &Work<'_>| work.tasks as usize * (1 + work.standbys);
-        let id_bytes =
-            |work: &Work<'_>| 4 * work.id.len() * replicas(work).min(group.members.len());
-        let bytes = work
-            .iter()
-            .map(|work| replicas(work) * (TASK_BYTES + OWNED_TASK_BYTES) + id_bytes(work));
-        let bytes: usize = bytes.sum();
-        let group_id = self.id.to_string();
-        // Only additional tasks need room. Otherwise those of a departed member would stay without an owner.
-        if bytes.saturating_sub(self.live.task_bytes) > self.shard.room_bytes() {
-            self.decision.refusals.push(Refusal::Memory { group_id });
-            return Err("the coordinator's memory limit");
-        }
+        bytes.sum()
+    }
+
+    fn write_targets(&mut self, standbys: usize, settings: &Settings) -> Result<(), &'static str> {
+        let (group, work) = (self.group(), Vec::from_iter(self.work(standbys)));
         let candidates = group.members.iter().map(|(id, member)| Candidate {
             member,
             previous: group.target(id),
@@ -127,7 +162,7 @@ impl Edit<'_> {
         let largest = targets.iter().map(record_bytes).max().unwrap_or(0);
         if largest > self.shard.config.group_record_bytes_max {
             self.decision.refusals.push(Refusal::RecordSize {
-                group_id,
+                group_id: self.id.to_string(),
                 bytes: largest,
             });
             return Err("max.message.bytes of __consumer_offsets");
@@ -137,7 +172,7 @@ impl Edit<'_> {
             .map(|(id, target)| StreamsChange::Target(id.clone(), Some(target)))
             .collect();
         changes.into_iter().for_each(|change| self.write(change));
-        self.live.task_bytes = bytes;
+        self.live.task_bytes = self.task_bytes(standbys);
         self.write_target_epoch(self.now.wall_ms);
         Ok(())
     }

@@ -69,7 +69,7 @@ impl Position {
 #[derive(Default)]
 pub(super) struct Members {
     pub is_share: bool,
-    /// A streams group whose topology cannot run.
+    /// A streams group that is NotReady or Assigning.
     pub is_not_ready: bool,
     is_stable: bool,
     assigned: BTreeMap<String, Readers>,
@@ -101,7 +101,10 @@ impl Sources {
             for group in self.list(shard, true).await {
                 let mut members = Members {
                     is_share: group.group_type == GroupType::Share,
-                    is_not_ready: group.state_name() == State::NotReady.as_str(),
+                    is_not_ready: group.is_streams()
+                        && [State::NotReady, State::Assigning]
+                            .map(GroupState::from)
+                            .contains(&group.state),
                     is_stable: group.state == GroupState::Stable,
                     assigned: BTreeMap::new(),
                 };

@@ -1,4 +1,4 @@
-//! The partitions that the members of streams groups read, and the groups whose topology cannot run.
+//! The partitions that the members of streams groups read, and the groups whose tasks cannot be assigned.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,12 +53,12 @@ pub(super) fn assignments(group: Described) -> Vec<(Reader, String, Vec<i32>)> {
     assignments
 }
 
-/// When each group was first seen in the state NotReady.
+/// When each group was first seen in the state NotReady or Assigning.
 #[derive(Default)]
 pub(super) struct NotReady(BTreeMap<String, Moment>);
 
 impl NotReady {
-    /// `ids` are the groups that are in that state now.
+    /// `ids` are the groups that are in these states now.
     pub async fn check(
         &mut self,
         sources: &Sources,
@@ -82,7 +82,20 @@ impl NotReady {
 
 fn finding(id: &str, group: Described, since_ms: i64) -> Option<Finding> {
     let (code, detail) = group.obstacle?;
+    let problem = |kind, cause: String, remedy| {
+        Problem::new(kind, SubjectType::Group, id, cause, remedy).since(since_ms)
+    };
     let (cause, remedy) = match code {
+        StatusCode::AssignmentDelayed => {
+            let detail = detail.trim_end_matches('.');
+            let cause = format!("a limit keeps its tasks from being assigned ({detail})");
+            let remedy = "Raise ottla.memory.bytes or max.message.bytes, as the cause says, or use fewer standby replicas.";
+            return Some(Finding {
+                problem: problem("streams_assignment_blocked", cause, remedy),
+                topic: None,
+                culprit: None,
+            });
+        }
         StatusCode::MissingSourceTopics => (
             "its source topics do not exist",
             "Create them, or correct their names in the application.",
@@ -98,14 +111,7 @@ fn finding(id: &str, group: Described, since_ms: i64) -> Option<Finding> {
     };
     let cause = format!("it runs no tasks, because {cause}");
     Some(Finding {
-        problem: Problem::new(
-            "streams_group_not_ready",
-            SubjectType::Group,
-            id,
-            cause,
-            remedy,
-        )
-        .since(since_ms),
+        problem: problem("streams_group_not_ready", cause, remedy),
         topic: None,
         culprit: Some(Culprit::Topics {
             detail,

@@ -24,6 +24,7 @@ pub const STANDARD_LEVELS: &str = "info,openraft=error";
 const COUNTERS: &[&str] = &[
     "kafka_server_group_coordinator_metrics_consumer_group_rebalance_total",
     "kafka_server_group_coordinator_metrics_group_completed_rebalance_total",
+    "kafka_server_group_coordinator_metrics_streams_group_rebalance_total",
     "kafka_server_group_coordinator_metrics_offset_expiration_total",
     "ottla_recovery_corrections_total",
     "kafka_server_socketservermetrics_responses_total",

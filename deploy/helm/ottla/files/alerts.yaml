@@ -317,7 +317,7 @@ groups:
       - alert: OttlaConsumersStalled
         expr: >-
           max by (ottla_cluster, kind, subject)
-          (ottla_problem_age_seconds{kind=~"group_stalled|group_never_committed|group_blocked|dead_letters_blocked"}) > 300
+          (ottla_problem_age_seconds{kind=~"group_stalled|group_never_committed|group_blocked|dead_letters_blocked|streams_group_not_ready|streams_assignment_blocked"}) > 300
         labels: { severity: warning }
         annotations:
           summary: "Group {{ $labels.subject }} makes no progress while records wait ({{ $labels.kind }})"

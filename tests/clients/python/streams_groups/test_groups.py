@@ -295,6 +295,27 @@ def test_health_names_a_group_that_cannot_run(admin, name):
     wait_for(lambda: not problems(), "the recovery")
 
 
+@pytest.mark.full
+@pytest.mark.skipif(bool(os.environ["OTTLA_REFERENCE"]), reason="Kafka reports no problems")
+def test_health_names_a_group_whose_assignment_exceeds_a_limit(admin, name):
+    create(admin, **{name: 100})
+    member = Member(name, "a", [subtopology(0, sources=[name])])
+
+    def problems():
+        member.beat()
+        return [line for line in ottla("cluster", "health", code=None).splitlines() if name in line]
+
+    member.send(epoch=-1, topology=None)  # waits for the coordinator
+    ottla("topic", "alter", "__consumer_offsets", "--config", "max.message.bytes=1700")
+    try:
+        assert "max.message.bytes" in status(member, DELAYED)
+        assert f"streams_assignment_blocked: group {name}" in wait_for(problems, "the problem", 55)
+    finally:
+        ottla("topic", "alter", "__consumer_offsets", "--unset", "max.message.bytes")
+    settle(member)
+    wait_for(lambda: not problems(), "the recovery")
+
+
 @pytest.mark.secure
 def test_internal_topics_need_the_members_permission(admin, app, monkeypatch, kafka):
     kafka("configs", *SERVER, "--alter", "--user", app, "--add-config", f"SCRAM-SHA-256=[password={security.PASSWORD}]")
