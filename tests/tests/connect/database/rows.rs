@@ -249,3 +249,26 @@ async fn a_record_that_the_database_cannot_take_does_not_stop_the_task() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delete_that_row_level_security_would_ignore_fails_the_task() {
+    within(240, "row-level security", async {
+        let (broker, postgres) = servers().await;
+        postgres.sql(
+            "CREATE ROLE writer LOGIN PASSWORD 'writer-secret'; GRANT CREATE ON SCHEMA public TO writer;
+             CREATE TABLE users (id text PRIMARY KEY); INSERT INTO users VALUES ('a'); GRANT ALL ON users TO writer;
+             ALTER TABLE users ENABLE ROW LEVEL SECURITY; CREATE POLICY reads ON users FOR SELECT USING (true)",
+        );
+        fill(&broker, "users", &[("a", "")]).await;
+        let keys = "connection.user=writer\nconnection.password=writer-secret\ninsert.mode=upsert\n\
+                    pk.mode=record_key\npk.fields=id\ndelete.enabled=true\nkey.converter=StringConverter\n";
+        let mut worker = started(&broker, &[connector("users", &postgres.jdbc_url(), keys)]);
+        let trace = outcome(&worker, "users", 1).await.expect_err("no policy");
+        assert!(trace.contains("no policy allows this user to DELETE"), "{trace}");
+        postgres.sql("CREATE POLICY deletes ON users FOR DELETE TO writer USING (true)");
+        call(&worker, "POST", "/connectors/users/tasks/0/restart", &Value::Null);
+        postgres.wait_for("SELECT count(*) FROM users", "0");
+        assert_eq!(worker.stop(), 0, "{}", worker.log());
+    })
+    .await;
+}

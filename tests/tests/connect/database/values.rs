@@ -127,6 +127,8 @@ const CELLS: &[(&str, &str, &str)] = &[
         r#"["2026-03-01 10:00:00.5",)"#,
     ),
     ("tsrange", r#""[2026-03-01 10:00:00.1234567,)""#, BAD),
+    ("tsrange", r#""[2026-03-01 10:00:00+02,)""#, BAD),
+    ("tstzrange", r#""[2026-03-01 10:00:00,)""#, BAD),
     ("interval(0)", r#""PT0.5S""#, BAD),
     ("interval day to minute", r#""P1DT2M""#, "1 day 00:02:00"),
     ("interval day to minute", r#""PT2S""#, BAD),

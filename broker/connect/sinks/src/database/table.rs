@@ -1,5 +1,6 @@
 //! An existing table, as the catalog describes it.
 
+use super::config::Action;
 use super::session::{Failure, Session, columns};
 use super::sql::{Dialect, TableName};
 
@@ -40,7 +41,9 @@ pub enum ColumnType {
     /// With its type modifier.
     Interval(i32),
     /// Ranges of timestamps, given as text.
-    TimeRange,
+    TimeRange {
+        has_zone: bool,
+    },
     Json,
     Bits,
     Array(Box<ColumnType>),
@@ -94,7 +97,9 @@ impl ColumnType {
             "time" | "timetz" => ColumnType::Time { step, has_zone },
             "timestamp" | "timestamptz" => ColumnType::Timestamp { step, has_zone },
             "interval" => ColumnType::Interval(modifier),
-            "tsrange" | "tstzrange" | "tsmultirange" | "tstzmultirange" => ColumnType::TimeRange,
+            "tsrange" | "tstzrange" | "tsmultirange" | "tstzmultirange" => ColumnType::TimeRange {
+                has_zone: name.starts_with("tstz"),
+            },
             "json" | "jsonb" | "super" => ColumnType::Json,
             "bit" | "varbit" => ColumnType::Bits,
             _ => ColumnType::Other,
@@ -170,6 +175,31 @@ fn redshift_query(name: &TableName) -> String {
     )
 }
 
+/// Without a policy, row-level security hides all rows from an update or a delete, which then reports no error.
+async fn check_policies(session: &Session, name: &TableName) -> Result<(), Failure> {
+    let config = &session.config;
+    let updates = config.action == Action::Update;
+    let deletes = config.deletes || config.action == Action::Delete;
+    if config.dialect != Dialect::Postgres || !(updates || deletes) {
+        return Ok(());
+    }
+    let table = Dialect::Postgres.literal(&name.to_string());
+    let query = format!(
+        "SELECT command FROM (VALUES ('r', 'SELECT', true), ('w', 'UPDATE', {updates}), ('d', 'DELETE', {deletes}))
+           AS commands (code, command, is_needed)
+         WHERE is_needed AND row_security_active(to_regclass({table})::oid) AND NOT EXISTS (
+           SELECT FROM pg_catalog.pg_policy, unnest(polroles) AS role
+           WHERE polrelid = to_regclass({table}) AND polpermissive AND polcmd::text IN (code, '*')
+             AND CASE role WHEN 0 THEN true ELSE pg_has_role(role, 'USAGE') END)"
+    );
+    match session.query(&query).await?.first().map(columns::<1>) {
+        Some([command]) => Err(Failure::Fatal(format!(
+            "{name} has row-level security, and no policy allows this user to {command} its rows"
+        ))),
+        None => Ok(()),
+    }
+}
+
 impl Table {
     pub async fn describe(session: &Session, name: &TableName) -> Result<Option<Table>, Failure> {
         let dialect = session.config.dialect;
@@ -181,6 +211,9 @@ impl Table {
         let Some([schema, kind, takes_copy]) = rows.first().map(columns::<3>) else {
             return Ok(None);
         };
+        if takes_copy != "t" {
+            check_policies(session, name).await?;
+        }
         let described = rows.iter().map(|row| {
             let [
                 _,

@@ -268,10 +268,25 @@ pub fn interval(
     Ok(())
 }
 
-pub fn range(field: &Field<'_>, out: &mut String) -> Result<(), Unfit> {
+pub fn range(field: &Field<'_>, has_zone: bool, out: &mut String) -> Result<(), Unfit> {
     let text = field.value.as_str().ok_or_else(|| mismatch(field))?;
     if exceeds(text, Unit::Micros.digits()) {
         return Err(TOO_PRECISE.into());
+    }
+    // The database would drop an offset, or supply that of the session's time zone.
+    let mut bounds = text
+        .split(['[', ']', '(', ')', '{', '}', ',', '"'])
+        .map(str::trim);
+    let has_offset = |bound: &str| {
+        let clock = bound.split_once(':').map_or("", |(_, clock)| clock);
+        clock.contains(['+', '-', 'Z', 'z'])
+    };
+    if bounds.any(|b| b.starts_with(|c: char| c.is_ascii_digit()) && has_offset(b) != has_zone) {
+        return Err(match has_zone {
+            true => "each bound of the range needs a UTC offset",
+            false => "the column cannot hold the UTC offset of the range's bounds",
+        }
+        .into());
     }
     out.push_str(text);
     Ok(())

@@ -74,7 +74,7 @@ pub fn write(
             time::timestamp(field, &typed, *step, *has_zone, config, out)?
         }
         ColumnType::Interval(modifier) => time::interval(field, &typed, *modifier, out)?,
-        ColumnType::TimeRange => time::range(field, out)?,
+        ColumnType::TimeRange { has_zone } => time::range(field, *has_zone, out)?,
         ColumnType::Json => match typed {
             // A string is the document's text, which the database parses.
             Typed::Json(document) => out.push_str(document),
