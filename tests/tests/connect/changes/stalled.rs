@@ -12,6 +12,7 @@ use crate::upgrade::fixture::Fixture;
 const SHORT_STOP: [(&str, &str); 1] = [("task.shutdown.graceful.timeout.ms", "200")];
 const BY_TIME: &str = "partitioner.class=TimeBasedPartitioner partition.duration.ms=86400000 \
                        timestamp.extractor=Record path.format=YYYY/MM/dd";
+const KEY: &str = "an-audit-key-of-at-least-thirty-two-bytes";
 const NEW_PATH: &str = "path.format='dt'=YYYY-MM-dd";
 
 /// Alternates between two regions and two days.
@@ -59,12 +60,17 @@ async fn the_plan_is_finished_under_the_configuration_that_made_it() {
     within(300, "stalled uploads", async {
         let mut scene = Scene::on(Scene::broker().await, &SHORT_STOP).await;
         scene.worker.start();
-        let audited = |keys: &str| {
-            format!("{keys} ottla.audit.enable=true ottla.audit.checkpoint.interval.ms=1000")
+        // Other paths in the same directory need no signature.
+        let is_signed = |name: &str| !["path", "zone"].contains(&name);
+        let audited = |name: &str, keys: &str| {
+            let key = is_signed(name).then(|| format!("ottla.audit.key={KEY}"));
+            let key = key.unwrap_or_default();
+            format!("{keys} ottla.audit.enable=true ottla.audit.checkpoint.interval.ms=1000 {key}")
         };
-        stall(&scene, &cases.map(|(name, keys, ..)| (name, audited(keys)))).await;
+        let planned = cases.map(|(name, keys, ..)| (name, audited(name, keys)));
+        stall(&scene, &planned).await;
         for (name, keys, change, _) in cases {
-            scene.configure(name, &audited(&format!("{keys} {change} {IDLE}")));
+            scene.configure(name, &audited(name, &format!("{keys} {change} {IDLE}")));
             scene.produce((name, 0), 10..15, record).await;
         }
         for (name, .., mark) in cases {
@@ -91,9 +97,14 @@ async fn the_plan_is_finished_under_the_configuration_that_made_it() {
             ("format", "format", 15),
             ("transform", "transform", 15),
         ];
+        let key = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&key, KEY).expect("a file");
+        let argument = format!("1={}", key.path().display());
+        let with_key = ["--key", argument.as_str()];
         for (name, directory, records) in written {
+            let more: &[&str] = if is_signed(name) { &with_key } else { &[] };
             let is_verified = async || {
-                let verified = verify(&scene.seaweed.target(directory), &scene.seaweed, &[]);
+                let verified = verify(&scene.seaweed.target(directory), &scene.seaweed, more);
                 verified.code == 0 && verified.row(name, 0).written == records
             };
             scene.until(directory, is_verified).await;

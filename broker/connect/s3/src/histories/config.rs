@@ -131,9 +131,8 @@ impl Config {
         let text = text.replace('~', "org.apache.kafka.connect.transforms.");
         let pairs = text.split_whitespace().map(|p| p.split_once('=').unwrap());
         let mut props: Props = pairs.map(|(k, v)| (k.into(), v.into())).collect();
-        if self.is_audited() {
-            props.insert("ottla.audit.key".into(), AUDIT_KEY.into());
-        }
+        // It also signs the plans of a connector that is not audited.
+        props.insert("ottla.audit.key".into(), AUDIT_KEY.into());
         props
     }
 }

@@ -71,6 +71,7 @@ impl Layout {
             schema_directory: SchemaDirectory::None,
             rotates_by_time: false,
             short_segments: false,
+            is_released: false,
             first_revision: None,
             cache: Cache::default(),
         }

@@ -4,9 +4,11 @@
 //! | --- | --- |
 //! | `config.rs` | the layout of Confluent's and of Aiven's keys |
 //! | `described.rs` | the files of an object whose records have given schemas |
+//! | `released.rs` | the paths in plans of earlier releases |
 
 mod config;
 mod described;
+mod released;
 #[cfg(test)]
 mod tests;
 
@@ -69,6 +71,8 @@ pub struct Layout {
     rotates_by_time: bool,
     /// Whether the store may limit the length of path segments.
     short_segments: bool,
+    /// Whether it completes a plan of an earlier release.
+    is_released: bool,
     /// `None` in the layout of the first revision itself.
     first_revision: Option<Box<Layout>>,
     cache: Cache,
@@ -81,10 +85,11 @@ impl Layout {
         first.second_revision()
     }
 
-    /// The same for release 6d19166e, whose column types decide which records are bad.
+    /// The same for release 6d19166e, whose column types and paths decide which records are bad.
     pub fn second_revision(&self) -> Layout {
         Layout {
             files: self.files.iter().map(|f| f.carried().into()).collect(),
+            is_released: true,
             cache: Cache::default(),
             ..self.clone()
         }
@@ -163,6 +168,11 @@ impl Layout {
         {
             return Ok(directory.clone());
         }
+        let mut partitioner = Cow::Borrowed(partitioner);
+        let now_ms = match self.is_released {
+            true => released::adapt(partitioner.to_mut(), record, now_ms)?,
+            false => now_ms,
+        };
         if self.is_first_revision() {
             return partitioner.encode_without_nulls(record, now_ms);
         }

@@ -55,6 +55,12 @@ pub(super) struct Placer {
     line: Vec<u8>,
 }
 
+/// Whether the next record is in a plan of release 6d19166e.
+fn has_second_plan(partition: &Partition) -> bool {
+    let rebuilt = partition.segments.rebuilt();
+    rebuilt.is_some_and(|plan| Series::of_upload(plan.upload).is_none())
+}
+
 impl Placer {
     pub fn new(layout: Layout, audit: Option<Audit>, around: &Surroundings) -> Placer {
         Placer {
@@ -75,8 +81,7 @@ impl Placer {
         now_ms: i64,
     ) -> Result<(), NotPlaced> {
         let (raw, upgrading) = (&record.original, partition.segments.is_upgrading());
-        let rebuilt = partition.segments.rebuilt();
-        let is_second = rebuilt.is_some_and(|plan| Series::of_upload(plan.upload).is_none());
+        let is_second = has_second_plan(partition);
         let layout = match upgrading {
             true => &mut self.first_layout,
             false => self.layout_mut(is_second),
@@ -176,12 +181,16 @@ impl Placer {
         record: &SinkRecord,
         now_ms: i64,
     ) -> Result<String, ConnectError> {
+        let layout = match has_second_plan(partition) {
+            true => &self.second_layout,
+            false => &self.layout,
+        };
         let segments = &mut partition.segments;
         if let Some(time_ms) = self.layout.rotation_time(record, now_ms) {
             segments.see_time(time_ms);
         }
         let clock_ms = segments.clock_ms(now_ms);
-        let mut output = self.layout.output(record, clock_ms)?;
+        let mut output = layout.output(record, clock_ms)?;
         let may_differ = !self.layout.naming.is_stable() && !segments.is_rebuilding();
         if may_differ && partition.clock_checked_ms != now_ms {
             let current = self.layout.output(record, now_ms)?;

@@ -1,7 +1,8 @@
 //! The part of a connector's configuration that is stored with a plan: the keys that decide which object a record is in.
 //!
 //! It is JSON, deflated and in base64. Whoever may describe the consumer group can read it, so it has no secret, and
-//! no address or credential is ever taken from it.
+//! no address or credential is ever taken from it. Whoever may commit the group's offsets can write it, so a signature
+//! follows for each of the connector's secrets. Without a valid one it only arranges records in the current directory.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -10,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
+use hmac::{Hmac, Mac};
 use ottla_connect::audit::hex;
 use ottla_connect::config::classes::Vendor;
 use ottla_connect::config::{Props, Settings};
@@ -35,6 +37,22 @@ const AUDIT_KEY: &str = "ottla.audit.key";
 /// not know whether a value longer than the first limit came from a config provider.
 const ATTEMPTS: [(usize, bool); 3] = [(4096, true), (256, true), (256, false)];
 const INFLATED_BYTES_MAX: u64 = 4 << 20;
+const SIGNING_KEYS: [&str; 2] = [AUDIT_KEY, "aws.secret.access.key"];
+/// A shorter secret could be guessed from its signature.
+const SECRET_BYTES_MIN: usize = 32;
+const SIGNATURE_BYTES: usize = 16;
+/// The sink's keys that can lead out of the directory, or archive more of a record.
+const SIGNED_ONLY: [&str; 9] = [
+    "topics.dir",
+    "directory.delim",
+    "store.kafka.keys",
+    "store.kafka.headers",
+    "file.name.template",
+    "file.name.prefix",
+    "aws.s3.prefix",
+    "aws_s3_prefix",
+    "format.output.fields",
+];
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -84,20 +102,61 @@ impl PlanKeys {
 
     /// `classes` has the converters' classes.
     fn is_stored(&self, key: &str, pipeline: bool, classes: &Props) -> bool {
-        let mut definitions = layout_tables(self.vendor).into_iter().flatten();
         let is_in_pipeline = PIPELINE.iter().any(|prefix| key.starts_with(prefix))
             && !is_connection_key(key, classes)
             && !is_connection_key(key, &self.props);
         pipeline && is_in_pipeline
             || [AUDIT_ENABLE, "errors.tolerance"].contains(&key)
-            || definitions.any(|def| def.name == key || def.formerly == Some(key))
+            || self.is_layout_key(key)
+    }
+
+    fn is_layout_key(&self, key: &str) -> bool {
+        let mut definitions = layout_tables(self.vendor).into_iter().flatten();
+        definitions.any(|def| def.name == key || def.formerly == Some(key))
+    }
+
+    fn macs(&self, body: &str) -> Vec<Hmac<Sha256>> {
+        let name = self.props.get("name").map_or("", String::as_str);
+        let secrets = SIGNING_KEYS.iter().filter_map(|key| self.props.get(*key));
+        let secrets = secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN);
+        let mac = |secret: &String| {
+            let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes());
+            let mac = mac.expect("a key of any length does");
+            mac.chain_update(format!("plan keys\0{name}\0{body}"))
+        };
+        secrets.map(mac).collect()
+    }
+
+    fn sign(&self, mut text: String) -> String {
+        for mac in self.macs(&text) {
+            text.push('.');
+            text += &URL_SAFE_NO_PAD.encode(&mac.finalize().into_bytes()[..SIGNATURE_BYTES]);
+        }
+        text
+    }
+
+    fn is_signed(&self, body: &str, signatures: &str) -> bool {
+        let macs = self.macs(body);
+        let signatures = signatures.split('.');
+        let mut signatures = signatures.filter_map(|text| URL_SAFE_NO_PAD.decode(text).ok());
+        signatures.any(|bytes| {
+            let fits = |mac: &Hmac<Sha256>| mac.clone().verify_truncated_left(&bytes).is_ok();
+            bytes.len() == SIGNATURE_BYTES && macs.iter().any(fits)
+        })
+    }
+
+    /// Whether these keys differ from the current ones in more than the paths and formats below the directory.
+    fn needs_signature(&self, props: &Props) -> bool {
+        let keys = props.keys().chain(self.props.keys());
+        let mut changed = keys.filter(|key| props.get(*key) != self.props.get(*key));
+        changed.any(|key| !self.is_layout_key(key) || SIGNED_ONLY.contains(&key.as_str()))
     }
 
     /// The text for plans. `None` if not even the sink's own keys fit.
     pub fn encode(&self) -> Option<String> {
         let mut attempts = ATTEMPTS.into_iter().enumerate();
         let found = attempts.find_map(|(index, (longest, pipeline))| {
-            let text = deflate(&self.stored(longest, pipeline));
+            let text = self.sign(deflate(&self.stored(longest, pipeline)));
             (text.len() <= KEYS_BYTES_MAX).then_some((index, text))
         });
         if found.as_ref().is_none_or(|(index, _)| *index > 0) {
@@ -133,7 +192,8 @@ impl PlanKeys {
     /// The configuration that finishes a plan with this text. `None` if that is the current one, or if the text is of
     /// no use. The plan's layout hash then decides whether the current one fits.
     pub fn restore(&self, text: &str) -> Option<Props> {
-        let stored = inflate(text).filter(|s| s.aiven == (self.vendor == Vendor::Aiven))?;
+        let (body, signatures) = text.split_once('.').unwrap_or((text, ""));
+        let stored = inflate(body).filter(|s| s.aiven == (self.vendor == Vendor::Aiven))?;
         let planned = stored.keys.into_iter().filter_map(|(key, value)| {
             let value = value.or_else(|| self.props.get(&key).cloned())?;
             Some((key, value))
@@ -152,7 +212,8 @@ impl PlanKeys {
         if stored.signed && !self.is_audited && !self.props.contains_key(AUDIT_KEY) {
             props.insert(AUDIT_ENABLE.into(), "false".into());
         }
-        (props != self.props).then_some(props)
+        let is_trusted = !self.needs_signature(&props) || self.is_signed(body, signatures);
+        (props != self.props && is_trusted).then_some(props)
     }
 }
 

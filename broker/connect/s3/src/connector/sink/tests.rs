@@ -30,7 +30,7 @@ fn name() -> TopicPartition {
 fn props(keys: &str) -> ottla_connect::config::Props {
     let text = format!(
         "name=c connector.class=S3Sink s3.bucket.name=b format.class=ParquetFormat flush.size=2 \
-         aws.access.key.id=id aws.secret.access.key=secret {keys}"
+         aws.access.key.id=id aws.secret.access.key=a-secret-of-at-least-thirty-two-bytes {keys}"
     );
     let pairs = text.split_whitespace().map(|p| p.split_once('=').unwrap());
     pairs.map(|(k, v)| (k.into(), v.into())).collect()
@@ -205,11 +205,9 @@ async fn a_renamed_field_keeps_its_value_in_every_mode() {
     }
 }
 
-#[tokio::test]
-async fn a_plan_of_the_last_release_keeps_its_objects() {
-    let keys = "schema.compatibility=BACKWARD";
+/// A plan of release 6d19166e, whose upload ids had no series. Its object has offset 0 and `last`, and any between are bad.
+fn released_plan(keys: &str, object: &str, last: i64) -> Commit {
     let settings = settings(Vendor::Confluent, &props(keys)).unwrap();
-    // That release projected offset 1 into the object of offset 0, and its upload ids had no series.
     let start = Start {
         bounds: Bounds {
             policy: config(Vendor::Confluent, &settings, 1000).unwrap().policy,
@@ -222,8 +220,8 @@ async fn a_plan_of_the_last_release_keeps_its_objects() {
         seed: 7,
     };
     let mut segments = Segments::<()>::restore(start).unwrap();
-    let object = "topics/t/partition=0/t+0+0000000000.snappy.parquet";
-    for offset in 0..2 {
+    for offset in [0, last] {
+        segments.advance(offset, Passed::Skipped).unwrap();
         let incoming = Incoming {
             output: "",
             schema: 0,
@@ -236,8 +234,40 @@ async fn a_plan_of_the_last_release_keeps_its_objects() {
         segments.settle().unwrap();
     }
     segments.plan();
-    let bucket = Arc::default();
-    let mut task = open(keys, &bucket, segments.commit().0, Surroundings::of_test());
+    segments.commit().0
+}
+
+#[tokio::test]
+async fn a_plan_of_the_last_release_keeps_its_paths() {
+    let keys = "partitioner.class=DailyPartitioner timestamp.extractor=RecordField timestamp.field=at locale=en \
+                timezone=UTC errors.tolerance=all";
+    let kinds = [
+        json!({"type": "int", "connect.name": "io.debezium.time.Date"}),
+        json!("string"),
+    ];
+    let versions = kinds.map(|kind| avro("Row", json!([{"name": "at", "type": kind}])).to_string());
+    // That release read 21 days as milliseconds, and took neither text for a time.
+    let days = (1, &b"\x2a"[..]);
+    let (millis, spaced) = (&b"\x081000"[..], &b"\x201970-01-01 00:00"[..]);
+    let payloads = [days, (2, millis), (2, spaced), days, days, days];
+    let object = "topics/t/year=1970/month=01/day=01/t+0+0000000000.snappy.parquet";
+    let (bucket, plan) = (Arc::default(), released_plan(keys, object, 3));
+    let mut task = open(keys, &bucket, plan, Surroundings::of_test());
+    let report = task.put(records(Format::Avro, &versions, &payloads), 0);
+    assert_eq!(report.unwrap().bad.len(), 2);
+    run(&mut *task, 6).await;
+    let rows = rows(&bucket).await;
+    assert_eq!(rows.matches(object).count(), 2, "{rows}");
+    assert_eq!(rows.matches("day=22/t+0+0000000004").count(), 2, "{rows}");
+}
+
+#[tokio::test]
+async fn a_plan_of_the_last_release_keeps_its_objects() {
+    let keys = "schema.compatibility=BACKWARD";
+    // That release projected offset 1 into the object of offset 0.
+    let object = "topics/t/partition=0/t+0+0000000000.snappy.parquet";
+    let (bucket, plan) = (Arc::default(), released_plan(keys, object, 1));
+    let mut task = open(keys, &bucket, plan, Surroundings::of_test());
     let versions = renamed().map(|line| line.to_string());
     let payloads = [2, 1, 2, 1].map(|version| (version, &b"\x2a"[..]));
     task.put(records(Format::Avro, &versions, &payloads), 0)

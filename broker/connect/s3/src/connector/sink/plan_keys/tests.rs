@@ -7,9 +7,11 @@ use crate::connector::settings;
 const HASH: &str = "transforms=h transforms.h.type=HashField$Value transforms.h.fields=pan";
 const AVRO: &str = "value.converter=io.confluent.connect.avro.AvroConverter";
 
+const SECRET: &str = "aws.secret.access.key=a-secret-of-at-least-thirty-two-bytes";
+
 fn props(keys: &str) -> Props {
     let text = format!(
-        "name=c connector.class=S3SinkConnector s3.bucket.name=east format.class=JsonFormat flush.size=3 {keys}"
+        "name=c connector.class=S3SinkConnector s3.bucket.name=east format.class=JsonFormat flush.size=3 {SECRET} {keys}"
     );
     let pairs = text.split_whitespace().map(|p| p.split_once('=').unwrap());
     pairs.map(|(k, v)| (k.into(), v.into())).collect()
@@ -65,15 +67,16 @@ fn no_secret_or_address_is_stored() {
     secrets::remember_parts(["canary-of-a-provider".to_owned()].into_iter());
     let with = |word: &str| {
         format!(
-            "{HASH} {AVRO} transforms.h.secret={word}-1 aws.secret.access.key={word}-2 ottla.audit.key={word}-3 \
+            "{HASH} {AVRO} transforms.h.secret={word}-1 aws.access.key.id={word}-2 ottla.audit.key={word}-3 \
              value.converter.schema.registry.url=http://{word} value.converter.basic.auth.user.info=u:{word} \
              store.url=http://{word} transforms.h.note={word}-of-a-provider"
         )
     };
     let text = of(&with("canary")).encode().unwrap();
-    let json = serde_json::to_string(&inflate(&text).unwrap()).unwrap();
+    let stored = inflate(text.split('.').next().unwrap()).unwrap();
+    let json = serde_json::to_string(&stored).unwrap();
     assert!(
-        json.contains("HashField") && !json.contains("canary"),
+        json.contains("HashField") && !json.contains("canary") && !json.contains("thirty"),
         "{json}"
     );
     let after = format!("{} transforms.h.fields=iban", with("rotated"));
@@ -96,7 +99,41 @@ fn a_plan_cannot_set_an_address_or_a_credential() {
     ] {
         stored.keys.insert(key.into(), Some("http://other".into()));
     }
-    assert_eq!(current.restore(&deflate(&stored)), None);
+    assert_eq!(current.restore(&current.sign(deflate(&stored))), None);
+}
+
+#[test]
+fn without_a_signature_a_plan_only_arranges_the_directory() {
+    let other = format!("{SECRET}-and-more");
+    let audit = "ottla.audit.key=an-audit-key-of-at-least-thirty-two-bytes";
+    for (before, after) in [
+        ("s3.bucket.name=west", ""),
+        ("topics.dir=other", ""),
+        ("directory.delim=-other/", ""),
+        ("store.kafka.keys=true", ""),
+        ("errors.tolerance=all", ""),
+        ("", HASH),
+        ("", AVRO),
+        ("", "ottla.audit.enable=true"),
+    ] {
+        assert!(restored(before, after).is_some(), "{before} {after}");
+        for signer in [other.as_str(), "name=other"] {
+            assert_eq!(restored(&format!("{before} {signer}"), after), None);
+        }
+        let with =
+            |old: &str, new: &str| restored(&format!("{before} {old}"), &format!("{after} {new}"));
+        let short = "aws.secret.access.key=short";
+        assert_eq!(with(short, short), None);
+        assert!(with(&format!("{audit} {other}"), audit).is_some());
+        // The signature of the current keys, behind others.
+        let (planned, own) = (of(before).encode().unwrap(), of(after).encode().unwrap());
+        let body = planned.split_once('.').unwrap().0;
+        let moved = format!("{body}.{}", own.split_once('.').unwrap().1);
+        assert_eq!(of(after).restore(&moved), None);
+    }
+    let before = "path.format=YYYY parquet.codec=gzip";
+    let unsigned = restored(&format!("{before} {other}"), "path.format=MM");
+    assert_eq!(unsigned, Some(props(before)));
 }
 
 #[test]
@@ -116,12 +153,13 @@ fn a_large_configuration_keeps_the_sinks_own_keys() {
 fn corrupt_text_is_ignored() {
     let (mut random, current) = (StdRng::seed_from_u64(1), of(""));
     let text = of(HASH).encode().unwrap();
-    let bytes = URL_SAFE_NO_PAD.decode(&text).unwrap();
+    let body = text.split('.').next().unwrap();
+    let bytes = URL_SAFE_NO_PAD.decode(body).unwrap();
     for _ in 0..500 {
         let mut bytes = bytes.clone();
         let at = random.random_range(0..bytes.len());
         bytes[at] = random.random();
-        let restored = current.restore(&URL_SAFE_NO_PAD.encode(bytes));
+        let restored = current.restore(&current.sign(URL_SAFE_NO_PAD.encode(bytes)));
         assert!(restored.is_none_or(|props| props["name"] == "c"));
     }
     assert_eq!(current.restore(&text[..text.len() / 2]), None);
