@@ -55,6 +55,23 @@ fn result(name: &str, ty: Type, values: &str) -> String {
 }
 
 #[test]
+fn a_count_in_the_state_is_ordered_among_the_times_that_follow_it() {
+    let date = |days: i64| Datum::Date(days as i32);
+    let times: [fn(i64) -> Datum; 3] = [date, Datum::Timestamp, Datum::Interval];
+    for time in times {
+        for removable in [false, true] {
+            let extreme = |name: &str, values: [Datum; 2]| {
+                let aggregate = aggregate(name, Type::Any);
+                aggregate.result(&accumulate(&aggregate, &values, removable))
+            };
+            let stored = Datum::Integer(20);
+            assert_eq!(extreme("MIN", [stored.clone(), time(19)]), Ok(time(19)));
+            assert_eq!(extreme("MAX", [stored.clone(), time(19)]), Ok(stored));
+        }
+    }
+}
+
+#[test]
 fn results_follow_the_type_of_the_argument() {
     for (name, ty, values, expected) in [
         ("COUNT", Type::Any, "1 null \"x\"", "2"),

@@ -18,16 +18,21 @@ pub(super) struct Ranked {
 }
 
 impl Ranked {
-    fn numeric_text(&self) -> Option<Datum> {
-        self.is_undeclared
-            .then(|| self.value.as_str().and_then(|_| self.value.number()))
-            .flatten()
+    /// The state of earlier releases has Debezium's dates and times as their counts.
+    fn number(&self) -> Option<Datum> {
+        match self.value {
+            _ if !self.is_undeclared => None,
+            Datum::Text(_) => self.value.number(),
+            Datum::Date(days) => Some(Datum::Integer(days.into())),
+            Datum::Timestamp(millis) | Datum::Interval(millis) => Some(Datum::Integer(millis)),
+            _ => None,
+        }
     }
 }
 
 impl Ord for Ranked {
     fn cmp(&self, other: &Ranked) -> Ordering {
-        let (a, b) = (self.numeric_text(), other.numeric_text());
+        let (a, b) = (self.number(), other.number());
         let form = |value: &Datum| match value {
             Datum::Decimal(value) => 1 + value.scale(),
             Datum::Double(value) => 100 + u8::from(value.is_sign_positive()),
