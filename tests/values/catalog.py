@@ -27,8 +27,6 @@ class Sample:
     carried: Any
     # What the serializer is given, if that differs.
     given: Any = None
-    # The meaning with all its digits, if the converter cuts it to milliseconds.
-    uncut: int | None = None
 
 
 @dataclass(frozen=True)
@@ -290,8 +288,8 @@ def protobuf_types(*, structs: bool) -> list[Type]:
             if structs or not unit:
                 samples[label] = Sample(meaning, give(meaning))
             else:
-                # Connect's Timestamp and Time end at the millisecond, as with Confluent's converter.
-                samples[label] = Sample(meaning // unit * unit, meaning // unit, give(meaning), meaning)
+                count = Decimal(meaning) / unit if meaning % unit else meaning // unit
+                samples[label] = Sample(meaning, count, give(meaning))
         return Type(name, kind, schema, samples, 0 if structs else unit)
 
     def seconds(nanos: int) -> dict[str, int]:

@@ -1,7 +1,7 @@
 //! The converter keys that change how types are mapped.
 
 use crate::config::tables::{low, text};
-use crate::config::{Check, Definition, Effect, Kind, Props, Settings};
+use crate::config::{Check, ConfigValue, DefaultValue, Definition, Effect, Kind, Props, Settings};
 use crate::error::ConnectError;
 
 const fn flag(name: &'static str, default: &'static str, doc: &'static str) -> Definition {
@@ -31,7 +31,7 @@ pub const KEYS: &[Definition] = &[
     flag("generate.struct.for.nulls", "false", "Protobuf: read an unset message field as a struct of default values."),
     flag("generate.index.for.unions", "true", "Protobuf: append the index of a oneof to its field name."),
     flag("flatten.unions", "false", "Protobuf: make the members of a oneof fields of the enclosing struct."),
-    flag("struct.for.times", "false", "Protobuf: read Timestamp, Date and TimeOfDay as structs, which keeps nanoseconds and partial dates."),
+    low("struct.for.times", Kind::Boolean, DefaultValue::Null, "Protobuf: if true, read Timestamp, Date and TimeOfDay as structs. If false, cut times to milliseconds. By default they are milliseconds with a fraction."),
     low("uint64.handling.mode", Kind::String, text("int64"), "Protobuf: read uint64 and fixed64 as int64, where 2^63 and above is an error; as decimal; or wrap to negative numbers.")
         .check(Check::OneOfIgnoringCase(&["int64", "decimal", "wrap"])),
     flag("use.optional.for.nonrequired", "false", "JSON Schema: make properties that are not required optional even if they have a default."),
@@ -66,6 +66,7 @@ pub struct Options {
     pub(super) index_for_unions: bool,
     pub(super) flatten_unions: bool,
     pub(super) struct_for_times: bool,
+    pub(super) cuts_times: bool,
     pub(super) uint64: Uint64,
     pub(super) optional_for_nonrequired: bool,
 }
@@ -91,6 +92,10 @@ impl Options {
             index_for_unions: on("generate.index.for.unions"),
             flatten_unions: on("flatten.unions"),
             struct_for_times: on("struct.for.times"),
+            cuts_times: matches!(
+                settings.get("struct.for.times"),
+                ConfigValue::Boolean(false)
+            ),
             uint64: match settings.required_text("uint64.handling.mode") {
                 "decimal" => Uint64::Decimal,
                 "wrap" => Uint64::Wrap,

@@ -1,6 +1,7 @@
 //! Connect's data model: what converters make of bytes, what transforms change and sinks write.
 
 mod decimal;
+mod fraction;
 mod notation;
 mod number;
 mod record;
@@ -11,6 +12,7 @@ mod typed;
 mod value;
 
 pub use decimal::Decimal;
+pub(crate) use fraction::fractional_millis;
 pub use notation::Notation;
 pub use number::{java_f32, java_f64};
 pub use record::{Header, RawHeader, RawRecord, SchemaAndValue, SinkRecord, TimestampType};

@@ -21,6 +21,9 @@ impl Notation {
     #[inline]
     pub fn convert(self, schema: Option<&Schema>, value: &Value) -> Option<Value> {
         let typed = match (self, value) {
+            (Notation::Text, Value::Decimal(_)) if schema?.has_fraction() => {
+                Typed::of(schema, value)
+            }
             (Notation::Carried, _) | (_, Value::String(_) | Value::Decimal(_)) => return None,
             (Notation::Payload, Value::Struct(_)) => match schema?.semantic() {
                 decimal @ Semantic::Decimal { .. } => decimal.read(value),

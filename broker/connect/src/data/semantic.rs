@@ -50,7 +50,7 @@ impl Unit {
 /// The logical type of a schema. [`Semantic::read`] reads a value of it.
 ///
 /// [`Schema::kind`] remains the type in which the value is carried. A timestamp can be an integer in its unit, ISO 8601
-/// text or a Protobuf struct; the last two have the unit `Nanos`.
+/// text, a Protobuf struct or milliseconds with a fraction; the last three have the unit `Nanos`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Semantic {
@@ -99,10 +99,14 @@ impl Schema {
 }
 
 fn connect(schema: &Schema) -> Option<Semantic> {
+    let unit = || match schema.has_fraction() {
+        true => Unit::Nanos,
+        false => Unit::Millis,
+    };
     Some(match schema.logical_type()? {
         Logical::Date => Semantic::Date,
-        Logical::Time => Semantic::Time(Unit::Millis),
-        Logical::Timestamp => Semantic::Timestamp(Unit::Millis),
+        Logical::Time => Semantic::Time(unit()),
+        Logical::Timestamp => Semantic::Timestamp(unit()),
         Logical::Decimal => {
             let precision = schema.parameters.get(PRECISION);
             Semantic::Decimal {

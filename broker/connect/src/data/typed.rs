@@ -52,6 +52,13 @@ impl Semantic {
     /// Reads a value of a schema with this logical type. The error does not contain the value.
     pub fn read(self, value: &Value) -> Result<Typed<'_>, ConnectError> {
         let typed = match (self, value) {
+            (Semantic::Time(_) | Semantic::Timestamp(_), Value::Decimal(ms)) => {
+                let nanos = Typed::Decimal(Cow::Borrowed(ms)).epoch_nanos();
+                nanos.map(|nanos| match self {
+                    Semantic::Time(_) => Typed::Time(nanos, Unit::of(nanos)),
+                    _ => Typed::Timestamp(nanos, Unit::of(nanos)),
+                })
+            }
             (_, Value::Decimal(decimal)) => Some(Typed::Decimal(Cow::Borrowed(decimal))),
             (_, Value::Date(days)) => Some(Typed::Date(*days)),
             (_, Value::Time(ms)) => Some(Typed::Time(nanos(*ms, Unit::Millis), Unit::Millis)),

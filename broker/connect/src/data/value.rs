@@ -135,6 +135,7 @@ impl Value {
     fn fits(&self, schema: &SchemaRef) -> bool {
         match (schema.logical_type(), self) {
             (Some(Logical::Decimal), v) => matches!(v, Value::Decimal(_)),
+            (Some(_), Value::Decimal(_)) => schema.has_fraction(),
             (Some(Logical::Date), v) => matches!(v, Value::Date(_)),
             (Some(Logical::Time), v) => matches!(v, Value::Time(_)),
             (Some(Logical::Timestamp), v) => matches!(v, Value::Timestamp(_)),

@@ -163,6 +163,18 @@ fn from_number(number: &Number, to: Type) -> Value {
     }
 }
 
+/// [`cast`] for a value with a schema. A time with a fraction becomes its text, or an integer of milliseconds.
+fn cast_described(schema: &Schema, value: &Value, to: Type) -> Result<Value, ConnectError> {
+    match (value, to) {
+        (Value::Decimal(_), Type::Float32 | Type::Float64) => cast(value, to),
+        (Value::Decimal(_), Type::String) if schema.has_fraction() => {
+            Ok(Value::String(schema.semantic().read(value)?.to_string()))
+        }
+        (Value::Decimal(_), _) => cast(&value.in_millis(Some(schema), &mut false), to),
+        _ => cast(value, to),
+    }
+}
+
 fn from_text(text: &str, to: Type) -> Option<Value> {
     let float = || text.trim().parse::<f64>().ok();
     Some(match to {
@@ -201,7 +213,7 @@ impl Operation for Cast {
         match (&self.spec, operand.schema) {
             (Spec::Whole(to), None) => Ok(SchemaAndValue::schemaless(cast(&operand.value, *to)?)),
             (Spec::Whole(to), Some(schema)) => {
-                let value = cast(&operand.value, *to)?;
+                let value = cast_described(&schema, &operand.value, *to)?;
                 // A logical type's name must not stand over another type.
                 let basics = schema.logical_type().is_none();
                 let changed = self.schemas.get(&schema, |s| cast_schema(s, *to, basics))?;
@@ -229,11 +241,12 @@ impl Operation for Cast {
                     }
                     Ok(changed)
                 })?;
-                let values = value.schema().fields.keys().map(|name| {
+                let values = value.schema().fields.iter().map(|(name, field)| {
                     let old = value
                         .get_as(name, self.replace_null)
                         .unwrap_or(&Value::Null);
-                    target(name).map_or_else(|| Ok(old.clone()), |to| cast(old, to))
+                    target(name)
+                        .map_or_else(|| Ok(old.clone()), |to| cast_described(field, old, to))
                 });
                 let values = values.collect::<Result<_, _>>()?;
                 Ok(rebuilt(changed, values))

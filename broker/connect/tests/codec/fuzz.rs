@@ -44,8 +44,11 @@ fn fuzz(format: Format, case: impl Fn(&mut StdRng) -> (String, Vec<u8>)) {
             if data.schema.as_ref().map(Arc::as_ptr) != schema.as_ref().map(Arc::as_ptr) {
                 continue;
             }
+            let encode = |value: &_| encoder.encode(value, &mut Vec::new());
+            // Avro's types in milliseconds cannot hold all of Protobuf's times.
+            let in_millis = |_| encode(&data.value.in_millis(schema.as_deref(), &mut false));
             // In Protobuf and JSON, a decimal may have more digits than its schema's scale.
-            if let Err(error) = encoder.encode(&data.value, &mut Vec::new()) {
+            if let Err(error) = encode(&data.value).or_else(in_millis) {
                 assert!(
                     format != Format::Avro && error.message.contains("scale"),
                     "{error}"

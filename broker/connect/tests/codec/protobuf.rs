@@ -74,9 +74,15 @@ fn well_known_types_become_logical_types() {
         .unwrap()
     };
     assert_eq!(
-        text(&read("")),
+        text(&read("struct.for.times=false")),
         r#"{"at":-1877,"day":-2,"time":3723004,"price":-1.00,"note":{"value":""},"small":0}"#
     );
+    let exact = read("");
+    assert!(text(&exact).starts_with(r#"{"at":-1876.543211,"day":-2,"#));
+    // The plans of earlier releases are finished with this.
+    let (cut, mut is_cut) = (read("struct.for.times=false"), false);
+    assert_eq!(exact.value.in_millis(None, &mut is_cut), cut.value);
+    assert!(is_cut);
     let schema = read("").schema.unwrap();
     assert_eq!(schema.fields["at"].logical_type(), Some(Logical::Timestamp));
     assert_eq!(schema.fields["price"].scale(), Some(2));

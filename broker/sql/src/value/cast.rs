@@ -72,7 +72,8 @@ impl Datum {
         if let Datum::Timestamp(millis) | Datum::Interval(millis) = self {
             return Ok(Datum::Integer(*millis));
         }
-        self.number().ok_or_else(|| match self {
+        let number = self.number().or_else(|| fractional_millis(self.as_str()?));
+        number.ok_or_else(|| match self {
             Datum::Text(text) if Numeral::parse(text).is_some() => too_many_digits(text),
             _ => DataError::new(format!("{} is not a number", self.excerpt())),
         })
@@ -180,6 +181,26 @@ impl Datum {
             _ => epoch(),
         };
         millis.filter(|millis| time::RANGE.contains(millis))
+    }
+}
+
+/// The milliseconds of a time that has become text to keep its six or nine decimals.
+#[cold]
+fn fractional_millis(text: &str) -> Option<Datum> {
+    use ottla_connect::data::{Semantic, Typed, Unit, Value};
+    let (_, decimals) = text.trim_end_matches('Z').rsplit_once('.')?;
+    if !matches!(decimals.len(), 6 | 9) {
+        return None;
+    }
+    let semantic = match text.ends_with('Z') {
+        true => Semantic::Timestamp(Unit::Nanos),
+        false => Semantic::Time(Unit::Nanos),
+    };
+    match semantic.read(&Value::from(text)).ok()? {
+        Typed::Timestamp(nanos, _) | Typed::Time(nanos, _) => {
+            Decimal::new(nanos, 6).map(|millis| Datum::exact(millis.normalize()))
+        }
+        _ => None,
     }
 }
 

@@ -1,7 +1,7 @@
 //! `ottla.column.types`: which logical types decide the type of a Parquet or Avro column.
 
 use ottla_connect::config::Settings;
-use ottla_connect::data::{Schema, Semantic, Type, Unit};
+use ottla_connect::data::{Schema, SchemaAndValue, Semantic, SinkRecord, Type, Unit};
 
 /// The most digits that Athena, Spark and Trino accept in a decimal column.
 pub const DECIMAL_DIGITS: u8 = 38;
@@ -9,7 +9,8 @@ pub const DECIMAL_DIGITS: u8 = 38;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Typing {
     Logical,
-    /// Debezium's types stay what carries them, and no decimal is text. The plans of earlier releases need this.
+    /// Debezium's types stay what carries them, no decimal is text, and Protobuf's times are cut to
+    /// milliseconds. The plans of earlier releases need this.
     Carried,
 }
 
@@ -23,6 +24,9 @@ impl Typing {
 
     /// The logical type that a Parquet column has for the schema.
     pub fn semantic(self, schema: &Schema) -> Semantic {
+        if self == Typing::Carried && schema.has_fraction() {
+            return schema.in_millis().semantic();
+        }
         let semantic = schema.semantic();
         let applies = match (self, semantic) {
             // No Parquet type has both the range and the resolution of Protobuf's times.
@@ -57,4 +61,21 @@ pub fn timestamp_unit(schema: &Schema, unit: Unit) -> Unit {
         Type::String => Unit::Micros,
         _ => unit,
     }
+}
+
+/// The record with Protobuf's times in whole milliseconds, if it has such fields. Sets `is_cut` if that drops a digit.
+pub fn in_millis(record: &SinkRecord, is_cut: &mut bool) -> Option<SinkRecord> {
+    let parts = [&record.key, &record.value];
+    let mut schemas = parts.iter().filter_map(|part| part.schema.as_ref());
+    schemas.any(|schema| schema.contains_fraction()).then(|| {
+        let [key, value] = parts.map(|part| SchemaAndValue {
+            schema: part.schema.as_ref().map(|schema| schema.in_millis()),
+            value: part.value.in_millis(part.schema.as_deref(), is_cut),
+        });
+        SinkRecord {
+            key,
+            value,
+            ..record.clone()
+        }
+    })
 }

@@ -45,6 +45,10 @@ fn exceeds(text: &str, digits: usize) -> bool {
 fn check_step(field: &Field<'_>, nanos: i128, step: i128) -> Result<(), Unfit> {
     // Parsers drop the digits after the ninth.
     match nanos % step != 0 || field.value.as_str().is_some_and(|text| exceeds(text, 9)) {
+        true if field.schema.is_some_and(|schema| schema.has_fraction()) => Err(format!(
+            "{TOO_PRECISE}. Use a text column, or cut times to milliseconds with the converter's struct.for.times=false"
+        )
+        .into()),
         true => Err(TOO_PRECISE.into()),
         false => Ok(()),
     }

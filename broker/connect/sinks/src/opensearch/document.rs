@@ -81,13 +81,12 @@ impl StreamTime {
         };
         // OpenSearch reads a number as milliseconds, as Connect's own Timestamp has them.
         let text = Notation::Text.convert(schema(name), value);
-        Ok(
-            match text.filter(|_| !matches!(value, Value::Timestamp(_))) {
-                None if name == own => None,
-                None => Some(StreamTime::stamp(schema(own), value.clone())),
-                text => text,
-            },
-        )
+        let is_millis = matches!(value, Value::Timestamp(_) | Value::Decimal(_));
+        Ok(match text.filter(|_| !is_millis) {
+            None if name == own => None,
+            None => Some(StreamTime::stamp(schema(own), value.clone())),
+            text => text,
+        })
     }
 
     /// Milliseconds must not be taken for the unit of the document's own time field, which they replace.

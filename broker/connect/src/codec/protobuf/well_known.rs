@@ -5,7 +5,7 @@ use prost_reflect::{FieldDescriptor, MapKey, MessageDescriptor};
 use crate::codec::Options;
 use crate::codec::fault::{Fault, Result};
 use crate::codec::mapping::PRECISION;
-use crate::data::{Decimal, Logical, Schema, Semantic, Typed, Unit, Value};
+use crate::data::{Decimal, Logical, Schema, Semantic, Typed, Unit, Value, fractional_millis};
 
 const WRAPPED: [&str; 9] = [
     "Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes",
@@ -13,11 +13,18 @@ const WRAPPED: [&str; 9] = [
 
 #[derive(Clone, Copy, Debug)]
 pub enum WellKnown {
-    Timestamp,
+    Timestamp(Digits),
     Date,
-    TimeOfDay,
+    TimeOfDay(Digits),
     Decimal,
     Wrapper,
+}
+
+/// Those of a time that are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Digits {
+    Millis,
+    All,
 }
 
 pub fn is_wrapper(message: &MessageDescriptor) -> bool {
@@ -50,23 +57,32 @@ pub fn parameter(field: &FieldDescriptor, name: &str) -> Option<String> {
 
 impl WellKnown {
     pub fn of(message: &MessageDescriptor, options: &Options) -> Option<WellKnown> {
+        let digits = if options.cuts_times {
+            Digits::Millis
+        } else {
+            Digits::All
+        };
         match message.full_name() {
             "confluent.type.Decimal" => Some(WellKnown::Decimal),
             _ if options.wrapper_for_nullables && is_wrapper(message) => Some(WellKnown::Wrapper),
             _ if options.struct_for_times => None,
-            "google.protobuf.Timestamp" => Some(WellKnown::Timestamp),
+            "google.protobuf.Timestamp" => Some(WellKnown::Timestamp(digits)),
             "google.type.Date" => Some(WellKnown::Date),
-            "google.type.TimeOfDay" => Some(WellKnown::TimeOfDay),
+            "google.type.TimeOfDay" => Some(WellKnown::TimeOfDay(digits)),
             _ => None,
         }
     }
 
     /// The schema of `field`, whose message would otherwise be the struct `message`.
     pub fn schema(self, field: &FieldDescriptor, message: &Schema) -> Schema {
+        let time = |logical, digits| match digits {
+            Digits::Millis => Schema::logical(logical),
+            Digits::All => Schema::logical(logical).with_fraction(),
+        };
         match self {
-            WellKnown::Timestamp => Schema::logical(Logical::Timestamp),
+            WellKnown::Timestamp(digits) => time(Logical::Timestamp, digits),
             WellKnown::Date => Schema::logical(Logical::Date),
-            WellKnown::TimeOfDay => Schema::logical(Logical::Time),
+            WellKnown::TimeOfDay(digits) => time(Logical::Time, digits),
             WellKnown::Wrapper => message.fields[0].as_ref().clone(),
             WellKnown::Decimal => {
                 let scale = parameter(field, "scale").and_then(|scale| scale.parse().ok());
@@ -83,25 +99,39 @@ impl WellKnown {
         use Value::{Bytes, Int32};
         let value = match (self, &fields[..]) {
             (WellKnown::Wrapper, _) => fields.pop(),
-            (WellKnown::Timestamp, _) => in_millis(Semantic::Timestamp(Unit::Nanos), &fields),
-            (WellKnown::Date, _) => in_millis(Semantic::Date, &fields),
-            (WellKnown::TimeOfDay, _) => in_millis(Semantic::Time(Unit::Nanos), &fields),
+            (WellKnown::Timestamp(digits), _) => {
+                in_millis(Semantic::Timestamp(Unit::Nanos), &fields, digits)
+            }
+            (WellKnown::Date, _) => in_millis(Semantic::Date, &fields, Digits::All),
+            (WellKnown::TimeOfDay(digits), _) => {
+                in_millis(Semantic::Time(Unit::Nanos), &fields, digits)
+            }
             (WellKnown::Decimal, [Bytes(digits), _, Int32(scale)]) => {
                 let digits: &[u8] = if digits.is_empty() { &[0] } else { digits };
                 Decimal::from_bytes(digits, *scale).ok().map(Value::Decimal)
             }
             _ => None,
         };
-        value.ok_or_else(|| Fault::new(format!("the {self:?} is incomplete or out of range")))
+        value.ok_or_else(|| {
+            let variant = format!("{self:?}");
+            let name = variant.split('(').next().unwrap_or_default();
+            Fault::new(format!("the {name} is incomplete or out of range"))
+        })
     }
 }
 
 /// Connect's Date, Time or Timestamp.
-fn in_millis(semantic: Semantic, fields: &[Value]) -> Option<Value> {
+fn in_millis(semantic: Semantic, fields: &[Value], digits: Digits) -> Option<Value> {
     let millis = |nanos: i128| nanos.div_euclid(Unit::Millis.nanos());
+    let exact = |nanos, whole| {
+        let fraction = (digits == Digits::All).then(|| fractional_millis(nanos));
+        Some(fraction.flatten().unwrap_or(whole))
+    };
     match semantic.fields(fields)? {
-        Typed::Timestamp(nanos, _) => millis(nanos).try_into().ok().map(Value::Timestamp),
-        Typed::Time(nanos, _) => millis(nanos).try_into().ok().map(Value::Time),
+        Typed::Timestamp(nanos, _) => {
+            exact(nanos, Value::Timestamp(millis(nanos).try_into().ok()?))
+        }
+        Typed::Time(nanos, _) => exact(nanos, Value::Time(millis(nanos).try_into().ok()?)),
         Typed::Date(days) => Some(Value::Date(days)),
         Typed::Plain(null) => Some(null.clone()),
         _ => None,

@@ -69,6 +69,7 @@ fn write(
         Value::Decimal(v) if options.decimals == DecimalFormat::Numeric || schema.is_none() => {
             number(v, out);
         }
+        Value::Decimal(v) if schema.is_some_and(|of| of.has_fraction()) => number(v, out),
         Value::Decimal(v) => {
             // A reader applies the schema's scale to the bytes, and a JSON number may have had another.
             let scale = schema.and_then(|s| s.scale()).unwrap_or(v.scale());

@@ -62,6 +62,8 @@ pub struct AvroWriter {
     encoder: Encoder,
     /// The schema of a datum, if it has decimals that are written as text.
     wide: Option<SchemaRef>,
+    /// The schema of the records, if their times are cut to milliseconds.
+    cut: Option<SchemaRef>,
 }
 
 /// What each record becomes.
@@ -116,12 +118,18 @@ impl AvroWriter {
                 (Datum::Envelope(schema.clone(), fields), Some(schema))
             }
         };
+        let is_carried = config.typing == Typing::Carried;
+        let cut = schema
+            .clone()
+            .filter(|schema| is_carried && schema.contains_fraction());
+        let schema = cut.as_ref().map(|schema| schema.in_millis()).or(schema);
         let wide = schema.clone();
         let wide = wide.filter(|schema| config.typing == Typing::Logical && wide::occurs(schema));
         let schema = wide.as_ref().map(wide::text_schema).transpose()?.or(schema);
         Ok(AvroWriter {
             encoder: Encoder::new(schema.as_ref(), &config.options)?,
             wide,
+            cut,
             config: config.clone(),
             datum,
         })
@@ -156,9 +164,10 @@ impl AvroWriter {
                 Cow::Owned(Value::Struct(Struct::of(schema.clone(), values.collect())))
             }
         };
-        let datum = match &self.wide {
-            Some(schema) => Cow::Owned(wide::text_value(Some(schema), &datum)?),
-            None => datum,
+        let datum = match (&self.wide, &self.cut) {
+            (Some(schema), _) => Cow::Owned(wide::text_value(Some(schema), &datum)?),
+            (_, Some(schema)) => Cow::Owned(datum.in_millis(Some(schema), &mut false)),
+            _ => datum,
         };
         write_framed(out, |out| self.encoder.encode(&datum, out))
     }

@@ -1,9 +1,13 @@
-//! Replaces the decimals that query engines cannot read with their text.
+//! Replaces the decimals that query engines cannot read, and the times that no Avro type holds, with their text.
 
 use ottla_connect::data::{Schema, SchemaRef, Struct, Type, Value};
 use ottla_connect::error::ConnectError;
 
 use crate::connector::typing::Typing;
+
+fn is_text(schema: &Schema) -> bool {
+    Typing::Logical.is_wide(schema) || schema.has_fraction()
+}
 
 pub fn occurs(schema: &Schema) -> bool {
     let mut nested = schema
@@ -11,11 +15,11 @@ pub fn occurs(schema: &Schema) -> bool {
         .values()
         .chain(&schema.key)
         .chain(&schema.value);
-    Typing::Logical.is_wide(schema) || nested.any(|schema| occurs(schema))
+    is_text(schema) || nested.any(|schema| occurs(schema))
 }
 
 pub fn text_schema(schema: &SchemaRef) -> Result<SchemaRef, ConnectError> {
-    let mut changed = match Typing::Logical.is_wide(schema) {
+    let mut changed = match is_text(schema) {
         true => Schema::new(Type::String).with_optional(schema.optional),
         false => Schema::clone(schema),
     };
@@ -33,7 +37,7 @@ pub fn text_schema(schema: &SchemaRef) -> Result<SchemaRef, ConnectError> {
 pub fn text_value(schema: Option<&SchemaRef>, value: &Value) -> Result<Value, ConnectError> {
     let key = |value| text_value(schema.and_then(|s| s.key.as_ref()), value);
     let element = |value| text_value(schema.and_then(|s| s.value.as_ref()), value);
-    let wide = schema.filter(|s| !value.is_null() && Typing::Logical.is_wide(s));
+    let wide = schema.filter(|s| !value.is_null() && is_text(s));
     Ok(match (wide, value) {
         (Some(schema), _) => Value::String(schema.semantic().read(value)?.to_string()),
         (_, Value::Struct(fields)) => {

@@ -122,6 +122,8 @@ fn time(value: &Value, shape: &Shape, name: &str, out: &mut Vec<u8>) -> Result<(
     let count = match (&shape.kind, read(value, shape, name)?) {
         (_, Typed::Plain(number)) => number.as_i64(),
         (_, Typed::Infinity { negative }) => Some(if negative { -most } else { most }),
+        // Only with `Typing::Carried`.
+        (_, millis @ Typed::Decimal(_)) => millis.epoch_millis(),
         (Kind::Date, Typed::Date(days)) => Some(days.into()),
         (Kind::Time(_), Typed::Time(nanos, _))
             if is_checked && !(0..DAY_NANOS).contains(&nanos) =>
@@ -139,7 +141,8 @@ fn time(value: &Value, shape: &Shape, name: &str, out: &mut Vec<u8>) -> Result<(
         _ => {
             return Err(ConnectError::data(format!(
                 "Column {name}: the {} is outside the range or resolution of its Parquet type. With \
-                 ottla.column.types=carried it is stored as it was sent",
+                 ottla.column.types=carried it is stored as it was sent. A Protobuf time needs the converter's \
+                 struct.for.times=true instead",
                 shape.semantic.name()
             )));
         }

@@ -53,7 +53,10 @@ impl Shape {
                 Typing::Logical => schema.semantic(),
                 Typing::Carried => Semantic::Plain,
             },
-            carrier: Some(schema.kind),
+            carrier: Some(match schema.has_fraction() {
+                true => Type::Float64,
+                false => schema.kind,
+            }),
             optional: schema.optional,
             default: schema.default.clone(),
         })
@@ -96,6 +99,8 @@ impl Shape {
             | Kind::Text => match self.carrier {
                 Some(Type::Int32) => Kind::Int32,
                 Some(Type::Int64) | None => Kind::Int64,
+                // Milliseconds with a fraction.
+                Some(Type::Float64) => Kind::Decimal(6),
                 // A query gets any other JSON value as its text.
                 Some(_) => Kind::String,
             },

@@ -47,6 +47,7 @@ pub use self::task::S3Task;
 use super::S3Config;
 use super::audit::{Auditor, Opening};
 use super::store::Bucket;
+use crate::connector::typing::in_millis;
 
 /// New plans wait at most so long for inherited ones to be rebuilt, whose last records may have expired.
 const REBUILD_WAIT_MS: i64 = 30_000;
@@ -198,7 +199,23 @@ impl S3Sink {
         };
         let offset = record.original.offset;
         partition.segments.advance(offset, Passed::NoRecord)?;
-        let (why, error) = match self.placer.place(partition, record, now_ms) {
+        // Earlier releases cut Protobuf's times, and their plans depend on that.
+        let plan = partition.segments.rebuilt();
+        let is_earlier = partition.segments.is_upgrading()
+            || plan.is_some_and(|plan| recovery::Series::of_upload(plan.upload).is_none());
+        let mut is_cut = false;
+        let planned = is_earlier.then(|| in_millis(record, &mut is_cut)).flatten();
+        let mut placed = self
+            .placer
+            .place(partition, planned.as_ref().unwrap_or(record), now_ms);
+        // A column of nanoseconds has only the years 1678 to 2261. One of milliseconds may be exact too.
+        if matches!(placed, Err(NotPlaced::Bad(_)))
+            && !is_earlier
+            && let Some(coarse) = in_millis(record, &mut is_cut).filter(|_| !is_cut)
+        {
+            placed = self.placer.place(partition, &coarse, now_ms);
+        }
+        let (why, error) = match placed {
             Ok(()) => return partition.segments.settle().map(|()| None),
             Err(NotPlaced::Ignored) => (Some(Passed::Skipped), None),
             Err(NotPlaced::Bad(error)) => (self.tolerated, Some(error)),

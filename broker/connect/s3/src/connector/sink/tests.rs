@@ -262,6 +262,28 @@ async fn a_plan_of_the_last_release_keeps_its_paths() {
 }
 
 #[tokio::test]
+async fn a_plan_of_the_last_release_has_protobufs_times_in_milliseconds() {
+    let keys = "partitioner.class=FieldPartitioner partition.field.name=at";
+    let schema = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto'; \
+                  message M { google.protobuf.Timestamp at = 1; }";
+    // One second and five nanoseconds.
+    let payloads = [(1, &b"\0\x0a\x04\x08\x01\x10\x05"[..]); 4];
+    let object = "topics/t/at=1970-01-01T00:00:01.000Z/t+0+0000000000.snappy.parquet";
+    let (bucket, plan) = (Arc::default(), released_plan(keys, object, 1));
+    let mut task = open(keys, &bucket, plan, Surroundings::of_test());
+    let report = task.put(records(Format::Protobuf, &[schema.into()], &payloads), 0);
+    assert!(report.unwrap().bad.is_empty());
+    run(&mut *task, 4).await;
+    let rows = rows(&bucket).await;
+    assert_eq!(rows.matches("01.000Z/t+0+0000000000").count(), 2, "{rows}");
+    assert_eq!(
+        rows.matches("01.000000005Z/t+0+0000000002").count(),
+        2,
+        "{rows}"
+    );
+}
+
+#[tokio::test]
 async fn a_plan_of_the_last_release_keeps_its_objects() {
     let keys = "schema.compatibility=BACKWARD";
     // That release projected offset 1 into the object of offset 0.
