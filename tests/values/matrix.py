@@ -134,8 +134,6 @@ def is_exact(place: Place, family: Family, cell: Cell, row: Row) -> bool:
         of, sample = dataclasses.replace(of, kind="timestamp"), Sample(floor, None)
     if place.name == "field-partitioner" and str(sample.carried) == str(row[TIME]):
         return True
-    if place.name in ("console", "produce") and sample.uncut is not None:
-        sample = Sample(sample.uncut, None)
     # JSON is shown as it is stored.
     if place.name in ("console", "produce") and family.is_json:
         notation = places.CARRIED
@@ -159,7 +157,7 @@ def search_errors(run: Run, cells: list[Cell]) -> Iterator[str]:
     """A search for one day finds the records of that day, whatever their type."""
     condition = f"{TIME} >= DATE '2026-03-01' AND {TIME} < TIMESTAMP '2026-03-02 00:00:00'"
     lines = run.ottla("topic", "consume", run.topic, "--where", condition, "--registry-url", run.servers.registry)
-    found = {compare.loads(line)["id"] for line in lines.splitlines()}
+    found = {row.get("payload", row)["id"] for row in map(compare.loads, lines.splitlines())}
     for offset, cell in enumerate(cells):
         nanos = instant(cell)
         if (offset in found) != (isinstance(nanos, int) and nanos // DAY == NOON // DAY):
@@ -235,7 +233,7 @@ def check(servers: argparse.Namespace) -> list[str]:
         for outcome in outcomes:
             total += outcome.run.records
             errors += judge(outcome, cells[outcome.run.topic], refused, causes)
-            if outcome.place.name == "sql-time" and not family.is_json:
+            if outcome.place.name == "sql-time":
                 errors += search_errors(outcome.run, cells[outcome.run.topic])
     topics.consumer.close()
     errors += refusal_errors(refused, causes, {(family.name, place.name) for place, family in pairs.values()})

@@ -16,6 +16,7 @@ use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use super::format::DataFormat;
+use super::logical::{self, Envelopes};
 use super::view::{Encoding, RecordView};
 use crate::schemas::{fetch_reference, fetch_root};
 
@@ -113,6 +114,17 @@ impl Decoder {
         [self.keys.format, self.values.format]
     }
 
+    /// What [`Decoder::decode`] has just returned, with the logical types in JSON payloads as text.
+    pub(super) fn typed<'a>(&mut self, decoded: &Decoded<'a>) -> Decoded<'a> {
+        let record = decoded.record;
+        let (key, value) = (decoded.key.as_ref(), decoded.value.as_ref());
+        Decoded {
+            record,
+            key: key.map(|part| self.keys.typed(record, record.key.as_ref(), part)),
+            value: value.map(|part| self.values.typed(record, record.value.as_ref(), part)),
+        }
+    }
+
     pub async fn decode<'a>(&mut self, record: &'a RawRecord) -> Decoded<'a> {
         Decoded {
             record,
@@ -130,6 +142,7 @@ struct PartDecoder {
     format: DataFormat,
     plans: HashMap<SchemaId, Plan>,
     cached_bytes: usize,
+    envelopes: Envelopes,
     failures: HashMap<SchemaId, String>,
     /// Why no lookups are sent until the failures expire.
     paused: Option<String>,
@@ -167,6 +180,44 @@ impl PartDecoder {
             }
         }
         Some(part)
+    }
+
+    fn typed(&mut self, record: &RawRecord, stored: Option<&Bytes>, part: &Part) -> Part {
+        let content = match (&part.error, &part.format) {
+            (None, None) => self
+                .envelopes
+                .read(&part.content)
+                .map_err(|e| e.to_string()),
+            (None, Some(Encoding::JsonSchema)) => {
+                let header = id_header(&record.headers, self.id_header);
+                let framed = stored.and_then(|stored| unframe(header, stored));
+                match framed.and_then(|(id, _)| self.plans.get(&id)) {
+                    Some(Plan::Json(Some(Ok(decoder)))) => decoder
+                        .decode(&part.content)
+                        .and_then(|data| logical::of_payload(&part.content, &data))
+                        .map(Some)
+                        .map_err(|error| error.to_string()),
+                    Some(Plan::Json(Some(Err(cause)))) => Err(cause.clone()),
+                    _ => Ok(None),
+                }
+            }
+            _ => Ok(None),
+        };
+        let (content, error) = match content {
+            Ok(content) => (content, part.error.clone()),
+            Err(cause) => {
+                let name = self.name;
+                (
+                    None,
+                    Some(format!("cannot read the {name} by its schema: {cause}")),
+                )
+            }
+        };
+        Part {
+            content: content.unwrap_or_else(|| part.content.clone()),
+            error,
+            ..*part
+        }
     }
 
     async fn plan(&mut self, id: SchemaId, topic: &str) -> Result<&Plan, String> {
@@ -250,8 +301,9 @@ pub(super) fn unframe(header: Option<&Bytes>, data: &Bytes) -> Option<(SchemaId,
 
 enum Plan {
     Binary(Encoding, Box<codec::Decoder>),
-    /// The payload is JSON already. Converting it would drop the properties that the schema does not list.
-    Json,
+    /// The payload is JSON already. Converting it would drop the properties that the schema does not list, so only
+    /// conditions use a decoder, if the schema has logical types.
+    Json(Option<Result<Box<codec::Decoder>, String>>),
 }
 
 impl Plan {
@@ -259,8 +311,17 @@ impl Plan {
         let encoding = match schema.format {
             Format::Avro => Encoding::Avro,
             Format::Protobuf => Encoding::Protobuf,
-            Format::Json => return Ok(Plan::Json),
+            Format::Json => {
+                let mut referenced = schema.dependencies.iter();
+                let is_typed = logical::is_declared(&schema.text)
+                    || referenced.any(|(_, text)| logical::is_declared(text));
+                return Ok(Plan::Json(is_typed.then(|| Plan::decoder(schema))));
+            }
         };
+        Ok(Plan::Binary(encoding, Plan::decoder(schema)?))
+    }
+
+    fn decoder(schema: &Registered) -> Result<Box<codec::Decoder>, String> {
         let dependencies = schema.dependencies.iter();
         let dependencies =
             Vec::from_iter(dependencies.map(|(name, text)| Dependency { name, text }));
@@ -269,7 +330,7 @@ impl Plan {
         let props = Props::from_iter(CODEC_OPTIONS.map(|(key, value)| (key.into(), value.into())));
         codec::Options::read(&props)
             .and_then(|options| codec::Decoder::new(&parsed, None, &options))
-            .map(|decoder| Plan::Binary(encoding, Box::new(decoder)))
+            .map(Box::new)
             .map_err(|error| error.to_string())
     }
 
@@ -290,7 +351,7 @@ impl Plan {
                     .map_err(|error| error.to_string())?;
                 Ok((*encoding, json.into()))
             }
-            Plan::Json => {
+            Plan::Json(_) => {
                 let text = str::from_utf8(payload).map_err(|error| error.to_string())?;
                 serde_json::from_str::<IgnoredAny>(text)
                     .map_err(|e| format!("invalid JSON: {e}"))?;

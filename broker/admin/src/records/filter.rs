@@ -84,7 +84,7 @@ impl Filter {
         missing.chain(untested).collect()
     }
 
-    fn test(&self, decoded: &Decoded) -> Result<bool, String> {
+    fn test(&mut self, decoded: &Decoded) -> Result<bool, String> {
         if let Some(pattern) = &self.pattern {
             let parts = || decoded.key.iter().chain(&decoded.value);
             let headers = decoded.record.headers.iter();
@@ -100,7 +100,7 @@ impl Filter {
         let Some(condition) = &self.condition else {
             return Ok(true);
         };
-        let result = condition.test(decoded, self.decoder.formats());
+        let result = condition.test(&self.decoder.typed(decoded), self.decoder.formats());
         result.map_err(|error| error.to_string())
     }
 }

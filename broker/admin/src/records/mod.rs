@@ -14,6 +14,7 @@ mod fetch;
 mod file;
 mod filter;
 mod format;
+mod logical;
 mod merge;
 mod produce;
 mod reader;
