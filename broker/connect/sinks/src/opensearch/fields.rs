@@ -2,17 +2,38 @@
 
 use serde_json::{Map, Value, json};
 
+use super::mapping::TEMPLATES;
+
 /// The mapping that adds them, if there are any. It leaves out the fields for which the existing one has its own
 /// rules: a `dynamic` other than true, or a dynamic template.
 pub fn missing(wanted: &Value, existing: &Value) -> Option<Value> {
-    if existing.get("properties").is_none() {
-        return Some(wanted.clone()).filter(|wanted| properties(wanted).next().is_some());
+    let fields = missing_fields(wanted, existing);
+    fn name(template: &Value) -> Option<&String> {
+        template.as_object()?.keys().next()
     }
-    let templates = existing["dynamic_templates"]
-        .as_array()
-        .into_iter()
-        .flatten();
-    let templates = templates.filter_map(Value::as_object).flat_map(Map::values);
+    let is_new = |new: &&Value| templates(existing).all(|old| name(old) != name(new));
+    let new = Vec::from_iter(templates(wanted).filter(is_new));
+    if new.is_empty() {
+        return fields;
+    }
+    // The server replaces the whole list. The first template that matches applies, so existing ones stay ahead.
+    let mut mapping = fields.unwrap_or_else(|| json!({}));
+    mapping[TEMPLATES] = templates(existing).chain(new).cloned().collect();
+    Some(mapping)
+}
+
+fn templates(mapping: &Value) -> impl Iterator<Item = &Value> {
+    mapping[TEMPLATES].as_array().into_iter().flatten()
+}
+
+fn missing_fields(wanted: &Value, existing: &Value) -> Option<Value> {
+    if existing.get("properties").is_none() {
+        let has_fields = properties(wanted).next().is_some();
+        return has_fields.then(|| json!({"properties": wanted["properties"]}));
+    }
+    let templates = templates(existing)
+        .filter_map(Value::as_object)
+        .flat_map(Map::values);
     added(wanted, existing, "", true, &Vec::from_iter(templates))
 }
 
@@ -117,11 +138,18 @@ pub fn agreeing(wanted: &Value, index: &Value) -> Value {
             None => (name.clone(), field.clone()),
         })
     };
-    json!({"properties": Map::from_iter(properties(wanted).filter_map(field))})
+    let mut mapping = json!({"properties": Map::from_iter(properties(wanted).filter_map(field))});
+    if let Some(templates) = wanted.get(TEMPLATES) {
+        mapping[TEMPLATES] = templates.clone();
+    }
+    mapping
 }
 
 /// Adds the result of [`missing`].
 pub fn add(mapping: &mut Value, missing: &Value) {
+    if let Some(templates) = missing.get(TEMPLATES) {
+        mapping[TEMPLATES] = templates.clone();
+    }
     for (name, field) in properties(missing) {
         match &mut mapping["properties"][name] {
             found @ Value::Null => *found = field.clone(),
@@ -185,6 +213,20 @@ mod tests {
             missing(&wanted, &json!({"dynamic": "strict"})),
             Some(wanted)
         );
+    }
+
+    #[test]
+    fn dynamic_templates_follow_the_existing_ones() {
+        let (theirs, ours) = (
+            json!({"theirs": {"match": "x"}}),
+            json!({"ours": {"match": "y"}}),
+        );
+        let mut existing = json!({TEMPLATES: [theirs]});
+        let wanted = json!({TEMPLATES: [ours], "properties": {"id": {"type": "long"}}});
+        let found = missing(&wanted, &existing).unwrap();
+        assert_eq!(found[TEMPLATES], json!([theirs, ours]));
+        add(&mut existing, &found);
+        assert_eq!(missing(&wanted, &existing), None);
     }
 
     #[test]

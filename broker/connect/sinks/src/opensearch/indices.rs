@@ -163,16 +163,21 @@ impl Indices {
         if !matches!(found.status, 400 | 404) {
             return Err(failure("index", &target.index, &found));
         }
-        let body = match self.mapping(target) {
+        // Dynamic templates in this request would replace those of an index template, so they are added afterwards.
+        let mut wanted = self.mapping(target);
+        let templates = wanted
+            .as_mut()
+            .and_then(|all| all.as_object_mut()?.remove(mapping::TEMPLATES));
+        let body = match wanted {
             Some(mapping) => json!({"mappings": mapping}).to_string(),
             None => String::new(),
         };
         let made = ask(cluster, Method::PUT, &path, body.into()).await?;
-        if made.is_success() {
+        if made.is_success() && templates.is_none() {
             return Ok(());
         }
-        // Another task was faster, perhaps with another schema.
-        if made.reason().contains("resource_already_exists_exception") {
+        // Another task may have been faster, perhaps with another schema.
+        if made.is_success() || made.reason().contains("resource_already_exists_exception") {
             return self.extend(cluster, target).await.map(|_| ());
         }
         Err(failure("index", &target.index, &made))

@@ -1,14 +1,65 @@
 //! Mappings from schemas.
 
-use ottla_connect::data::{Schema, Semantic, Type};
+use ottla_connect::data::{Logical, Schema, Semantic, Type};
 use serde_json::{Map, Value, json};
+
+pub const TEMPLATES: &str = "dynamic_templates";
 
 /// How deep schemas may lie in each other.
 const DEPTH_MAX: usize = 50;
 
 /// The mapping of a document's schema, or `None` if it is no struct.
 pub fn of_document(schema: &Schema, compact_maps: bool) -> Option<Value> {
-    (schema.kind == Type::Struct).then(|| of(schema, compact_maps, DEPTH_MAX))
+    let mut mapping = (schema.kind == Type::Struct).then(|| of(schema, compact_maps, DEPTH_MAX))?;
+    let mut templates = Vec::new();
+    if compact_maps {
+        map_templates(schema, "", &mut templates);
+    }
+    if !templates.is_empty() {
+        mapping[TEMPLATES] = templates.into();
+    }
+    Some(mapping)
+}
+
+fn is_decimal(schema: &Schema) -> bool {
+    let element = schema.value.as_deref();
+    schema.logical_type() == Some(Logical::Decimal) || element.is_some_and(is_decimal)
+}
+
+fn has_fractions(schema: &Schema) -> bool {
+    let mut nested = schema.fields.values().chain(&schema.value);
+    matches!(schema.kind, Type::Float32 | Type::Float64)
+        || is_decimal(schema)
+        || schema.has_fraction()
+        || nested.any(|inner| has_fractions(inner))
+}
+
+/// Each key of a map is a field, which the server would map as a `float`, or as a `long` if a decimal is whole.
+/// `prefix` is the schema's path with a final dot.
+fn map_templates(schema: &Schema, prefix: &str, templates: &mut Vec<Value>) {
+    let has_text_keys = schema.key.as_ref().is_none_or(|k| k.kind == Type::String);
+    match (schema.kind, &schema.value) {
+        (Type::Map, Some(value)) if has_text_keys => {
+            let detected = [
+                ("double", has_fractions(value)),
+                ("long", is_decimal(value)),
+            ];
+            for (detected, _) in detected.into_iter().filter(|(_, occurs)| *occurs) {
+                templates.push(json!({format!("ottla:{prefix}{detected}"): {
+                    "path_match": format!("{prefix}*"),
+                    "match_mapping_type": detected,
+                    "mapping": {"type": "double"},
+                }}));
+            }
+        }
+        (Type::Map, Some(value)) => map_templates(value, &format!("{prefix}value."), templates),
+        (_, Some(element)) => map_templates(element, prefix, templates),
+        _ => {
+            for (name, field) in &schema.fields {
+                map_templates(field, &format!("{prefix}{name}."), templates);
+            }
+        }
+    }
 }
 
 /// Such a field may hold scalars or objects, so it is left to dynamic mapping.
@@ -77,8 +128,6 @@ fn of(schema: &Schema, compact: bool, depth: usize) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use ottla_connect::data::Logical;
-
     use super::*;
 
     #[test]
@@ -97,6 +146,24 @@ mod tests {
         ] {
             assert_eq!(of(&schema, true, 1), json!({"type": expected}));
         }
+    }
+
+    #[test]
+    fn the_numbers_in_maps_are_doubles() {
+        let map = |value| Schema::map(Schema::new(Type::String), value);
+        let inner = Schema::new(Type::Struct).field("prices", map(Schema::decimal(0)));
+        let schema = Schema::new(Type::Struct)
+            .field("rates", map(Schema::new(Type::Float64)))
+            .field("counts", map(Schema::new(Type::Int64)))
+            .field("in", Schema::array(inner));
+        let rule = |path, detected| json!({"path_match": path, "match_mapping_type": detected, "mapping": {"type": "double"}});
+        let expected = json!([
+            {"ottla:rates.double": rule("rates.*", "double")},
+            {"ottla:in.prices.double": rule("in.prices.*", "double")},
+            {"ottla:in.prices.long": rule("in.prices.*", "long")},
+        ]);
+        assert_eq!(of_document(&schema, true).unwrap()[TEMPLATES], expected);
+        assert!(of_document(&schema, false).unwrap()[TEMPLATES].is_null());
     }
 
     #[test]
