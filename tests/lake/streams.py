@@ -210,9 +210,10 @@ def click_schema(version: int) -> str:
 def click(n: int, version: int) -> Row:
     seconds, millis = divmod(START_MS + n, 1000)
     at = EPOCH + timedelta(milliseconds=START_MS + n)
+    text = at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
     return {
         "n": n,
-        "at": Forms(at, producer={"seconds": seconds, "nanos": millis * 1_000_000}, json=START_MS + n),
+        "at": Forms(at, producer={"seconds": seconds, "nanos": millis * 1_000_000}, json=START_MS + n, avro=text),
         "button": ["LEFT", "RIGHT"][n % 2],
         "target_0": union(["url", "nowhere"], n % 2, Forms({}, parquet="{}") if n % 2 else "/basket"),
         "path": [{"x": -n}] * (n % 4),
