@@ -54,6 +54,10 @@ def main():
         take(0.1)
     consumer.close()
     in_log = stored(access, topic)
+    # librdkafka reports no offset for a batch whose own response was an error, if a later batch proves that it was written.
+    for value, (partition, offset) in acknowledged.items():
+        if offset is None and value in in_log:
+            acknowledged[value] = (partition, in_log[value][1])
     print(json.dumps({
         "errors": errors,
         "sent": sent,
