@@ -1,5 +1,7 @@
 //! Writes the logical types in a JSON payload as text, so that a condition reads them as a rule does.
 
+use std::sync::Mutex;
+
 use bytes::Bytes;
 use ottla_connect::config::Props;
 use ottla_connect::converter::{self, Converter, read_json, write_plain_json};
@@ -22,9 +24,9 @@ pub(super) fn of_payload(json: &[u8], described: &SchemaAndValue) -> Result<Byte
     write(&stored)
 }
 
-/// Reads the envelopes of Connect's JsonConverter.
+/// Reads the envelopes of Connect's JsonConverter. The mutex only keeps the public decoders `Sync`.
 #[derive(Default)]
-pub(super) struct Envelopes(Option<Box<dyn Converter>>);
+pub(super) struct Envelopes(Mutex<Option<Box<dyn Converter>>>);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -52,7 +54,7 @@ impl Envelopes {
         };
         let mut payload = envelope.get("payload").cloned().unwrap_or(Value::Null);
         if str::from_utf8(json).is_ok_and(is_declared) {
-            let converter = match &mut self.0 {
+            let converter = match self.0.get_mut().expect("never locked") {
                 Some(converter) => converter,
                 none => none.insert(converter::build("JsonConverter", &Props::new(), false)?),
             };
