@@ -1,8 +1,8 @@
 //! The partitions of one share session, and which of them it holds open.
 //!
-//! With enough memory it holds all. Otherwise they take turns in rounds: the session lets go of a partition that has
+//! With enough memory it holds all. Otherwise it serves them round-robin: the session releases a partition that has
 //! had its turn once the member has no locks there, and opens it again only after all others have had theirs. A
-//! partition without waiting records sits out until new ones arrive.
+//! partition without waiting records is skipped until new ones arrive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

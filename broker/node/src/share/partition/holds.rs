@@ -127,7 +127,7 @@ impl ShareGroups {
     }
 }
 
-/// Whether a session may let go of a partition while memory is short.
+/// Whether a session may release a partition while memory is short.
 pub(in crate::share) enum Standing {
     InTurn,
     /// Its turn is over, but the member has not acknowledged its records.

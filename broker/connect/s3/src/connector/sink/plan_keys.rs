@@ -1,8 +1,9 @@
 //! The part of a connector's configuration that is stored with a plan: the keys that decide which object a record is in.
 //!
-//! It is JSON, deflated and in base64. Whoever may describe the consumer group can read it, so it has no secret, and
-//! no address or credential is ever taken from it. Whoever may commit the group's offsets can write it, so a signature
-//! follows for each of the connector's secrets. Without a valid one it only arranges records in the current directory.
+//! It is JSON, deflated and in base64. A principal with Describe on the consumer group can read it, so it has no
+//! secret, and no address or credential is ever taken from it. A principal that can commit the group's offsets can write
+//! it, so it is signed with each of the connector's secrets. Without a valid signature, it can only set the layout of
+//! objects in the current directory.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
