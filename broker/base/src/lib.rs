@@ -13,6 +13,7 @@ mod nearest;
 pub mod problems;
 pub mod progress;
 pub mod properties;
+pub mod stages;
 pub mod text;
 pub mod time;
 

@@ -387,6 +387,15 @@ pub(super) static DEFS: &[ConfigDef] = &[
          to the write-ahead log, which doubles the disk writes, but they are stored sorted by partition. Takes \
          effect from `ottla.version` 1, and can be changed at any restart. Specific to Ottla.",
     ),
+    long_unset(
+        "ottla.storage.page.cache.bytes",
+        "How many bytes of the newest records stay in the page cache. Older ones are evicted as new ones are \
+         written, which reuses their memory and saves CPU on virtual machines. The last three seconds always \
+         stay. Raise it if consumers lag further behind and the machine has the memory; -1 leaves eviction to \
+         the kernel. If unset: half of `ottla.memory.bytes`, in addition to that budget. Has no effect if \
+         `ottla.storage.direct.write` is false. Specific to Ottla.",
+    )
+    .at_least(-1),
     boolean(
         "ottla.storage.accept.loss",
         "false",
