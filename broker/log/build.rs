@@ -100,7 +100,7 @@ const X86_FEATURES: &[(&str, &str)] = &[
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    compile_file_system()?;
+    compile_adapters()?;
     for name in ["ROCKSDB_LIB_DIR", "ROCKSDB_COMPILE", "OTTLA_ROCKSDB_CACHE"] {
         println!("cargo::rerun-if-env-changed={name}");
     }
@@ -145,15 +145,21 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Compiles the adapter for direct write. Without RTTI it links against a RocksDB that is built with or without.
-fn compile_file_system() -> Result<(), Box<dyn Error>> {
-    let source = "src/direct/file_system.cc";
-    println!("cargo::rerun-if-changed={source}");
+/// Compiles what RocksDB's C API lacks. Without RTTI it links against a RocksDB that is built with or without.
+fn compile_adapters() -> Result<(), Box<dyn Error>> {
     let sources = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
     let mut build = cc::Build::new();
     build.cpp(true).std("c++20").debug(false).flag("-fno-rtti");
     build.include(sources.join(env::var("DEP_ROCKSDB_INCLUDE")?));
-    build.define("NDEBUG", None).file(source);
+    // RocksDB's internal headers are not free of warnings.
+    build.flag("-isystem").flag(sources.join("rocksdb"));
+    for name in DEFINES {
+        build.define(name, None);
+    }
+    for source in ["src/direct/file_system.cc", "src/read/rows.cc"] {
+        println!("cargo::rerun-if-changed={source}");
+        build.file(source);
+    }
     Ok(build.try_compile("ottla_file_system")?)
 }
 

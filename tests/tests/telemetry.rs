@@ -213,6 +213,17 @@ async fn metrics_are_as_documented_and_move() {
         ] {
             assert!(moved(counter, &[]) >= 1.0, "{counter}");
         }
+        for stage in [
+            "validate",
+            "queue",
+            "commit",
+            "write_queue",
+            "write",
+            "sync",
+        ] {
+            let seconds = moved("ottla_produce_stage_seconds_sum", &[("stage", stage)]);
+            assert!(seconds > 0.0, "{stage}");
+        }
         let gauge = |name: &str| after.value(name, &[]);
         let controllers = "kafka_controller_kafkacontroller_activecontrollercount";
         assert_eq!(gauge(controllers), 1.0);

@@ -12,6 +12,7 @@
 //! 5. What a read returns has passed a checksum; what does not pass is an error.
 
 mod batch;
+mod blob;
 mod compact;
 mod creation;
 mod dead;
@@ -29,6 +30,7 @@ mod memtables;
 mod open;
 mod options;
 mod orphans;
+mod page_cache;
 mod placement;
 mod probe;
 mod read;
@@ -58,3 +60,13 @@ pub use memory::MemoryStore;
 pub use options::StoreOptions;
 pub use rocks::{RocksStore, StoreStats};
 pub use store::{BATCH_HEAD_BYTES, Done, IndexRow, Op, Store, StoreError, Write};
+
+#[macro_export]
+macro_rules! x {
+    ($name:literal, $default:expr) => {{
+        static V: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
+        *V.get_or_init(|| {
+            std::env::var(concat!("X_", $name)).map_or($default, |v| v.parse().unwrap())
+        })
+    }};
+}

@@ -6,13 +6,12 @@ use std::time::Duration;
 use ottla_proto::limits::{DISK_RESERVE_BYTES_MIN, ERASURE_MS};
 use ottla_proto::memory::MemoryShares;
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, BlockBasedPinningTier, ColumnFamilyDescriptor,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedPinningTier, Cache, ColumnFamilyDescriptor,
     DBCompressionType, DBRecoveryMode, Options,
 };
 
 use crate::keys;
 use crate::lifetime::Class;
-use crate::read::Caches;
 use crate::rocks::Db;
 use crate::space::{default_reserve, volume};
 
@@ -143,10 +142,10 @@ pub(crate) fn manifest_limits(is_tiny: bool) -> [(&'static str, String); 2] {
     ]
 }
 
-/// The options of the column families, which share the caches.
+/// The options of the column families, which share the block cache.
 pub(crate) struct Families {
     options: StoreOptions,
-    pub(crate) caches: Caches,
+    pub(crate) cache: Cache,
     blob_file_bytes: u64,
     /// Safe only for a database that is opened with [`Files`](crate::direct::Files).
     pub is_direct: bool,
@@ -156,7 +155,7 @@ impl Families {
     pub(crate) fn new(path: &Path, options: &StoreOptions) -> Families {
         Families {
             options: options.clone(),
-            caches: Caches::new(options.memory.block_cache_bytes),
+            cache: Cache::new_lru_cache(options.memory.block_cache_bytes),
             blob_file_bytes: options.blob_file_bytes(path),
             is_direct: false,
         }
@@ -196,14 +195,13 @@ impl Families {
                 family.set_enable_blob_direct_write(self.is_direct);
                 family.set_blob_file_size(self.blob_file_bytes);
                 family.set_blob_compression_type(DBCompressionType::None);
-                family.set_blob_cache(&self.caches.blobs);
                 // What a compaction needs of a disk that is nearly full before it gives anything back.
                 family.set_max_compaction_bytes(COMPACTION_BYTES);
                 family.set_max_write_buffer_number(MemoryShares::MEMTABLES);
                 family.set_arena_block_size(MB);
             }
         }
-        block.set_block_cache(&self.caches.blocks);
+        block.set_block_cache(&self.cache);
         block.set_format_version(5);
         // Small batches make many and large tables, whose indexes would lie outside of all bounds. They are cached in
         // pieces; only what finds the pieces stays.

@@ -1,133 +1,169 @@
 //! Reads a partition's batches along its route.
 //!
-//! Large batches are returned as references into the blob cache, so readers of the same batch share one read, one checksum
-//! and one buffer. That cache is keyed by position in a blob file, and every read looks up the current position first, so it
-//! needs no invalidation.
+//! One iterator lists where the batches are. Those in blob files are then read by [`Reader`].
 
-mod ahead;
-mod cache;
+mod rows;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 use ottla_proto::ids::PartitionId;
-use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
+use rocksdb::SnapshotWithThreadMode;
 
 use crate::batch::batch_span;
+use crate::blob::{Key, Reader, Reference};
 use crate::keys;
 use crate::lifetime::Class;
 use crate::rocks::{Database, Db, damaged};
 use crate::routes::{self, Segment};
 use crate::store::StoreError;
-pub(crate) use ahead::ReadAhead;
-pub(crate) use cache::Caches;
-
-/// Copying a smaller blob from an iterator costs less than the point lookup that pins it.
-const PINNED_BYTES_MIN: usize = 48 << 10;
+use rows::{Rows, Value};
 
 /// See [`Store::batches`](crate::Store::batches). `failed` is given a read error and the offset at which it occurred.
 pub(crate) fn batches(
     db: &Database,
-    ahead: &ReadAhead,
     partition: PartitionId,
     (offset, end_offset): (i64, i64),
     max_bytes: usize,
-    failed: impl Fn(rocksdb::Error, i64) -> StoreError,
+    failed: impl Fn(String, i64) -> StoreError,
 ) -> Result<Vec<Bytes>, StoreError> {
-    let Some(view) = View::new(db, partition, end_offset) else {
-        return Ok(Vec::new());
-    };
-    let read = |blobs| {
-        collect(
-            view.containing(offset, blobs),
-            ahead,
-            offset,
-            max_bytes,
-            &failed,
-        )
-    };
-    match read(Blobs::Skip)? {
-        Some(found) => Ok(found),
-        None => Ok(read(Blobs::Read)?.expect("this cursor needs no lookups")),
+    match View::new(db, partition, end_offset) {
+        Some(view) => collect(view.containing(offset), offset, max_bytes, failed),
+        None => Ok(Vec::new()),
     }
 }
 
-/// Looks up each blob that the cursor skips. `None` if the batches are too small for that, or may have changed meanwhile.
 fn collect(
     mut cursor: Cursor,
-    ahead: &ReadAhead,
     offset: i64,
     max_bytes: usize,
-    failed: impl Fn(rocksdb::Error, i64) -> StoreError,
-) -> Result<Option<Vec<Bytes>>, StoreError> {
-    let view = cursor.view;
-    let (db, partition) = (view.db, view.partition);
-    let options = view.with_snapshot(ReadOptions::default());
-    let mut scatter = ahead.detector();
-    let (mut found, mut bytes, mut next) = (Vec::new(), 0, offset);
-    // The base offset of the last batch that is being read ahead.
-    let mut requested = -1;
-    let mut has_looked_up = false;
+    failed: impl Fn(String, i64) -> StoreError,
+) -> Result<Vec<Bytes>, StoreError> {
+    let (db, partition) = (cursor.view.db, cursor.view.partition);
+    let mut reader = Reader::new(db.inner.path());
+    let (mut found, mut next) = (Vec::new(), offset);
+    let mut budget = Budget::new(max_bytes);
+    // Only reading an earlier batch tells whether it reaches the offset, and so whether it counts.
+    let wanted = keys::batch(partition, offset);
+    let mut is_uncertain = cursor.rows.item().is_some_and(|(key, _)| key < &wanted[..]);
     let status = loop {
-        let Some((key, value)) = cursor.rows.item() else {
-            break cursor.rows.status();
-        };
-        let what = || format!("the batch of {partition} at key {key:02x?}");
-        let is_skipped_blob = cursor.blobs == Blobs::Skip && value.is_empty();
-        let batch = match is_skipped_blob {
-            false => Bytes::copy_from_slice(value),
-            true if bytes < found.len() * PINNED_BYTES_MIN => return Ok(None),
-            true => match cache::get(db, cursor.class(), key, &options) {
-                Ok(Some(batch)) => batch,
-                Ok(None) => return Ok(None),
-                Err(error) => break Err(error),
-            },
-        };
-        let (base, last) = batch_span(&batch).ok_or_else(|| damaged(&what(), "too short"))?;
-        if keys::batch_offset(key) != Some((partition, base)) {
-            let detail = format!("the batch header has offset {base}");
-            return Err(damaged(&what(), detail));
-        }
-        // A lookup sees a later state than the cursor, in which batches may have been split or merged.
-        if has_looked_up && base != next {
-            return Ok(None);
-        }
-        has_looked_up |= is_skipped_blob;
-        let size = batch.len();
-        if last >= offset {
-            if !found.is_empty() && bytes + size > max_bytes {
-                break Ok(());
+        let mut alone = Budget::new(0);
+        let list = cursor.list(match is_uncertain {
+            true => &mut alone,
+            false => &mut budget,
+        });
+        let mut batches = Vec::with_capacity(list.keys.len());
+        let status = list.read(&mut reader, &mut batches);
+        for (key, batch) in list.keys.iter().zip(batches) {
+            let what = || format!("the batch of {partition} at key {key:02x?}");
+            let (base, last) = batch_span(&batch).ok_or_else(|| damaged(&what(), "too short"))?;
+            if *key != keys::batch(partition, base) {
+                let detail = format!("the batch header has offset {base}");
+                return Err(damaged(&what(), detail));
             }
-            bytes += size;
-            next = last + 1;
-            found.push(batch);
-            // Finding out that the next batch does not fit would read it.
-            if bytes + size > max_bytes {
-                break Ok(());
-            }
-            if base > requested && scatter.is_scattered(bytes) {
-                // The rest of this read, and all of the next one.
-                let wanted = (max_bytes - bytes).saturating_add(max_bytes);
-                let count = ahead.batches_in(wanted, bytes / found.len());
-                requested = view.read_ahead(ahead, next, count);
+            if last >= offset {
+                if is_uncertain {
+                    budget.take(batch.len());
+                }
+                next = last + 1;
+                found.push(batch);
             }
         }
-        cursor.advance();
+        if status.is_err() || !std::mem::take(&mut is_uncertain) {
+            if status.is_ok()
+                && !list.blobs.is_empty()
+                && max_bytes > 1
+                && crate::x!("PREFETCH", 1) > 0
+            {
+                cursor.prefetch(&mut reader, max_bytes);
+            }
+            break status.and(list.status);
+        }
     };
     match status.map_err(|error| failed(error, next)) {
         // The intact batches before the corruption are served; the next read starts at it.
         Err(error) if found.is_empty() => Err(error),
-        _ => Ok(Some(found)),
+        _ => Ok(found),
     }
 }
 
-/// What a cursor does with values that are in blob files.
-#[derive(Clone, Copy, PartialEq)]
-enum Blobs {
-    /// They appear empty.
-    Skip,
-    /// They are read, but not added to the cache.
-    Read,
+/// The current value of a key, if it is stored in this blob file or, for `None`, anywhere.
+pub(crate) fn value(
+    db: &Database,
+    reader: &mut Reader,
+    (class, key): (Class, Key),
+    file: Option<u64>,
+) -> Result<Option<Bytes>, String> {
+    let after = [&key[..], &[0]].concat();
+    let mut rows = Rows::new(db, class, &key[..]..&after[..], None);
+    rows.seek(&key);
+    rows.status()?;
+    match rows.item() {
+        Some((_, Value::Blob(blob))) if file.is_none_or(|file| file == blob.file) => {
+            reader.read_one(key, blob).map(Some)
+        }
+        Some((_, Value::Inline(batch))) if file.is_none() => Ok(Some(batch.to_vec().into())),
+        _ => Ok(None),
+    }
+}
+
+/// The limit of [`Store::batches`](crate::Store::batches).
+struct Budget {
+    max_bytes: usize,
+    bytes: usize,
+    is_spent: bool,
+}
+
+impl Budget {
+    fn new(max_bytes: usize) -> Budget {
+        Budget {
+            max_bytes,
+            bytes: 0,
+            is_spent: false,
+        }
+    }
+
+    fn take(&mut self, size: usize) -> bool {
+        let fits = self.bytes == 0 || self.bytes + size <= self.max_bytes;
+        self.bytes += size;
+        self.is_spent = self.bytes + size > self.max_bytes;
+        fits
+    }
+}
+
+/// The batches of one read, before their blob files are read.
+struct List {
+    keys: Vec<Key>,
+    /// The batches that are stored with their key, each after its number of preceding blobs.
+    inline: Vec<(usize, Bytes)>,
+    blobs: Vec<(Key, Reference)>,
+    /// An error that cut the list short.
+    status: Result<(), String>,
+}
+
+impl List {
+    /// Appends the batches in order, up to the first one that is unreadable.
+    fn read(&self, reader: &mut Reader, batches: &mut Vec<Bytes>) -> Result<(), String> {
+        let runs = || self.blobs.chunk_by(|a, b| a.1.is_followed_by(&b.1));
+        // The disk works on all runs at once.
+        if crate::x!("PREFETCH", 1) > 0 {
+            runs().skip(1).for_each(|run| prefetch(reader, run));
+        }
+        let mut blobs = Vec::with_capacity(self.blobs.len());
+        let status = runs().try_for_each(|run| reader.read(run, &mut blobs));
+        let (read, mut blobs) = (blobs.len(), blobs.into_iter());
+        for (before, batch) in self.inline.iter().filter(|(before, _)| *before <= read) {
+            let taken = read - blobs.len();
+            batches.extend(blobs.by_ref().take(before - taken));
+            batches.push(batch.clone());
+        }
+        batches.extend(blobs);
+        status
+    }
+}
+
+fn prefetch(reader: &mut Reader, run: &[(Key, Reference)]) {
+    reader.prefetch(&run[0].1, &run[run.len() - 1].1);
 }
 
 /// A partition's batches below an offset.
@@ -153,69 +189,40 @@ impl<'a> View<'a> {
         })
     }
 
-    fn with_snapshot(&self, mut options: ReadOptions) -> ReadOptions {
-        if let Some(snapshot) = &self.snapshot {
-            options.set_snapshot(snapshot);
-        }
-        options
-    }
-
-    fn open(&self, segment: usize, blobs: Blobs) -> Cursor<'_> {
-        let mut options = self.with_snapshot(self.route[segment].bounds(self.partition));
-        match blobs {
-            Blobs::Skip => options.set_allow_unprepared_value(true),
-            Blobs::Read => options.fill_cache(false),
-        }
-        let family = self.db.family(self.route[segment].class.name());
+    fn open(&self, segment: usize) -> Cursor<'_> {
+        let Segment { class, from, to } = self.route[segment];
+        let [from, to] = [from, to].map(|offset| keys::batch(self.partition, offset));
+        let sequence = self.snapshot.as_ref().and_then(|s| s.sequence_number());
         Cursor {
             view: self,
             segment,
-            blobs,
-            rows: self.db.inner.raw_iterator_cf_opt(&family, options),
+            rows: Rows::new(self.db, class, &from[..]..&to[..], sequence),
         }
     }
 
     /// A cursor at the first batch that begins at or after `offset`.
-    fn seek(&self, offset: i64, blobs: Blobs) -> Cursor<'_> {
-        let mut cursor = self.open(routes::position(&self.route, offset), blobs);
-        cursor.rows.seek(keys::batch(self.partition, offset));
+    fn seek(&self, offset: i64) -> Cursor<'_> {
+        let mut cursor = self.open(routes::position(&self.route, offset));
+        cursor.rows.seek(&keys::batch(self.partition, offset));
         cursor.skip_finished_segments();
         cursor
     }
 
     /// A cursor at the last batch that begins at or before `offset`, or else at the first batch.
-    fn containing(&self, offset: i64, blobs: Blobs) -> Cursor<'_> {
+    fn containing(&self, offset: i64) -> Cursor<'_> {
         // A backward seek would step over the deleted keys of all empty partitions before this one.
         if offset <= 0 {
-            return self.seek(0, blobs);
+            return self.seek(0);
         }
         for segment in (0..=routes::position(&self.route, offset)).rev() {
-            let mut cursor = self.open(segment, blobs);
-            cursor
-                .rows
-                .seek_for_prev(keys::batch(self.partition, offset));
+            let mut cursor = self.open(segment);
+            let key = keys::batch(self.partition, offset);
+            cursor.rows.seek_for_prev(&key);
             if !cursor.is_segment_finished() {
                 return cursor;
             }
         }
-        self.seek(offset, blobs)
-    }
-
-    /// Requests the blobs among `count` batches after the one at `offset`, which the caller is about to read itself.
-    /// Returns the base offset of the last of those batches.
-    fn read_ahead(&self, ahead: &ReadAhead, mut offset: i64, count: usize) -> i64 {
-        let mut cursor = self.seek(offset, Blobs::Skip);
-        for _ in 0..count {
-            cursor.advance();
-            let Some((partition, base)) = cursor.rows.key().and_then(keys::batch_offset) else {
-                break;
-            };
-            if cursor.rows.value().is_some_and(<[u8]>::is_empty) {
-                ahead.request(cursor.class(), keys::batch(partition, base));
-            }
-            offset = base;
-        }
-        offset
+        self.seek(offset)
     }
 }
 
@@ -223,31 +230,71 @@ impl<'a> View<'a> {
 struct Cursor<'a> {
     view: &'a View<'a>,
     segment: usize,
-    blobs: Blobs,
-    rows: DBRawIteratorWithThreadMode<'a, Db>,
+    rows: Rows<'a>,
 }
 
 impl Cursor<'_> {
-    fn class(&self) -> Class {
-        self.view.route[self.segment].class
+    /// Passes the batches that fit the budget to `visit`, and moves behind them.
+    fn walk(
+        &mut self,
+        budget: &mut Budget,
+        mut visit: impl FnMut(Key, Value),
+    ) -> Result<(), String> {
+        while !budget.is_spent {
+            let Some((key, value)) = self.rows.item() else {
+                return self.rows.status();
+            };
+            let Ok(key) = Key::try_from(key) else {
+                return Err(format!("Corruption: a batch has the key {key:02x?}"));
+            };
+            if budget.take(value.size()) {
+                visit(key, value);
+                self.rows.advance();
+                self.skip_finished_segments();
+            }
+        }
+        Ok(())
     }
 
-    fn advance(&mut self) {
-        if self.rows.valid() {
-            self.rows.next();
-            self.skip_finished_segments();
+    fn list(&mut self, budget: &mut Budget) -> List {
+        let (mut keys, mut inline, mut blobs) = (Vec::new(), Vec::new(), Vec::new());
+        let status = self.walk(budget, |key, value| {
+            keys.push(key);
+            match value {
+                Value::Inline(batch) => inline.push((blobs.len(), Bytes::copy_from_slice(batch))),
+                Value::Blob(reference) => blobs.push((key, reference)),
+            }
+        });
+        List {
+            keys,
+            inline,
+            blobs,
+            status,
         }
+    }
+
+    /// Starts to load what the next read of this size will need. That read reports any error.
+    fn prefetch(&mut self, reader: &mut Reader, max_bytes: usize) {
+        let mut blobs = Vec::new();
+        let _ = self.walk(&mut Budget::new(max_bytes), |key, value| {
+            if let Value::Blob(reference) = value {
+                blobs.push((key, reference));
+            }
+        });
+        let runs = blobs.chunk_by(|a, b| a.1.is_followed_by(&b.1));
+        runs.for_each(|run| prefetch(reader, run));
     }
 
     /// An error also invalidates the iterator, and must not be mistaken for the end.
     fn is_segment_finished(&self) -> bool {
-        !self.rows.valid() && self.rows.status().is_ok()
+        !self.rows.is_valid() && self.rows.status().is_ok()
     }
 
     fn skip_finished_segments(&mut self) {
         while self.segment + 1 < self.view.route.len() && self.is_segment_finished() {
-            *self = self.view.open(self.segment + 1, self.blobs);
-            self.rows.seek_to_first();
+            *self = self.view.open(self.segment + 1);
+            let first = self.view.route[self.segment].from;
+            self.rows.seek(&keys::batch(self.view.partition, first));
         }
     }
 }

@@ -58,8 +58,6 @@ pub(crate) struct Reclaimer {
     blocked: BTreeSet<Class>,
     /// Blob files that corruption keeps on the disk, and when to try again. `None`: the live batches have been copied.
     stuck: BTreeMap<u64, Option<Instant>>,
-    /// Keys that no blob file up to this number holds any more: see `note_moved`.
-    moved: BTreeMap<Vec<u8>, u64>,
     /// Relocation starts above the allowance and continues until well below it.
     is_draining: bool,
     /// Whether a sweep ran since the last rest.
@@ -93,7 +91,6 @@ impl Reclaimer {
             failures: BTreeMap::new(),
             blocked: BTreeSet::new(),
             stuck: BTreeMap::new(),
-            moved: BTreeMap::new(),
             is_draining: false,
             has_swept: false,
             may_have_leaked: false,
@@ -248,7 +245,6 @@ impl Reclaimer {
         let best = best.max_by(|a, b| a.0.total_cmp(&b.0));
         if best.is_none() {
             self.is_draining = false;
-            self.moved.clear();
             self.found_nothing = Some((Instant::now(), pressure));
         }
         best.map(|(_, class, files)| (class, files))
@@ -265,8 +261,6 @@ impl Reclaimer {
     /// Rewrites the live batches of these files and sweeps their family. False if the store's state prevented it.
     fn relocate(&mut self, class: Class, files: &[BlobFile]) -> bool {
         let (mut emptied, mut is_finished) = (BTreeSet::new(), true);
-        let numbers = blob_files(&self.db, class).into_iter().map(|f| f.number);
-        let newest = numbers.max().unwrap_or(0);
         for file in files {
             match self.live_batches(class, file) {
                 Ok(batches) => {
@@ -274,7 +268,6 @@ impl Reclaimer {
                     if !is_finished {
                         break;
                     }
-                    self.note_moved(file, batches, newest);
                     emptied.insert(file.number);
                 }
                 // A compaction may have removed the file since it was listed.

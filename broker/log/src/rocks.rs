@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use bytes::Bytes;
 use ottla_proto::ids::{GroupId, PartitionId};
@@ -20,7 +21,7 @@ use crate::lifetime::{Class, Lifetime};
 use crate::listener::{Compactions, Listener};
 use crate::open::{self, Opened};
 use crate::options::{Families, StoreOptions};
-use crate::read::{self, ReadAhead};
+use crate::read;
 use crate::reclaim::Reclaimer;
 use crate::routes::{RouteMap, Routes};
 use crate::space::Monitor;
@@ -135,7 +136,6 @@ pub struct RocksStore {
     monitoring: Option<Sender<()>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     unreadable: Unreadable,
-    ahead: ReadAhead,
     path: PathBuf,
     losses: u64,
     accepts_loss: bool,
@@ -223,7 +223,6 @@ impl RocksStore {
             spawn("log-reclaim", move || reclaimer.run())?,
         ];
         Ok(RocksStore {
-            ahead: ReadAhead::new(db.clone()),
             db,
             health,
             queue: Some(queue),
@@ -245,12 +244,17 @@ impl RocksStore {
         self.send(Job::Permit(Box::new(is_permitted)));
     }
 
+    /// From now on, evicts written records from the page cache once this many bytes of newer ones are in it.
+    pub fn limit_page_cache(&self, bytes: u64) {
+        self.db.files.page_cache.limit(bytes);
+    }
+
     fn send(&self, job: Job) {
         let refused = match &self.queue {
             Some(queue) => queue.send(job).err().map(|refused| refused.0),
             None => Some(job),
         };
-        if let Some(Job::Write(write)) = refused {
+        if let Some(Job::Write(write, _)) = refused {
             (write.done)(Err(StoreError::Closed));
         }
     }
@@ -291,7 +295,7 @@ impl RocksStore {
         StoreStats {
             disk_bytes: sum("rocksdb.total-sst-files-size") + sum("rocksdb.live-blob-file-size"),
             memtable_bytes: sum("rocksdb.size-all-mem-tables"),
-            block_cache_bytes: self.db.families.caches.used_bytes(),
+            block_cache_bytes: self.db.families.cache.get_usage() as u64,
         }
     }
 
@@ -347,10 +351,7 @@ impl Drop for RocksStore {
     }
 }
 
-pub(crate) fn spawn(
-    name: &str,
-    work: impl FnOnce() + Send + 'static,
-) -> Result<JoinHandle<()>, StoreError> {
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StoreError> {
     std::thread::Builder::new()
         .name(name.into())
         .spawn(work)
@@ -398,7 +399,7 @@ pub(crate) fn index_row(key: &[u8], value: &[u8]) -> Result<IndexRow, StoreError
 
 impl Store for RocksStore {
     fn submit(&self, write: Write) {
-        self.send(Job::Write(write));
+        self.send(Job::Write(write, Instant::now()));
     }
 
     fn expect_lifetimes(&self, lifetimes: Vec<(PartitionId, Option<Lifetime>)>) {
@@ -481,27 +482,18 @@ impl Store for RocksStore {
         end_offset: i64,
         max_bytes: usize,
     ) -> Result<Vec<Bytes>, StoreError> {
-        let failed = |error: rocksdb::Error, from: i64| {
+        let failed = |error: String, from: i64| {
             let what = format!("partition {partition}, from offset {from}: {error}");
             self.unreadable.note(partition, from);
-            let names_file = [".sst", ".blob"].iter().any(|e| what.contains(e));
             if self.health.note_damage(&what) {
                 self.send(Job::FlushDirect);
-                if !names_file {
-                    self.unreadable.locate(&self.path, partition, from);
-                }
             }
-            match io(error) {
-                StoreError::Io(_) => StoreError::Io(what.into()),
-                _ => damaged("a batch", what),
+            match error.starts_with("Corruption") {
+                true => damaged("a batch", what),
+                false => StoreError::Io(what.into()),
             }
         };
-        let offsets = (offset, end_offset);
-        read::batches(&self.db, &self.ahead, partition, offsets, max_bytes, failed)
-    }
-
-    fn evict_cached_batches(&self) {
-        self.db.families.caches.evict_blobs();
+        read::batches(&self.db, partition, (offset, end_offset), max_bytes, failed)
     }
 
     fn index_at(

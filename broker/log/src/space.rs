@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
@@ -82,6 +82,7 @@ impl Monitor {
                 .property(keys::LOG, "rocksdb.min-log-number-to-keep")
         };
         self.db.files.remove_restored(oldest_log);
+        self.db.files.page_cache.trim(SystemTime::now());
         match volume(&self.path) {
             Ok(volume) => self.look_at_space(&volume, memory),
             Err(error) => {

@@ -231,7 +231,7 @@ pub trait Store: Send + Sync + 'static {
         max_bytes: usize,
     ) -> Result<Vec<Bytes>, StoreError>;
 
-    /// Makes later reads verify the files again, instead of returning batches that earlier reads have cached.
+    /// Makes later reads verify the files again. Ottla's own stores cache no batches, so they need not implement it.
     fn evict_cached_batches(&self) {}
 
     /// The last index row at or below `offset`.

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
+use ottla_base::stages;
+
 use crate::direct::Files;
 use crate::durable::Durable;
 use crate::health::Health;
@@ -16,6 +18,7 @@ pub(crate) struct Round {
     /// The number of the sync that they need, if any.
     pub sync: Option<u64>,
     pub result: Result<(), StoreError>,
+    pub queued: Instant,
 }
 
 impl Round {
@@ -59,6 +62,7 @@ impl Syncer {
                 rounds.extend(queue.try_iter());
             }
             if let Some(number) = rounds.iter().filter_map(|round| round.sync).max() {
+                stages::SYNC_QUEUE.record(rounds[0].queued.elapsed());
                 synced = synced.and_then(|()| self.sync(number));
             }
             for round in rounds {
@@ -78,9 +82,10 @@ impl Syncer {
 
     /// Records outside the database that it is synced this far.
     pub(crate) fn record(&self, number: u64, began: Instant) -> Result<(), StoreError> {
+        let took = began.elapsed();
+        stages::SYNC.record(took);
         metrics::counter!("ottla_log_flush_total").increment(1);
-        metrics::counter!("ottla_log_flush_micros_total")
-            .increment(began.elapsed().as_micros() as u64);
+        metrics::counter!("ottla_log_flush_micros_total").increment(took.as_micros() as u64);
         match self.durable.set(|mark| mark.syncs = number) {
             // A later sync records a higher number once there is space.
             Err(e) if e.kind() == std::io::ErrorKind::StorageFull => Ok(()),

@@ -1,23 +1,16 @@
 //! Where reads met damage, for whoever can make it good: one place of each partition.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
-use std::thread::JoinHandle;
 
 use ottla_proto::ids::PartitionId;
-
-use crate::rocks::spawn;
-use crate::verify::find_damaged;
 
 #[derive(Default)]
 pub(crate) struct Unreadable {
     /// Set where there is a place, so that a look where there is none takes no lock.
     any: AtomicBool,
     places: Mutex<BTreeMap<PartitionId, i64>>,
-    /// The thread that locates a corrupt batch.
-    looking: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Unreadable {
@@ -32,23 +25,6 @@ impl Unreadable {
         let first = places.entry(partition).or_insert(offset);
         *first = offset.min(*first);
         self.any.store(true, Ordering::Release);
-    }
-
-    /// Looks for the file and the byte of a damaged batch, off the caller's way, one at a time.
-    pub(crate) fn locate(&self, path: &Path, partition: PartitionId, offset: i64) {
-        let mut looking = self.looking.lock().expect("never poisoned");
-        if looking.as_ref().is_some_and(|thread| !thread.is_finished()) {
-            return;
-        }
-        let path = path.to_owned();
-        let look = move || {
-            if let Some(found) = find_damaged(&path, partition, offset) {
-                let file = path.join(found.file);
-                tracing::error!(%partition, offset, file = %file.display(), byte = found.byte, "located the corrupt batch");
-            }
-        };
-        // Without a thread for it, `ottla doctor` tells the place.
-        *looking = spawn("log-damage", look).ok();
     }
 
     /// Takes out the places in partitions that are `wanted`.

@@ -20,9 +20,7 @@ use rocksdb::{
 };
 
 pub use blobs::{BlobDamage, scan_blobs};
-pub(crate) use blobs::{
-    RECORD_HEADER_BYTES, append_value, find_damaged, looks_like_footer, record_keys,
-};
+pub(crate) use blobs::{RECORD_HEADER_BYTES, is_intact, looks_like_footer, record_keys};
 pub use copy::Copied;
 pub use files::{Files, LogFile, check_files};
 pub use lock::{Held, LockError, hold};

@@ -15,11 +15,13 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, SyncSender};
 use std::time::Instant;
 
+use ottla_base::stages;
 use ottla_proto::ids::PartitionId;
 use ottla_proto::limits::{INDEX_INTERVAL_BYTES, SYNC_BYTES, WRITE_BATCH_BYTES};
 use ottla_proto::memory::MemoryShares;
 use rocksdb::{BoundColumnFamily, WriteBatch};
 
+use crate::blob::{Key, Reader};
 use crate::dead::Deletion;
 use crate::direct::{self, Destination};
 use crate::freed::Freed;
@@ -30,13 +32,15 @@ use crate::listener::{count_rewritten, is_no_space, kind};
 use crate::memtables::Memtables;
 use crate::placement::{Permission, Placement};
 use crate::probe::probe;
+use crate::read;
 use crate::rocks::{Database, index_row};
 use crate::routes::{self, Segment};
 use crate::store::{Done, Op, StoreError, Write};
 use crate::syncer::{Round, Syncer};
 
 pub(crate) enum Job {
-    Write(Write),
+    /// With the time at which it was queued.
+    Write(Write, Instant),
     Expect(Vec<(PartitionId, Option<Lifetime>)>),
     Permit(Permission),
     Rewrite(Rewrite),
@@ -47,7 +51,7 @@ pub(crate) enum Job {
 /// Writes the current values of these keys again, which moves them to a new blob file.
 pub(crate) struct Rewrite {
     pub class: Class,
-    pub keys: Vec<Vec<u8>>,
+    pub keys: Vec<Key>,
     pub done: SyncSender<bool>,
 }
 
@@ -98,11 +102,25 @@ impl Writer {
     /// Writes until the store is dropped.
     pub(crate) fn run(mut self, queue: Receiver<Job>) {
         let (mut writes, mut rewrites) = (Vec::new(), Vec::new());
-        while let Ok(first) = queue.recv() {
+        let receive = || {
+            let spin = std::time::Duration::from_micros(crate::x!("SPIN", 0));
+            let began = Instant::now();
+            while began.elapsed() < spin {
+                if let Ok(job) = queue.try_recv() {
+                    return Ok(job);
+                }
+                std::thread::yield_now();
+            }
+            queue.recv()
+        };
+        while let Ok(first) = receive() {
             let mut bytes = 0;
             for job in std::iter::once(first).chain(queue.try_iter()) {
                 match job {
-                    Job::Write(write) => {
+                    Job::Write(write, queued) => {
+                        if writes.is_empty() {
+                            stages::WRITE_QUEUE.record(queued.elapsed());
+                        }
                         bytes += write.ops.iter().map(Op::size_bytes).sum::<usize>();
                         writes.push(write);
                     }
@@ -118,7 +136,9 @@ impl Writer {
             }
             metrics::counter!("ottla_log_write_bytes_total").increment(bytes as u64);
             self.write(&mut writes);
+            let began = Instant::now();
             self.memtables.wrote(bytes, &self.db, &self.health);
+            stages::FLUSH.record(began.elapsed());
             rewrites.drain(..).for_each(|rewrite| self.rewrite(rewrite));
         }
         // What was given back since the last write need not be given back again.
@@ -163,7 +183,7 @@ impl Writer {
             waiting.push(write.done);
         }
         self.put_freed(&deletions);
-        self.finish(waiting, sync, &deletions);
+        self.finish(waiting, sync, &deletions, now);
     }
 
     fn begin(&mut self, destination: Destination) {
@@ -197,7 +217,13 @@ impl Writer {
     }
 
     /// Commits the batch and acknowledges `waiting`, or leaves the sync and the acknowledgement to the syncer thread.
-    fn finish(&mut self, waiting: Vec<Done>, sync: bool, deletions: &[(Class, Deletion)]) {
+    fn finish(
+        &mut self,
+        waiting: Vec<Done>,
+        sync: bool,
+        deletions: &[(Class, Deletion)],
+        taken: Instant,
+    ) {
         if sync {
             self.syncs += 1;
             let key = StateKey::node(Tag::Synced).encode();
@@ -208,18 +234,24 @@ impl Writer {
             || self.syncer.pending.load(Ordering::Acquire) > 0;
         let began = Instant::now();
         let result = self.commit(sync && !is_deferred);
+        let ended = Instant::now();
+        // A write that RocksDB also syncs counts as a sync.
+        stages::WRITE.record(if sync && !is_deferred { began } else { ended } - taken);
         self.freed.add(deletions);
         let sync = (sync && result.is_ok()).then_some(self.syncs);
         let round = Round {
             waiting,
             sync,
             result,
+            queued: ended,
         };
         if !is_deferred {
             return round
                 .acknowledge(sync.map_or(Ok(()), |number| self.syncer.record(number, began)));
         }
-        self.syncer.pending.fetch_add(1, Ordering::Relaxed);
+        if self.syncer.pending.fetch_add(1, Ordering::Relaxed) > 0 && crate::x!("KICK", 0) == 1 {
+            self.db.files.start_writeback();
+        }
         if let Err(refused) = self.rounds.send(round) {
             refused.0.acknowledge(Err(StoreError::Closed));
         }
@@ -293,11 +325,12 @@ impl Writer {
 
     /// Reports false if a value could not be read or written. It goes through the WAL, so that the flush sorts the batches.
     fn rewrite(&mut self, Rewrite { class, keys, done }: Rewrite) {
-        let db = self.db.clone();
+        let (db, began) = (self.db.clone(), Instant::now());
         self.begin(Destination::Wal);
         let (family, mut is_whole) = (db.family(class.name()), true);
-        for key in &keys {
-            match db.inner.get_pinned_cf(&family, key) {
+        let mut reader = Reader::new(db.inner.path());
+        for key in keys {
+            match read::value(&db, &mut reader, (class, key), None) {
                 Ok(Some(value)) => self.batch.put_cf(&family, key, value),
                 Ok(None) => {}
                 Err(_) => is_whole = false,
@@ -306,7 +339,7 @@ impl Writer {
         let bytes = self.batch.size_in_bytes();
         count_rewritten(bytes as u64);
         let report: Done = Box::new(move |result| _ = done.send(is_whole && result.is_ok()));
-        self.finish(vec![report], false, &[]);
+        self.finish(vec![report], false, &[], began);
         self.memtables.wrote(bytes, &db, &self.health);
     }
 

@@ -40,7 +40,8 @@ impl Scrape {
     }
 
     pub fn labels_of(&self, name: &str) -> BTreeSet<&str> {
-        let samples = self.samples.keys().filter(|(sample, _)| sample == name);
+        let is_of_metric = |sample: &str| self.family(sample).as_deref() == Some(name);
+        let samples = self.samples.keys().filter(|(s, _)| is_of_metric(s));
         samples
             .flat_map(|(_, labels)| labels.keys().map(String::as_str))
             .collect()

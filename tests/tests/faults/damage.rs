@@ -13,7 +13,7 @@ use ottla_tests::damage::{copy, cut, files, find, flip, flush};
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
-use super::support::{TOPIC, batch, connect, get, read, until};
+use super::support::{TOPIC, batch, connect, get, read};
 
 const PARTITIONS: i32 = 3;
 /// So many records of each partition are in files of their own; the rest in the write-ahead log.
@@ -241,19 +241,13 @@ async fn a_damaged_record_is_told_and_the_rest_is_served_and_deleting_mends() {
             "{said}"
         );
         let name = file.file_name().expect("a name").to_string_lossy();
-        until("the place is in the log", || async {
-            let log = broker.log();
-            let place = log
-                .lines()
-                .find(|l| l.contains("located the corrupt batch"));
-            place.is_some_and(|place| {
-                let (_, byte) = place.split_once("\"byte\":").expect("a byte");
-                let digits: String = byte.chars().take_while(char::is_ascii_digit).collect();
-                let byte: u64 = digits.parse().expect("a number");
-                place.contains(&*name) && (byte..byte + 300).contains(&at)
-            })
-        })
-        .await;
+        let (_, byte) = said.split_once("at byte ").expect("a byte");
+        let digits: String = byte.chars().take_while(char::is_ascii_digit).collect();
+        let byte: u64 = digits.parse().expect("a number");
+        assert!(
+            said.contains(&*name) && (byte..byte + 300).contains(&at),
+            "{said}"
+        );
         let counted = get(&metrics, "/metrics").await;
         assert!(counted.contains("ottla_storage_failures_total{kind=\"damaged\"}"));
         let start = connection.delete_records(TOPIC, 1, bad as i64 + 1).await;

@@ -148,7 +148,6 @@ async fn reads_that_fail_are_told_and_writes_go_on() {
         flush(&mut broker).await;
         let before = broker.log().len();
         let mut connection = connect(&broker).await;
-        // A batch that was read successfully is cached, so each round takes another.
         for (offset, kinds) in [(7, kind::BLOB), (8, kind::SST | kind::BLOB)] {
             let failed = disk.failed_reads();
             disk.fail_reads(kinds, Errno::EIO, u32::MAX);

@@ -3,12 +3,15 @@
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, OsStr, c_char, c_void};
+use std::fs::File;
 use std::mem::ManuallyDrop;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::ptr;
 use std::sync::Arc;
 
+use nix::libc;
 use rocksdb::{Env, WriteBatch};
 
 use super::files::{Files, Handle};
@@ -61,6 +64,12 @@ pub(super) fn assign(batch: &mut WriteBatch, encoded: &[u8]) {
         let batch = ptr::from_mut(batch).cast::<*mut c_void>().read();
         ottla_assign_batch(batch, encoded.as_ptr(), encoded.len());
     }
+}
+
+/// Starts to write a file's dirty pages, and neither waits for that nor consumes its errors.
+pub(super) fn start_writeback(file: &File) {
+    // SAFETY: the call takes no pointers.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 unsafe fn path<'a>(text: *const c_char) -> &'a Path {

@@ -11,26 +11,41 @@ use std::io;
 use std::mem::take;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
 use ottla_base::Backoff;
 
 use super::replay::Restored;
 use crate::health::Health;
 use crate::listener::kind;
+use crate::page_cache::PageCache;
 use crate::space::give_up_ballast;
 
 /// The error with which file creation is refused while the database closes.
 pub(crate) const CLOSING: &str = "the database is closing";
 const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(500);
+/// Shorter files grow with each write.
+const EXTENDED_FROM_BYTES: u64 = 256 << 10;
+/// Blocks that are allocated ahead of a blob file's end, at most.
+const BLOB_STEP_BYTES: u64 = 8 << 20;
+/// A WAL is padded ahead of writes up to this size. For larger ones, writing twice would cost more than it saves.
+const PADDED_WRITE_BYTES: usize = 4 << 10;
+const LOG_STEP_BYTES: u64 = 64 << 10;
+/// At any position, these bytes read as a record of an older log, like the rest of a recycled WAL. Replay would skip zeros,
+/// and so could continue behind a torn write.
+const LOG_PADDING: u8 = 5;
 
 pub(super) struct Handle {
     file: File,
     path: PathBuf,
     is_blob: bool,
+    /// The end of the disk space that was set aside for the file: see [`Files::extend`].
+    prepared_bytes: AtomicU64,
 }
 
 /// Bytes for an offset of a WAL.
@@ -58,6 +73,7 @@ pub(crate) struct Files {
     is_closing: AtomicBool,
     /// Set once the database is open.
     restored: OnceLock<Mutex<Restored>>,
+    pub(crate) page_cache: PageCache,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -85,6 +101,7 @@ impl Files {
             error: OnceLock::new(),
             is_closing: AtomicBool::new(false),
             restored: OnceLock::new(),
+            page_cache: PageCache::default(),
         })
     }
 
@@ -152,6 +169,9 @@ impl Files {
             return Err(CLOSING.to_owned());
         }
         self.check()?;
+        if has_extension(path, "blob") {
+            self.page_cache.created(path);
+        }
         let is_blob = has_extension(path, "blob") && is_read_while_open;
         if !is_blob && !has_extension(path, "log") {
             return Ok(None);
@@ -168,11 +188,13 @@ impl Files {
             .truncate(recycled.is_none());
         let file = self.with_space("While opening a file", path, || options.open(path))?;
         lock(&self.unsynced).has_new_names = true;
+        let prepared_bytes = file.metadata().map_or(0, |found| found.len()).into();
         let path = path.to_owned();
         Ok(Some(Arc::new(Handle {
             file,
             path,
             is_blob,
+            prepared_bytes,
         })))
     }
 
@@ -201,6 +223,7 @@ impl Files {
     }
 
     fn write(&self, file: &Arc<Handle>, offset: u64, data: &[u8]) -> Result<(), String> {
+        self.extend(file, offset, data.len())?;
         let write = || file.file.write_all_at(data, offset);
         self.with_space("While appending to file", &file.path, write)?;
         let unsynced = &mut *lock(&self.unsynced);
@@ -210,6 +233,43 @@ impl Files {
             false => insert(&mut unsynced.logs, file),
         }
         Ok(())
+    }
+
+    /// Prepares space behind a write. Allocated blocks make a blob file's writes cheaper. Written blocks spare a WAL's syncs
+    /// the update of its length.
+    fn extend(&self, file: &Handle, offset: u64, bytes: usize) -> Result<(), String> {
+        let (end, prepared) = (offset + bytes as u64, &file.prepared_bytes);
+        let start = prepared.load(Ordering::Relaxed).max(end);
+        // RocksDB recognises padding only if at least a whole header of it follows the last record.
+        if offset < EXTENDED_FROM_BYTES || start - end >= PADDED_WRITE_BYTES as u64 {
+            return Ok(());
+        }
+        if file.is_blob {
+            if crate::x!("ALLOC", 1) == 0 {
+                return Ok(());
+            }
+            let length = bytes as u64 + end.min(BLOB_STEP_BYTES);
+            prepared.store(offset + length, Ordering::Relaxed);
+            let flags = FallocateFlags::FALLOC_FL_KEEP_SIZE;
+            // Writing works without it, and waits for space itself.
+            if fallocate(&file.file, flags, offset as i64, length as i64) == Err(Errno::EIO) {
+                return Err(self.fail("While fallocate", &file.path, &Errno::EIO.into()));
+            }
+        } else if (bytes <= PADDED_WRITE_BYTES || start > end) && crate::x!("PAD", 1) > 0 {
+            let padding = vec![LOG_PADDING; LOG_STEP_BYTES as usize];
+            let write = || file.file.write_all_at(&padding, start);
+            self.with_space("While appending to file", &file.path, write)?;
+            prepared.store(start + LOG_STEP_BYTES, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Starts to write the blob data that the next sync will wait for. That sync reports any error.
+    pub(crate) fn start_writeback(&self) {
+        let blobs = lock(&self.unsynced).blobs.clone();
+        for blob in blobs {
+            super::ffi::start_writeback(&blob.file);
+        }
     }
 
     /// Makes everything durable that was appended to any file before the call. Appends may continue meanwhile.
@@ -241,6 +301,11 @@ impl Files {
             }
             held = take(&mut unsynced.held);
         };
+        if crate::x!("KICK", 0) == 2 {
+            logs.iter()
+                .for_each(|log| super::ffi::start_writeback(&log.file));
+            self.start_writeback();
+        }
         self.sync_data(&logs)
     }
 
@@ -253,9 +318,15 @@ impl Files {
 
     pub(super) fn close(&self, file: &Handle, size: u64) -> Result<(), String> {
         self.check()?;
-        // A recycled WAL may still end with older records. Replay tolerates them, so a failure is harmless.
-        if file.file.metadata().is_ok_and(|found| found.len() > size) {
-            let _ = file.file.set_len(size);
+        if file.prepared_bytes.load(Ordering::Relaxed) <= size {
+            return Ok(());
+        }
+        // Replay tolerates the padding or the older records at the end of a WAL, so a failure is harmless.
+        if file.file.set_len(size).is_ok() && !file.is_blob {
+            // Except after a flush: if the next WAL is still empty, RocksDB would take them for lost writes.
+            let _alone = lock(&self.syncing);
+            let synced = file.file.sync_data();
+            synced.map_err(|error| self.fail("While fdatasync", &file.path, &error))?;
         }
         Ok(())
     }

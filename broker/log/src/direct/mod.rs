@@ -12,7 +12,7 @@ mod tests;
 use rocksdb::{WriteBatch, WriteOptions};
 
 pub(crate) use files::{CLOSING, Files, OpenFiles};
-pub(crate) use replay::{Replay, Restored};
+pub(crate) use replay::{Replay, Restored, varint};
 
 use crate::options::BLOB_BYTES_MIN;
 use crate::store::Op;
@@ -48,8 +48,9 @@ impl Destination {
         if count == 0 || !files.is_enabled() {
             return Destination::Default;
         }
-        let is_large = bytes / count >= MEAN_BATCH_BYTES_MIN
-            && (bytes >= WRITE_BYTES_MIN || files.is_holding());
+        let is_large = bytes / count >= crate::x!("MEAN", MEAN_BATCH_BYTES_MIN as u64) as usize
+            && (bytes >= crate::x!("DIRECT", WRITE_BYTES_MIN as u64) as usize
+                || files.is_holding());
         match is_large && !is_ambiguous && is_permitted() {
             true => Destination::BlobFile,
             false => Destination::Wal,

@@ -14,14 +14,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use rocksdb::wal_filter::ColumnFamilyLogNumbers;
 use rocksdb::{Options, WalFilter, WalRecordAction, WriteBatch};
 
-use crate::verify::append_value;
+use crate::blob::{self, Key, Reader};
 
 pub(super) const HEADER_BYTES: usize = 12;
 const DELETE: u8 = 0x04;
 const PUT: u8 = 0x05;
 pub(super) const MERGE: u8 = 0x06;
 const DELETE_RANGE: u8 = 0x0e;
-/// Its value is a 1, then the blob file's number, the offset and the size (varints), and the compression type.
 const PUT_REFERENCE: u8 = 0x10;
 
 /// The blob files that must be kept as long as the replayed WALs are.
@@ -76,6 +75,7 @@ impl Replay {
     fn restore(&self, log: u64, record: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let state = &mut *self.state();
         let (mut restored, mut copied) = (Vec::new(), 0);
+        let mut reader = Reader::new(&self.directory);
         for reference in references(record).ok_or("a record is malformed")? {
             let oldest = state.oldest_logs.get(&reference.family);
             if oldest.is_none_or(|oldest| log < *oldest) {
@@ -86,13 +86,13 @@ impl Replay {
             restored.push(PUT);
             put_varint(&mut restored, reference.family.into());
             put_varint(&mut restored, reference.key.len() as u64);
-            restored.extend_from_slice(reference.key);
-            put_varint(&mut restored, reference.size);
-            let (name, offset) = (format!("{:06}.blob", reference.file), reference.offset);
-            let path = self.directory.join(&name);
-            append_value(&path, reference.key, offset, reference.size, &mut restored).map_err(
-                |error| format!("the batch at byte {offset} of {name} is unreadable ({error})"),
-            )?;
+            restored.extend_from_slice(&reference.key);
+            put_varint(&mut restored, reference.blob.size);
+            let name = reference.blob.file_name();
+            let batch = reader.read_one(reference.key, reference.blob);
+            restored.extend_from_slice(
+                &batch.map_err(|error| format!("a batch of {name} is unreadable ({error})"))?,
+            );
             state.restored.files.insert(name);
             state.restored.newest_log = Some(log);
         }
@@ -134,19 +134,17 @@ impl WalFilter for Replay {
     }
 }
 
-struct Reference<'a> {
+struct Reference {
     /// Where the operation is in its record.
     start: usize,
     end: usize,
     family: u32,
-    key: &'a [u8],
-    file: u64,
-    offset: u64,
-    size: u64,
+    key: Key,
+    blob: blob::Reference,
 }
 
 /// `None` if the record is malformed or has an operation that the store never writes.
-fn references(record: &[u8]) -> Option<Vec<Reference<'_>>> {
+fn references(record: &[u8]) -> Option<Vec<Reference>> {
     let (mut rest, mut found) = (record.get(HEADER_BYTES..)?, Vec::new());
     while let Some(&tag) = rest.split_off_first() {
         let start = record.len() - rest.len() - 1;
@@ -162,17 +160,13 @@ fn references(record: &[u8]) -> Option<Vec<Reference<'_>>> {
             DELETE => {}
             PUT | MERGE | DELETE_RANGE => _ = prefixed(&mut rest)?,
             PUT_REFERENCE => {
-                let value = &mut prefixed(&mut rest)?
-                    .strip_prefix(&[1])?
-                    .strip_suffix(&[0])?;
+                let blob = blob::Reference::parse(prefixed(&mut rest)?)?;
                 found.push(Reference {
                     start,
                     end: record.len() - rest.len(),
                     family,
-                    key,
-                    file: varint(value)?,
-                    offset: varint(value)?,
-                    size: varint(value)?,
+                    key: key.try_into().ok()?,
+                    blob,
                 });
             }
             _ => return None,
@@ -186,7 +180,7 @@ fn prefixed<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..length)
 }
 
-fn varint(rest: &mut &[u8]) -> Option<u64> {
+pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
         let byte = *rest.split_off_first()?;
@@ -223,17 +217,18 @@ mod tests {
     proptest! {
         #[test]
         fn mutated_records_are_parsed_within_bounds(
-            family: u32, place: [u64; 3], changes in proptest::collection::vec(any::<(usize, u8)>(), 0..4),
+            family: u32, file: u64, offset in 48..1u64 << 62, size in 0..1u64 << 31,
+            changes in proptest::collection::vec(any::<(usize, u8)>(), 0..4),
         ) {
             let mut value = vec![1];
-            place.iter().for_each(|number| put_varint(&mut value, *number));
+            [file, offset, size].into_iter().for_each(|number| put_varint(&mut value, number));
             value.push(0);
             let mut record = [&[0; HEADER_BYTES][..], &[DELETE, 1, 1, b'a', PUT_REFERENCE]].concat();
             put_varint(&mut record, family.into());
-            record.extend([1, b'k', value.len() as u8]);
+            record.extend([&[16][..], &[b'k'; 16], &[value.len() as u8]].concat());
             record.extend(value);
             let found = references(&record).unwrap().remove(0);
-            prop_assert_eq!((found.family, found.key, [found.file, found.offset, found.size]), (family, &b"k"[..], place));
+            prop_assert_eq!((found.family, found.key, found.blob), (family, [b'k'; 16], blob::Reference { file, offset, size }));
             prop_assert_eq!((found.start, found.end), (HEADER_BYTES + 4, record.len()));
 
             for (at, byte) in changes {

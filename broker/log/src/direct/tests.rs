@@ -1,4 +1,5 @@
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_proto::ids::PartitionId;
 use ottla_proto::memory::{MIN_MEMORY_BYTES, MemoryShares};
-use tempfile::tempdir;
+use tempfile::{TempDir, tempdir};
 
 use super::Files;
 use crate::health::{Health, Pressure};
@@ -74,12 +75,18 @@ fn wait_until(mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Reads a batch from a copy of the database as RocksDB does by itself, and as release 0.1.0 does.
-fn read_without_filter(path: &Path, offset: i64) -> Result<Option<Vec<u8>>, rocksdb::Error> {
+/// The files as a crash of the process would leave them.
+fn copy_of(path: &Path) -> TempDir {
     let copy = tempdir().unwrap();
     for name in names(path).iter().filter(|name| *name != "ballast") {
         fs::copy(path.join(name), copy.path().join(name)).unwrap();
     }
+    copy
+}
+
+/// Reads a batch from a copy of the database as RocksDB does by itself, and as release 0.1.0 does.
+fn read_without_filter(path: &Path, offset: i64) -> Result<Option<Vec<u8>>, rocksdb::Error> {
+    let copy = copy_of(path);
     let families = Families::new(path, &options()).descriptors(path, true);
     let db = Db::open_cf_descriptors(&options::database(&options()), &copy, families).unwrap();
     db.get_cf(&family(&db, keys::LOG), keys::batch(PARTITION, offset))
@@ -345,4 +352,47 @@ fn a_write_that_finds_the_disk_full_frees_the_ballast_itself() {
     let blob = files.create(&blob, None, true).unwrap().unwrap();
     assert!(files.append(&blob, 0, b"value").is_err());
     assert!(!ballast.exists());
+}
+
+#[test]
+fn small_writes_rarely_grow_the_wal_and_its_padding_survives_repeated_crashes() {
+    const SIZE: usize = 2000;
+    let (mut directory, mut end) = (tempdir().unwrap(), 0);
+    for _crash in 0..3 {
+        let store = open(directory.path());
+        (0..end).for_each(|offset| assert_has(&store, offset, SIZE));
+        let mut growths = 0;
+        for written in 0..250 {
+            let before = wal_bytes(directory.path());
+            put(&store, end, SIZE);
+            end += 1;
+            growths += usize::from(written >= 150 && wal_bytes(directory.path()) > before);
+        }
+        assert!((1..=4).contains(&growths), "{growths}");
+        let copy = copy_of(directory.path());
+        drop(store);
+        let mut failures = Vec::new();
+        assert!(Offline::open(copy.path(), &mut failures).is_some());
+        assert!(failures.is_empty(), "{failures:?}");
+        directory = copy;
+    }
+    // A flush leaves an empty WAL behind one that was padded.
+    let store = open(directory.path());
+    (end..end + 250).for_each(|offset| put(&store, offset, SIZE));
+    let family = store.db.family(keys::LOG);
+    store.db.inner.flush_cf(&family).unwrap();
+    drop(family);
+    drop(store);
+    let store = open(directory.path());
+    (0..end + 250).for_each(|offset| assert_has(&store, offset, SIZE));
+}
+
+#[test]
+fn a_finished_blob_file_keeps_no_blocks_beyond_its_end() {
+    let directory = tempdir().unwrap();
+    let (path, store) = (directory.path(), open(directory.path()));
+    (0..30).for_each(|offset| put(&store, offset, LARGE));
+    store.db.flush().unwrap();
+    let file = fs::metadata(path.join(&blob_files(path)[0])).unwrap();
+    assert!(file.blocks() * 512 < file.len() + LARGE as u64, "{file:?}");
 }

@@ -3,13 +3,11 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use ottla_proto::memory::{MIN_MEMORY_BYTES, MemoryShares};
-use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 use tempfile::TempDir;
 
-use super::ahead::Counters;
 use super::*;
+use crate::health::Pressure;
 use crate::open::blob_files;
-use crate::rocks::io;
 use crate::rocks::tests::flip_a_byte;
 use crate::{BATCH_HEAD_BYTES, Op, RocksStore, Store, StoreOptions, lost_batch};
 
@@ -42,33 +40,43 @@ fn stored(sizes: &[usize]) -> (TempDir, RocksStore, Vec<Bytes>) {
     let written: Vec<_> = sizes.map(|(size, i)| batch(10 * i, *size, 1)).collect();
     store.write(written.iter().map(put).collect()).unwrap();
     store.db.flush().unwrap();
-    set_perf_stats(PerfStatsLevel::EnableCount);
     (folder, store, written)
 }
 
-/// This thread's reads of blob files.
-fn blob_reads() -> i64 {
-    PerfContext::default().metric(PerfMetric::BlobReadCount) as i64
+fn read(store: &RocksStore, offset: i64, max_bytes: usize) -> Vec<Bytes> {
+    let found = store.batches(PARTITION, offset, i64::MAX, max_bytes);
+    found.unwrap()
 }
 
-/// The batches, and how many blobs were read from files for them.
-fn read(store: &RocksStore, offset: i64, max_bytes: usize) -> (Vec<Bytes>, i64) {
-    let before = blob_reads();
-    let found = store.batches(PARTITION, offset, i64::MAX, max_bytes);
-    (found.unwrap(), blob_reads() - before)
+fn blob_file(folder: &TempDir) -> fs::File {
+    let path = folder.path().join(&blob_files(folder.path())[0]);
+    fs::File::options().write(true).open(path).unwrap()
 }
 
 #[test]
-fn readers_share_one_read_and_one_buffer() {
-    let (_folder, store, written) = stored(&[LARGE; 5]);
-    let (first, reads) = read(&store, 0, 4 * LARGE);
-    assert!(first == written[..4]);
-    assert_eq!(reads, 4);
-    let (second, reads) = read(&store, 15, 3 * LARGE);
-    assert_eq!((second.len(), reads), (3, 0));
-    for (a, b) in first[1..].iter().zip(&second) {
-        assert_eq!(a.as_ptr(), b.as_ptr());
+fn adjacent_batches_share_one_buffer() {
+    let (_folder, store, written) = stored(&[SMALL; 5]);
+    let found = read(&store, 0, 4 * SMALL);
+    assert!(found == written[..4]);
+    for pair in found.windows(2) {
+        let distance = pair[1].as_ptr() as usize - pair[0].as_ptr() as usize;
+        assert_eq!(distance, SMALL + 48);
     }
+}
+
+#[test]
+fn a_batch_before_a_gap_does_not_count_towards_the_limit() {
+    let (_folder, store, written) = stored(&[LARGE, SMALL, SMALL, SMALL, SMALL]);
+    let delete = Op::DeleteBatch {
+        partition: PARTITION,
+        base_offset: 10,
+        bytes: 0,
+    };
+    store.write(vec![delete]).unwrap();
+    assert!(read(&store, 15, 1) == written[2..3]);
+    assert!(read(&store, 15, 2 * SMALL) == written[2..4]);
+    assert!(read(&store, 5, LARGE) == written[..1]);
+    assert!(read(&store, 25, 2 * SMALL) == written[2..4]);
 }
 
 #[test]
@@ -86,9 +94,9 @@ fn mixed_sizes_are_read_in_order_from_any_offset() {
 }
 
 #[test]
-fn cached_batches_are_not_served_after_a_change() {
+fn a_change_affects_later_reads_only() {
     let (_folder, store, written) = stored(&[LARGE; 4]);
-    let (held, _) = read(&store, 0, usize::MAX);
+    let held = read(&store, 0, usize::MAX);
     let delete = |from, to| Op::DeleteBatches {
         partition: PARTITION,
         from,
@@ -106,59 +114,52 @@ fn cached_batches_are_not_served_after_a_change() {
         .write(vec![delete(0, 10), replace, delete(20, 40)])
         .unwrap();
     store.write(vec![put(&changed[1])]).unwrap();
-    assert!(read(&store, 0, usize::MAX).0 == changed);
+    assert!(read(&store, 0, usize::MAX) == changed);
     store.db.flush().unwrap();
-    assert!(read(&store, 0, usize::MAX).0 == changed);
+    assert!(read(&store, 0, usize::MAX) == changed);
     assert!(held == written);
 }
 
 #[test]
-fn a_deletion_during_a_read_leaves_no_gap() {
-    let (_folder, store, _) = stored(&[LARGE; 3]);
-    let view = View::new(&store.db, PARTITION, i64::MAX).unwrap();
-    let cursor = view.containing(0, Blobs::Skip);
-    let delete = Op::DeleteBatch {
-        partition: PARTITION,
-        base_offset: 10,
-        bytes: 0,
-    };
-    store.write(vec![delete]).unwrap();
-    let ahead = ReadAhead::new(store.db.clone());
-    let found = collect(cursor, &ahead, 0, usize::MAX, |error, _| io(error));
-    assert!(found.unwrap().is_none());
-}
-
-#[test]
-fn a_replacement_during_a_read_leaves_no_gap_or_overlap() {
-    let spanning = |base_offset, count| put(&lost_batch(base_offset, count, 0));
-    let delete = Op::DeleteBatch {
-        partition: PARTITION,
-        base_offset: 10,
-        bytes: 0,
-    };
-    let split = vec![spanning(0, 5), spanning(5, 5)];
-    let merge = vec![spanning(0, 20), delete];
-    for change in [split, merge] {
-        let (_folder, store, _) = stored(&[LARGE, 100]);
+fn a_read_keeps_its_files_while_their_batches_are_deleted_and_reclaimed() {
+    for is_direct in [false, true] {
+        let (_folder, store, mut written) = stored(&[LARGE, 100, LARGE]);
+        store.stop_reclaimer();
+        store.separate_lifetimes_when(move || is_direct);
+        written.push(batch(30, LARGE, 1));
+        store.write(vec![put(&written[3])]).unwrap();
         let view = View::new(&store.db, PARTITION, i64::MAX).unwrap();
-        let cursor = view.containing(0, Blobs::Skip);
-        store.write(change).unwrap();
-        let ahead = ReadAhead::new(store.db.clone());
-        let found = collect(cursor, &ahead, 0, usize::MAX, |error, _| io(error));
-        assert!(found.unwrap().is_none());
+        let cursor = view.containing(0);
+        let delete = Op::DeleteBatches {
+            partition: PARTITION,
+            from: 0,
+            to: i64::MAX,
+            bytes: 1 << 30,
+        };
+        store.write(vec![delete]).unwrap();
+        let options = StoreOptions::new(MemoryShares::of(MIN_MEMORY_BYTES));
+        let mut reclaimer = store.reclaimer(&options);
+        (0..2).for_each(|_| _ = reclaimer.pass(Pressure::Full));
+        assert_eq!(store.db.property(keys::LOG, "rocksdb.num-blob-files"), 0);
+        let found = collect(cursor, 0, usize::MAX, |error, _| panic!("{error}"));
+        assert!(found.unwrap() == written);
     }
 }
 
 #[test]
-fn eviction_reveals_the_corruption_of_a_cached_batch() {
+fn every_read_verifies_the_file() {
     let (folder, store, written) = stored(&[LARGE; 2]);
-    read(&store, 0, usize::MAX);
-    flip_a_byte(&folder.path().join(&blob_files(folder.path())[0]));
-    assert!(read(&store, 0, usize::MAX).0 == written);
-    store.evict_cached_batches();
+    assert!(read(&store, 0, usize::MAX) == written);
+    let name = blob_files(folder.path()).remove(0);
+    flip_a_byte(&folder.path().join(&name));
     let error = store.batches(PARTITION, 0, i64::MAX, 1).unwrap_err();
     assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
-    assert_eq!([read(&store, 10, 1).1, read(&store, 10, 1).1], [1, 0]);
+    let text = error.to_string();
+    assert!(
+        text.contains("byte 30 of") && text.contains(&name),
+        "{text}"
+    );
+    assert!(read(&store, 10, 1) == written[1..]);
 }
 
 #[test]
@@ -166,7 +167,7 @@ fn held_batches_outlive_the_database() {
     let (_folder, store, mut written) = stored(&[LARGE, 100]);
     written.push(batch(20, LARGE, 1));
     store.write(vec![put(&written[2])]).unwrap();
-    let (held, _) = read(&store, 0, usize::MAX);
+    let held = read(&store, 0, usize::MAX);
     let db = Arc::downgrade(&store.db);
     drop(store);
     assert_eq!(db.strong_count(), 0);
@@ -174,74 +175,34 @@ fn held_batches_outlive_the_database() {
 }
 
 #[test]
-fn the_caches_stay_within_their_memory_share() {
-    let (_folder, store, written) = stored(&[LARGE; 160]);
-    assert!(read(&store, 0, usize::MAX).0 == written);
-    let share = MemoryShares::of(MIN_MEMORY_BYTES).block_cache_bytes;
-    let caches = &store.db.families.caches;
-    assert_eq!(caches.blocks.get_capacity(), share / 2);
-    assert!((share / 4..=share / 2).contains(&caches.blobs.get_usage()));
-}
-
-/// Reads from the start with a simulated disk, and waits for the read-ahead.
-fn read_with(store: &RocksStore, max_bytes: usize, counters: fn() -> Counters) -> Vec<Bytes> {
-    let mut ahead = ReadAhead::new(store.db.clone());
-    ahead.counters = counters;
-    let failed = |error, _| io(error);
-    batches(
-        &store.db,
-        &ahead,
-        PARTITION,
-        (0, i64::MAX),
-        max_bytes,
-        failed,
-    )
-    .unwrap()
-}
-
-fn always_waiting() -> Counters {
-    (blob_reads(), blob_reads())
-}
-
-#[test]
-fn scattered_batches_are_read_ahead_by_one_read() {
-    for size in [SMALL, LARGE] {
-        let (_folder, store, written) = stored(&[size; 16]);
-        assert!(read_with(&store, 6 * size, always_waiting) == written[..6]);
-        let (next, reads) = read(&store, 60, 6 * size);
-        assert!(next == written[6..12]);
-        assert_eq!(reads, 0);
-        assert_eq!(read(&store, 140, 2 * size).1, 2);
-    }
-}
-
-#[test]
-fn nothing_is_read_ahead_where_the_kernel_does_it() {
-    let cached = || (0, blob_reads());
-    let never_waiting = || (blob_reads(), 0);
-    let rarely_waiting = || (blob_reads(), blob_reads() / 4);
-    for counters in [cached, never_waiting, rarely_waiting] {
-        let (_folder, store, _) = stored(&[LARGE; 14]);
-        assert_eq!(read_with(&store, 12 * LARGE, counters).len(), 12);
-        assert_eq!(read(&store, 120, 2 * LARGE).1, 2);
-    }
-}
-
-#[test]
-fn a_corrupt_batch_is_reported_after_read_ahead() {
-    for size in [SMALL, LARGE] {
-        let (folder, store, written) = stored(&[size; 10]);
-        let mut paths = fs::read_dir(folder.path())
-            .unwrap()
-            .map(|e| e.unwrap().path());
-        let blob = paths.find(|path| path.extension().is_some_and(|e| e == "blob"));
-        let blob = fs::File::options().write(true).open(blob.unwrap()).unwrap();
-        blob.write_all_at(&[9], (8 * size + size / 2) as u64)
-            .unwrap();
-        assert!(read_with(&store, 6 * size, always_waiting) == written[..6]);
-        assert!(read(&store, 60, usize::MAX).0 == written[6..8]);
-        assert_eq!(store.take_unreadable(&|_| true), [(PARTITION, 80)]);
-        let error = store.batches(PARTITION, 80, i64::MAX, 1).unwrap_err();
+fn the_batches_before_a_corrupt_or_truncated_one_are_served() {
+    let faults: [fn(&fs::File, u64); 2] = [
+        |file, at| file.write_all_at(&[9], at).unwrap(),
+        |file, at| file.set_len(at).unwrap(),
+    ];
+    // In the record's header, its key and its value.
+    for (fault, within) in faults
+        .into_iter()
+        .flat_map(|f| [3, 40, 900].map(|at| (f, at)))
+    {
+        let (folder, store, written) = stored(&[100, SMALL, SMALL, 100, SMALL, 100]);
+        fault(&blob_file(&folder), 30 + 2 * (48 + SMALL as u64) + within);
+        assert!(read(&store, 0, usize::MAX) == written[..4]);
+        assert_eq!(store.take_unreadable(&|_| true), [(PARTITION, 40)]);
+        let error = store.batches(PARTITION, 45, i64::MAX, 1).unwrap_err();
         assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
+        assert!(read(&store, 50, usize::MAX) == written[5..]);
     }
+}
+
+#[test]
+fn a_corrupt_header_or_footer_of_a_file_loses_no_batch() {
+    let (folder, store, written) = stored(&[SMALL; 2]);
+    let file = blob_file(&folder);
+    for at in [0, file.metadata().unwrap().len() - 30] {
+        file.write_all_at(&[9; 30], at).unwrap();
+    }
+    assert!(read(&store, 0, usize::MAX) == written);
+    let path = folder.path().join(&blob_files(folder.path())[0]);
+    assert_eq!(crate::verify::record_keys(&path).unwrap().len(), 2);
 }

@@ -232,7 +232,8 @@ impl Reclaimer {
             sync: false,
             done: Box::new(move |result| drop(sender.send(result))),
         };
-        self.queue.send(Job::Write(write)).is_ok() && matches!(receiver.recv(), Ok(Ok(())))
+        let job = Job::Write(write, Instant::now());
+        self.queue.send(job).is_ok() && matches!(receiver.recv(), Ok(Ok(())))
     }
 
     /// Flushes all memtables. The write makes RocksDB start a new log and edit the manifest even if it is idle.

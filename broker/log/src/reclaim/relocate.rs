@@ -10,10 +10,12 @@ use ottla_proto::limits::{SPACE_TO_RESUME_BYTES, WRITE_BATCH_BYTES};
 
 use super::Reclaimer;
 use super::policy::BlobFile;
+use crate::blob::{Key, Reader};
 use crate::lifetime::Class;
+use crate::read;
 use crate::rocks::Database;
 use crate::space::volume;
-use crate::verify::{RECORD_HEADER_BYTES, record_keys};
+use crate::verify::record_keys;
 use crate::writer::{Job, Rewrite};
 
 /// With little free space, memtables are flushed after this many bytes, which releases their copy in the write-ahead log.
@@ -44,59 +46,33 @@ impl Reclaimer {
         free.saturating_sub(self.db.unflushed_bytes() + self.log_ahead_bytes + FLUSH_BYTES)
     }
 
-    /// The keys and sizes of the batches that may still be stored in a blob file. Reading them verifies them before
+    /// The keys and sizes of the batches that are still stored in a blob file. Reading them verifies them before
     /// anything is written, and leaves them in the page cache for the writer.
     pub(super) fn live_batches(
         &self,
         class: Class,
         file: &BlobFile,
-    ) -> Result<Vec<(Vec<u8>, u64)>, String> {
-        let path = self.db.inner.path();
-        let path = path.join(format!("{:06}.blob", file.number));
-        let records = record_keys(&path).map_err(|e| format!("{}: {e}", path.display()))?;
-        let (family, mut live) = (self.db.family(class.name()), Vec::new());
-        for (key, bytes) in records {
-            if self
-                .moved
-                .get(&key)
-                .is_some_and(|newest| file.number <= *newest)
-            {
-                continue;
-            }
-            let value = self.db.inner.get_pinned_cf(&family, &key);
-            let value = value.map_err(|e| format!("{}: {e}", path.display()))?;
-            if value.is_some_and(|value| value.len() as u64 == bytes) {
-                live.push((key, bytes));
-            }
+    ) -> Result<Vec<(Key, u64)>, String> {
+        let directory = self.db.inner.path();
+        let path = directory.join(format!("{:06}.blob", file.number));
+        let keys = record_keys(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+        let (mut reader, mut live) = (Reader::new(directory), Vec::new());
+        for key in keys {
+            let batch = read::value(&self.db, &mut reader, (class, key), Some(file.number))?;
+            live.extend(batch.map(|batch| (key, batch.len() as u64)));
         }
         Ok(live)
     }
 
-    /// A lookup does not reveal which file holds a value, so a dead copy of a live batch looks live. Rewriting that batch
-    /// leaves a dead copy in another file, and the two files would be relocated in turn forever. This remembers the keys
-    /// of a file that had such copies, once they are rewritten; `newest` is the newest blob file from before that.
-    pub(super) fn note_moved(
-        &mut self,
-        file: &BlobFile,
-        batches: Vec<(Vec<u8>, u64)>,
-        newest: u64,
-    ) {
-        let stored = |(key, bytes): &(Vec<u8>, u64)| RECORD_HEADER_BYTES + key.len() as u64 + bytes;
-        if batches.iter().map(stored).sum::<u64>() > file.live() {
-            self.moved
-                .extend(batches.into_iter().map(|(key, _)| (key, newest)));
-        }
-    }
-
     /// Writes batches again, in pieces small enough not to delay producers. False if it had to stop early.
-    pub(super) fn rewrite(&self, class: Class, batches: &[(Vec<u8>, u64)]) -> bool {
+    pub(super) fn rewrite(&self, class: Class, batches: &[(Key, u64)]) -> bool {
         let total: u64 = batches.iter().map(|(_, bytes)| bytes).sum();
         let is_tight = self.room_bytes() < 4 * total;
         let (mut batches, mut unflushed) = (batches.iter().peekable(), 0);
         while batches.peek().is_some() {
             let (mut keys, mut bytes) = (Vec::new(), 0);
             while let Some((key, size)) = batches.next_if(|_| bytes < WRITE_BATCH_BYTES as u64) {
-                keys.push(key.clone());
+                keys.push(*key);
                 bytes += size;
             }
             let (done, written) = sync_channel(1);

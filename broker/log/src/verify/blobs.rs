@@ -1,17 +1,16 @@
-//! Reads blob files, to say where in which file a batch is damaged: RocksDB names neither. All of them from end
-//! to end for who checks a folder ([`scan_blobs`]); keys only, and one batch, for who met damage ([`find_damaged`]).
+//! Parses blob files: checks them from end to end ([`scan_blobs`]), lists their keys, and verifies single records.
 //!
 //! The format (RocksDB's wiki, "BlobDB"): a header of 30 bytes; records of key length u64, value length
 //! u64, expiration u64, CRC-32C of these, CRC-32C of key and value (both masked), key, value; a footer of
 //! 32 bytes: magic u32, number of records u64, expirations 2 * u64, CRC-32C. Little endian.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek};
-use std::os::unix::fs::FileExt;
+use std::io::{self, BufReader, Read};
 use std::path::Path;
 
 use ottla_proto::ids::PartitionId;
 
+use crate::blob::Key;
 use crate::keys;
 use crate::open::blob_files;
 use crate::wal::masked;
@@ -56,64 +55,15 @@ pub fn scan_blobs(path: &Path, mut read: impl FnMut(u64)) -> Vec<BlobDamage> {
     found
 }
 
-/// Where the batch is that holds this offset, or is the last one before it, if it is damaged. Reads the headers and
-/// keys of all blob files, so that it takes seconds for each million batches.
-pub(crate) fn find_damaged(path: &Path, partition: PartitionId, offset: i64) -> Option<BlobDamage> {
-    let mut nearest: Option<(i64, String, u64)> = None;
-    for name in blob_files(path) {
-        // What cannot be read is passed over: it may be the damage, but is not known to be.
-        let _ = headers(&path.join(&name), &mut |byte, key, _| {
-            let found =
-                keys::batch_offset(key).filter(|(of, at)| *of == partition && *at <= offset);
-            if let Some((_, at)) = found
-                && nearest.as_ref().is_none_or(|(best, ..)| at >= *best)
-            {
-                nearest = Some((at, name.clone(), byte));
-            }
-        });
-    }
-    let (base_offset, file, byte) = nearest?;
-    let is_whole = is_whole(&path.join(&file), byte).unwrap_or(false);
-    (!is_whole).then(|| BlobDamage {
-        file,
-        byte,
-        batch: Some((partition, base_offset)),
-        detail: CHECKSUM.into(),
-    })
-}
-
-/// The key and the value length of every record of a blob file.
-pub(crate) fn record_keys(path: &Path) -> io::Result<Vec<(Vec<u8>, u64)>> {
-    let mut records = Vec::new();
-    headers(path, &mut |_, key, bytes| {
-        records.push((key.to_vec(), bytes))
-    })?;
-    Ok(records)
-}
-
-/// Appends the value of `key` at `offset` of a blob file, after verifying its record.
-pub(crate) fn append_value(
-    path: &Path,
-    key: &[u8],
-    offset: u64,
-    size: u64,
-    to: &mut Vec<u8>,
-) -> io::Result<()> {
-    let file = File::open(path)?;
-    let mut head = vec![0; RECORD_HEADER_BYTES as usize + key.len()];
-    let start = offset.saturating_sub(head.len() as u64);
-    if offset.saturating_add(size) > file.metadata()?.len() {
-        return Err(io::Error::other("the file is truncated"));
-    }
-    file.read_exact_at(&mut head, start)?;
-    let at = to.len();
-    to.resize(at + size as usize, 0);
-    file.read_exact_at(&mut to[at..], offset)?;
-    let crc = masked(crc32c::crc32c_append(crc32c::crc32c(key), &to[at..]));
-    match record_header(&mut &head[..], u64::MAX)? == Some((key.len() as u64, size, crc)) {
-        true => Ok(()),
-        false => Err(io::Error::other(CHECKSUM)),
-    }
+/// Whether this is a whole record with this key and valid checksums.
+pub(crate) fn is_intact(mut record: &[u8], key: &[u8]) -> bool {
+    let left = record.len() as u64;
+    let Ok(Some((key_bytes, value_bytes, crc))) = record_header(&mut record, left) else {
+        return false;
+    };
+    (key_bytes, key_bytes + value_bytes) == (key.len() as u64, record.len() as u64)
+        && record.starts_with(key)
+        && masked(crc32c::crc32c(record)) == crc
 }
 
 /// Whether a blob file that ends with these bytes would seem to have a footer.
@@ -124,19 +74,15 @@ pub(crate) fn looks_like_footer(end: &[u8]) -> bool {
 
 type Tell<'a> = &'a mut dyn FnMut(u64, Option<(PartitionId, i64)>, String);
 
-/// A blob file at its first record, and where its footer begins; or what is wrong with its ends.
+/// A blob file, and where its footer begins; or why it cannot be one.
 fn open(path: &Path) -> io::Result<Result<(BufReader<File>, u64), String>> {
     let file = File::open(path)?;
     let length = file.metadata()?.len();
-    let mut file = BufReader::with_capacity(PIECE_BYTES, file);
+    let file = BufReader::with_capacity(PIECE_BYTES, file);
     if length < HEADER_BYTES + FOOTER_BYTES {
         return Ok(Err(format!("{length} bytes is too short for a blob file")));
     }
-    let header = bytes::<{ HEADER_BYTES as usize }>(&mut file)?;
-    Ok(match number(&header, 0) as u32 == MAGIC {
-        true => Ok((file, length - FOOTER_BYTES)),
-        false => Err("invalid blob file header".into()),
-    })
+    Ok(Ok((file, length - FOOTER_BYTES)))
 }
 
 /// The lengths of a record's key and value and the checksum of both, or `None` if they cannot be: it must fit
@@ -152,9 +98,12 @@ fn record_header(file: &mut impl Read, left: u64) -> io::Result<Option<(u64, u64
     Ok((is_whole && fits).then_some((key_bytes, value_bytes, number(&header, 28) as u32)))
 }
 
-/// Where each record of a blob file begins, its key, and the length of its value.
-fn headers(path: &Path, found: &mut dyn FnMut(u64, &[u8], u64)) -> io::Result<()> {
+/// The key of every batch in a blob file.
+pub(crate) fn record_keys(path: &Path) -> io::Result<Vec<Key>> {
+    let mut keys = Vec::new();
     let (mut file, end) = open(path)?.map_err(io::Error::other)?;
+    // Reads do not need the header, so a corrupt one must not prevent relocation.
+    file.seek_relative(HEADER_BYTES as i64)?;
     let mut at = HEADER_BYTES;
     while at < end {
         let corrupt = || io::Error::other(format!("the record header at byte {at} is corrupt"));
@@ -162,25 +111,12 @@ fn headers(path: &Path, found: &mut dyn FnMut(u64, &[u8], u64)) -> io::Result<()
             record_header(&mut file, end - at)?.ok_or_else(corrupt)?;
         let mut key = vec![0; key_bytes.min(KEY_BYTES) as usize];
         file.read_exact(&mut key)?;
-        found(at, &key, value_bytes);
+        keys.extend(Key::try_from(&key[..]));
         let left = key_bytes + value_bytes - key.len() as u64;
         file.seek_relative(i64::try_from(left).map_err(io::Error::other)?)?;
         at += RECORD_HEADER_BYTES + key_bytes + value_bytes;
     }
-    Ok(())
-}
-
-/// Whether the record at this place has its checksum.
-fn is_whole(path: &Path, byte: u64) -> io::Result<bool> {
-    let Ok((mut file, end)) = open(path)? else {
-        return Ok(false);
-    };
-    file.seek(io::SeekFrom::Start(byte))?;
-    let Some((key_bytes, value_bytes, crc)) = record_header(&mut file, end.saturating_sub(byte))?
-    else {
-        return Ok(false);
-    };
-    Ok(masked(checksum(&mut file, key_bytes, value_bytes)?.1) == crc)
+    Ok(keys)
 }
 
 fn scan(path: &Path, read: &mut impl FnMut(u64), tell: Tell) -> io::Result<()> {
@@ -191,6 +127,10 @@ fn scan(path: &Path, read: &mut impl FnMut(u64), tell: Tell) -> io::Result<()> {
             return Ok(());
         }
     };
+    if number(&bytes::<{ HEADER_BYTES as usize }>(&mut file)?, 0) as u32 != MAGIC {
+        tell(0, None, "invalid blob file header".into());
+        return Ok(());
+    }
     let mut at = HEADER_BYTES;
     let (mut records, mut told) = (0, 0);
     while at < end {

@@ -83,8 +83,6 @@ struct Scrubber {
 impl Scrubber {
     /// `report` is given the size of each read.
     async fn pass(&self, from: Option<Position>, mut report: impl FnMut(u64)) {
-        // Whatever is cached from here on was verified during this pass.
-        self.store.evict_cached_batches();
         let mut places = BTreeSet::new();
         for group in self.groups.all() {
             places.extend(group.partition_ids().into_iter().map(|id| (group.id, id)));

@@ -181,6 +181,7 @@ impl Group {
             bytes,
             reply,
             permit,
+            queued: Instant::now(),
         });
         Ticket(receiver)
     }

@@ -18,7 +18,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, Instant as _};
-use ottla_base::Backoff;
+use ottla_base::{Backoff, stages};
 use ottla_log::StoreError;
 use ottla_proto::ids::METADATA_GROUP;
 use ottla_proto::limits::{
@@ -223,6 +223,7 @@ struct Sent {
     sequence: u64,
     term: u64,
     at: Instant,
+    has_entries: bool,
     _room: OwnedSemaphorePermit,
 }
 
@@ -275,7 +276,8 @@ impl<S: Stream<Item = Append> + Send + Unpin> Session<S> {
                     self.take(request);
                 }
                 Step::Input(Some(request)) if self.may_wait(&request) => {
-                    let wait = Duration::from_millis(PEER_COMMIT_WAIT_MS);
+                    let wait =
+                        Duration::from_millis(ottla_log::x!("COMMITWAIT", PEER_COMMIT_WAIT_MS));
                     let until = self.held.as_ref().map(|(_, until)| *until);
                     let until = until.unwrap_or_else(|| tokio::time::Instant::now() + wait);
                     self.held = Some((request, until));
@@ -342,6 +344,7 @@ impl<S: Stream<Item = Append> + Send + Unpin> Session<S> {
             sequence: self.next,
             term,
             at: Instant::now(),
+            has_entries: !request.entries.is_empty(),
             _room: permit,
         });
         self.next += 1;
@@ -376,6 +379,9 @@ impl<S: Stream<Item = Append> + Send + Unpin> Session<S> {
         let is_next = |sent: &&Sent| sent.sequence == reply.sequence;
         self.sent.front().filter(is_next)?;
         let sent = self.sent.pop_front()?;
+        if sent.has_entries {
+            stages::REPLICATE.record(sent.at.elapsed());
+        }
         if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
             self.lease.heard(self.to, sent.term, sent.at);
         }

@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
+use ottla_base::stages;
 use ottla_proto::limits::{GROUP_ENTRIES_IN_FLIGHT, GROUP_ENTRY_BATCHES, GROUP_ENTRY_BYTES};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -50,6 +51,7 @@ pub(crate) struct Request {
     pub reply: oneshot::Sender<Result<Vec<Outcome>, AppendError>>,
     /// Given back when the outcome is known: what bounds record bytes in flight.
     pub permit: Option<OwnedSemaphorePermit>,
+    pub queued: Instant,
 }
 
 /// Requests of one entry, in its order, with how many commands each brought.
@@ -87,6 +89,7 @@ pub(crate) async fn run(
                 if let Some(throttle) = &throttle && produced > 0 && result.is_ok() {
                     throttle.committed(produced, now - began);
                 }
+                stages::COMMIT.record(now - began);
                 answer(replies, result);
                 if in_flight.is_empty() {
                     gathering.begin(now, now - began, answered, waiting.len());
@@ -109,7 +112,8 @@ pub(crate) async fn run(
         }
         let may_send = |in_flight: &InFlight, bytes: usize| {
             in_flight.is_empty()
-                || (bytes >= OVERLAP_BYTES && in_flight.len() < GROUP_ENTRIES_IN_FLIGHT)
+                || (bytes >= ottla_log::x!("OVERLAP", OVERLAP_BYTES as u64) as usize
+                    && in_flight.len() < GROUP_ENTRIES_IN_FLIGHT)
         };
         let is_full = waiting_bytes >= OVERLAP_BYTES;
         if !gathering.is_over(Instant::now(), waiting.len(), is_full) {
@@ -121,6 +125,7 @@ pub(crate) async fn run(
             continue;
         }
         while !waiting.is_empty() && may_send(&in_flight, waiting_bytes) {
+            stages::QUEUE.record(waiting[0].queued.elapsed());
             let (epoch, commands, replies) = take_entry(&mut waiting, &mut waiting_bytes);
             let produced: usize = commands.iter().map(produced_bytes).sum();
             let expiration_ms = producer_expiration_ms.load(Ordering::Relaxed);

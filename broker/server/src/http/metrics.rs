@@ -47,6 +47,7 @@ impl Board {
     /// In Prometheus' text format.
     pub fn write(&self, text: &mut String) {
         write_requests(text);
+        ottla_base::stages::write(text);
         self.write_traffic(text);
         self.write_partitions(text);
         self.write_quorum(text);

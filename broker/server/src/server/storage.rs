@@ -54,6 +54,11 @@ pub async fn open(
             Ok(()) => volume::claim(identity.replica_id(), &store)?,
         },
     }
+    let configured = config.values().get("ottla.storage.page.cache.bytes");
+    let default = Ok(memory.budget_bytes / 2);
+    if let Ok(bytes) = configured.map_or(default, |text| text.trim().parse()) {
+        store.limit_page_cache(bytes);
+    }
     // Release 0.1.0 supports neither additional column families nor direct write, so the format marker must keep it out first.
     let directory = directory.clone();
     store.separate_lifetimes_when(move || {

@@ -59,6 +59,7 @@ pub(super) async fn start(
     frame_bytes: usize,
     permit: Permit,
 ) -> Pending {
+    let began = Instant::now();
     // In the first stage, so that the connection is muted before its next request is read.
     if let Some(client) = throttle::client(services, &context) {
         client.charge_produce(frame_bytes);
@@ -67,7 +68,7 @@ pub(super) async fn start(
     // As in Kafka, the time-out is for acks=all, and is not meant for the leader's own disk.
     let timeout_ms = (request.timeout_ms.max(0) as u64).max(PRODUCE_WAIT_MS_MIN);
     let timeout = Duration::from_millis(timeout_ms);
-    let deadline = (acks == ACKS_ALL).then(|| Instant::now() + timeout);
+    let deadline = (acks == ACKS_ALL).then(|| began + timeout);
     // In the first stage, so that later requests of the connection cannot overtake this one.
     let mut verdicts = match acks {
         -1..=1 => transaction::verify(services, &context, &permit, &request).await,
@@ -120,6 +121,7 @@ pub(super) async fn start(
     // A response that lists records can be far larger than its request, so it counts against the memory quotas.
     let lists_records = appender.has_record_errors();
     let submitted = appender.submit().await;
+    ottla_base::stages::VALIDATE.record(began.elapsed());
     let api = context.api;
     let services = services.clone();
     let answer = async move {
