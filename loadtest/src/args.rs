@@ -13,7 +13,6 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use self::compare::{CompareArgs, Protocol, Who};
 pub use self::failover::{FailoverArgs, failover_plan};
-use self::load::Client;
 pub use self::load::LoadArgs;
 use crate::client::access::{Access, parse_properties};
 use crate::client::fetch::FetchBounds;
@@ -31,7 +30,7 @@ use crate::scenario::reader::{FETCH_MAX_BYTES, PARTITION_MAX_BYTES};
 use crate::scenario::share::ShareArgs;
 use crate::scenario::start::StartPlan;
 use crate::scenario::transactions::TransactionsArgs;
-use crate::scenario::{BYTES_PER_GB, BYTES_PER_MB, Target};
+use crate::scenario::{BYTES_PER_GB, BYTES_PER_MB, Client, Target};
 use crate::stamp::STAMP_BYTES;
 use crate::verify::Check;
 
@@ -138,7 +137,7 @@ pub struct TargetArgs {
     /// Process of a broker on this machine, for CPU and memory; repeat it for several
     #[arg(long = "pid", value_name = "PID")]
     pub pids: Vec<u32>,
-    /// A client's properties: security.protocol, sasl.*, ssl.*
+    /// A client's properties: security.protocol, sasl.*, ssl.*, and for a real client batch.size, linger.ms and more
     #[arg(long, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
     /// One of them, such as security.protocol=SSL; repeatable
@@ -220,9 +219,9 @@ pub struct ConsumeArgs {
     pub target: TargetArgs,
     #[arg(long, default_value = "loadtest")]
     pub topic: String,
-    /// Connections to each broker; partitions are spread over them
-    #[arg(long, default_value_t = 2)]
-    pub connections: usize,
+    /// Connections to each broker; partitions are spread over them [default: 2, or 1 with a real client]
+    #[arg(long)]
+    pub connections: Option<usize>,
     /// Most bytes in one Fetch answer
     #[arg(long, default_value_t = FETCH_MAX_BYTES)]
     pub fetch_bytes: usize,
@@ -232,34 +231,38 @@ pub struct ConsumeArgs {
     /// Count records without looking at them
     #[arg(long)]
     pub no_verify: bool,
-    /// What reads; librdkafka uses its own fetch sizes and implies --no-verify
+    /// What reads; a real client implies --no-verify, and librdkafka uses its own fetch sizes
     #[arg(long, value_enum, default_value = "own")]
     pub client: Client,
 }
 
 impl ConsumeArgs {
     pub fn plan(&self) -> Result<ConsumePlan> {
-        bounded("--connections", self.connections, 1, 100_000)?;
+        let connections = self.connections.unwrap_or(2);
+        bounded("--connections", connections, 1, 100_000)?;
+        if self.client == Client::Java && self.connections.is_some_and(|count| count > 1) {
+            let what = "--client java does not support --connections: it has one to each broker";
+            return Err(LoadError::Usage(what.into()));
+        }
         bounded("--fetch-bytes", self.fetch_bytes, 1, 1 << 30)?;
         let of_partition = self.partition_fetch_bytes;
         bounded("--partition-fetch-bytes", of_partition, 1, 1 << 30)?;
-        let librdkafka = self.client == Client::Librdkafka;
         let mut target = self.target.target()?;
-        if librdkafka {
+        if self.client.is_real() {
             target.threads = cores();
         }
         Ok(ConsumePlan {
             target,
-            librdkafka,
+            client: self.client,
             topic: self.topic.clone(),
-            connections: self.connections,
+            connections,
             bounds: FetchBounds {
                 max_bytes: self.fetch_bytes,
                 partition_max_bytes: of_partition,
                 max_wait_ms: 500,
             },
-            // Verification needs the batch boundaries, which librdkafka hides.
-            check: match self.no_verify || librdkafka {
+            // Verification needs the batch boundaries, which real clients hide.
+            check: match self.no_verify || self.client.is_real() {
                 true => Check::Count,
                 false => Check::Records,
             },

@@ -1,10 +1,11 @@
 //! CPU seconds and memory of processes, from /proc. Nothing is estimated: CPU is what the kernel
 //! charged (`utime + stime`, all threads, in ticks of 10 ms), memory is `VmRSS`.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::error::{LoadError, Result};
@@ -111,7 +112,44 @@ fn parse_busy_seconds(stat: &str) -> Option<f64> {
     Some((ticks[0] + ticks[1] + ticks[2] + ticks[5] + ticks[6]) as f64 / TICKS_PER_SECOND)
 }
 
-/// CPU at one moment: of the brokers, of this process, of the machine.
+/// The child processes that run a client for the harness: each one's CPU seconds when it was last sampled.
+static CLIENTS: Mutex<Clients> = Mutex::new(Clients {
+    running: BTreeMap::new(),
+    ended_s: 0.0,
+});
+
+struct Clients {
+    running: BTreeMap<u32, f64>,
+    ended_s: f64,
+}
+
+/// Counts a child process's CPU as the harness's own, until dropped.
+pub struct ClientCpu(u32);
+
+impl ClientCpu {
+    pub fn count(pid: u32) -> ClientCpu {
+        let mut clients = CLIENTS.lock().unwrap_or_else(PoisonError::into_inner);
+        clients.running.insert(pid, 0.0);
+        ClientCpu(pid)
+    }
+}
+
+impl Drop for ClientCpu {
+    fn drop(&mut self) {
+        let mut clients = CLIENTS.lock().unwrap_or_else(PoisonError::into_inner);
+        clients.ended_s += clients.running.remove(&self.0).unwrap_or(0.0);
+    }
+}
+
+fn clients_cpu_seconds() -> f64 {
+    let mut clients = CLIENTS.lock().unwrap_or_else(PoisonError::into_inner);
+    for (pid, seconds) in &mut clients.running {
+        *seconds = cpu_seconds(*pid).unwrap_or(*seconds);
+    }
+    clients.ended_s + clients.running.values().sum::<f64>()
+}
+
+/// CPU at one moment: of the brokers, of this process and its clients, of the machine.
 #[derive(Clone, Copy, Debug)]
 pub struct CpuSample {
     pub at: Instant,
@@ -125,7 +163,7 @@ impl CpuSample {
         Ok(CpuSample {
             at: Instant::now(),
             brokers_s: cpu_seconds_of_all(pids)?,
-            own_s: cpu_seconds(std::process::id())?,
+            own_s: cpu_seconds(std::process::id())? + clients_cpu_seconds(),
             machine_s: machine_busy_seconds()?,
         })
     }

@@ -97,6 +97,28 @@ async fn real_kafka_share_consumers_are_measured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn real_kafka_producers_and_consumers_are_measured() {
+    let broker = Broker::start().await;
+    let mut produced = 0;
+    for (scenario, options, latency) in [
+        ("produce", "--command-property=batch.size=65536", "p50_ms"),
+        ("many-producers", "--connections=4 --records=200", "p50_ms"),
+        ("end-to-end", "--rate=2000/s", "read_p50_ms"),
+    ] {
+        let options = QUICK.into_iter().chain(options.split(' '));
+        let options: Vec<_> = options.chain(["--client=java"]).collect();
+        let report = run(&broker, scenario, &options).await;
+        assert_eq!(report["verified"], true, "{report}");
+        assert_eq!(report["verified_batches"], report["records"], "{report}");
+        assert!(report[latency].as_f64() > Some(0.0), "{report}");
+        produced += report["records"].as_u64().unwrap();
+    }
+    assert_eq!(produced, 4_200);
+    let report = run(&broker, "consume", &["--topic=t", "--client=java"]).await;
+    assert_eq!(report["records"], produced, "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_scenario_measures_and_verifies() {
     let broker = Broker::start().await;
     for (scenario, options) in [

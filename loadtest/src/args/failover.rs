@@ -8,8 +8,8 @@ use clap::Args;
 use super::{TargetArgs, parse_seconds};
 use crate::client::cluster::LEADERS_TIMEOUT;
 use crate::error::{LoadError, Result};
-use crate::scenario::Target;
-use crate::scenario::failover::{Client, FailoverPlan};
+use crate::scenario::failover::FailoverPlan;
+use crate::scenario::{Client, Target};
 
 /// How soon the end of the command is noticed.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -46,7 +46,7 @@ pub struct FailoverShapeArgs {
     /// From the fault to the end
     #[arg(long, default_value_t = 20.0, value_parser = parse_seconds)]
     pub after_seconds: f64,
-    /// What sends
+    /// What sends: the built-in client polls for the new leader every 20 ms, the others use their default retry settings
     #[arg(long, value_enum, default_value = "own")]
     pub client: Client,
 }

@@ -7,12 +7,14 @@ use clap::{Args, Command};
 use super::{TargetArgs, bounded, check_record_bytes, parse_acks, parse_seconds};
 use crate::error::{LoadError, Result};
 use crate::mix::Mix;
-use crate::scenario::BYTES_PER_MB;
 use crate::scenario::load::{LoadPlan, Rate};
 use crate::scenario::shape::Shape;
+use crate::scenario::{BYTES_PER_MB, Client};
 
 /// `linger.ms` of Kafka 4's producer.
 const KAFKA_LINGER_MS: f64 = 5.0;
+/// Producers and consumers of a real client; each has its own threads.
+const REAL_CLIENTS_MAX: usize = 400;
 
 /// Options whose defaults differ from those below, by scenario.
 const DEFAULTS: [(&str, &[(&str, &str)]); 8] = [
@@ -114,7 +116,7 @@ pub struct LoadArgs {
     /// Size of a record's value
     #[arg(long, default_value_t = 1024)]
     pub record_bytes: usize,
-    /// Most bytes of a record batch, header included; one record always fits [default: 65536, of librdkafka its own]
+    /// Most bytes of a record batch, header included; one record always fits [default: 65536, or a real client's own]
     #[arg(long)]
     pub batch_bytes: Option<usize>,
     /// Batches in one request, each of another partition
@@ -164,15 +166,6 @@ pub struct LoadArgs {
     pub client: Client,
 }
 
-/// Who speaks to the brokers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Client {
-    /// The harness itself, as cheaply as can be
-    Own,
-    /// A real client, with its batching and its cost
-    Librdkafka,
-}
-
 impl LoadArgs {
     pub fn plan(&self, scenario: &str) -> Result<LoadPlan> {
         check_record_bytes(self.record_bytes)?;
@@ -203,9 +196,7 @@ impl LoadArgs {
         if self.keys > 0 && self.batches_per_request > 1 {
             return wrong("--keys goes with one batch in each request");
         }
-        if self.client == Client::Librdkafka && self.batches_per_request > 1 {
-            return wrong("--batches-per-request is for --client own: librdkafka decides itself");
-        }
+        self.check_client()?;
         if scenario == "connect" && self.sink_group.is_none() {
             return wrong("name the connector's consumer group: --sink-group connect-NAME");
         }
@@ -240,8 +231,40 @@ impl LoadArgs {
             backlog_bytes: (self.backlog_mb.max(0.0) * BYTES_PER_MB) as u64,
             sink_group: self.sink_group.clone(),
             verify: !self.no_verify,
-            librdkafka: self.client == Client::Librdkafka,
+            client: self.client,
         })
+    }
+
+    /// Refuses what the chosen client cannot do.
+    fn check_client(&self) -> Result<()> {
+        if !self.client.is_real() {
+            return Ok(());
+        }
+        let wrong = |what: String| Err(LoadError::Usage(what));
+        if self.batches_per_request > 1 {
+            let what = "--batches-per-request is for --client own: a real client decides itself";
+            return wrong(what.into());
+        }
+        if self.connections + self.consumers + self.late_consumers > REAL_CLIENTS_MAX {
+            return wrong(format!(
+                "more than {REAL_CLIENTS_MAX} real clients: each has threads of its own"
+            ));
+        }
+        let unsupported = [
+            ("--keys", self.keys > 0),
+            ("--shape", self.shape.is_some()),
+            ("--late-consumers", self.late_consumers > 0),
+            (
+                "a fractional --linger-ms",
+                self.linger_ms.is_some_and(|ms| ms.fract() != 0.0),
+            ),
+        ];
+        match unsupported.iter().find(|(_, is_set)| *is_set) {
+            Some((option, _)) if self.client == Client::Java => wrong(format!(
+                "--client java does not support {option}: use --client own or librdkafka"
+            )),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -272,6 +295,23 @@ fn parse_sizes(text: &str) -> std::result::Result<(f64, f64), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_java_client_refuses_what_it_cannot_do() {
+        for (line, named) in [
+            ("mix", "--keys"),
+            ("catch-up", "--late-consumers"),
+            ("end-to-end --shape=1x1", "--shape"),
+            ("end-to-end --linger-ms=0.5", "--linger-ms"),
+            ("produce --batches-per-request=2", "--batches-per-request"),
+            ("many-producers --connections=401", "400 real clients"),
+        ] {
+            let line = format!("x {line} --client=java");
+            let cli = crate::args::Cli::parse_with_defaults(line.split(' ')).unwrap();
+            let error = crate::scenario::stream(&cli.scenario).unwrap().err();
+            assert!(error.unwrap().to_string().contains(named), "{line}");
+        }
+    }
 
     #[test]
     fn values_are_checked() {

@@ -11,8 +11,22 @@ use crate::error::{LoadError, Result};
 /// Limits the send queue of librdkafka's producers.
 pub const QUEUE_KBYTES: &str = "queue.buffering.max.kbytes";
 pub const IDEMPOTENCE: &str = "enable.idempotence";
+pub const FETCH_QUEUE_BACKOFF: &str = "fetch.queue.backoff.ms";
 /// The properties that reach librdkafka besides the security settings.
-const TUNING: [&str; 3] = [QUEUE_KBYTES, IDEMPOTENCE, "fetch.queue.backoff.ms"];
+const TUNING: [&str; 12] = [
+    QUEUE_KBYTES,
+    "queue.buffering.max.messages",
+    IDEMPOTENCE,
+    "batch.size",
+    "batch.num.messages",
+    "linger.ms",
+    FETCH_QUEUE_BACKOFF,
+    "fetch.min.bytes",
+    "fetch.max.bytes",
+    "fetch.wait.max.ms",
+    "max.partition.fetch.bytes",
+    "check.crcs",
+];
 
 /// Shared by all connections of a run. The default is plain and anonymous.
 #[derive(Clone, Default)]
@@ -20,6 +34,8 @@ pub struct Access {
     pub security: Security,
     /// The same for librdkafka.
     pub librdkafka: BTreeMap<&'static str, String>,
+    /// All that the user gave, for the Java client.
+    pub properties: BTreeMap<String, String>,
 }
 
 impl Access {
@@ -39,6 +55,7 @@ impl Access {
         Ok(Access {
             security,
             librdkafka,
+            properties: properties.clone(),
         })
     }
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
+use super::Interrupt;
+use super::clients::Consumer;
 use super::load::LoadPlan;
 use super::reader::{self, Ends, Read, ReadPlan};
 use super::sink::Sink;
-use super::{Interrupt, librdkafka};
 use crate::client::cluster::{EARLIEST, LATEST, Topic, list_offsets};
 use crate::error::{LoadError, Result};
 use crate::flow::{Flow, Window};
@@ -86,12 +87,15 @@ struct Readers {
     done: Vec<Read>,
     /// What somebody should have read is missing in `done`.
     failed: bool,
+    /// The Java client's consumers count and time records, but do not verify them.
+    only_counts: bool,
 }
 
 impl Audience {
     /// Starts those at the tail and the sink at `first_offsets`, and those of the past with the window.
     pub async fn gather(
         plan: &LoadPlan,
+        mut consumers: Vec<Consumer>,
         topic: &Topic,
         first_offsets: &[i64],
         run_id: u64,
@@ -104,12 +108,12 @@ impl Audience {
             sink: Readers::default(),
             flows: Vec::new(),
         };
+        let late_consumers = consumers.split_off(plan.tail_readers);
         if plan.tail_readers > 0 {
             let flow = audience.add(Flow::new("read_", "read", window));
             let mut read = ReadPlan::new(Check::Records, &[run_id], audience.tail.ends.clone());
             (read.flow, read.timed) = (Some(flow), true);
-            let count = plan.tail_readers;
-            audience.tail.start(plan, topic, first_offsets, read, count);
+            audience.tail.start(consumers, topic, first_offsets, read);
         }
         if plan.past_readers > 0 {
             let flow = audience.add(Flow::new("past_", "read from the past", window));
@@ -122,9 +126,7 @@ impl Audience {
             let ends = audience.past.ends.clone();
             let mut read = ReadPlan::new(Check::Batches, &before.runs, ends);
             (read.flow, read.begin) = (Some(flow), window.from);
-            audience
-                .past
-                .start(plan, topic, &from, read, plan.past_readers);
+            audience.past.start(late_consumers, topic, &from, read);
         }
         if let Some(group) = &plan.sink_group {
             let sink = Sink {
@@ -196,7 +198,8 @@ impl Audience {
             }
         }
         if self.tail.wanted {
-            found.whole = found.keep(self.tail.read_on(interrupt).await) == Some(true);
+            let has_read_all = found.keep(self.tail.read_on(interrupt).await) == Some(true);
+            found.whole = has_read_all && !self.tail.only_counts;
             let tail = self.tail.findings(found.whole.then_some(expected));
             found.findings.add(&tail);
         }
@@ -206,21 +209,11 @@ impl Audience {
 
 impl Readers {
     /// The first looks at every record, the others at each batch: what they get is the same.
-    fn start(
-        &mut self,
-        plan: &LoadPlan,
-        topic: &Topic,
-        from: &[i64],
-        mut read: ReadPlan,
-        count: usize,
-    ) {
+    fn start(&mut self, consumers: Vec<Consumer>, topic: &Topic, from: &[i64], mut read: ReadPlan) {
         self.wanted = true;
-        for _ in 0..count {
-            let (tasks, bootstrap) = (&mut self.tasks, &plan.target.bootstrap);
-            match plan.librdkafka {
-                true => librdkafka::spawn_reader(tasks, bootstrap, topic, from, &read),
-                false => reader::spawn(tasks, topic, from, &read),
-            }
+        for consumer in consumers {
+            self.only_counts = matches!(consumer, Consumer::Java(..));
+            consumer.spawn(&mut self.tasks, topic, from, &read);
             read.check = Check::Batches;
         }
     }

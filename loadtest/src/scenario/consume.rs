@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use super::clients::Consumer;
+use super::java::Java;
 use super::reader::{self, Ends, READ_MAX, Read, ReadPlan};
-use super::{Interrupt, Target, librdkafka};
+use super::{Client, Interrupt, Target};
 use crate::client::cluster::{EARLIEST, LATEST, list_offsets, wait_for_leaders};
 use crate::client::connection::Connection;
 use crate::client::fetch::FetchBounds;
@@ -25,7 +27,7 @@ pub struct ConsumePlan {
     pub connections: usize,
     pub bounds: FetchBounds,
     pub check: Check,
-    pub librdkafka: bool,
+    pub client: Client,
 }
 
 pub struct ConsumeResult {
@@ -52,6 +54,15 @@ pub async fn run(plan: &ConsumePlan, interrupt: &Interrupt) -> Result<ConsumeRes
         let what = format!("topic {} holds no records: run `produce` first", plan.topic);
         return Err(LoadError::Usage(what));
     }
+    let connected = async {
+        let java = match plan.client {
+            Client::Java => Some(Java::for_consume(plan, &from, &to).await?),
+            _ => None,
+        };
+        let consumers = Consumer::connect(plan.client, java.as_ref(), &target.bootstrap, &topic, 1);
+        Ok((consumers.await?, java))
+    };
+    let (consumers, java) = interrupt.prepare(connected).await?;
     let window = Window::new(Duration::ZERO, READ_MAX);
     let flow = Flow::new("", "read", &window);
     let ends = Ends::at(to);
@@ -63,9 +74,11 @@ pub async fn run(plan: &ConsumePlan, interrupt: &Interrupt) -> Result<ConsumeRes
     };
     let mut monitor = Monitor::new(target, &window, vec![flow.clone()]).open_ended();
     let (mut tasks, mut read) = (JoinSet::new(), Read::new());
-    match plan.librdkafka {
-        true => librdkafka::spawn_reader(&mut tasks, &target.bootstrap, &topic, &from, &read_plan),
-        false => reader::spawn(&mut tasks, &topic, &from, &read_plan),
+    for consumer in consumers {
+        consumer.spawn(&mut tasks, &topic, &from, &read_plan);
+    }
+    if let Some(java) = &java {
+        java.start(&window, None, Some(&flow));
     }
     let all = join_all(&mut tasks, |part| read.extend(part));
     let watched = monitor.watch(all, interrupt).await;
@@ -79,10 +92,14 @@ pub async fn run(plan: &ConsumePlan, interrupt: &Interrupt) -> Result<ConsumeRes
         return Err(error);
     }
     let whole = !interrupt.is_set() && failure.is_none();
+    let mut findings = reader::findings(read.into_iter(), None);
+    if java.is_some() {
+        findings.records = flow.counts().records;
+    }
     Ok(ConsumeResult {
         partitions: topic.partitions(),
         measured: monitor.finish(cpu, interrupt),
-        findings: reader::findings(read.into_iter(), None),
+        findings,
         whole,
         failure,
     })
@@ -92,6 +109,7 @@ pub fn report(plan: &ConsumePlan, result: &ConsumeResult) -> Report {
     let mut report = Report::new("consume");
     let topic = format!("{}, {} partitions", plan.topic, result.partitions);
     report.text("topic", "topic", topic);
+    report.text("client", "client", plan.client.name());
     result.measured.report(&mut report, &plan.target);
     let findings = &result.findings;
     report.count("records", "records read", findings.records);

@@ -16,11 +16,10 @@ use kafka_protocol::ResponseError;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-pub use self::clients::Client;
 use self::clients::Handle;
 use super::audience::Written;
 use super::reader::{READ_MAX, led};
-use super::{BYTES_PER_MB, Interrupt, Target};
+use super::{BYTES_PER_MB, Client, Interrupt, Target};
 use crate::batch::{Pool, ProducerFields, SharedPool, now_ms};
 use crate::client::access::Stream;
 use crate::client::cluster::{

@@ -102,7 +102,7 @@ pub async fn run(args: &FileArgs, interrupt: &Interrupt) -> Result<Report> {
         .iter()
         .filter_map(|(.., cli)| stream(&cli.scenario)?.ok());
     // A real client has threads of its own.
-    let threads = match plans.any(|plan| plan.librdkafka) {
+    let threads = match plans.any(|plan| plan.client.is_real()) {
         true => cores(),
         false => args.output.threads(),
     };

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Interrupt;
+use super::java::Java;
 use super::librdkafka::Sender;
 use super::load::{LoadPlan, Rate};
 use super::pacer::Pacer;
@@ -45,6 +46,7 @@ pub struct Producers {
     pub tasks: JoinSet<Result<()>>,
     own: Vec<Arc<Producer>>,
     pub librdkafka: Vec<Arc<Sender>>,
+    java: Option<Arc<Java>>,
 }
 
 impl Fleet {
@@ -108,16 +110,29 @@ impl Fleet {
 }
 
 impl Producers {
+    pub fn of_java(java: Arc<Java>) -> Producers {
+        let mut producers = Producers {
+            java: Some(java.clone()),
+            ..Producers::default()
+        };
+        producers
+            .tasks
+            .spawn(async move { java.wait_for_producers().await });
+        producers
+    }
+
     /// Sends nothing more, and lets every connection finish what is in flight; what is not answered in
     /// time is given up. Also returns the first error that a connection ended with.
     pub async fn finish(&mut self, interrupt: &Interrupt) -> (Vec<Outcome>, Result<()>) {
         self.own.iter().for_each(|producer| producer.gate.close());
         self.librdkafka.iter().for_each(|sender| sender.close());
+        self.java.iter().for_each(|java| java.close_producers());
         let mut first_error = None;
         let answered = interrupt.bound(join_rest(&mut self.tasks, &mut first_error));
         let _ = timeout(DRAIN_TIMEOUT, answered).await;
-        if !self.librdkafka.is_empty() {
+        if self.own.is_empty() && !self.tasks.is_empty() {
             self.librdkafka.iter().for_each(|sender| sender.give_up());
+            self.java.iter().for_each(|java| java.give_up());
             let _ = timeout(
                 GIVE_UP_TIMEOUT,
                 join_rest(&mut self.tasks, &mut first_error),
@@ -127,7 +142,11 @@ impl Producers {
         self.tasks.shutdown().await;
         let own = self.own.iter().map(|producer| producer.outcome());
         let others = self.librdkafka.iter().map(|sender| sender.outcome());
-        (own.chain(others).collect(), first_error.map_or(Ok(()), Err))
+        let java = self.java.iter().flat_map(|java| java.outcomes());
+        (
+            own.chain(others).chain(java).collect(),
+            first_error.map_or(Ok(()), Err),
+        )
     }
 
     /// Whether requests hardly ever waited for an answer: then it is the harness that was waited for.

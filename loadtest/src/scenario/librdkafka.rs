@@ -1,44 +1,44 @@
 //! The same stream by a real client: librdkafka makes the batches, keeps its queues and asks for records as
 //! applications have it do. Every record stands for itself and is followed alone.
 
+mod consumer;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rdkafka::ClientContext;
 use rdkafka::config::{ClientConfig, FromClientConfigAndContext};
-use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{DeliveryResult, Message};
-use rdkafka::producer::{BaseRecord, Producer, ProducerContext, PurgeConfig, ThreadedProducer};
-use rdkafka::{ClientContext, Offset, TopicPartitionList};
-use tokio::task::JoinSet;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext, PurgeConfig};
 
+pub use self::consumer::{connect_consumers, spawn_reader};
+use super::clients::{Client, ProducerSettings, schedule};
 use super::fleet::Producers;
 use super::load::{LoadPlan, Rate};
 use super::producer::{Outcome, gather_unsent};
-use super::reader::{Read, ReadPlan};
 use super::shape::Schedule;
 use crate::batch::Content;
 use crate::client::CLIENT_ID;
-use crate::client::access::{Access, IDEMPOTENCE};
+use crate::client::access::Access;
 use crate::client::cluster::Topic;
 use crate::error::{LoadError, Result};
 use crate::flow::{Flow, Tally};
 use crate::ledger::Ledger;
 use crate::stamp::{Identity, Stamp, lone_value, stamp_value};
-use crate::verify::PartitionVerifier;
 
 /// Distinct records where all are alike.
 const RECORDS: usize = 1024;
-const CLIENTS_MAX: usize = 400;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// The wait when the send queue is full. The default queue holds 100,000 records, so it does not run empty meanwhile.
 const QUEUE_FULL_WAIT: Duration = Duration::from_millis(10);
-/// librdkafka's limit on the requests in flight per connection of an idempotent producer.
-const IDEMPOTENT_IN_FLIGHT: usize = 5;
+/// A producer's `poll` serves deliveries until its timeout and busy-waits for the last millisecond of it. With the
+/// 100 ms of `ThreadedProducer`, 50 producers would waste half a core.
+const DELIVERY_POLL_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn config(access: &Access, bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
@@ -50,18 +50,16 @@ pub(super) fn config(access: &Access, bootstrap: &str) -> ClientConfig {
     config
 }
 
-/// On by default with `acks=all`: otherwise retries may duplicate or reorder records, which fails the verification.
-fn is_idempotent(plan: &LoadPlan) -> bool {
-    let property = plan.target.access.librdkafka.get(IDEMPOTENCE);
-    plan.idempotent || property.map_or(plan.acks == -1, |value| value.eq_ignore_ascii_case("true"))
-}
-
 /// Whether librdkafka's broker threads can busy-wait. An idempotent producer keeps one large batch per partition in
 /// flight. While further batches are ready, the thread sleeps only if it has a request that it cannot send yet.
 pub fn may_spin(plan: &LoadPlan, topic: &Topic) -> bool {
-    let is_saturated = plan.librdkafka && plan.rate == Rate::Max && plan.in_flight > 1;
-    let window = plan.in_flight.min(IDEMPOTENT_IN_FLIGHT);
-    is_saturated && is_idempotent(plan) && topic.by_leader().values().any(|led| led.len() <= window)
+    let settings = ProducerSettings::new(plan);
+    let is_saturated = plan.rate == Rate::Max && !settings.waits_for_each;
+    let leads_few = |led: &Vec<u32>| led.len() <= settings.in_flight;
+    plan.client == Client::Librdkafka
+        && is_saturated
+        && settings.is_idempotent
+        && topic.by_leader().values().any(leads_few)
 }
 
 /// What all producers of a run send, over and over.
@@ -219,40 +217,55 @@ impl Sender {
         self.given_up.load(Ordering::Relaxed)
     }
 
-    /// Sends until it is closed or so many records are sent, then waits for their deliveries.
-    fn send(self: &Arc<Sender>, plan: &LoadPlan, records: u64) -> Result<()> {
+    /// Creates the producer, and serves its deliveries on a second thread while it sends.
+    fn run(self: &Arc<Sender>, plan: &LoadPlan) -> Result<()> {
+        let settings = ProducerSettings::new(plan);
         let mut config = config(&plan.target.access, &plan.target.bootstrap);
-        let is_idempotent = is_idempotent(plan);
-        config
-            .set("acks", plan.acks.to_string())
-            .set(IDEMPOTENCE, is_idempotent.to_string());
-        if let Some(bytes) = plan.batch_bytes {
-            config.set("batch.size", bytes.to_string());
+        for (key, value) in &settings.properties {
+            if config.get(key).is_none() {
+                config.set(*key, value);
+            }
         }
-        // Its own default, unless somebody waits for each answer.
-        if plan.in_flight == 1 || !plan.linger.is_zero() {
-            config.set("linger.ms", plan.linger.as_millis().to_string());
-        }
-        let per_connection = if is_idempotent {
-            plan.in_flight.min(IDEMPOTENT_IN_FLIGHT)
-        } else {
-            plan.in_flight
-        };
-        config.set("max.in.flight", per_connection.to_string());
-        let context = Deliveries(self.clone());
-        let producer = ThreadedProducer::from_config_and_context(&config, context);
+        let producer = BaseProducer::from_config_and_context(&config, Deliveries(self.clone()));
         let producer = producer.map_err(refused("starting a producer"))?;
+        let window = self.account().tally.flow.window.clone();
+        // A run that ends with its last record also waits for the last poll.
+        let poll_max = plan.records_max.map_or(DELIVERY_POLL_MAX, |_| POLL_TIMEOUT);
+        thread::scope(|scope| {
+            let sending = scope.spawn(|| {
+                let sent = self.send(&producer, &plan.topic, &settings);
+                self.account().ended = Some(Instant::now());
+                sent
+            });
+            while !sending.is_finished() {
+                let left = window.until().saturating_duration_since(Instant::now());
+                producer.poll(left.clamp(POLL_TIMEOUT, poll_max));
+            }
+            sending
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+
+    /// Sends until it is closed or all its records are sent, then waits for their deliveries.
+    fn send(
+        &self,
+        producer: &BaseProducer<Deliveries>,
+        topic: &str,
+        settings: &ProducerSettings,
+    ) -> Result<()> {
+        let records = settings.records;
         // What was not delivered is told so.
         let purge = || producer.purge(PurgeConfig::default().queue().inflight());
         let mut value = Vec::new();
         let start = self.account().tally.flow.window.start;
         for send in 0..records {
             let next = self.account().next_due;
-            if let Some(due) = next {
-                thread::sleep((start + due).saturating_duration_since(Instant::now()));
+            if let Some(early) = next.and_then(|due| due.checked_sub(start.elapsed())) {
+                thread::sleep(early.max(settings.sleep_min));
             }
             // A writer that waits for each acknowledgement waits here, too.
-            let alone = plan.in_flight == 1;
+            let alone = settings.waits_for_each;
             let account = self.delivered.wait_while(self.account(), |account| {
                 alone && account.in_flight > 0 && !self.is_closed()
             });
@@ -276,7 +289,7 @@ impl Sender {
             value.clear();
             value.extend_from_slice(ready);
             stamp_value(&mut value, identity);
-            let mut record = BaseRecord::with_opaque_to(&plan.topic, send as usize)
+            let mut record = BaseRecord::with_opaque_to(topic, send as usize)
                 .partition(identity.partition as i32)
                 .payload(&value);
             record.key = key.as_ref();
@@ -304,29 +317,12 @@ impl Sender {
 }
 
 /// Starts as many producers as the plan has connections.
-pub fn start(plan: &LoadPlan, topic: &Topic, run_id: u64, flow: &Arc<Flow>) -> Result<Producers> {
-    if plan.connections + plan.tail_readers + plan.past_readers > CLIENTS_MAX {
-        let what = format!("more than {CLIENTS_MAX} real clients: each has threads of its own");
-        return Err(LoadError::Usage(what));
-    }
+pub fn start(plan: &LoadPlan, topic: &Topic, run_id: u64, flow: &Arc<Flow>) -> Producers {
     let mut producers = Producers::default();
-    let count = plan.connections;
     let supply = Arc::new(Supply::new(plan, run_id, topic.partitions()));
-    for number in 0..count {
+    for number in 0..plan.connections {
         let (partitions, first) = supply.round(number, topic.partitions());
-        let rate = match plan.rate {
-            Rate::Max => None,
-            Rate::BytesPerSecond(rate) => Some(rate / plan.mean_record_bytes()),
-            Rate::RecordsPerSecond(rate) => Some(rate),
-        };
-        let schedule = rate.map(|rate| {
-            let interval = Duration::from_secs_f64(count as f64 / rate);
-            Schedule {
-                first: interval.mul_f64(number as f64 / count as f64),
-                interval,
-                shape: plan.shape.clone(),
-            }
-        });
+        let schedule = schedule(plan, number);
         let account = Account {
             ledger: Ledger::new(number as u32, partitions),
             in_flight: 0,
@@ -345,91 +341,13 @@ pub fn start(plan: &LoadPlan, topic: &Topic, run_id: u64, flow: &Arc<Flow>) -> R
             given_up: AtomicBool::new(false),
         });
         producers.librdkafka.push(sender.clone());
-        let records = plan
-            .records_max
-            .map_or(u64::MAX, |all| all.div_ceil(count as u64));
         let plan = plan.clone();
         producers.tasks.spawn(async move {
-            let work = move || {
-                let sent = sender.send(&plan, records);
-                sender.account().ended = Some(Instant::now());
-                sent
-            };
-            let ended = tokio::task::spawn_blocking(work).await;
+            let ended = tokio::task::spawn_blocking(move || sender.run(&plan)).await;
             ended.unwrap_or_else(|panic| Err(LoadError::Usage(panic.to_string())))
         });
     }
-    Ok(producers)
-}
-
-/// A consumer of all partitions; the counterpart of `reader::spawn`.
-pub fn spawn_reader(
-    tasks: &mut JoinSet<Result<Read>>,
-    bootstrap: &str,
-    topic: &Topic,
-    from: &[i64],
-    plan: &ReadPlan,
-) {
-    let positions = from.iter().zip(0..).map(|(first, partition)| {
-        PartitionVerifier::new(partition, *first, plan.check, plan.runs.clone())
-    });
-    let (positions, plan) = (positions.collect(), plan.clone());
-    let (topic, bootstrap) = (topic.clone(), bootstrap.to_string());
-    tasks.spawn(async move {
-        let read = tokio::task::spawn_blocking(move || read(&bootstrap, &topic, positions, &plan));
-        read.await
-            .unwrap_or_else(|panic| Err(LoadError::Usage(panic.to_string())))
-    });
-}
-
-fn read(bootstrap: &str, topic: &Topic, mut positions: Read, plan: &ReadPlan) -> Result<Read> {
-    let consumer: std::result::Result<BaseConsumer, _> = config(&topic.access, bootstrap)
-        .set("group.id", "loadtest")
-        .set("enable.auto.commit", "false")
-        .create();
-    let consumer = consumer.map_err(refused("starting a consumer"))?;
-    let mut assignment = TopicPartitionList::new();
-    for position in &positions {
-        let (partition, offset) = (position.partition() as i32, position.next_offset());
-        assignment
-            .add_partition_offset(&topic.name, partition, Offset::Offset(offset))
-            .map_err(refused("assigning"))?;
-    }
-    consumer.assign(&assignment).map_err(refused("assigning"))?;
-    thread::sleep(plan.begin.saturating_duration_since(Instant::now()));
-    let mut tally = plan.flow.as_ref().map(Flow::tally);
-    let mut last = Instant::now();
-    loop {
-        let done = |ends: &[i64]| {
-            positions
-                .iter()
-                .zip(ends)
-                .all(|(p, end)| p.next_offset() >= *end)
-        };
-        if plan.ends.is_stopped() || plan.ends.get().is_some_and(done) {
-            return Ok(positions);
-        }
-        let message = match consumer.poll(POLL_TIMEOUT) {
-            Some(message) => message.map_err(refused("reading"))?,
-            None if plan.ends.get().is_some() && last.elapsed() > FLUSH_TIMEOUT => {
-                let what = format!("{}: nothing comes before the end offset", topic.name);
-                return Err(LoadError::Timeout(what));
-            }
-            None => continue,
-        };
-        last = Instant::now();
-        let value = message.payload().unwrap_or_default();
-        let seen = positions[message.partition() as usize].record(message.offset(), value);
-        if let Some(tally) = &mut tally {
-            let start = tally.flow.window.start;
-            let due_us = seen.due_us.filter(|_| plan.timed);
-            let due = due_us.map(|us| start + Duration::from_micros(us));
-            tally.add(last, seen.records, seen.bytes);
-            if let Some(due) = due {
-                tally.late(last, due, seen.records);
-            }
-        }
-    }
+    producers
 }
 
 #[cfg(test)]
@@ -480,7 +398,7 @@ mod tests {
         };
         let window = Window::new(Duration::ZERO, Duration::from_secs(3_600));
         let flow = Flow::new("", "", &window);
-        let mut producers = start(&plan, &topic, 1, &flow).unwrap();
+        let mut producers = start(&plan, &topic, 1, &flow);
         while producers.librdkafka[0].account().ledger.sent < 50 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

@@ -9,12 +9,14 @@ use kafka_protocol::ResponseError;
 use serde_json::json;
 
 use super::audience::{Audience, Found, Written};
-use super::fleet::Fleet;
+use super::clients::Consumer;
+use super::fleet::{Fleet, Producers};
+use super::java::Java;
 use super::librdkafka;
 use super::producer::Outcome;
 use super::reader::led;
 use super::shape::Shape;
-use super::{BYTES_PER_MB, Interrupt, Target};
+use super::{BYTES_PER_MB, Client, Interrupt, Target};
 use crate::client::cluster::{LATEST, LEADERS_TIMEOUT, Topic, follow_offsets};
 use crate::client::connection::Connection;
 use crate::error::{LoadError, Result};
@@ -72,7 +74,7 @@ pub struct LoadPlan {
     /// A consumer group whose commits are followed.
     pub sink_group: Option<String>,
     pub verify: bool,
-    pub librdkafka: bool,
+    pub client: Client,
 }
 
 impl LoadPlan {
@@ -177,22 +179,43 @@ async fn measure(
     // Also shows that every leader is ready, so that creation is not measured.
     let first_offsets = interrupt.prepare(follow_offsets(topic, LATEST)).await?;
     let run_id = uuid::Uuid::new_v4().as_u64_pair().0;
-    let fleet = match plan.librdkafka {
-        true => None,
-        false => {
-            let connected = Fleet::connect(plan, topic, run_id, control);
-            Some(interrupt.prepare(connected).await?)
+    let connected = async {
+        let (mut fleet, mut java) = (None, None);
+        match plan.client {
+            Client::Own => fleet = Some(Fleet::connect(plan, topic, run_id, control).await?),
+            Client::Java => java = Some(Java::for_stream(plan, run_id, &first_offsets).await?),
+            Client::Librdkafka => {}
         }
+        let (bootstrap, count) = (
+            &plan.target.bootstrap,
+            plan.tail_readers + plan.past_readers,
+        );
+        let consumers = Consumer::connect(plan.client, java.as_ref(), bootstrap, topic, count);
+        Ok((fleet, consumers.await?, java))
     };
+    let (fleet, consumers, java) = interrupt.prepare(connected).await?;
     let window = Window::new(plan.warmup, plan.measure);
-    let gathered = Audience::gather(plan, topic, &first_offsets, run_id, before, &window);
+    let gathered = Audience::gather(
+        plan,
+        consumers,
+        topic,
+        &first_offsets,
+        run_id,
+        before,
+        &window,
+    );
     let mut audience = gathered.await?;
     let mut flows = vec![Flow::new("", "acknowledged", &window)];
     flows.extend(audience.flows.iter().cloned());
     let mut monitor = Monitor::new(&plan.target, &window, flows.clone());
-    let mut producers = match fleet {
-        Some(fleet) => fleet.start(plan, &flows[0]),
-        None => librdkafka::start(plan, topic, run_id, &flows[0])?,
+    let mut producers = match (fleet, &java) {
+        (Some(fleet), _) => fleet.start(plan, &flows[0]),
+        (_, Some(java)) => {
+            let read = flows.get(1).filter(|_| plan.tail_readers > 0);
+            java.start(&window, Some(&flows[0]), read);
+            Producers::of_java(java.clone())
+        }
+        _ => librdkafka::start(plan, topic, run_id, &flows[0]),
     };
     let early = async {
         tokio::select! {
@@ -204,6 +227,12 @@ async fn measure(
     let cpu = monitor.stop();
     let (outcomes, drained) = producers.finish(interrupt).await;
     let failure = watched.and(drained).err();
+    // Nothing can be verified if a producer did not say what it sent.
+    let is_unaccounted = java.is_some() && outcomes.len() < plan.connections;
+    if is_unaccounted {
+        let silent = || LoadError::Timeout("the Java producers did not finish".into());
+        return Err(failure.unwrap_or_else(silent));
+    }
     if flows[0].counts().records == 0
         && let Some(error) = failure
     {
@@ -309,6 +338,7 @@ pub fn report(plan: &LoadPlan, result: &LoadResult) -> Report {
     let (name, partitions, replicas) = (&plan.topic, plan.partitions, result.replicas);
     let topic = format!("{name}, {partitions} partitions with {replicas} replicas each");
     report.text("topic", "topic", topic);
+    report.text("client", "client", plan.client.name());
     result.measured.report(&mut report, &plan.target);
     let produced = result.produced();
     report.count("records", "records acknowledged", produced.counts.records);

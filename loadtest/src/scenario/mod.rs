@@ -3,6 +3,7 @@
 
 pub mod audience;
 pub mod churn;
+mod clients;
 pub mod commits;
 pub mod consume;
 pub mod consumer_group;
@@ -12,6 +13,7 @@ pub mod fleet;
 pub mod groups;
 pub mod idle_consumer;
 mod interrupt;
+mod java;
 pub mod librdkafka;
 pub mod load;
 pub mod many_partitions;
@@ -26,6 +28,7 @@ pub mod transactions;
 
 use std::pin::Pin;
 
+pub use self::clients::Client;
 pub use self::interrupt::Interrupt;
 use self::load::LoadPlan;
 use crate::args::Scenario;
@@ -68,7 +71,7 @@ pub fn stream(scenario: &Scenario) -> Option<Result<LoadPlan>> {
         _ => return None,
     };
     let plan = args.plan(name).map(|mut plan| {
-        if plan.librdkafka {
+        if plan.client.is_real() {
             // A real client has threads of its own, which only the cores bound.
             plan.target.threads = procstat::cores();
         }

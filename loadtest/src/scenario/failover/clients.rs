@@ -9,32 +9,14 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::client::access::IDEMPOTENCE;
 use crate::client::cluster::{RETRY_INTERVAL, Topic};
-use crate::compare::kafka::{KAFKA_VERSION, cache_dir, class_path};
+use crate::compare::kafka::{cache_dir, class_path};
 use crate::compare::process::Process;
 use crate::error::{LoadError, Result};
-use crate::scenario::librdkafka;
+use crate::scenario::{Client, librdkafka};
 
 const PROGRAM: &str = include_str!("../../../compare/FailoverProducer.java");
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Client {
-    /// The harness, which polls for the new leader every 20 ms
-    Own,
-    /// librdkafka with its default retry settings
-    Librdkafka,
-    /// Apache Kafka's producer with its default settings; needs Java, Maven and a plaintext listener
-    Java,
-}
-
 impl Client {
-    pub fn name(self) -> String {
-        match self {
-            Client::Own => "harness".into(),
-            Client::Librdkafka => format!("librdkafka {}", rdkafka::util::get_rdkafka_version().1),
-            Client::Java => format!("Java kafka-clients {KAFKA_VERSION}"),
-        }
-    }
-
     /// One handle per partition; none for the harness's own client.
     pub(super) async fn start(self, topic: &Topic) -> Result<Vec<Handle>> {
         match self {
