@@ -64,8 +64,8 @@ SEED ?=
 NAME ?= audit
 # Seconds per target of `make fuzz`.
 FUZZ_SECONDS ?= 600
-# Options of `ottla-loadtest compare` for `make bench`: the produce comparison, which takes twenty minutes.
-BENCH ?= --scenario produce --brokers 1,3 --kafka-fsync
+# Options of `ottla-loadtest compare` for `make bench`: the published table, which takes about 22 minutes on two cores.
+BENCH ?= --summary
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
 E2E := OTTLA_BIN=$(OTTLA) cargo test $(TEST_FLAGS) --test e2e -- --nocapture
@@ -207,7 +207,7 @@ bench-console: setup-tests build ## page load times in a large cluster, and the 
 example: build-broker setup-tests ## runs a complete example with local servers: make example NAME=fraud, or logs, audit, cdc, flink
 	deploy/examples/run $(NAME) $(OTTLA)
 
-bench: setup-tests build ## real Apache Kafka and Ottla in one run, one broker and three; make bench BENCH=--all takes hours, BENCH=--list shows the rows
+bench: setup-tests build ## the published comparison with Apache Kafka; make bench BENCH=--all takes hours, BENCH=--list shows the rows
 	$(CARGO_TARGET_DIR)/release/ottla-loadtest compare --ottla-bin $(OTTLA) $(BENCH)
 
 figures: setup-tests build ## p99 during compaction, startup after ten million commits, disk space, many producers, groups and topics, host failure

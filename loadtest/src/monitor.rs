@@ -37,7 +37,8 @@ pub struct Monitor {
     shown: Vec<u64>,
 }
 
-/// Columns of figures over time; `seconds` is when each interval ended.
+/// Columns of figures over time; `seconds` is when each interval ended. An interval without a latency has NaN, which is
+/// null in JSON.
 #[derive(Clone, Debug, Default)]
 pub struct Series(BTreeMap<String, Vec<f64>>);
 
@@ -62,11 +63,12 @@ impl Series {
             .get(name)
             .filter(|column| column.len() >= DRIFT_POINTS_MIN)?;
         let tenth = column.len() / 10;
-        let mean = |values: &[f64]| values.iter().sum::<f64>() / tenth as f64;
-        Some((
-            mean(&column[..tenth]),
-            mean(&column[column.len() - tenth..]),
-        ))
+        let mean = |values: &[f64]| {
+            let known = values.iter().filter(|value| !value.is_nan());
+            let count = known.clone().count();
+            (count > 0).then(|| known.sum::<f64>() / count as f64)
+        };
+        mean(&column[..tenth]).zip(mean(&column[column.len() - tenth..]))
     }
 }
 
@@ -183,9 +185,10 @@ impl Monitor {
             };
             push("mb_per_s", bytes as f64 / BYTES_PER_MB / seconds);
             let latency = flow.latencies.recent();
-            push("p50_ms", latency.p50_ms);
-            push("p99_ms", latency.p99_ms);
-            push("max_ms", latency.max_ms);
+            let known = |ms| if latency.count > 0 { ms } else { f64::NAN };
+            push("p50_ms", known(latency.p50_ms));
+            push("p99_ms", known(latency.p99_ms));
+            push("max_ms", known(latency.max_ms));
         }
         self.series.push("own_cores".into(), used.own_s / seconds);
         if !self.target.pids.is_empty() {
@@ -381,6 +384,27 @@ impl Measurement {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_interval_without_acknowledgements_has_no_latency() {
+        let target = Target {
+            bootstrap: String::new(),
+            access: Default::default(),
+            pids: Vec::new(),
+            threads: 1,
+            progress: false,
+            part: false,
+        };
+        let window = Window::new(Duration::ZERO, Duration::from_secs(3_600));
+        let flow = Flow::new("", "", &window);
+        let mut monitor = Monitor::new(&target, &window, vec![flow.clone()]);
+        monitor.begin().unwrap();
+        monitor.point().unwrap();
+        let acknowledged = window.from + Duration::from_millis(2);
+        flow.tally().late(acknowledged, window.from, 1);
+        monitor.point().unwrap();
+        assert_eq!(monitor.series.json()["p99_ms"], json!([null, 2.0]));
+    }
 
     #[test]
     fn growth_shows_in_tenths() {

@@ -84,7 +84,7 @@ fn unreadable(path: &str) -> LoadError {
 
 /// Fields 14 and 15 of /proc/PID/stat. The second field is the command in parentheses and may hold
 /// spaces and parentheses itself, so counting starts after the last one.
-fn parse_cpu_seconds(stat: &str) -> Option<f64> {
+pub fn parse_cpu_seconds(stat: &str) -> Option<f64> {
     let (_, after) = stat.rsplit_once(')')?;
     let mut fields = after.split_ascii_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;

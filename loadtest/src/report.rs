@@ -172,6 +172,10 @@ impl Report {
         fields.filter_map(|field| Some((field.name.as_str(), field.value.as_f64()?)))
     }
 
+    pub fn field(&self, name: &str) -> Option<&Field> {
+        self.fields.iter().find(|field| field.name == name)
+    }
+
     /// Fields that people see.
     pub fn shown(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|field| !field.text.is_empty())
@@ -179,7 +183,7 @@ impl Report {
 
     /// Names of those who are compared, if that is what this is.
     pub fn columns(&self) -> Option<Vec<&str>> {
-        let columns = self.fields.iter().find(|field| field.name == "columns")?;
+        let columns = self.field("columns")?;
         Some(
             columns
                 .value
@@ -308,6 +312,18 @@ pub fn grouped(value: f64, decimals: usize) -> String {
         out.push(digit);
     }
     out + rest
+}
+
+/// Three digits or so.
+pub fn brief(value: f64) -> String {
+    let decimals = match value.abs() {
+        0.0 => 0,
+        less if less < 1.0 => 3,
+        less if less < 10.0 => 2,
+        less if less < 100.0 => 1,
+        _ => 0,
+    };
+    grouped(value, decimals)
 }
 
 /// The middle of the values, or the mean of the two in the middle. Zero of nothing.

@@ -343,6 +343,31 @@ async fn brokers_are_compared_across_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_summary_shares_a_cluster_and_survives_a_failing_row() {
+    let folder = tempfile::tempdir().unwrap();
+    let markdown = folder.path().join("table.md");
+    let mut command = harness("compare");
+    command.arg("--ottla-bin").arg(binary());
+    command.arg("--work-dir").arg(folder.path());
+    command.arg("--markdown").arg(&markdown);
+    // Only `consume` has `--fetch-bytes`, so the first row fails.
+    let options = "--summary --only=ottla --runs=1 --warm-seconds=1 --fill-records=3000 \
+                   --scenario=latency,consume,consume-cold -- --client=own --fetch-bytes=1000000";
+    command.args(options.split(' '));
+    let output = tokio::task::spawn_blocking(move || command.output());
+    let output = output.await.unwrap().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let parts = &report["parts"];
+    assert!(parts[1]["p50_ms"]["ottla"]["median"].is_null(), "{report}");
+    for read in [&parts[2], &parts[3]] {
+        assert!(read["mb_per_s"]["ottla"]["median"].is_number(), "{report}");
+    }
+    let table = std::fs::read_to_string(markdown).unwrap();
+    assert!(table.contains("| Read from disk, 1 broker: MB/s | built-in |"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn secured_brokers_are_compared() {
     compare("--only=ottla --security=sasl-ssl --acls=50 --scenario=consume").await;
 }

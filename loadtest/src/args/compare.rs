@@ -40,14 +40,21 @@ impl Protocol {
 
 #[derive(Args)]
 pub struct CompareArgs {
-    /// What is measured, one or several with commas between; see --list
-    #[arg(
-        long = "scenario",
-        default_value = "produce",
-        value_delimiter = ',',
-        conflicts_with = "all"
-    )]
+    /// What is measured, one or several with commas between; see --list [default: produce, with --summary all]
+    #[arg(long = "scenario", value_delimiter = ',', conflicts_with = "all")]
     pub scenarios: Vec<String>,
+    /// Measure the published table: short rows with librdkafka and the Java client, on shared clusters
+    #[arg(long, conflicts_with_all = ["all", "bootstrap", "quota_bytes", "warm_records"])]
+    pub summary: bool,
+    /// Write the summary as Markdown
+    #[arg(long, value_name = "FILE", requires = "summary")]
+    pub markdown: Option<PathBuf>,
+    /// Write the summary's chart of end-to-end p99 against throughput, as SVG
+    #[arg(long, value_name = "FILE", requires = "summary")]
+    pub chart: Option<PathBuf>,
+    /// The summary warms one broker for at most this long, and three for twice as long
+    #[arg(long, default_value_t = 20, requires = "summary", value_parser = clap::value_parser!(u64).range(..=3_600))]
+    pub warm_seconds: u64,
     /// Everything that is in the list, which takes hours
     #[arg(long)]
     pub all: bool,

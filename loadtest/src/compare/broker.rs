@@ -143,6 +143,10 @@ impl Contender {
         })
     }
 
+    pub fn is_kafka(&self) -> bool {
+        matches!(self.kind, Kind::Kafka { .. })
+    }
+
     /// Set if it is not for the harness to start and end it.
     pub fn running(&self) -> Option<&Running> {
         match &self.kind {
@@ -172,7 +176,9 @@ impl Contender {
         fs::write(&properties, text)
             .map_err(|cause| LoadError::system("cannot write server.properties", cause))?;
         if let Kind::Kafka { .. } = self.kind {
-            let format = ["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"];
+            // The tool ends before the optimising compiler could pay off.
+            let (quick, tool) = ("-XX:TieredStopAtLevel=1", "kafka.tools.StorageTool");
+            let format = [quick, tool, "format", "-t", CLUSTER_ID, "-c"];
             let command = self.java(&format, &properties);
             let log = folder.join(LOG);
             let process = Process::spawn(&command, Some(&log), &self.environment())?;

@@ -233,14 +233,29 @@ impl<'a> Cluster<'a> {
     /// Stops all, drops their files from the page cache, and starts them.
     pub async fn cool(&mut self) -> Result<()> {
         self.terminate().await?;
-        let drop_pages =
-            "sync -d \"$@\"; for f; do dd if=\"$f\" iflag=nocache count=0 status=none; done";
+        self.drop_pages()?;
+        self.start_again().await.map(drop)
+    }
+
+    /// Like `cool`, but Kafka keeps running: it caches records only in the page cache.
+    pub async fn evict(&mut self) -> Result<()> {
+        match self.contender.is_kafka() {
+            true => self.drop_pages(),
+            false => self.cool().await,
+        }
+    }
+
+    fn drop_pages(&self) -> Result<()> {
+        // A running broker may delete a file meanwhile.
+        let drop_pages = "sync -f \"$0\"; for f; do \
+            dd if=\"$f\" iflag=nocache count=0 status=none || [ ! -e \"$f\" ] || exit; done";
         for folder in &self.folders {
             let dropped = std::process::Command::new("find")
                 .arg(folder)
-                .args([
-                    "-type", "f", "-exec", "sh", "-c", drop_pages, "sh", "{}", "+",
-                ])
+                .args(["-ignore_readdir_race", "-type", "f", "-size", "+0"])
+                .args(["-exec", "sh", "-c", drop_pages])
+                .arg(folder)
+                .args(["{}", "+"])
                 .status();
             let dropped = dropped.map_err(|cause| LoadError::system("cannot start find", cause))?;
             if !dropped.success() {
@@ -248,7 +263,7 @@ impl<'a> Cluster<'a> {
                 return Err(LoadError::Usage(what));
             }
         }
-        self.start_again().await.map(drop)
+        Ok(())
     }
 
     /// Kills all and starts them: milliseconds until they answer, and until every partition of the topic

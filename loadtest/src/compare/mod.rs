@@ -1,8 +1,10 @@
 //! `compare`: real Apache Kafka, Ottla and whatever else runs in turn, the same scenario, each time on a fresh
 //! data folder and a fresh process; medians and ratios. It reports times and never judges them.
 
+mod activity;
 mod broker;
 mod cluster;
+mod figures;
 mod floor;
 pub mod kafka;
 pub mod process;
@@ -10,6 +12,7 @@ mod round;
 mod rows;
 mod security;
 mod sockets;
+mod summary;
 mod table;
 
 use std::fs;
@@ -17,6 +20,7 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use self::broker::Contender;
+use self::figures::label;
 use self::floor::Floor;
 use self::round::{Measured, Round};
 use self::rows::{ROWS, Row};
@@ -28,9 +32,17 @@ use crate::scenario::Interrupt;
 
 pub async fn run(args: &CompareArgs, interrupt: &Interrupt) -> Result<Report> {
     if args.list {
-        return Ok(list());
+        return Ok(if args.summary {
+            summary::list()
+        } else {
+            list()
+        });
     }
     bounded("--runs", args.runs, 1, 1_000)?;
+    if args.summary {
+        check_security(args, &[])?;
+        return summary::run(args, interrupt).await;
+    }
     let wanted = wanted(args)?;
     check_security(args, &wanted)?;
     let contenders = Contender::all(args).await?;
@@ -38,8 +50,8 @@ pub async fn run(args: &CompareArgs, interrupt: &Interrupt) -> Result<Report> {
     let mut report = Report::new("compare");
     let labels: Vec<&str> = contenders.iter().map(|c| c.label.as_str()).collect();
     report.text("contenders", "of", labels.join(", "));
-    let (mut floor, measured) = floor::measure(&work_dir)?;
-    report.parts.push(print(measured, args));
+    let mut floor = Floor::measure(&work_dir)?;
+    report.parts.push(print(floor::report(&[floor]), args));
     let mut whole = true;
     for (brokers, row) in wanted {
         if interrupt.is_set() {
@@ -53,6 +65,8 @@ pub async fn run(args: &CompareArgs, interrupt: &Interrupt) -> Result<Report> {
             args,
             row,
             brokers,
+            client: None,
+            options: &args.options,
             floor,
             interrupt,
         };
@@ -63,11 +77,14 @@ pub async fn run(args: &CompareArgs, interrupt: &Interrupt) -> Result<Report> {
     report.interrupted = interrupt.is_set();
     report.note("medians; the ratios are the last column over each other one");
     if whole {
-        fs::remove_dir_all(&work_dir).map_err(|cause| {
-            LoadError::system(format!("cannot remove {}", work_dir.display()), cause)
-        })?;
+        remove_dir(&work_dir)?;
     }
     Ok(report)
+}
+
+fn remove_dir(folder: &Path) -> Result<()> {
+    fs::remove_dir_all(folder)
+        .map_err(|cause| LoadError::system(format!("cannot remove {}", folder.display()), cause))
 }
 
 /// Shows a row as soon as it is there: others take hours. What is on the terminal then is not shown again at the end.
@@ -109,7 +126,8 @@ fn wanted(args: &CompareArgs) -> Result<Vec<(usize, &'static Row)>> {
         return Ok(all.filter(|(count, row)| *count >= row.least).collect());
     }
     let mut rows = Vec::new();
-    for name in &args.scenarios {
+    let default = args.scenarios.is_empty().then_some("produce");
+    for name in args.scenarios.iter().map(String::as_str).chain(default) {
         let row = ROWS.iter().find(|row| row.name == name);
         let row =
             row.ok_or_else(|| LoadError::Usage(format!("--scenario {name}: see compare --list")))?;
@@ -159,10 +177,15 @@ fn make_work_dir(args: &CompareArgs) -> Result<PathBuf> {
 }
 
 /// One row with so many brokers.
+#[derive(Clone, Copy)]
 struct Comparison<'a> {
     args: &'a CompareArgs,
     row: &'a Row,
     brokers: usize,
+    /// Set in the summary, which measures a row with several clients.
+    client: Option<&'a str>,
+    /// For the scenario that is measured.
+    options: &'a [String],
     floor: Floor,
     interrupt: &'a Interrupt,
 }
@@ -180,11 +203,7 @@ impl Comparison<'_> {
             syncs && (contender.running().is_none() || !self.row.controls())
         };
         let contenders: Vec<&Contender> = contenders.iter().filter(takes_part).collect();
-        let account = |contender: &&Contender| Account {
-            name: contender.name.clone(),
-            ..Account::default()
-        };
-        let mut accounts: Vec<Account> = contenders.iter().map(account).collect();
+        let mut accounts: Vec<Account> = contenders.iter().copied().map(Account::of).collect();
         if contenders.is_empty() {
             let mut report = Report::new(self.row.name);
             report.note(
@@ -208,18 +227,15 @@ impl Comparison<'_> {
                     Some(_) => format!("topic {topic}"),
                     None => folder.display().to_string(),
                 };
-                match Round::measure(self, contender, &folder, topic).await {
+                match Round::measure(*self, contender, &folder, topic).await {
                     Ok(Some(round)) => {
-                        self.tell(account, run, &round);
+                        if self.args.output.talks() {
+                            eprintln!("{}", self.progress(&account.name, run, &round));
+                        }
                         account.rounds.push(round);
                     }
                     Ok(None) => break,
-                    Err(error) => {
-                        account.failure = Some(Failure {
-                            not_verified: matches!(error, LoadError::NotVerified(_)),
-                            what: format!("{error} (see {left})"),
-                        });
-                    }
+                    Err(error) => account.failure = Some(Failure::new(&error, &left)),
                 }
             }
         }
@@ -227,20 +243,17 @@ impl Comparison<'_> {
     }
 
     /// A line for each round, in logs, too: a row takes minutes.
-    fn tell(&self, account: &Account, run: usize, round: &Measured) {
-        if !self.args.output.talks() {
-            return;
-        }
-        let (row, name, runs) = (self.row.name, &account.name, self.args.runs);
+    fn progress(&self, name: &str, run: usize, round: &Measured) -> String {
+        let (title, runs) = (self.title(), self.args.runs);
         let counting = round
             .figures
             .iter()
             .filter(|(name, _)| self.row.counts(name));
         let figures: Vec<_> = counting
-            .map(|(name, value)| format!("{name} {value:.2}"))
+            .map(|(name, value)| format!("{}: {value:.2}", label(name)))
             .collect();
-        let figures = figures.join(", ");
-        eprintln!("{row}, {name}, run {} of {runs}: {figures}", run + 1);
+        let figures = figures.join("; ");
+        format!("{title}, {name}, run {} of {runs}: {figures}", run + 1)
     }
 
     /// What comes of `work`. A signal meanwhile leaves it out: such figures cover less than the others.

@@ -1,6 +1,7 @@
 //! One contender, measured once: started, warmed, measured and ended.
 
 mod degraded;
+mod shared;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
 
+use super::activity::device_read_bytes;
 use super::broker::Contender;
 use super::cluster::Cluster;
 use super::rows::Step;
-use super::{Comparison, sound, verified};
+use super::{Comparison, remove_dir, sound, verified};
 use crate::args::{Cli, Scenario, failover_plan};
 use crate::client::cluster::{EARLIEST, list_offsets, replicas_behind, wait_for_leaders};
 use crate::client::connection::Connection;
@@ -46,17 +48,38 @@ pub struct Measured {
 }
 
 pub struct Round<'a> {
-    of: &'a Comparison<'a>,
+    of: Comparison<'a>,
     cluster: Cluster<'a>,
     topic: String,
     /// By the steps so far.
     written: Written,
+    /// Rows that share a topic fill it once, and verify it once.
+    is_filled: bool,
+    is_read_back: bool,
 }
 
 impl<'a> Round<'a> {
+    /// Starts the brokers. `None` after a signal.
+    pub async fn start(
+        of: Comparison<'a>,
+        contender: &'a Contender,
+        folder: &Path,
+        topic: String,
+    ) -> Result<Option<Self>> {
+        let started = Cluster::start(contender, of.args, of.brokers, of.row.properties, folder);
+        Ok(of.undisturbed(started).await?.map(|cluster| Round {
+            of,
+            cluster,
+            topic,
+            written: Written::default(),
+            is_filled: false,
+            is_read_back: false,
+        }))
+    }
+
     /// What fails leaves its files and topics behind, for a look. `None` after a signal.
     pub async fn measure(
-        of: &'a Comparison<'a>,
+        of: Comparison<'a>,
         contender: &'a Contender,
         folder: &Path,
         topic: String,
@@ -64,15 +87,8 @@ impl<'a> Round<'a> {
         if of.args.output.progress() {
             eprintln!("{}: {}", of.row.name, contender.label);
         }
-        let started = Cluster::start(contender, of.args, of.brokers, of.row.properties, folder);
-        let Some(cluster) = of.undisturbed(started).await? else {
+        let Some(mut round) = Round::start(of, contender, folder, topic).await? else {
             return Ok(None);
-        };
-        let mut round = Round {
-            of,
-            cluster,
-            topic,
-            written: Written::default(),
         };
         let measured = of.undisturbed(round.steps()).await;
         if contender.running().is_some() {
@@ -86,31 +102,33 @@ impl<'a> Round<'a> {
         if measured.is_some() {
             // Killed, as their files go anyway: the last of Kafka's controllers may wait minutes for a quorum to stop.
             drop(round);
-            std::fs::remove_dir_all(folder).map_err(|cause| {
-                LoadError::system(format!("cannot remove {}", folder.display()), cause)
-            })?;
+            remove_dir(folder)?;
         }
         Ok(measured)
     }
 
     async fn steps(&mut self) -> Result<Measured> {
-        let (row, args) = (self.of.row, self.of.args);
-        let mut measured = Measured::default();
-        let started = self.cluster.start_ms.map(|ms| ("start_ms".to_string(), ms));
-        measured.figures.extend(started);
         if self.is_warm() {
             let warm = format!(
                 "produce --topic={} --records={} --warmup-seconds=0 --seconds=600 --no-verify",
                 self.warm_up_topic(),
-                args.warm_records
+                self.of.args.warm_records
             );
             self.scenario(&warm, &[]).await?;
         }
+        self.measure_row().await
+    }
+
+    async fn measure_row(&mut self) -> Result<Measured> {
+        let (row, args) = (self.of.row, self.of.args);
+        let mut measured = Measured::default();
+        let started = self.cluster.start_ms.map(|ms| ("start_ms".to_string(), ms));
+        measured.figures.extend(started);
         // The user's options are for what is measured, or for what was written before.
         let of_user = row.steps.iter().rposition(|step| *step != Step::Recover);
         for (i, step) in row.steps.iter().enumerate() {
             let options = match Some(i) == of_user {
-                true => &args.options[..],
+                true => self.of.options,
                 false => &[],
             };
             let report = self.step(*step, options).await?;
@@ -143,20 +161,17 @@ impl<'a> Round<'a> {
                     .await?,
             ),
             Step::Run(line) => verified(self.scenario(line, options).await?),
+            Step::Fill { .. } if self.is_filled => Ok(Report::new("fill")),
             Step::Fill {
                 records,
                 partitions,
-            } => self.fill(records, partitions, options).await,
-            Step::Read => {
-                // Only counted, so that brokers need not wait for the harness; then read again, and checked.
-                let mut plan = self.reading(options)?;
-                plan.check = Check::Count;
-                let result = consume::run(&plan, self.of.interrupt).await?;
-                let mut report = sound(consume::report(&plan, &result))?;
-                report.notes.retain(|note| note != consume::UNCHECKED);
-                self.read_back().await?;
+            } => {
+                let report = self.fill(records, partitions, options).await?;
+                (self.is_filled, self.is_read_back) = (true, false);
                 Ok(report)
             }
+            Step::Read => self.read(options).await,
+            Step::Evict => self.cluster.evict().await.map(|()| Report::new("evict")),
             Step::Cool => {
                 self.cluster.cool().await?;
                 self.read_warm_up().await?;
@@ -175,6 +190,25 @@ impl<'a> Round<'a> {
             Step::Degraded { partitions } => self.degraded(partitions, options).await,
             Step::LongOutage => self.long_outage(options).await,
         }
+    }
+
+    /// Only counts the records, so that brokers need not wait for the harness; then reads them again, and checks them.
+    async fn read(&mut self, options: &[String]) -> Result<Report> {
+        let mut plan = self.reading(options)?;
+        plan.check = Check::Count;
+        let before = device_read_bytes(&plan.target.pids);
+        let result = consume::run(&plan, self.of.interrupt).await?;
+        let mut report = sound(consume::report(&plan, &result))?;
+        report.notes.retain(|note| note != consume::UNCHECKED);
+        if let Some((before, after)) = before.zip(device_read_bytes(&plan.target.pids)) {
+            let share = after.saturating_sub(before) as f64 / result.measured.bytes().max(1) as f64;
+            report.number("share_from_disk", "", share, 2, "");
+        }
+        if !self.is_read_back {
+            self.read_back().await?;
+            self.is_read_back = true;
+        }
+        Ok(report)
     }
 
     /// The harness's own command line, against these brokers.

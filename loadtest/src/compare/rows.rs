@@ -12,6 +12,8 @@ pub enum Step {
     Read,
     /// All brokers stop, forget what they had in memory (the page cache, too), and start.
     Cool,
+    /// The same, but a JVM keeps running, and so stays warm. Kafka has no cache of its own.
+    Evict,
     /// All brokers are killed and started: until every partition of the topic acknowledges.
     Recover,
     /// The leader of partition 0 is killed, or stopped and started again, under load.
@@ -69,7 +71,7 @@ impl Row {
 
 use Step::{Cool, Degraded, Failover, Fill, LongOutage, Read, Recover, Return, Run};
 
-const STREAM: &[&str] = &[
+pub const STREAM: &[&str] = &[
     "mb_per_s",
     "broker_cpu_s_per_gb",
     "p50_ms",
@@ -80,14 +82,14 @@ const STREAM: &[&str] = &[
     "own_cpu_s_per_gb",
     "machine_busy_cores",
 ];
-const SMALL: &[&str] = &[
+pub const SMALL: &[&str] = &[
     "records_per_s",
     "p50_ms",
     "p99_ms",
     "p999_ms",
     "broker_cpu_us_per_request",
 ];
-const END_TO_END: &[&str] = &[
+pub const END_TO_END: &[&str] = &[
     "read_p50_ms",
     "read_p99_ms",
     "read_max_ms",
@@ -95,7 +97,7 @@ const END_TO_END: &[&str] = &[
 ];
 const READ: &[&str] = &["mb_per_s", "broker_cpu_s_per_gb", "own_cores"];
 const MADE: &[&str] = &["created_ms", "acknowledged_ms"];
-const SILENCE: &[&str] = &["silence_ms", "silence_median_ms", "usual_ms"];
+pub const SILENCE: &[&str] = &["silence_ms", "silence_median_ms", "usual_ms"];
 const DEGRADED: &[&str] = &[
     "mb_per_s",
     "healthy_mb_per_s",
@@ -114,7 +116,7 @@ const FILL: Step = Fill {
     partitions: 16,
 };
 
-const fn row(
+pub const fn row(
     name: &'static str,
     what: &'static str,
     steps: &'static [Step],

@@ -5,9 +5,15 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::Comparison;
+use super::broker::Contender;
+use super::figures::{Better, better, label};
 use super::round::{Measured, SHARE_OF_QUOTA};
 use crate::args::Protocol;
+use crate::error::LoadError;
 use crate::report::{Report, grouped, median};
+
+/// A contender is marked as better only if it leads by this share.
+const LEAD_MIN: f64 = 0.02;
 
 /// One contender in one row: what its rounds came to, and what went wrong in the end.
 #[derive(Default)]
@@ -23,7 +29,24 @@ pub struct Failure {
     pub what: String,
 }
 
+impl Failure {
+    /// `left` names what was kept for inspection.
+    pub fn new(error: &LoadError, left: &str) -> Failure {
+        Failure {
+            not_verified: matches!(error, LoadError::NotVerified(_)),
+            what: format!("{error} (see {left})"),
+        }
+    }
+}
+
 impl Account {
+    pub fn of(contender: &Contender) -> Account {
+        Account {
+            name: contender.name.clone(),
+            ..Account::default()
+        }
+    }
+
     /// Each round that has the figure. Who has lost a record has none at all: none of its others was worth more.
     fn having(&self, figure: &str) -> Vec<(f64, &Measured)> {
         if self.failure.as_ref().is_some_and(|f| f.not_verified) {
@@ -66,11 +89,17 @@ impl Account {
 }
 
 impl Comparison<'_> {
+    pub fn title(&self) -> String {
+        let title = format!("{}, {}", self.row.name, brokers(self.brokers));
+        match self.client {
+            Some(client) => format!("{title}, {client}"),
+            None => title,
+        }
+    }
+
     /// One line per figure: the median of each contender and the last one's share of the others'.
     pub fn report(&self, accounts: &[Account]) -> Report {
-        let count = self.brokers;
-        let brokers = if count == 1 { "broker" } else { "brokers" };
-        let mut report = Report::new(&format!("{}, {count} {brokers}", self.row.name));
+        let mut report = Report::new(&self.title());
         let (args, mut options) = (self.args, Vec::new());
         if args.security != Protocol::Plaintext {
             options.push(format!("over {}", args.security.name()));
@@ -80,22 +109,21 @@ impl Comparison<'_> {
             args.quota_bytes
                 .map(|bytes| format!("with a quota of {bytes} bytes/s")),
         );
-        options.extend_from_slice(&args.options);
+        options.extend_from_slice(self.options);
         let options = options.join(" ");
         report.text("what", "", format!("{} {options}", self.row.what).trim());
         let names: Vec<&str> = accounts.iter().map(|account| &account.name[..]).collect();
-        let heads: String = names.iter().map(|name| format!("{name:>14}")).collect();
-        report.value("columns", "", heads, json!(names));
+        add_columns(&mut report, &names);
         for figure in self.figures() {
             let values = accounts
                 .iter()
                 .map(|account| (&account.name[..], account.values(&figure)));
-            let (text, json) = line(&values.collect::<Vec<_>>());
-            report.value(&figure, &figure, text, json);
+            let (text, json) = line(&values.collect::<Vec<_>>(), better(&figure));
+            report.value(&figure, label(&figure), text, json);
         }
         if !self.row.floor.is_empty() {
             for (name, value) in self.floor.under(self.row.floor) {
-                report.number(name, name, value, 3, "");
+                report.number(name, label(name), value, 3, "");
             }
         }
         self.add_charts(&mut report, accounts);
@@ -140,7 +168,7 @@ impl Comparison<'_> {
     }
 
     /// All that the row has, whether anybody came so far or not.
-    fn figures(&self) -> Vec<String> {
+    pub fn figures(&self) -> Vec<String> {
         let mut figures = vec!["start_ms".to_string()];
         for figure in self.row.figures {
             figures.push(figure.to_string());
@@ -150,12 +178,45 @@ impl Comparison<'_> {
             }
         }
         figures.extend(self.args.quota_bytes.map(|_| SHARE_OF_QUOTA.to_string()));
+        figures.extend(self.client.map(|_| "jit_cores".to_string()));
         figures
     }
 }
 
+pub fn brokers(count: usize) -> String {
+    format!("{count} broker{}", if count == 1 { "" } else { "s" })
+}
+
+/// The heads of the columns that `line` fills.
+pub fn add_columns(report: &mut Report, names: &[&str]) {
+    let mut heads: String = names.iter().map(|name| format!("{name:>14}")).collect();
+    if names.len() > 1 {
+        heads += &format!("{:>10}", "ratio").repeat(names.len() - 1);
+        heads += "  better";
+    }
+    report.value("columns", "", heads, json!(names));
+}
+
+/// The contender that is clearly ahead of all others that have a value.
+fn winner<'a>(medians: &[(&'a str, Option<f64>)], better: Better) -> Option<&'a str> {
+    let sign = match better {
+        Better::Higher => -1.0,
+        Better::Lower => 1.0,
+        Better::Neither => return None,
+    };
+    let costs = medians
+        .iter()
+        .filter_map(|(name, middle)| Some((*name, sign * (*middle)?)));
+    let mut costs: Vec<(&str, f64)> = costs.collect();
+    costs.sort_by(|a, b| a.1.total_cmp(&b.1));
+    let [(name, best), (_, next), ..] = costs[..] else {
+        return None;
+    };
+    (next - best > LEAD_MIN * next.abs()).then_some(name)
+}
+
 /// `-` for who has no value.
-fn line(values: &[(&str, Vec<f64>)]) -> (String, Value) {
+fn line(values: &[(&str, Vec<f64>)], better: Better) -> (String, Value) {
     let (mut text, mut members, mut medians) = (String::new(), Map::new(), Vec::new());
     for (contender, values) in values {
         let middle = (!values.is_empty()).then(|| median(values));
@@ -165,7 +226,7 @@ fn line(values: &[(&str, Vec<f64>)]) -> (String, Value) {
         text += &format!("{shown:>14}");
         let both = json!({"median": middle, "runs": values});
         members.insert(contender.to_string(), both);
-        medians.push((contender, middle));
+        medians.push((*contender, middle));
     }
     let (last, others) = medians.split_last().expect("somebody was measured");
     for (contender, middle) in others {
@@ -173,6 +234,10 @@ fn line(values: &[(&str, Vec<f64>)]) -> (String, Value) {
         let ratio = ratio.map(|(last, middle)| last / middle);
         text += &ratio.map_or(format!("{:>10}", "-"), |ratio| format!("{ratio:>9.2}x"));
         members.insert(format!("{}_over_{contender}", last.0), json!(ratio));
+    }
+    if let Some(name) = winner(&medians, better) {
+        text += &format!("  {name}");
+        members.insert("better".into(), json!(name));
     }
     (text, Value::Object(members))
 }
@@ -184,21 +249,34 @@ mod tests {
 
     #[test]
     fn a_line_has_medians_and_their_ratios() {
-        let (text, json) = line(&[
-            ("kafka", vec![2.0, 4.0, 3.0]),
-            ("ottla", vec![1.5, 1.5, 9.0]),
-        ]);
+        let (text, json) = line(
+            &[
+                ("kafka", vec![2.0, 4.0, 3.0]),
+                ("ottla", vec![1.5, 1.5, 9.0]),
+            ],
+            Better::Lower,
+        );
         assert_eq!(
             text,
-            format!("{:>14}{:>14}{:>10}", "3.000", "1.500", "0.50x")
+            format!("{:>14}{:>14}{:>10}  ottla", "3.000", "1.500", "0.50x")
         );
         assert_eq!(
             json["kafka"],
             json!({"median": 3.0, "runs": [2.0, 4.0, 3.0]})
         );
         assert_eq!(json["ottla_over_kafka"], json!(0.5));
-        let (text, _) = line(&[("kafka", vec![1234.0])]);
+        let (text, _) = line(&[("kafka", vec![1234.0])], Better::Lower);
         assert_eq!(text, format!("{:>14}", "1,234.0"));
+    }
+
+    #[test]
+    fn only_a_clear_lead_is_marked() {
+        let of = |a, b, better| winner(&[("a", a), ("b", b)], better);
+        assert_eq!(of(Some(1.0), Some(2.0), Better::Higher), Some("b"));
+        assert_eq!(of(Some(-1.0), Some(2.0), Better::Lower), Some("a"));
+        assert_eq!(of(Some(1.0), Some(2.0), Better::Neither), None);
+        assert_eq!(of(Some(100.0), Some(101.0), Better::Higher), None);
+        assert_eq!(of(None, Some(2.0), Better::Higher), None);
     }
 
     fn account(name: &str, values: &[f64], failure: Option<bool>) -> Account {

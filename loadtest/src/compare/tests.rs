@@ -13,14 +13,16 @@ use crate::scenario::groups;
 use crate::stub::{Fault, Stub};
 use crate::verify::Findings;
 
-const FLOOR: Floor = Floor {
+pub const FLOOR: Floor = Floor {
     file_mb_per_s: 500.0,
+    file_pattern: "O_DIRECT overwrite",
     file_ms: 1.0,
+    file_ms_pattern: "buffered overwrite",
     loopback_mb_per_s: 2_000.0,
     loopback_ms: 0.1,
 };
 
-fn args(line: &str) -> CompareArgs {
+pub fn args(line: &str) -> CompareArgs {
     let words = ["ottla-loadtest", "compare"].into_iter();
     let cli = Cli::parse_with_defaults(words.chain(line.split_whitespace())).unwrap();
     match cli.scenario {
@@ -37,6 +39,8 @@ pub fn comparison(row: &str, look: impl FnOnce(&Comparison<'_>)) {
         args: &args(""),
         row: ROWS.iter().find(|known| known.name == row).unwrap(),
         brokers: 1,
+        client: None,
+        options: &[],
         floor: FLOOR,
         interrupt: &Interrupt::listen().unwrap(),
     });
@@ -90,6 +94,17 @@ fn all_replicas_together_are_related_to_the_file() {
 }
 
 #[test]
+fn every_figure_has_a_label() {
+    for row in ROWS {
+        comparison(row.name, |comparison| {
+            for figure in comparison.figures() {
+                assert_ne!(label(&figure), figure);
+            }
+        });
+    }
+}
+
+#[test]
 fn names_are_unique() {
     let names: BTreeSet<&str> = ROWS.iter().map(|row| row.name).collect();
     assert_eq!(names.len(), ROWS.len());
@@ -135,6 +150,8 @@ async fn a_signal_leaves_no_topic_on_a_broker_that_runs_on() {
         args: &args,
         row: &ROWS[0],
         brokers: 1,
+        client: None,
+        options: &[],
         floor: FLOOR,
         interrupt: &interrupt,
     };
@@ -146,7 +163,7 @@ async fn a_signal_leaves_no_topic_on_a_broker_that_runs_on() {
         }
         signals.send_modify(|signals| signals.extend([Instant::now(); 2]));
     };
-    let round = Round::measure(&comparison, &contenders[0], Path::new(""), "t".into());
+    let round = Round::measure(comparison, &contenders[0], Path::new(""), "t".into());
     let (measured, ()) = tokio::join!(round, stop);
     assert!(measured.unwrap().is_none());
     assert!(!exists(&mut control, "t").await.unwrap());

@@ -32,26 +32,36 @@ pub struct Line {
     pub colour: usize,
     /// Of the other run.
     pub other: bool,
+    /// A y of NaN is a gap in the line.
     pub points: Vec<(f64, f64)>,
+}
+
+/// An interval in which no record was acknowledged or read.
+pub struct Stall {
+    pub from: f64,
+    pub to: f64,
+    /// Of the line that it belongs to; `None` if it belongs to all.
+    pub colour: Option<usize>,
 }
 
 pub struct Chart {
     pub title: String,
     pub unit: &'static str,
     pub lines: Vec<Line>,
+    pub stalls: Vec<Stall>,
     pub x: Scale,
     pub y: Scale,
 }
 
 /// A range of values laid on a length.
-struct Axis {
+pub struct Axis {
     scale: Scale,
     least: f64,
     most: f64,
 }
 
 impl Axis {
-    fn new(scale: Scale, values: impl Iterator<Item = f64> + Clone) -> Axis {
+    pub fn new(scale: Scale, values: impl Iterator<Item = f64> + Clone) -> Axis {
         let most = values.clone().fold(0.0, f64::max);
         let (least, most) = match scale {
             Scale::Linear => (0.0, step(most) * (most / step(most)).ceil()),
@@ -70,7 +80,7 @@ impl Axis {
     }
 
     /// Between 0 and 1.
-    fn place(&self, value: f64) -> f64 {
+    pub fn place(&self, value: f64) -> f64 {
         let value = match self.scale {
             Scale::Linear | Scale::Seconds => value,
             Scale::Log => value.max(1e-3).log10(),
@@ -79,7 +89,7 @@ impl Axis {
         ((value - self.least) / (self.most - self.least).max(1e-9)).clamp(0.0, 1.0)
     }
 
-    fn ticks(&self) -> Vec<(f64, String)> {
+    pub fn ticks(&self) -> Vec<(f64, String)> {
         match self.scale {
             Scale::Linear | Scale::Seconds => {
                 let step = step(self.most);
@@ -125,7 +135,7 @@ impl Chart {
         if self
             .lines
             .iter()
-            .all(|line| line.points.iter().all(|(_, y)| *y == 0.0))
+            .all(|line| line.points.iter().all(|(_, y)| *y == 0.0 || y.is_nan()))
         {
             return None;
         }
@@ -163,6 +173,16 @@ impl Chart {
                 "<text x=\"{at:.1}\" y=\"{below}\" text-anchor=\"middle\">{label}{unit}</text>"
             );
         }
+        for stall in &self.stalls {
+            let colour = stall.colour.map(|colour| format!(" s{}", colour % COLOURS));
+            let (left, right) = (to_x(stall.from), to_x(stall.to));
+            let _ = write!(
+                out,
+                "<path class=\"stall{}\" d=\"M{left:.1} {TOP}H{right:.1}V{}H{left:.1}\"/>",
+                colour.unwrap_or_default(),
+                HEIGHT - BOTTOM
+            );
+        }
         let mut legend_x = 4.0;
         for line in &self.lines {
             let class = format!(
@@ -170,16 +190,15 @@ impl Chart {
                 line.colour % COLOURS,
                 if line.other { " other" } else { "" }
             );
-            let path: Vec<String> = line
-                .points
-                .iter()
-                .map(|(x, y)| format!("{:.1} {:.1}", to_x(*x), to_y(*y)))
-                .collect();
-            let _ = write!(
-                out,
-                "<path class=\"line {class}\" d=\"M{}\"/>",
-                path.join("L")
-            );
+            let mut path = String::new();
+            for piece in line.points.split(|(_, y)| y.is_nan()) {
+                for (i, (x, y)) in piece.iter().enumerate() {
+                    // `h0` makes a lone point visible.
+                    let (command, dot) = if i == 0 { ("M", "h0") } else { ("L", "") };
+                    let _ = write!(path, "{command}{:.1} {:.1}{dot}", to_x(*x), to_y(*y));
+                }
+            }
+            let _ = write!(out, "<path class=\"line {class}\" d=\"{path}\"/>");
             if !line.label.is_empty() && self.lines.len() > 1 {
                 let (dash, text) = (legend_x + 12.0, legend_x + 16.0);
                 let _ = write!(
@@ -190,6 +209,14 @@ impl Chart {
                 );
                 legend_x = text + line.label.len() as f64 * 6.0 + 12.0;
             }
+        }
+        if !self.stalls.is_empty() {
+            let _ = write!(
+                out,
+                "<path class=\"stall\" d=\"M{legend_x} 22h12v10h-12\"/><text x=\"{}\" y=\"31\">stall</text>",
+                legend_x + 16.0
+            );
+            legend_x += 52.0;
         }
         if self.lines.iter().any(|line| line.other) {
             let _ = write!(

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::chart::{Chart, Line, Scale};
+use super::chart::{Chart, Line, Scale, Stall};
 use crate::report::Report;
 
 /// How the columns of each flow begin, and what its latencies are called.
@@ -32,7 +32,8 @@ fn of_run(report: &Report, against: Option<&Value>) -> Vec<Option<String>> {
             let (now, earlier) = (track(now, column), track(earlier, column));
             (*label, now, earlier)
         });
-        draw(title, unit, (Scale::Seconds, y), lines)
+        let stalls = stalls(now, &columns[0].0, None);
+        draw(title, unit, (Scale::Seconds, y), lines, stalls)
     };
     let rates = FLOWS.map(|(prefix, flow)| (format!("{prefix}mb_per_s"), flow));
     let mut charts = vec![over_time("Throughput", "MB/s", Scale::Linear, &rates)];
@@ -46,7 +47,13 @@ fn of_run(report: &Report, against: Option<&Value>) -> Vec<Option<String>> {
         (flow.as_str(), quantiles(Some(curve)), quantiles(earlier))
     });
     let axes = (Scale::Nines, Scale::Log);
-    charts.push(draw("Latency by percentile", "ms", axes, curves));
+    charts.push(draw(
+        "Latency by percentile",
+        "ms",
+        axes,
+        curves,
+        Vec::new(),
+    ));
     let cores = [("broker_cores", "brokers"), ("own_cores", "harness")];
     let cores = cores.map(|(column, label)| (column.to_string(), label));
     charts.push(over_time("CPU", "cores", Scale::Linear, &cores));
@@ -68,7 +75,10 @@ fn of_comparison(
             let of = |series: Option<&Value>| track(series?.get(*name), column);
             (*name, of(now), of(earlier))
         });
-        draw(title, unit, (Scale::Seconds, y), lines)
+        let stalls = contenders.iter().enumerate().flat_map(|(colour, name)| {
+            stalls(now.and_then(|all| all.get(*name)), column, Some(colour))
+        });
+        draw(title, unit, (Scale::Seconds, y), lines, stalls.collect())
     };
     let mut charts = Vec::new();
     for (prefix, flow) in FLOWS {
@@ -88,7 +98,13 @@ fn of_comparison(
             (*name, of(report.curves.get(*name)), of(earlier))
         });
         let title = format!("Latency by percentile until {flow}");
-        charts.push(draw(&title, "ms", (Scale::Nines, Scale::Log), curves));
+        charts.push(draw(
+            &title,
+            "ms",
+            (Scale::Nines, Scale::Log),
+            curves,
+            Vec::new(),
+        ));
     }
     charts.push(over_time("CPU", "cores", Scale::Linear, "broker_cores"));
     charts.push(over_time("Memory", "MB", Scale::Linear, "broker_rss_mb"));
@@ -101,6 +117,7 @@ fn draw<'a>(
     unit: &'static str,
     (x, y): (Scale, Scale),
     lines: impl Iterator<Item = (&'a str, Option<Points>, Option<Points>)>,
+    stalls: Vec<Stall>,
 ) -> Option<String> {
     let mut drawn = Vec::new();
     for (colour, (label, now, earlier)) in lines.enumerate() {
@@ -122,20 +139,46 @@ fn draw<'a>(
         title: title.to_string(),
         unit,
         lines: drawn,
+        stalls,
         x,
         y,
     };
     chart.svg()
 }
 
-/// A column over time.
+/// A column over time. An interval without a latency is NaN; the JSON has null there, or 0 if it is from release 0.2.
 fn track(series: Option<&Value>, column: &str) -> Option<Points> {
     let numbers = |name: &str| -> Option<Vec<f64>> {
-        let values = series?.get(name)?.as_array()?;
-        Some(values.iter().filter_map(Value::as_f64).collect())
+        let values = series?.get(name)?.as_array()?.iter().map(Value::as_f64);
+        let is_known = |value: &f64| *value > 0.0 || !name.ends_with("_ms");
+        Some(
+            values
+                .map(|v| v.filter(is_known).unwrap_or(f64::NAN))
+                .collect(),
+        )
     };
     let points = numbers("seconds")?.into_iter().zip(numbers(column)?);
     Some(points.collect())
+}
+
+/// The intervals in which the flow of a latency column moved nothing. Other columns have none.
+fn stalls(series: Option<&Value>, column: &str, colour: Option<usize>) -> Vec<Stall> {
+    let mut suffixes = ["p50_ms", "p99_ms"].iter();
+    let prefix = suffixes.find_map(|suffix| column.strip_suffix(suffix));
+    let rates = prefix.and_then(|prefix| track(series, &format!("{prefix}mb_per_s")));
+    let both = rates.zip(track(series, column)).unwrap_or_default();
+    let (mut stalls, mut from) = (Vec::<Stall>::new(), 0.0);
+    for ((to, rate), (_, latency)) in both.0.into_iter().zip(both.1) {
+        // Records that were due in the warm-up have no latency either, but they move.
+        if rate == 0.0 && latency.is_nan() {
+            match stalls.last_mut() {
+                Some(last) if last.to == from => last.to = to,
+                _ => stalls.push(Stall { from, to, colour }),
+            }
+        }
+        from = to;
+    }
+    stalls
 }
 
 /// How many records took how long: the worst one in ten, hundred, thousand.
@@ -151,6 +194,26 @@ fn quantiles(curve: Option<&Value>) -> Option<Points> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn an_interval_without_acknowledgements_is_a_stall() {
+        let series = json!({
+            "seconds": [1, 2, 3, 4, 5], "mb_per_s": [9, 9, 0, 0, 9], "p50_ms": [null, 20, null, 0, 900]
+        });
+        let found = stalls(Some(&series), "p50_ms", None);
+        let found: Vec<_> = found.iter().map(|stall| (stall.from, stall.to)).collect();
+        assert_eq!(found, [(2.0, 4.0)]);
+        let mut report = Report::new("produce");
+        report.series = Some(series);
+        let [throughput, latency] = &charts(&report, None)[..] else {
+            panic!("there are two columns");
+        };
+        assert!(!throughput.contains("stall"), "{throughput}");
+        assert!(latency.contains(">stall<") && !latency.contains("NaN"));
+        // The two points are not connected, and the axis does not reach down to zero.
+        assert_eq!(latency.matches("h0").count(), 2, "{latency}");
+        assert!(!latency.contains(">0.001<"), "{latency}");
+    }
 
     #[test]
     fn a_comparison_has_a_line_for_each_contender() {

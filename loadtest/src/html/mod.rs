@@ -2,13 +2,14 @@
 
 mod chart;
 mod charts;
+pub mod rates;
 
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
 use self::charts::charts;
-use crate::report::{Report, grouped};
+use crate::report::{Report, brief};
 
 const STYLE: &str = include_str!("style.css");
 
@@ -127,7 +128,8 @@ fn comparison(out: &mut String, report: &Report, columns: &[&str], against: Opti
     let of_all = |value: &Value| value.is_string() || value.is_number();
     for field in report.shown().filter(|field| of_all(&field.value)) {
         let (label, text) = (escape(&field.label), escape(&field.text));
-        let _ = writeln!(out, "<p>{label} {text}</p>");
+        let colon = if label.is_empty() { "" } else { ": " };
+        let _ = writeln!(out, "<p>{label}{colon}{text}</p>");
     }
     let (last, others) = columns.split_last().unwrap_or((&"", &[]));
     let heads = columns
@@ -137,7 +139,15 @@ fn comparison(out: &mut String, report: &Report, columns: &[&str], against: Opti
         .iter()
         .map(|name| format!("<th>{last} / {}</th>", escape(name)));
     let heads: String = heads.chain(ratios).collect();
-    let _ = writeln!(out, "<table class=\"compare\"><tr><th></th>{heads}</tr>");
+    let better = if others.is_empty() {
+        ""
+    } else {
+        "<th>better</th>"
+    };
+    let _ = writeln!(
+        out,
+        "<table class=\"compare\"><tr><th></th>{heads}{better}</tr>"
+    );
     for field in report.shown() {
         let Some(members) = field.value.as_object() else {
             continue;
@@ -170,7 +180,11 @@ fn comparison(out: &mut String, report: &Report, columns: &[&str], against: Opti
             let shown = ratio
                 .map(|ratio| format!("{ratio:.2}x"))
                 .unwrap_or_default();
-            let _ = write!(out, "<td><b>{shown}</b></td>");
+            let _ = write!(out, "<td>{shown}</td>");
+        }
+        if !others.is_empty() {
+            let better = field.value["better"].as_str().unwrap_or_default();
+            let _ = write!(out, "<td><b>{}</b></td>", escape(better));
         }
         let _ = writeln!(out, "</tr>");
     }
@@ -191,18 +205,6 @@ pub fn escape(text: &str) -> String {
         .replace('<', "&lt;")
         .replace('>', "&gt;");
     text.replace('"', "&quot;")
-}
-
-/// Three digits or so.
-fn brief(value: f64) -> String {
-    let decimals = match value.abs() {
-        0.0 => 0,
-        less if less < 1.0 => 3,
-        less if less < 10.0 => 2,
-        less if less < 100.0 => 1,
-        _ => 0,
-    };
-    grouped(value, decimals)
 }
 
 /// The time in UTC (days since 1970 to a date by eras of 400 years).
@@ -253,7 +255,8 @@ mod tests {
         let compared = |ottla: f64| {
             let mut row = Report::new("produce, 1 broker");
             row.value("columns", "", "names", json!(["kafka", "ottla"]));
-            let medians = json!({"kafka": {"median": 50.0}, "ottla": {"median": ottla}});
+            let medians =
+                json!({"kafka": {"median": 50.0}, "ottla": {"median": ottla}, "better": "ottla"});
             row.value("mb_per_s", "mb_per_s", "medians", medians);
             let mut whole = Report::new("compare");
             whole.parts.push(row);
@@ -263,6 +266,7 @@ mod tests {
         let both = page(&compared(50.0), Some(&earlier));
         assert!(both.contains("50.0 <small>+25.0%</small>"), "{both}");
         assert!(both.contains("50.0 <small>+0.0%</small>"), "{both}");
+        assert!(both.contains("<td><b>ottla</b></td></tr>"), "{both}");
         let other = page(&compared(50.0), Some(&json!({"scenario": "produce"})));
         assert!(other.contains("has no such part"), "{other}");
         assert!(!page(&compared(50.0), None).contains("no such part"));
