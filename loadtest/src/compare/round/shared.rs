@@ -12,8 +12,7 @@ use crate::error::Result;
 /// Bulk writes and reads, small requests, and a steady rate. The JIT compiler counts calls, so the built-in client adds
 /// as many requests as possible. Real clients use other protocol versions, and thus other code.
 const WARM_UP: [&str; 4] = [
-    "produce --client=librdkafka --seconds=1 --consumers=1 --rate=100 \
-     --command-property=fetch.queue.backoff.ms=10",
+    "produce --client=librdkafka --seconds=1 --consumers=1 --rate=100",
     "many-producers --idempotent --seconds=2",
     "many-producers --client=librdkafka --connections=8 --seconds=1",
     "end-to-end --client=librdkafka --rate=10000/s --seconds=1.5",

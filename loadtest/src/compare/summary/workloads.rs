@@ -42,7 +42,7 @@ pub struct Case {
 }
 
 /// The Java client's JIT compiler needs a longer warm-up.
-const JAVA_WARM_UP: &[Client] = &[(JAVA, "--warmup-seconds=3")];
+const JAVA_WARM_UP: &[Client] = &[(JAVA, "--warmup-seconds=2.5")];
 /// librdkafka's queue is as large as the Java producer's buffer. Its default takes seconds to drain.
 const BULK: &[Client] = &[
     (
@@ -51,11 +51,9 @@ const BULK: &[Client] = &[
     ),
     (
         JAVA,
-        "--warmup-seconds=3 --command-property=batch.size=262144",
+        "--warmup-seconds=5 --command-property=batch.size=262144",
     ),
 ];
-/// By default librdkafka pauses for a second when its queue is full.
-const READERS: &[Client] = &[(LIBRDKAFKA, "--command-property=fetch.queue.backoff.ms=10")];
 const READ: &[&str] = &[
     "mb_per_s",
     "broker_cpu_s_per_gb",
@@ -113,7 +111,7 @@ const fn end_to_end(brokers: usize, row: Row) -> Workload {
 
 const fn consume(name: &'static str, what: &'static str, steps: &'static [Step]) -> Workload {
     Workload {
-        options: READERS,
+        options: &[],
         lines: &[("mb_per_s", "MB/s")],
         ..workload(name, 1, row(name, what, steps, READ))
     }
