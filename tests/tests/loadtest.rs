@@ -97,6 +97,28 @@ async fn real_kafka_share_consumers_are_measured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn real_kafka_producers_and_consumers_are_measured() {
+    let broker = Broker::start().await;
+    let mut produced = 0;
+    for (scenario, options, latency) in [
+        ("produce", "--command-property=batch.size=65536", "p50_ms"),
+        ("many-producers", "--connections=4 --records=200", "p50_ms"),
+        ("end-to-end", "--rate=2000/s", "read_p50_ms"),
+    ] {
+        let options = QUICK.into_iter().chain(options.split(' '));
+        let options: Vec<_> = options.chain(["--client=java"]).collect();
+        let report = run(&broker, scenario, &options).await;
+        assert_eq!(report["verified"], true, "{report}");
+        assert_eq!(report["verified_batches"], report["records"], "{report}");
+        assert!(report[latency].as_f64() > Some(0.0), "{report}");
+        produced += report["records"].as_u64().unwrap();
+    }
+    assert_eq!(produced, 4_200);
+    let report = run(&broker, "consume", &["--topic=t", "--client=java"]).await;
+    assert_eq!(report["records"], produced, "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_scenario_measures_and_verifies() {
     let broker = Broker::start().await;
     for (scenario, options) in [
@@ -318,6 +340,31 @@ async fn compare(options: &str) -> Value {
 async fn brokers_are_compared_across_restarts() {
     let report = compare("--only=ottla --scenario=consume,consume-cold,recovery").await;
     assert_eq!(report["parts"].as_array().map(Vec::len), Some(4));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_summary_shares_a_cluster_and_survives_a_failing_row() {
+    let folder = tempfile::tempdir().unwrap();
+    let markdown = folder.path().join("table.md");
+    let mut command = harness("compare");
+    command.arg("--ottla-bin").arg(binary());
+    command.arg("--work-dir").arg(folder.path());
+    command.arg("--markdown").arg(&markdown);
+    // Only `consume` has `--fetch-bytes`, so the first row fails.
+    let options = "--summary --only=ottla --runs=1 --warm-seconds=1 --fill-records=3000 \
+                   --scenario=latency,consume,consume-cold -- --client=own --fetch-bytes=1000000";
+    command.args(options.split(' '));
+    let output = tokio::task::spawn_blocking(move || command.output());
+    let output = output.await.unwrap().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let parts = &report["parts"];
+    assert!(parts[1]["p50_ms"]["ottla"]["median"].is_null(), "{report}");
+    for read in [&parts[2], &parts[3]] {
+        assert!(read["mb_per_s"]["ottla"]["median"].is_number(), "{report}");
+    }
+    let table = std::fs::read_to_string(markdown).unwrap();
+    assert!(table.contains("| Read from disk, 1 broker: MB/s | built-in |"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
