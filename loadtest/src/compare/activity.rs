@@ -77,6 +77,15 @@ impl JitWatch {
         }
     }
 
+    /// Sets the nice value of the compiler threads. Lowering it needs CAP_SYS_NICE, and is skipped without.
+    pub fn renice(&self, nice: i8) {
+        if !self.threads.is_empty() {
+            let ids = self.threads.iter().map(|(_, id, _)| id.to_string());
+            let mut renice = Command::new("renice");
+            let _ = renice.args([&nice.to_string(), "-p"]).args(ids).output();
+        }
+    }
+
     /// The mean since the start, without threads that have ended.
     pub fn cores(&self) -> f64 {
         let used =

@@ -26,6 +26,15 @@ const PARTITIONS: u32 = 16;
 impl<'a> Round<'a> {
     /// Repeats every kind of load until JIT compilation has ended, or the time is up. Ottla gets one cycle.
     pub async fn warm_for_all(&mut self, limit: Duration, has_java: bool) -> Result<()> {
+        // With few cores, compilation competes with the load and would take much longer.
+        let compilers = JitWatch::start(&self.cluster.pids());
+        compilers.renice(-10);
+        let warmed = self.repeat_warm_up(limit, has_java).await;
+        compilers.renice(0);
+        warmed
+    }
+
+    async fn repeat_warm_up(&mut self, limit: Duration, has_java: bool) -> Result<()> {
         self.topic = stream_topic(PARTITIONS);
         let (start, mut java) = (Instant::now(), has_java.then_some(JAVA_WARM_UP));
         loop {

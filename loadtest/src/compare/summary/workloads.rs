@@ -42,17 +42,14 @@ pub struct Case {
 }
 
 /// The Java client's JIT compiler needs a longer warm-up.
-const JAVA_WARM_UP: &[Client] = &[(JAVA, "--warmup-seconds=2.5")];
+const JAVA_WARM_UP: &[Client] = &[(JAVA, "--warmup-seconds=2")];
 /// librdkafka's queue is as large as the Java producer's buffer. Its default takes seconds to drain.
 const BULK: &[Client] = &[
     (
         LIBRDKAFKA,
         "--command-property=queue.buffering.max.kbytes=32768",
     ),
-    (
-        JAVA,
-        "--warmup-seconds=5 --command-property=batch.size=262144",
-    ),
+    (JAVA, "--command-property=batch.size=262144"),
 ];
 const READ: &[&str] = &[
     "mb_per_s",
@@ -78,7 +75,7 @@ const fn workload(scenario: &'static str, brokers: usize, row: Row) -> Workload 
 }
 
 const fn produce(brokers: usize) -> Workload {
-    let steps = &[Run("produce --warmup-seconds=1.5 --seconds=4")];
+    let steps = &[Run("produce --warmup-seconds=4 --seconds=3")];
     let row = Row {
         floor: "mb_per_s",
         ..row("produce", "Produce", steps, STREAM)
@@ -94,7 +91,7 @@ const fn produce(brokers: usize) -> Workload {
 }
 
 const fn many_producers(brokers: usize) -> Workload {
-    let steps = &[Run("many-producers --warmup-seconds=1.5 --seconds=3")];
+    let steps = &[Run("many-producers --warmup-seconds=1.5 --seconds=2.5")];
     let row = row("many-producers", "50 waiting producers", steps, SMALL);
     Workload {
         lines: &[("records_per_s", "records/s")],
@@ -124,7 +121,7 @@ macro_rules! steady {
             concat!("end-to-end-", $thousands, "000"),
             concat!("End to end at ", $thousands, ",000 records/s"),
             &[Run(concat!(
-                "end-to-end --warmup-seconds=1 --rate=",
+                "end-to-end --warmup-seconds=1.5 --rate=",
                 $thousands,
                 "000/s --seconds=",
                 $seconds
@@ -140,7 +137,7 @@ macro_rules! point {
         Workload {
             clients: &[LIBRDKAFKA],
             rate: Some($thousands as f64 * 1000.0),
-            ..workload(CHART, 1, steady!($thousands, 3))
+            ..workload(CHART, 1, steady!($thousands, 2.5))
         }
     };
 }
@@ -160,7 +157,7 @@ pub const WORKLOADS: &[Workload] = &[
                 ..row(
                     "latency",
                     "One waiting producer",
-                    &[Run("latency --warmup-seconds=1 --seconds=2")],
+                    &[Run("latency --warmup-seconds=1.5 --seconds=1.5")],
                     SMALL,
                 )
             },
