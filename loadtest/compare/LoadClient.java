@@ -3,6 +3,7 @@ import java.io.DataInputStream;
 import java.io.FileDescriptor;
 import java.io.FileOutputStream;
 import java.io.IOException;
+import java.lang.management.ManagementFactory;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
@@ -39,7 +40,9 @@ public class LoadClient {
     private static final int RUN_ID = 4, CONNECTION = 28, PARTITION = 32, SEQUENCE = 36, DUE_US = 44, STAMP_BYTES = 52;
     private static final int EXIT_FAILURE = 1, EXIT_USAGE = 2;
     private static final Duration FLUSH_TIMEOUT = Duration.ofSeconds(30), POLL_TIMEOUT = Duration.ofSeconds(1);
-    private static final Duration CONSUMER_WARM_UP = Duration.ofSeconds(4);
+    /** The consumer's warm-up ends after a second in which the JIT worked for less than this. */
+    private static final long QUIET_JIT_MS = 100;
+    private static final int WARM_UP_SECONDS_MAX = 15;
 
     private final Map<String, Object> producerConfig, consumerConfig;
     private final String topic;
@@ -135,9 +138,6 @@ public class LoadClient {
 
     /** Creates the clients and loads their metadata, so that neither is measured. */
     private void prepare() {
-        if (warmUpRecords > 0) {
-            warmUpConsumer();
-        }
         for (int i = 0; i < producerCount; i++) {
             int number = i;
             var producer = new KafkaProducer<>(producerConfig, new ByteArraySerializer(), new ByteArraySerializer());
@@ -147,7 +147,14 @@ public class LoadClient {
         }
         for (int i = 0; i < consumerCount; i++) {
             int number = i;
-            var consumer = connectConsumer();
+            var consumer = new KafkaConsumer<>(consumerConfig, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+            consumer.assign(firstOffsets.keySet());
+            firstOffsets.forEach(consumer::seek);
+            if (warmUpRecords > 0) {
+                warmUp(consumer);
+            }
+            // Connects to every leader without fetching, and waits for the warm-up's last fetch.
+            consumer.endOffsets(firstOffsets.keySet());
             runAfterStart(() -> {
                 while (true) {
                     report(number, consumer.poll(POLL_TIMEOUT), events);
@@ -221,27 +228,22 @@ public class LoadClient {
         return error instanceof TimeoutException ? -1 : Errors.forException(error).code();
     }
 
-    private KafkaConsumer<byte[], byte[]> connectConsumer() {
-        var consumer = new KafkaConsumer<>(consumerConfig, new ByteArrayDeserializer(), new ByteArrayDeserializer());
-        consumer.assign(firstOffsets.keySet());
-        firstOffsets.forEach(consumer::seek);
-        // Connects to every leader without fetching.
-        consumer.endOffsets(firstOffsets.keySet());
-        return consumer;
-    }
-
     /** Reads the topic's first records repeatedly, so that the JIT compiles the consumer and the rest stays uncached. */
-    private void warmUpConsumer() {
-        long end = System.nanoTime() + CONSUMER_WARM_UP.toNanos();
-        try (var consumer = connectConsumer()) {
+    private void warmUp(KafkaConsumer<byte[], byte[]> consumer) {
+        var jit = ManagementFactory.getCompilationMXBean();
+        for (int second = 0; second < WARM_UP_SECONDS_MAX; second++) {
+            long end = System.nanoTime() + 1_000_000_000, jitMs = jit.getTotalCompilationTime();
+            var discarded = new Events();
             while (System.nanoTime() < end) {
-                var discarded = new Events();
                 for (long read = 0; read < warmUpRecords && System.nanoTime() < end; ) {
                     var records = consumer.poll(POLL_TIMEOUT);
                     report(0, records, discarded);
                     read += records.count();
                 }
                 firstOffsets.forEach(consumer::seek);
+            }
+            if (jit.getTotalCompilationTime() - jitMs < QUIET_JIT_MS) {
+                return;
             }
         }
     }

@@ -18,8 +18,8 @@ use crate::stamp::lone_value;
 const VALUES_BYTES: usize = 1 << 20;
 const VALUES_MAX: usize = 1024;
 /// `consume` warms up on the first `1 / WARM_UP_SHARE` of the topic, if that has at least `WARM_UP_RECORDS_MIN` records.
-const WARM_UP_SHARE: u64 = 100;
-const WARM_UP_RECORDS_MIN: u64 = 1_000;
+const WARM_UP_SHARE: u64 = 40;
+const WARM_UP_RECORDS_MIN: u64 = 2_500;
 /// Properties that would contradict the harness, and the options that set them.
 const RESERVED: [(&str, &str); 2] = [("acks", "--acks"), ("bootstrap.servers", "--bootstrap")];
 

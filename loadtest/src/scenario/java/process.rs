@@ -36,7 +36,13 @@ const JVM_OPTIONS: [&str; 11] = [
     "-Xlog:all=warning:stderr",
 ];
 /// Only the fast C1 compiler. C2 would take a core from the brokers for much of a run.
-const C1_ONLY: &str = "-XX:TieredStopAtLevel=1";
+const LATENCY_JIT: &[&str] = &["-XX:TieredStopAtLevel=1"];
+/// Throughput needs C2. With less inlining it finishes in about 3 s on two busy cores, not 10.
+const BULK_JIT: &[&str] = &[
+    "-XX:MaxInlineLevel=3",
+    "-XX:FreqInlineSize=50",
+    "-XX:InlineSmallCode=500",
+];
 
 /// Why the process has ended.
 pub(super) struct Exit {
@@ -62,7 +68,7 @@ pub(super) async fn spawn(is_bulk: bool, state: watch::Sender<State>) -> Result<
     let class_path = joined(compiled.await)?;
     let mut child = Command::new("java")
         .args(JVM_OPTIONS)
-        .args((!is_bulk).then_some(C1_ONLY))
+        .args(if is_bulk { BULK_JIT } else { LATENCY_JIT })
         .args(["-cp", &class_path, "LoadClient"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
