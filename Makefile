@@ -64,7 +64,7 @@ SEED ?=
 NAME ?= audit
 # Seconds per target of `make fuzz`.
 FUZZ_SECONDS ?= 600
-# Options of `ottla-loadtest compare` for `make bench`: the published table, which takes about 22 minutes on two cores.
+# Options of `ottla-loadtest compare` for `make bench`: the published table, which takes about 23 minutes on two cores.
 BENCH ?= --summary
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb

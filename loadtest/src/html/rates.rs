@@ -53,7 +53,7 @@ pub fn rate_chart(setup: &str, curves: &[Curve]) -> String {
     let axis = Axis::new(Scale::Log, points().map(|point| point.p99_ms));
     let to_y = |ms| HEIGHT - BOTTOM - axis.place(ms) * (HEIGHT - TOP - BOTTOM);
 
-    let title = "End-to-end p99 latency in ms, lower is better";
+    let title = "End-to-end p99 latency in ms (log scale), lower is better";
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{HEIGHT}\" \
          viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\">\n<title>{title}</title>\n<style>{STYLE}</style>\n\

@@ -8,7 +8,7 @@ use crate::error::{LoadError, Result};
 /// Records of 1 KB that all read workloads share.
 pub const READ_RECORDS: u64 = 500_000;
 /// Records of 1 KB that the returning broker misses.
-pub const MISSED_RECORDS: u64 = 1_000_000;
+pub const MISSED_RECORDS: u64 = 600_000;
 /// The `--scenario` that selects the points of the chart.
 pub const CHART: &str = "chart";
 
@@ -91,7 +91,7 @@ const fn produce(brokers: usize) -> Workload {
 }
 
 const fn many_producers(brokers: usize) -> Workload {
-    let steps = &[Run("many-producers --warmup-seconds=1.5 --seconds=2.5")];
+    let steps = &[Run("many-producers --warmup-seconds=1.5 --seconds=2")];
     let row = row("many-producers", "50 waiting producers", steps, SMALL);
     Workload {
         lines: &[("records_per_s", "records/s")],
@@ -219,8 +219,8 @@ pub const WORKLOADS: &[Workload] = &[
         )
     },
 ];
-const FAILOVER: &str = "--before-seconds=2 --after-seconds=11";
-const RETURN: &str = "--warmup-seconds=1 --seconds=4";
+const FAILOVER: &str = "--before-seconds=1.5 --after-seconds=10";
+const RETURN: &str = "--warmup-seconds=3 --seconds=4";
 
 /// The cases that `--scenario`, `--brokers` and `-- --client` select.
 pub fn cases(args: &CompareArgs) -> Result<Vec<Case>> {
