@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use nix::sys::resource::{UsageWho, getrusage};
 
 use crate::direct::varint;
 use crate::verify::{RECORD_HEADER_BYTES, is_intact};
@@ -47,7 +48,7 @@ impl Reference {
         self.offset - PREFIX_BYTES..self.offset + self.size
     }
 
-    pub(crate) fn is_followed_by(&self, next: &Reference) -> bool {
+    fn is_followed_by(&self, next: &Reference) -> bool {
         self.file == next.file && self.record().end == next.record().start
     }
 }
@@ -76,26 +77,49 @@ impl<'a> Reader<'a> {
         Ok(&self.open.insert(open).1)
     }
 
-    /// Starts to load the adjacent records from `first` to `last` into the page cache. A later read reports any error.
-    pub(crate) fn prefetch(&mut self, first: &Reference, last: &Reference) {
-        let Ok(file) = self.file(first) else { return };
-        let end = last.record().end;
-        for start in (first.record().start..end).step_by(PREFETCH_BYTES as usize) {
-            let (at, bytes) = (start as i64, (end - start).min(PREFETCH_BYTES) as i64);
+    /// Starts to load records into the page cache, so that the disk works on all at once. A later read reports any error.
+    pub(crate) fn prefetch(&mut self, records: &[(Key, Reference)]) {
+        let Some((_, last)) = records.last() else {
+            return;
+        };
+        // Advice for cached pages is not free. If the last byte is cached, the others probably are.
+        let (before, end) = (blocks_read(), last.record().end);
+        self.advise(last, end - 1..end);
+        if blocks_read() == before {
+            return;
+        }
+        for run in runs(records) {
+            self.advise(&run[0].1, extent(run));
+        }
+    }
+
+    fn advise(&mut self, within: &Reference, range: Range<u64>) {
+        let Ok(file) = self.file(within) else { return };
+        for start in range.clone().step_by(PREFETCH_BYTES as usize) {
+            let (at, bytes) = (start as i64, (range.end - start).min(PREFETCH_BYTES) as i64);
             let _ = posix_fadvise(file, at, bytes, PosixFadviseAdvice::POSIX_FADV_WILLNEED);
         }
     }
 
-    /// Appends the verified batches of adjacent records to `batches`, up to the first one that is unreadable.
+    /// Appends the verified batches to `batches`, up to the first one that is unreadable.
     pub(crate) fn read(
         &mut self,
         records: &[(Key, Reference)],
         batches: &mut Vec<Bytes>,
     ) -> Result<(), String> {
-        let (Some((_, first)), Some((_, last))) = (records.first(), records.last()) else {
-            return Ok(());
-        };
-        let (start, end) = (first.record().start, last.record().end);
+        if runs(records).nth(1).is_some() {
+            self.prefetch(records);
+        }
+        runs(records).try_for_each(|run| self.read_run(run, batches))
+    }
+
+    fn read_run(
+        &mut self,
+        records: &[(Key, Reference)],
+        batches: &mut Vec<Bytes>,
+    ) -> Result<(), String> {
+        let first = &records[0].1;
+        let Range { start, end } = extent(records);
         let mut buffer = Vec::with_capacity((end - start) as usize);
         let filled = (self.file(first)).and_then(|file| fill(file, start..end, &mut buffer));
         let buffer = Bytes::from(buffer);
@@ -123,6 +147,20 @@ impl<'a> Reader<'a> {
         self.read(&[(key, reference)], &mut batches)?;
         Ok(batches.remove(0))
     }
+}
+
+/// Splits records into those that are adjacent in a file.
+fn runs(records: &[(Key, Reference)]) -> impl Iterator<Item = &[(Key, Reference)]> {
+    records.chunk_by(|a, b| a.1.is_followed_by(&b.1))
+}
+
+fn extent(run: &[(Key, Reference)]) -> Range<u64> {
+    run[0].1.record().start..run[run.len() - 1].1.record().end
+}
+
+/// The blocks that this thread has requested from disks.
+fn blocks_read() -> i64 {
+    getrusage(UsageWho::RUSAGE_THREAD).map_or(0, |usage| usage.block_reads())
 }
 
 /// Reads a range into an empty buffer that has the capacity for it. Stops early at the end of the file.

@@ -60,13 +60,3 @@ pub use memory::MemoryStore;
 pub use options::StoreOptions;
 pub use rocks::{RocksStore, StoreStats};
 pub use store::{BATCH_HEAD_BYTES, Done, IndexRow, Op, Store, StoreError, Write};
-
-#[macro_export]
-macro_rules! x {
-    ($name:literal, $default:expr) => {{
-        static V: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
-        *V.get_or_init(|| {
-            std::env::var(concat!("X_", $name)).map_or($default, |v| v.parse().unwrap())
-        })
-    }};
-}

@@ -70,11 +70,7 @@ fn collect(
             }
         }
         if status.is_err() || !std::mem::take(&mut is_uncertain) {
-            if status.is_ok()
-                && !list.blobs.is_empty()
-                && max_bytes > 1
-                && crate::x!("PREFETCH", 1) > 0
-            {
+            if status.is_ok() && !list.blobs.is_empty() && max_bytes > 1 {
                 cursor.prefetch(&mut reader, max_bytes);
             }
             break status.and(list.status);
@@ -144,13 +140,8 @@ struct List {
 impl List {
     /// Appends the batches in order, up to the first one that is unreadable.
     fn read(&self, reader: &mut Reader, batches: &mut Vec<Bytes>) -> Result<(), String> {
-        let runs = || self.blobs.chunk_by(|a, b| a.1.is_followed_by(&b.1));
-        // The disk works on all runs at once.
-        if crate::x!("PREFETCH", 1) > 0 {
-            runs().skip(1).for_each(|run| prefetch(reader, run));
-        }
         let mut blobs = Vec::with_capacity(self.blobs.len());
-        let status = runs().try_for_each(|run| reader.read(run, &mut blobs));
+        let status = reader.read(&self.blobs, &mut blobs);
         let (read, mut blobs) = (blobs.len(), blobs.into_iter());
         for (before, batch) in self.inline.iter().filter(|(before, _)| *before <= read) {
             let taken = read - blobs.len();
@@ -160,10 +151,6 @@ impl List {
         batches.extend(blobs);
         status
     }
-}
-
-fn prefetch(reader: &mut Reader, run: &[(Key, Reference)]) {
-    reader.prefetch(&run[0].1, &run[run.len() - 1].1);
 }
 
 /// A partition's batches below an offset.
@@ -197,6 +184,7 @@ impl<'a> View<'a> {
             view: self,
             segment,
             rows: Rows::new(self.db, class, &from[..]..&to[..], sequence),
+            finished: Vec::new(),
         }
     }
 
@@ -231,6 +219,8 @@ struct Cursor<'a> {
     view: &'a View<'a>,
     segment: usize,
     rows: Rows<'a>,
+    /// The iterators of earlier segments keep the files that they have listed.
+    finished: Vec<Rows<'a>>,
 }
 
 impl Cursor<'_> {
@@ -281,8 +271,7 @@ impl Cursor<'_> {
                 blobs.push((key, reference));
             }
         });
-        let runs = blobs.chunk_by(|a, b| a.1.is_followed_by(&b.1));
-        runs.for_each(|run| prefetch(reader, run));
+        reader.prefetch(&blobs);
     }
 
     /// An error also invalidates the iterator, and must not be mistaken for the end.
@@ -292,7 +281,9 @@ impl Cursor<'_> {
 
     fn skip_finished_segments(&mut self) {
         while self.segment + 1 < self.view.route.len() && self.is_segment_finished() {
-            *self = self.view.open(self.segment + 1);
+            self.segment += 1;
+            let next = self.view.open(self.segment).rows;
+            self.finished.push(std::mem::replace(&mut self.rows, next));
             let first = self.view.route[self.segment].from;
             self.rows.seek(&keys::batch(self.view.partition, first));
         }

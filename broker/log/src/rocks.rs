@@ -484,6 +484,10 @@ impl Store for RocksStore {
     ) -> Result<Vec<Bytes>, StoreError> {
         let failed = |error: String, from: i64| {
             let what = format!("partition {partition}, from offset {from}: {error}");
+            // Too many connections say nothing about the disk.
+            if error.contains("Too many open files") {
+                return StoreError::Io(what.into());
+            }
             self.unreadable.note(partition, from);
             if self.health.note_damage(&what) {
                 self.send(Job::FlushDirect);

@@ -102,18 +102,12 @@ impl Writer {
     /// Writes until the store is dropped.
     pub(crate) fn run(mut self, queue: Receiver<Job>) {
         let (mut writes, mut rewrites) = (Vec::new(), Vec::new());
-        let receive = || {
-            let spin = std::time::Duration::from_micros(crate::x!("SPIN", 0));
-            let began = Instant::now();
-            while began.elapsed() < spin {
-                if let Ok(job) = queue.try_recv() {
-                    return Ok(job);
-                }
-                std::thread::yield_now();
-            }
-            queue.recv()
-        };
-        while let Ok(first) = receive() {
+        while let Ok(first) = queue.recv() {
+            // The syncer gathers direct writes itself, and can start on the first while the next are written.
+            let round_bytes = match self.destination {
+                Destination::BlobFile => WRITE_BATCH_BYTES / 2,
+                _ => SYNC_BYTES,
+            };
             let mut bytes = 0;
             for job in std::iter::once(first).chain(queue.try_iter()) {
                 match job {
@@ -130,7 +124,7 @@ impl Writer {
                     Job::Rewrite(rewrite) => rewrites.push(rewrite),
                     Job::FlushDirect => self.memtables.flush_all_direct(&self.db),
                 }
-                if bytes >= SYNC_BYTES {
+                if bytes >= round_bytes {
                     break;
                 }
             }
@@ -249,9 +243,7 @@ impl Writer {
             return round
                 .acknowledge(sync.map_or(Ok(()), |number| self.syncer.record(number, began)));
         }
-        if self.syncer.pending.fetch_add(1, Ordering::Relaxed) > 0 && crate::x!("KICK", 0) == 1 {
-            self.db.files.start_writeback();
-        }
+        self.syncer.pending.fetch_add(1, Ordering::Relaxed);
         if let Err(refused) = self.rounds.send(round) {
             refused.0.acknowledge(Err(StoreError::Closed));
         }

@@ -26,7 +26,7 @@ pub const GATHER_MS_MAX: u64 = 5;
 /// Entries that go at once, at most, between two waits that are in vain.
 pub const GATHER_PAUSE_ENTRIES: u32 = 256;
 /// Full entries of one group on their way to the disk at a time.
-pub const GROUP_ENTRIES_IN_FLIGHT: usize = 4;
+pub const GROUP_ENTRIES_IN_FLIGHT: usize = 12;
 /// Record bytes handed to replication or apply in one read of a group's log.
 pub const RAFT_READ_BYTES: usize = 4 << 20;
 /// Entries between two checkpoints of a group: what a start after a crash replays at most.

@@ -179,6 +179,33 @@ async fn reads_that_fail_are_told_and_writes_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_read_without_a_free_file_descriptor_is_retriable_and_no_corruption() {
+    within(120, "EMFILE", async {
+        let (mut broker, _disk, _, mut connection) = started().await;
+        assert_eq!(produce(&mut connection, 0, 3000).await, 0);
+        flush(&mut broker).await;
+        let mut connection = connect(&broker).await;
+        assert_eq!(read(&mut connection, TOPIC, 0, 0).await, Ok(0));
+        let limit_open_files = |count: u32| {
+            let limit = [
+                format!("--pid={}", broker.pid()),
+                format!("--nofile={count}:"),
+            ];
+            let status = std::process::Command::new("prlimit").args(limit).status();
+            assert!(status.expect("prlimit runs").success());
+        };
+        limit_open_files(3);
+        let refused = read(&mut connection, TOPIC, 0, 0).await;
+        limit_open_files(1024);
+        assert_eq!(refused, Err(code::KAFKA_STORAGE_ERROR));
+        assert_eq!(produce(&mut connection, 1, 3000).await, 0);
+        assert_all_there(&mut connection, &[0, 1]).await;
+        assert!(!broker.log().contains("detected corrupt data"));
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_syncs_only_slow_down() {
     within(120, "slow sync", async {
         let (_broker, disk, _, mut connection) = started().await;

@@ -3,15 +3,12 @@
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, OsStr, c_char, c_void};
-use std::fs::File;
 use std::mem::ManuallyDrop;
-use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::ptr;
 use std::sync::Arc;
 
-use nix::libc;
 use rocksdb::{Env, WriteBatch};
 
 use super::files::{Files, Handle};
@@ -28,6 +25,7 @@ struct Hooks {
     append: unsafe extern "C" fn(&Files, *const Handle, u64, *const u8, usize, Status),
     sync: unsafe extern "C" fn(&Files, Status),
     close: unsafe extern "C" fn(&Files, &Handle, u64, Status),
+    flushed: extern "C" fn(&Files, usize),
     may_delete: unsafe extern "C" fn(&Files, *const c_char) -> bool,
     drop_file: unsafe extern "C" fn(*const Handle),
     drop_files: unsafe extern "C" fn(*const Files),
@@ -38,6 +36,7 @@ static HOOKS: Hooks = Hooks {
     append,
     sync,
     close,
+    flushed,
     may_delete,
     drop_file: release,
     drop_files: release,
@@ -64,12 +63,6 @@ pub(super) fn assign(batch: &mut WriteBatch, encoded: &[u8]) {
         let batch = ptr::from_mut(batch).cast::<*mut c_void>().read();
         ottla_assign_batch(batch, encoded.as_ptr(), encoded.len());
     }
-}
-
-/// Starts to write a file's dirty pages, and neither waits for that nor consumes its errors.
-pub(super) fn start_writeback(file: &File) {
-    // SAFETY: the call takes no pointers.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 unsafe fn path<'a>(text: *const c_char) -> &'a Path {
@@ -124,6 +117,10 @@ unsafe extern "C" fn sync(files: &Files, status: Status) {
 
 unsafe extern "C" fn close(files: &Files, file: &Handle, size: u64, status: Status) {
     unsafe { report(files.close(file, size), status) };
+}
+
+extern "C" fn flushed(files: &Files, size: usize) {
+    std::thread::sleep(files.pace.pause_after(size));
 }
 
 unsafe extern "C" fn may_delete(files: &Files, name: *const c_char) -> bool {

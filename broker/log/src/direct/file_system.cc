@@ -26,6 +26,7 @@ struct OttlaHooks {
   void (*append)(const void* files, const void* file, uint64_t offset, const char* data, size_t size, IOStatus*);
   void (*sync)(const void* files, IOStatus*);
   void (*close)(const void* files, const void* file, uint64_t size, IOStatus*);
+  void (*flushed)(const void* files, size_t size);
   bool (*may_delete)(const void* files, const char* path);
   void (*drop_file)(const void* file);
   void (*drop_files)(const void* files);
@@ -72,6 +73,24 @@ class ForwardedFile final : public FSWritableFile {
   uint64_t size_ = 0;
 };
 
+// A blob file that a flush writes itself.
+class FlushedFile final : public FSWritableFileOwnerWrapper {
+ public:
+  FlushedFile(const OttlaHooks* hooks, Files files, std::unique_ptr<FSWritableFile> file)
+      : FSWritableFileOwnerWrapper(std::move(file)), hooks_(hooks), files_(std::move(files)) {}
+
+  using FSWritableFileOwnerWrapper::Append;
+  IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* debug) override {
+    IOStatus status = target()->Append(data, options, debug);
+    hooks_->flushed(files_.get(), data.size());
+    return status;
+  }
+
+ private:
+  const OttlaHooks* hooks_;
+  Files files_;
+};
+
 class ForwardingFileSystem final : public FileSystemWrapper {
  public:
   ForwardingFileSystem(const OttlaHooks* hooks, const void* files)
@@ -82,7 +101,10 @@ class ForwardingFileSystem final : public FileSystemWrapper {
   IOStatus NewWritableFile(const std::string& path, const FileOptions& options, std::unique_ptr<FSWritableFile>* file,
                            IODebugContext* debug) override {
     IOStatus status = Create(path, nullptr, options, file);
-    return status.ok() && !*file ? target()->NewWritableFile(path, options, file, debug) : status;
+    if (!status.ok() || *file) return status;
+    status = target()->NewWritableFile(path, options, file, debug);
+    if (status.ok() && path.ends_with(".blob")) *file = std::make_unique<FlushedFile>(hooks_, files_, std::move(*file));
+    return status;
   }
 
   IOStatus ReuseWritableFile(const std::string& path, const std::string& recycled, const FileOptions& options,

@@ -15,10 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use nix::errno::Errno;
-use nix::fcntl::{FallocateFlags, fallocate};
 use ottla_base::Backoff;
 
+use super::pace::Pace;
 use super::replay::Restored;
 use crate::health::Health;
 use crate::listener::kind;
@@ -29,13 +28,15 @@ use crate::space::give_up_ballast;
 pub(crate) const CLOSING: &str = "the database is closing";
 const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(500);
-/// Shorter files grow with each write.
-const EXTENDED_FROM_BYTES: u64 = 256 << 10;
-/// Blocks that are allocated ahead of a blob file's end, at most.
-const BLOB_STEP_BYTES: u64 = 8 << 20;
+/// Shorter WALs grow with each write.
+const PADDED_FROM_BYTES: u64 = 256 << 10;
 /// A WAL is padded ahead of writes up to this size. For larger ones, writing twice would cost more than it saves.
-const PADDED_WRITE_BYTES: usize = 4 << 10;
-const LOG_STEP_BYTES: u64 = 64 << 10;
+const PADDED_WRITE_BYTES: usize = 32 << 10;
+/// One padding is for this many writes, and spans at least two of RocksDB's blocks.
+const WRITES_PER_PADDING: usize = 16;
+const PADDING_BYTES_MIN: usize = 64 << 10;
+/// RocksDB recognises padding only if enough of it follows the last record.
+const MARGIN_BYTES: u64 = 4 << 10;
 /// At any position, these bytes read as a record of an older log, like the rest of a recycled WAL. Replay would skip zeros,
 /// and so could continue behind a torn write.
 const LOG_PADDING: u8 = 5;
@@ -44,8 +45,8 @@ pub(super) struct Handle {
     file: File,
     path: PathBuf,
     is_blob: bool,
-    /// The end of the disk space that was set aside for the file: see [`Files::extend`].
-    prepared_bytes: AtomicU64,
+    /// The end of a WAL's padding, or of the older records in a recycled one.
+    padded_bytes: AtomicU64,
 }
 
 /// Bytes for an offset of a WAL.
@@ -74,6 +75,7 @@ pub(crate) struct Files {
     /// Set once the database is open.
     restored: OnceLock<Mutex<Restored>>,
     pub(crate) page_cache: PageCache,
+    pub(super) pace: Pace,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -102,6 +104,7 @@ impl Files {
             is_closing: AtomicBool::new(false),
             restored: OnceLock::new(),
             page_cache: PageCache::default(),
+            pace: Pace::default(),
         })
     }
 
@@ -188,13 +191,13 @@ impl Files {
             .truncate(recycled.is_none());
         let file = self.with_space("While opening a file", path, || options.open(path))?;
         lock(&self.unsynced).has_new_names = true;
-        let prepared_bytes = file.metadata().map_or(0, |found| found.len()).into();
+        let padded_bytes = file.metadata().map_or(0, |found| found.len()).into();
         let path = path.to_owned();
         Ok(Some(Arc::new(Handle {
             file,
             path,
             is_blob,
-            prepared_bytes,
+            padded_bytes,
         })))
     }
 
@@ -223,7 +226,10 @@ impl Files {
     }
 
     fn write(&self, file: &Arc<Handle>, offset: u64, data: &[u8]) -> Result<(), String> {
-        self.extend(file, offset, data.len())?;
+        self.pace.wrote(data.len());
+        if !file.is_blob {
+            self.pad(file, offset, data.len())?;
+        }
         let write = || file.file.write_all_at(data, offset);
         self.with_space("While appending to file", &file.path, write)?;
         let unsynced = &mut *lock(&self.unsynced);
@@ -235,41 +241,21 @@ impl Files {
         Ok(())
     }
 
-    /// Prepares space behind a write. Allocated blocks make a blob file's writes cheaper. Written blocks spare a WAL's syncs
-    /// the update of its length.
-    fn extend(&self, file: &Handle, offset: u64, bytes: usize) -> Result<(), String> {
-        let (end, prepared) = (offset + bytes as u64, &file.prepared_bytes);
-        let start = prepared.load(Ordering::Relaxed).max(end);
-        // RocksDB recognises padding only if at least a whole header of it follows the last record.
-        if offset < EXTENDED_FROM_BYTES || start - end >= PADDED_WRITE_BYTES as u64 {
+    /// Extends a WAL ahead of a small write, so that most syncs need not allocate blocks or update its length.
+    fn pad(&self, log: &Handle, offset: u64, bytes: usize) -> Result<(), String> {
+        let end = offset + bytes as u64;
+        let start = log.padded_bytes.load(Ordering::Relaxed).max(end);
+        let is_worthwhile = bytes <= PADDED_WRITE_BYTES || start > end;
+        if offset < PADDED_FROM_BYTES || start - end >= MARGIN_BYTES || !is_worthwhile {
             return Ok(());
         }
-        if file.is_blob {
-            if crate::x!("ALLOC", 1) == 0 {
-                return Ok(());
-            }
-            let length = bytes as u64 + end.min(BLOB_STEP_BYTES);
-            prepared.store(offset + length, Ordering::Relaxed);
-            let flags = FallocateFlags::FALLOC_FL_KEEP_SIZE;
-            // Writing works without it, and waits for space itself.
-            if fallocate(&file.file, flags, offset as i64, length as i64) == Err(Errno::EIO) {
-                return Err(self.fail("While fallocate", &file.path, &Errno::EIO.into()));
-            }
-        } else if (bytes <= PADDED_WRITE_BYTES || start > end) && crate::x!("PAD", 1) > 0 {
-            let padding = vec![LOG_PADDING; LOG_STEP_BYTES as usize];
-            let write = || file.file.write_all_at(&padding, start);
-            self.with_space("While appending to file", &file.path, write)?;
-            prepared.store(start + LOG_STEP_BYTES, Ordering::Relaxed);
-        }
+        let length = WRITES_PER_PADDING * bytes.min(PADDED_WRITE_BYTES);
+        let padding = vec![LOG_PADDING; length.max(PADDING_BYTES_MIN)];
+        let write = || log.file.write_all_at(&padding, start);
+        self.with_space("While appending to file", &log.path, write)?;
+        let padded = start + padding.len() as u64;
+        log.padded_bytes.store(padded, Ordering::Relaxed);
         Ok(())
-    }
-
-    /// Starts to write the blob data that the next sync will wait for. That sync reports any error.
-    pub(crate) fn start_writeback(&self) {
-        let blobs = lock(&self.unsynced).blobs.clone();
-        for blob in blobs {
-            super::ffi::start_writeback(&blob.file);
-        }
     }
 
     /// Makes everything durable that was appended to any file before the call. Appends may continue meanwhile.
@@ -301,11 +287,6 @@ impl Files {
             }
             held = take(&mut unsynced.held);
         };
-        if crate::x!("KICK", 0) == 2 {
-            logs.iter()
-                .for_each(|log| super::ffi::start_writeback(&log.file));
-            self.start_writeback();
-        }
         self.sync_data(&logs)
     }
 
@@ -318,17 +299,14 @@ impl Files {
 
     pub(super) fn close(&self, file: &Handle, size: u64) -> Result<(), String> {
         self.check()?;
-        if file.prepared_bytes.load(Ordering::Relaxed) <= size {
+        if file.padded_bytes.load(Ordering::Relaxed) <= size {
             return Ok(());
         }
-        // Replay tolerates the padding or the older records at the end of a WAL, so a failure is harmless.
-        if file.file.set_len(size).is_ok() && !file.is_blob {
-            // Except after a flush: if the next WAL is still empty, RocksDB would take them for lost writes.
-            let _alone = lock(&self.syncing);
-            let synced = file.file.sync_data();
-            synced.map_err(|error| self.fail("While fdatasync", &file.path, &error))?;
-        }
-        Ok(())
+        // If the next WAL is still empty after a flush, RocksDB takes padding or older records in this one for lost writes.
+        self.with_space("While ftruncate", &file.path, || file.file.set_len(size))?;
+        let _alone = lock(&self.syncing);
+        let synced = file.file.sync_data();
+        synced.map_err(|error| self.fail("While fdatasync", &file.path, &error))
     }
 
     fn check(&self) -> Result<(), String> {

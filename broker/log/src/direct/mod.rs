@@ -5,6 +5,7 @@
 
 mod ffi;
 mod files;
+mod pace;
 mod replay;
 #[cfg(test)]
 mod tests;
@@ -48,9 +49,8 @@ impl Destination {
         if count == 0 || !files.is_enabled() {
             return Destination::Default;
         }
-        let is_large = bytes / count >= crate::x!("MEAN", MEAN_BATCH_BYTES_MIN as u64) as usize
-            && (bytes >= crate::x!("DIRECT", WRITE_BYTES_MIN as u64) as usize
-                || files.is_holding());
+        let is_large = bytes / count >= MEAN_BATCH_BYTES_MIN
+            && (bytes >= WRITE_BYTES_MIN || files.is_holding());
         match is_large && !is_ambiguous && is_permitted() {
             true => Destination::BlobFile,
             false => Destination::Wal,

@@ -1,5 +1,4 @@
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -385,14 +384,4 @@ fn small_writes_rarely_grow_the_wal_and_its_padding_survives_repeated_crashes() 
     drop(store);
     let store = open(directory.path());
     (0..end + 250).for_each(|offset| assert_has(&store, offset, SIZE));
-}
-
-#[test]
-fn a_finished_blob_file_keeps_no_blocks_beyond_its_end() {
-    let directory = tempdir().unwrap();
-    let (path, store) = (directory.path(), open(directory.path()));
-    (0..30).for_each(|offset| put(&store, offset, LARGE));
-    store.db.flush().unwrap();
-    let file = fs::metadata(path.join(&blob_files(path)[0])).unwrap();
-    assert!(file.blocks() * 512 < file.len() + LARGE as u64, "{file:?}");
 }

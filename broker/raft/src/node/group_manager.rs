@@ -446,6 +446,9 @@ impl Groups {
             allow_log_reversion: Some(true),
             // Followers get an entry while the leader syncs it.
             broadcast_submitted_on_append: self.clustered.then_some(true),
+            // Each entry is a write of its own, so that the first is synced while the next are copied.
+            api_batch_capacity: 1,
+            max_append_entries: Some(1),
             ..Config::default()
         };
         Ok(Arc::new(config.validate()?))

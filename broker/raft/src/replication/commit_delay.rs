@@ -23,7 +23,7 @@ pub(crate) struct Gathering {
 impl Gathering {
     /// An entry with `answered` requests was under way for `took`; `waiting` others have queued since.
     pub fn begin(&mut self, now: Instant, took: Duration, answered: usize, waiting: usize) {
-        if took < Duration::from_millis(ottla_log::x!("GATHER", GATHER_AFTER_MS)) {
+        if took < Duration::from_millis(GATHER_AFTER_MS) {
             return;
         }
         if self.pause > 0 {

@@ -276,8 +276,7 @@ impl<S: Stream<Item = Append> + Send + Unpin> Session<S> {
                     self.take(request);
                 }
                 Step::Input(Some(request)) if self.may_wait(&request) => {
-                    let wait =
-                        Duration::from_millis(ottla_log::x!("COMMITWAIT", PEER_COMMIT_WAIT_MS));
+                    let wait = Duration::from_millis(PEER_COMMIT_WAIT_MS);
                     let until = self.held.as_ref().map(|(_, until)| *until);
                     let until = until.unwrap_or_else(|| tokio::time::Instant::now() + wait);
                     self.held = Some((request, until));

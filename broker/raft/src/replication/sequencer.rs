@@ -112,8 +112,7 @@ pub(crate) async fn run(
         }
         let may_send = |in_flight: &InFlight, bytes: usize| {
             in_flight.is_empty()
-                || (bytes >= ottla_log::x!("OVERLAP", OVERLAP_BYTES as u64) as usize
-                    && in_flight.len() < GROUP_ENTRIES_IN_FLIGHT)
+                || (bytes >= OVERLAP_BYTES && in_flight.len() < GROUP_ENTRIES_IN_FLIGHT)
         };
         let is_full = waiting_bytes >= OVERLAP_BYTES;
         if !gathering.is_over(Instant::now(), waiting.len(), is_full) {

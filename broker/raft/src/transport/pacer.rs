@@ -19,6 +19,9 @@ const TARGET_WITHOUT_BASELINE: Duration = Duration::from_millis(50);
 /// These balance when one window in eight misses the target, about as many as exceed the baseline.
 const INCREASE: f64 = 1.05;
 const DECREASE: f64 = 0.7;
+/// Until the first miss, the rate grows by this factor in each window whose latency is below this share of the target.
+const FIRST_INCREASE: f64 = 1.3;
+const UNAFFECTED: f64 = 0.8;
 const INITIAL_BYTES_PER_S: f64 = (32 << 20) as f64;
 /// The floor is this rate plus a multiple of the incoming rate for each destination, so the backlog always shrinks.
 const FLOOR_BYTES_PER_S: f64 = (8 << 20) as f64;
@@ -49,6 +52,7 @@ pub(crate) struct Pacer {
     incoming_bytes_per_s: f64,
     bytes_per_s: f64,
     windows_near_floor: usize,
+    has_missed: bool,
 }
 
 impl Default for Pacer {
@@ -62,6 +66,7 @@ impl Default for Pacer {
             incoming_bytes_per_s: 0.0,
             bytes_per_s: INITIAL_BYTES_PER_S,
             windows_near_floor: 0,
+            has_missed: false,
         }
     }
 }
@@ -96,6 +101,7 @@ impl Pacer {
         self.last_sent.retain(|_, at| now - *at < ACTIVE);
         if self.last_sent.is_empty() {
             (self.bytes_per_s, self.windows_near_floor) = (INITIAL_BYTES_PER_S, 0);
+            self.has_missed = false;
         } else {
             self.adjust(window.slowest, per_s(window.sent_bytes));
         }
@@ -109,12 +115,19 @@ impl Pacer {
     }
 
     fn adjust(&mut self, slowest: Option<Duration>, sent_bytes_per_s: f64) {
-        if slowest.is_some_and(|latency| latency > self.target()) {
+        let (latency, target) = (slowest.unwrap_or_default(), self.target());
+        if latency > target {
             self.bytes_per_s *= DECREASE;
+            self.has_missed = true;
             metrics::counter!("ottla_raft_catchup_latency_misses_total").increment(1);
         } else if sent_bytes_per_s >= self.bytes_per_s * DECREASE {
             // Only a rate that is used grows, so that the next decrease takes effect.
-            self.bytes_per_s *= INCREASE;
+            let is_far_below = !self.has_missed && latency < target.mul_f64(UNAFFECTED);
+            self.bytes_per_s *= if is_far_below {
+                FIRST_INCREASE
+            } else {
+                INCREASE
+            };
         }
         let incoming = self.incoming_bytes_per_s * self.last_sent.len() as f64;
         let floor = FLOOR_BYTES_PER_S + FLOOR_INCOMING_FACTOR * incoming;
@@ -179,6 +192,7 @@ mod tests {
         let rates = Model::new().run(60, 1, latency_ms);
         let mean = rates.iter().sum::<f64>() / rates.len() as f64;
         assert!(mean > 120.0, "{mean}");
+        assert!(rates[8] > 120.0, "after two seconds: {}", rates[8]);
         assert!(rates.iter().all(|rate| latency_ms(*rate) < 40.0));
     }
 

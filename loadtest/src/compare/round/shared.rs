@@ -17,6 +17,9 @@ const WARM_UP: [&str; 4] = [
     "many-producers --client=librdkafka --connections=8 --seconds=1",
     "end-to-end --client=librdkafka --rate=10000/s --seconds=1.5",
 ];
+/// Fills Ottla's page cache window, as in a broker that has been running for a while.
+const BULK_WARM_UP: &str =
+    "produce --batch-bytes=250000 --records=1200000 --warmup-seconds=0 --no-verify";
 const JAVA_WARM_UP: &str = "end-to-end --client=java --rate=5000/s --seconds=2";
 /// A JVM is warm when its compilers use less than this during a cycle of the warm-up.
 const WARM_JIT_CORES: f64 = 0.05;
@@ -29,7 +32,11 @@ impl<'a> Round<'a> {
         // With few cores, compilation competes with the load and would take much longer.
         let compilers = JitWatch::start(&self.cluster.pids());
         compilers.renice(-10);
-        let warmed = self.repeat_warm_up(limit, has_java).await;
+        let warmed = async {
+            self.repeat_warm_up(limit, has_java).await?;
+            self.scenario(BULK_WARM_UP, &[]).await.map(drop)
+        };
+        let warmed = warmed.await;
         compilers.renice(0);
         warmed
     }

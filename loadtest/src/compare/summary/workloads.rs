@@ -42,12 +42,19 @@ pub struct Case {
 }
 
 /// The Java client's JIT compiler needs a longer warm-up.
-const JAVA_WARM_UP: &[Client] = &[(JAVA, "--warmup-seconds=2")];
-/// librdkafka's queue is as large as the Java producer's buffer. Its default takes seconds to drain.
+const JAVA_WARM_UP: &[Client] = &[(JAVA, "--warmup-seconds=3")];
+/// librdkafka's own default. With idempotence it queues records behind five requests of one partition each.
+const STEADY: &[Client] = &[
+    (LIBRDKAFKA, "--command-property=enable.idempotence=false"),
+    JAVA_WARM_UP[0],
+];
+/// librdkafka's queue is as large as the Java producer's buffer. Its default takes seconds to drain. With
+/// idempotence, which is not its default, it would busy-wait on the brokers' cores.
 const BULK: &[Client] = &[
     (
         LIBRDKAFKA,
-        "--command-property=queue.buffering.max.kbytes=32768",
+        "--command-property=queue.buffering.max.kbytes=32768 --warmup-seconds=2 \
+         --command-property=enable.idempotence=false",
     ),
     (JAVA, "--command-property=batch.size=262144"),
 ];
@@ -101,6 +108,7 @@ const fn many_producers(brokers: usize) -> Workload {
 
 const fn end_to_end(brokers: usize, row: Row) -> Workload {
     Workload {
+        options: STEADY,
         lines: &[("read_p99_ms", "p99 ms")],
         ..workload("end-to-end", brokers, row)
     }
@@ -136,6 +144,7 @@ macro_rules! point {
     ($thousands:literal) => {
         Workload {
             clients: &[LIBRDKAFKA],
+            options: STEADY,
             rate: Some($thousands as f64 * 1000.0),
             ..workload(CHART, 1, steady!($thousands, 2.5))
         }
