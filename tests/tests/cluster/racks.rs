@@ -178,7 +178,7 @@ async fn lift_throttle(cluster: &Cluster, node: i32) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_under_repair_refers_consumers_to_the_leader() {
     alone(300, "a follower under repair", async |_| {
-        // The throttle lets the first piece of a repair pass, and holds the second.
+        // The throttle lets a repair's small first pieces and one large piece pass, and holds the next.
         let settings = [(THROTTLE, "1000"), ("log.cleaner.backoff.ms", "50")];
         let configs = [
             ("cleanup.policy", "compact"),
@@ -188,7 +188,8 @@ async fn a_follower_under_repair_refers_consumers_to_the_leader() {
         ];
         let mut cluster = start_with(&settings, &configs).await;
         // A repair copies each in a piece of its own.
-        let values = [0, 1, 2].map(|seed| Random::new(seed).bytes(600_000));
+        let sizes = [2000, 1_047_000, 600_000];
+        let values = sizes.map(|size| Random::new(size as u64).bytes(size));
         let places = cluster.places();
         for (key, value) in values.iter().enumerate() {
             let record = Record {
