@@ -10,5 +10,6 @@ fn main() -> std::process::ExitCode {
         release_freed_memory: allocator::release_freed_memory,
     });
     ottla_connect_worker::install_iam_login();
+    ottla_tier::install_credentials(ottla_connect_worker::aws_credential_chain);
     cli::run()
 }

@@ -5,7 +5,7 @@ use ottla_proto::config::{self, Alteration, ConfigError, ConfigErrors, Scope, Se
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::METADATA_RECORD_BYTES;
 use ottla_proto::metadata::{
-    ConfigMap, Image, MetadataRecord, OTTLA_VERSION, encoded_len, records,
+    ConfigMap, Image, MetadataRecord, OTTLA_VERSION, TIERED_STORAGE_VERSION, encoded_len, records,
 };
 use thiserror::Error;
 
@@ -124,6 +124,8 @@ fn alter(
     match resource {
         Resource::Topic(_) => {
             config::validate_topic_configs(server, &configs)?;
+            let level = image.feature(TIERED_STORAGE_VERSION);
+            config::validate_tiering(server, level, current, &configs)?;
         }
         Resource::Broker(Some(_)) => {
             server.with_dynamic(image.broker_configs(None), &configs)?;

@@ -8,7 +8,8 @@ use ottla_proto::limits::{
     PARTITIONS_PER_SMALL_CLUSTER, PARTITIONS_PER_TOPIC,
 };
 use ottla_proto::metadata::{
-    CLUSTER_METADATA_TOPIC, ConfigMap, Image, MetadataRecord, OTTLA_VERSION, records,
+    CLUSTER_METADATA_TOPIC, ConfigMap, Image, MetadataRecord, OTTLA_VERSION,
+    TIERED_STORAGE_VERSION, records,
 };
 use thiserror::Error;
 use uuid::Uuid;
@@ -232,6 +233,8 @@ impl<'a> Creation<'a> {
         config::validate_topic_configs(self.server, &configs)?;
         let level = self.image.feature(OTTLA_VERSION);
         config::check_feature_level(level, config::Scope::Topic, &configs)?;
+        let level = self.image.feature(TIERED_STORAGE_VERSION);
+        config::validate_tiering(self.server, level, &Default::default(), &configs)?;
         let layout = match topic.assignments.is_empty() {
             true => self.automatic(topic)?,
             false => self.manual(topic)?,

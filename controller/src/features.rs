@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_proto::ids::NodeId;
 use ottla_proto::metadata::{
     FeatureRange, GROUP_VERSION, Image, METADATA_VERSION, MetadataRecord, OTTLA_VERSION,
-    SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, records,
+    SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, TIERED_STORAGE_VERSION,
+    TRANSACTION_VERSION, records,
 };
 use thiserror::Error;
 
@@ -127,7 +128,7 @@ fn decide_among(
 }
 
 /// Transactions, the consumer protocol and share groups store records that `ottla.version` 0 forbids. Dead-letter
-/// queues and streams groups need its level 2.
+/// queues, streams groups and tiered storage need its level 2.
 fn check_dependency(
     image: &Image,
     request: &UpdateFeatures,
@@ -140,10 +141,11 @@ fn check_dependency(
         GROUP_VERSION,
         SHARE_VERSION,
         STREAMS_VERSION,
+        TIERED_STORAGE_VERSION,
     ]
     .contains(&&*update.feature);
     let needed = match (&*update.feature, update.level) {
-        (SHARE_VERSION, 2..) | (STREAMS_VERSION, _) => 2,
+        (SHARE_VERSION, 2..) | (STREAMS_VERSION | TIERED_STORAGE_VERSION, _) => 2,
         _ => 1,
     };
     match depends && update.level > 0 && level < needed {

@@ -24,16 +24,17 @@ const ARROWS: &[(&str, &str)] = &[
     ("broker/raft", "base proto log simulation"),
     ("broker/peer", "proto raft log"),
     ("broker/simulation", "proto log"),
+    ("broker/tier", "base proto log raft"),
     ("controller", "proto"),
     (
         "broker/node",
-        "base proto wire security client coordinator log raft peer controller tests",
+        "base proto wire security client coordinator log raft peer tier controller tests",
     ),
     (
         "broker/server",
-        "base proto wire security coordinator log raft peer controller node offline simulation tests",
+        "base proto wire security coordinator log raft peer tier controller node offline simulation tests",
     ),
-    ("broker/offline", "base proto wire log raft node"),
+    ("broker/offline", "base proto wire log raft tier node"),
     ("broker/budget", "base"),
     ("broker/schema", "budget"),
     (
@@ -66,7 +67,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "broker",
-        "base budget proto client security node server offline connect connect-worker registry admin console",
+        "base budget proto client security tier node server offline connect connect-worker registry admin console",
     ),
     ("loadtest", "client security"),
     ("tests/harness", ""),
@@ -124,7 +125,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 const LAYERS: &[(&str, &str)] = &[
     (
         "broker/node/src",
-        "base metadata partitions cleanup controller_client coordinator transactions share security health bootstrap cluster",
+        "base metadata partitions cleanup tiering controller_client coordinator transactions share security health bootstrap cluster",
     ),
     ("broker/server/src", "kafka http server simulation"),
     ("broker/offline/src", "doctor recover"),

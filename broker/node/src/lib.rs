@@ -13,4 +13,5 @@ pub mod metadata;
 pub mod partitions;
 pub mod security;
 pub mod share;
+pub mod tiering;
 pub mod transactions;

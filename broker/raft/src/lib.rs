@@ -48,6 +48,7 @@ pub use model::max_timestamps::Maxima;
 pub use model::producers::{
     LastMarker, ProducerPage, ProducerState, Producers, RememberedBatch, next_sequence,
 };
+pub use model::remote::RemoteLog;
 pub use model::state::{EntryContext, EpochStart, PartitionState};
 pub use model::transactions::{
     AbortedTransaction, Guard, MarkerMeta, OpenTransaction, TransactionMeta, Transactions,

@@ -31,6 +31,7 @@ mod reference;
 mod server;
 mod stored;
 mod support;
+mod tiering;
 mod topic_config;
 mod values;
 
@@ -63,6 +64,7 @@ pub use server::{
 };
 pub use stored::{check_feature_level, ineffective_line};
 pub use support::{Support, topic_setting_support};
+pub use tiering::{Threshold, TopicTiering, topic_tiering, validate_tiering};
 pub use topic_config::{
     Compaction, TimestampType, TopicCompression, TopicConfig, max_decompressed_message_bytes,
     topic_compression, topic_config, validate_topic_config, validate_topic_configs,

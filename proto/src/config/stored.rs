@@ -206,10 +206,10 @@ mod tests {
         let configs = [
             ("retention.ms", "5"),
             ("preallocate", "false"),
-            ("local.retention.ms", "1"),
+            ("segment.index.bytes", "1000"),
         ];
         let line = ineffective_line(Scope::Topic, configs).unwrap();
-        let expected = "accepted without effect: local.retention.ms (there is no tiered storage";
+        let expected = "accepted without effect: segment.index.bytes (";
         assert!(line.starts_with(expected), "{line}");
         assert!(!line.contains("preallocate"), "{line}");
         assert_eq!(ineffective_line(Scope::Topic, [configs[0]]), None);

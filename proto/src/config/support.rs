@@ -50,8 +50,10 @@ mod tests {
         ] {
             assert_eq!(topic_setting_support(key, value), Support::Honoured);
         }
-        let stored = topic_setting_support("local.retention.ms", "1");
-        assert!(matches!(stored, Support::Stored { instead } if instead.contains("no tiered")));
+        let stored = topic_setting_support("preallocate", "true");
+        assert!(
+            matches!(stored, Support::Stored { instead } if instead.contains("not segment files"))
+        );
         for (key, value) in [("retention.ms", "soon"), ("confluent.tier.enable", "true")] {
             let refused = topic_setting_support(key, value);
             assert!(matches!(refused, Support::Refused { reason } if reason.contains(key)));

@@ -11,6 +11,7 @@ mod replication;
 mod security;
 mod share;
 mod storage;
+mod tiering;
 mod transactions;
 
 pub use clients::*;
@@ -23,6 +24,7 @@ pub use replication::*;
 pub use security::*;
 pub use share::*;
 pub use storage::*;
+pub use tiering::*;
 pub use transactions::*;
 
 /// The limits that users can reach. docs/reference/limits.md lists them.

@@ -38,6 +38,10 @@ pub const SHARE_VERSION: &str = "share.version";
 /// Level 1 enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
 
+/// Level 1 lets topics use remote storage. Earlier releases accepted its keys without effect, so an upgraded cluster stays
+/// at 0 until the operator raises it.
+pub const TIERED_STORAGE_VERSION: &str = "tiered.storage.version";
+
 /// A feature that is not listed is neither advertised nor can it be finalized.
 pub const SUPPORTED_FEATURES: &[FeatureRange] = &[
     FeatureRange {
@@ -72,6 +76,12 @@ pub const SUPPORTED_FEATURES: &[FeatureRange] = &[
     },
     FeatureRange {
         name: STREAMS_VERSION,
+        min_level: 0,
+        max_level: 1,
+        bootstrap_level: 1,
+    },
+    FeatureRange {
+        name: TIERED_STORAGE_VERSION,
         min_level: 0,
         max_level: 1,
         bootstrap_level: 1,

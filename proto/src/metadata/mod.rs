@@ -29,7 +29,7 @@ mod snapshot;
 pub use disconnects::DISCONNECT_MECHANISM;
 pub use features::{
     FeatureRange, GROUP_VERSION, METADATA_VERSION, OTTLA_VERSION, SHARE_VERSION, STREAMS_VERSION,
-    SUPPORTED_FEATURES, TRANSACTION_VERSION, required_level,
+    SUPPORTED_FEATURES, TIERED_STORAGE_VERSION, TRANSACTION_VERSION, required_level,
 };
 pub use follower::{Content, Follower, Part, content, snapshot_key};
 pub use image::{

@@ -131,6 +131,22 @@ struct Extent {
     front: Option<Front>,
 }
 
+impl Extent {
+    fn of(replica: &Replica, front: Option<Front>) -> Extent {
+        let bounds = replica.partition.bounds();
+        Extent {
+            log_start_offset: bounds.log_start_offset,
+            high_watermark: bounds.high_watermark,
+            size_bytes: match replica.partition.knows_sizes() {
+                true => replica.partition.size_bytes(),
+                false => 0,
+            },
+            newest_ms: newest_ms(replica),
+            front,
+        }
+    }
+}
+
 impl Cut {
     /// What the configuration deletes of such a log now; `None` if that is nothing.
     fn of(config: &TopicConfig, log: Extent, now_ms: i64) -> Option<Cut> {
@@ -275,6 +291,10 @@ impl Retention {
         };
         for (candidate, looked) in candidates.iter().zip(looked) {
             match looked {
+                // Local deletion moved the start of the search.
+                Ok(_)
+                    if candidate.cut.age.is_some()
+                        && candidate.replica.has_remote_only_records() => {}
                 Ok(Looked::Cut(offset)) => {
                     let group = candidate.replica.group.id;
                     trims.entry(group).or_default().push((candidate, offset));
@@ -300,19 +320,10 @@ impl Candidate {
         front: Option<Front>,
         now_ms: i64,
     ) -> Option<Candidate> {
-        let bounds = replica.partition.bounds();
-        let log = Extent {
-            log_start_offset: bounds.log_start_offset,
-            high_watermark: bounds.high_watermark,
-            size_bytes: match replica.partition.knows_sizes() {
-                true => replica.partition.size_bytes(),
-                false => 0,
-            },
-            newest_ms: newest_ms(replica),
-            front,
-        };
-        let cut = Cut::of(&topic.config, log, now_ms)?;
-        replica.lead(-1).ok()?;
+        let mut cut = Cut::of(&topic.config, Extent::of(replica, front), now_ms)?;
+        // Records expire in order, and the tiering task expires the remote ones.
+        cut.age.take_if(|_| replica.has_remote_only_records());
+        replica.lead(-1).ok().filter(|_| cut != Cut::default())?;
         Some(Candidate {
             topic: topic.topic.name.clone(),
             index,
@@ -354,6 +365,19 @@ pub fn after_pass(
         }
         Ok(Looked::Keep(_)) => {}
         Err(error) => candidate.not_looked_at(&error),
+    }
+}
+
+/// The offset before which `config` would delete the local records now. Blocks on the disk.
+pub fn expired_end(
+    replica: &Replica,
+    config: &TopicConfig,
+    now_ms: i64,
+) -> Result<i64, StoreError> {
+    let cut = Cut::of(config, Extent::of(replica, None), now_ms);
+    match cut.map(|cut| look(replica, cut)).transpose()? {
+        Some(Looked::Cut(offset)) => Ok(offset),
+        _ => Ok(0),
     }
 }
 

@@ -67,6 +67,7 @@ impl World {
         };
         World {
             replica: Replica {
+                reader: Default::default(),
                 partition: group.partition(PartitionId(4)),
                 group,
             },
@@ -388,6 +389,7 @@ async fn a_waiting_join_is_answered_when_the_leadership_ends() {
     let mut world = World::new().await;
     world.config.initial_rebalance_delay_ms = 600_000;
     world.replica = Replica {
+        reader: Default::default(),
         partition: group.partition(PartitionId(4)),
         group: group.clone(),
     };
@@ -412,6 +414,7 @@ async fn what_comes_during_a_pause_is_not_answered_from_before_it() {
     let (group, _nodes) = within(leader_of_three()).await;
     let mut world = World::new().await;
     world.replica = Replica {
+        reader: Default::default(),
         partition: group.partition(PartitionId(4)),
         group,
     };

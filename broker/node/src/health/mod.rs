@@ -63,6 +63,8 @@ pub struct Health {
     sources: Sources,
     pub denials: Denials,
     pub starts: Starts,
+    /// Kept current by tiered storage.
+    pub tiering_problems: Arc<Problems>,
     node_problems: Problems,
     cluster: Latest<cluster::View>,
     open_transactions: Latest<Vec<Finding>>,
@@ -75,6 +77,7 @@ impl Health {
             sources,
             denials: Denials::default(),
             starts: Starts::default(),
+            tiering_problems: Arc::default(),
             node_problems: Problems::default(),
             cluster: Latest::new(),
             open_transactions: Latest::new(),

@@ -15,7 +15,8 @@ impl Health {
         let found = self
             .storage_problems()
             .into_iter()
-            .chain(self.corrupt_topics());
+            .chain(self.corrupt_topics())
+            .chain(self.tiering_problems.list());
         self.node_problems
             .replace(found.chain(self.controller_problems()));
         self.node_problems.list()

@@ -178,7 +178,7 @@ impl Health {
         let replica = topic.replica(asked.index).ok()?;
         replica.lead(-1).ok()?;
         let stable_offset = replica.last_stable_offset();
-        let bounds = replica.partition.bounds();
+        let bounds = replica.partition.visible_bounds();
         let mut report = PartitionReport {
             is_known: true,
             start_offset: bounds.log_start_offset,
@@ -198,6 +198,8 @@ impl Health {
                 return None;
             }
             let from = from.max(bounds.log_start_offset);
+            // A later probe finds what the bucket has sent meanwhile.
+            replica.is_readable(from).ok()?.then_some(())?;
             (report.searched_to, report.found_timestamp_ms) =
                 self.search(replica, from, bounds.high_watermark).await?;
         }

@@ -3,5 +3,6 @@
 pub mod append;
 pub(crate) mod inspection;
 pub mod max_timestamp_cache;
+pub mod remote;
 pub mod topics;
 pub mod transactions;

@@ -4,18 +4,18 @@
 use std::collections::HashMap;
 use std::sync::{Arc, RwLock};
 
-use bytes::Bytes;
-use ottla_log::{Lifetime, Store, StoreError};
-use ottla_proto::config::{self, ServerConfig, TopicCompression, TopicConfig};
+use ottla_log::{Lifetime, Store};
+use ottla_proto::config::{self, ServerConfig, TopicCompression, TopicConfig, TopicTiering};
 use ottla_proto::ids::PartitionId;
 use ottla_proto::metadata::{Image, Topic};
-use ottla_raft::{Group, Groups, Partition, off_reactor};
+use ottla_raft::{Group, Groups, Partition};
 use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::base::counters::TopicCounts;
 use crate::metadata::replicas::newest_leader;
 use crate::partitions::inspection::Inspector;
+use crate::partitions::remote::RemoteReader;
 
 /// Why a partition can't be served here and now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +37,7 @@ pub enum Unavailable {
 pub struct Replica {
     pub group: Arc<Group>,
     pub partition: Arc<Partition>,
+    pub(crate) reader: RemoteReader,
 }
 
 impl Replica {
@@ -75,28 +76,13 @@ impl Replica {
     pub fn epoch_base(&self) -> Result<i32, Unavailable> {
         self.partition.epoch_base().ok_or(Unavailable::NotLeader)
     }
-
-    /// Reads committed batches from the disk, off the reactor.
-    pub async fn read_cold(
-        &self,
-        offset: i64,
-        end_offset: i64,
-        max_bytes: usize,
-    ) -> Result<Vec<Bytes>, StoreError> {
-        let replica = self.clone();
-        let read = move || {
-            replica
-                .group
-                .read(&replica.partition, offset, end_offset, max_bytes)
-        };
-        off_reactor(read).await
-    }
 }
 
 pub struct ServedTopic {
     /// As the metadata image has it: name, id, partitions.
     pub topic: Arc<Topic>,
     pub config: Arc<TopicConfig>,
+    pub tiering: TopicTiering,
     /// `None`: batches are stored as they arrive.
     pub compression: Option<TopicCompression>,
     pub(crate) max_decompressed_message_bytes: u32,
@@ -134,9 +120,17 @@ impl ServedTopic {
     }
 
     /// How long the records of each local partition are expected to live.
-    fn lifetimes(&self) -> impl Iterator<Item = (PartitionId, Option<Lifetime>)> {
+    fn lifetimes(
+        &self,
+        has_remote_storage: bool,
+    ) -> impl Iterator<Item = (PartitionId, Option<Lifetime>)> {
         let config = &self.config;
-        let lifetime = match (config.retention_bytes, config.retention_ms) {
+        let local = self.tiering.local_retention;
+        let limits = match self.tiering.is_enabled && has_remote_storage {
+            true => (local.bytes, local.ms),
+            false => (config.retention_bytes, config.retention_ms),
+        };
+        let lifetime = match limits {
             _ if config.cleanup_compact => Lifetime::Compacted,
             (Some(bytes), _) if config.cleanup_delete => Lifetime::Bytes(bytes),
             (_, Some(ms)) if config.cleanup_delete => Lifetime::Ms(ms),
@@ -164,6 +158,7 @@ pub struct Topics {
     /// Told after each new view.
     changes: watch::Sender<()>,
     pub inspector: Inspector,
+    pub remote_reader: RemoteReader,
     /// Of all topics, also those that are gone.
     pub counts: TopicCounts,
 }
@@ -176,6 +171,7 @@ impl Topics {
             view: RwLock::default(),
             changes: watch::Sender::new(()),
             inspector: Inspector::new(decompressed_bytes),
+            remote_reader: RemoteReader::default(),
             counts: TopicCounts::default(),
         }
     }
@@ -249,7 +245,9 @@ impl Topics {
             // Later entries replace earlier ones, which withdraws the lifetimes of the partitions that have left.
             let before = served.iter().filter_map(|t| view.by_id.get(&t.topic.id));
             let before = before.chain(&gone).flat_map(|t| t.local_partitions());
-            let now = served.iter().flat_map(|t| t.lifetimes());
+            let now = served
+                .iter()
+                .flat_map(|t| t.lifetimes(self.remote_reader.get().is_some()));
             let lifetimes: HashMap<_, _> = before.map(|id| (id, None)).chain(now).collect();
             if !lifetimes.is_empty() {
                 store.expect_lifetimes(lifetimes.into_iter().collect());
@@ -274,7 +272,12 @@ impl Topics {
     /// Tells the store how long the records of each partition are expected to live, now and after every change.
     pub fn report_lifetimes_to(&self, store: Arc<dyn Store>) {
         let mut view = self.view.write().expect("never poisoned");
-        store.expect_lifetimes(view.by_id.values().flat_map(|t| t.lifetimes()).collect());
+        store.expect_lifetimes(
+            view.by_id
+                .values()
+                .flat_map(|t| t.lifetimes(self.remote_reader.get().is_some()))
+                .collect(),
+        );
         view.store = Some(store);
     }
 
@@ -318,7 +321,12 @@ impl Topics {
                 );
                 Unavailable::Offline
             })?;
-            Ok(Replica { partition, group })
+            let reader = self.remote_reader.clone();
+            Ok(Replica {
+                partition,
+                group,
+                reader,
+            })
         };
         let replicas: Vec<_> = topic.partitions.iter().map(replica).collect();
         let offline = |replica: &&Result<Replica, Unavailable>| {
@@ -333,6 +341,7 @@ impl Topics {
         ServedTopic {
             topic: topic.clone(),
             config: Arc::new(effective),
+            tiering: config::topic_tiering(config, image.topic_configs(&topic.name)),
             compression: config::topic_compression(config, image.topic_configs(&topic.name)),
             max_decompressed_message_bytes: config::max_decompressed_message_bytes(
                 config,

@@ -61,10 +61,7 @@ impl Replica {
         from_offset: i64,
         to_offset: i64,
     ) -> Result<Vec<(i64, i64)>, StoreError> {
-        let found = self
-            .group
-            .aborted_transactions(&self.partition, from_offset..to_offset);
-        let found = found.await?.into_iter();
+        let found = self.aborted_rows(from_offset, to_offset).await?.into_iter();
         Ok(found
             .map(|row| (row.producer_id, row.first_offset))
             .collect())

@@ -144,7 +144,7 @@ impl SharePartition {
     }
 
     pub fn next(&self, max_records: i64, rules: &Rules) -> Next {
-        let log_start_offset = self.replica.partition.bounds().log_start_offset;
+        let log_start_offset = self.replica.partition.visible_bounds().log_start_offset;
         self.update(rules, |window| window.truncate(log_start_offset));
         let mut inner = self.inner();
         // A member keeps its session while it is unsubscribed, so the offsets may have been reset meanwhile.

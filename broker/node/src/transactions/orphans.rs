@@ -158,7 +158,9 @@ impl Transactions {
             open,
             ..
         } = *candidate;
-        let Replica { group, partition } = &candidate.replica;
+        let Replica {
+            group, partition, ..
+        } = &candidate.replica;
         let marker = |state: &ProducerState| Marker {
             producer_id,
             producer_epoch: state.epoch,

@@ -2,6 +2,7 @@
 
 pub mod aborted_rows;
 pub mod codec;
+mod moved_fields;
 pub mod producer_rows;
 pub mod recovery;
 pub mod restored;

@@ -10,13 +10,12 @@ use ottla_proto::ids::PartitionId;
 
 use crate::format::codec::{RowReader, RowWriter};
 use crate::format::producer_rows::{get_producers, put_producer, put_producers};
-use crate::format::transaction_fields;
+use crate::format::{moved_fields, transaction_fields};
 use crate::model::command::{
     BatchMeta, Command, Copied, GroupEntry, Outcome, Payload, ProducerMeta,
 };
 use crate::model::id_set::IdSet;
 use crate::model::max_timestamps::{Maxima, Maximum};
-use crate::model::migration_state::{Moved, Phase};
 use crate::model::state::{EpochStart, PartitionState};
 use crate::model::transactions::Transactions;
 use crate::model::types::{self, Entry, EntryPayload, LogId, Membership, StoredMembership, Vote};
@@ -461,29 +460,9 @@ pub(crate) fn encode_partition(state: &PartitionState) -> Bytes {
     }
     put_maxima(&mut row, state);
     if let Some(moved) = &state.moved {
-        let (phase, copy) = match moved.phase {
-            Phase::Served => (0, PartitionId(0)),
-            Phase::Copying => (1, PartitionId(0)),
-            Phase::Released(copy) => (2, copy),
-        };
-        row.i32(moved.epoch_base).u8(phase).u64(copy.0);
+        moved_fields::put(&mut row, moved);
     }
     row.finish()
-}
-
-/// Only partitions that were moved have it.
-fn get_moved(row: &mut RowReader) -> Result<Option<Box<Moved>>> {
-    if row.end().is_ok() {
-        return Ok(None);
-    }
-    let epoch_base = row.i32()?;
-    let phase = match (row.u8()?, PartitionId(row.u64()?)) {
-        (0, _) => Phase::Served,
-        (1, _) => Phase::Copying,
-        (2, copy) => Phase::Released(copy),
-        (phase, _) => return Err(row.damaged(&format!("phase {phase} is not known"))),
-    };
-    Ok(Some(Box::new(Moved { epoch_base, phase })))
 }
 
 fn put_maxima(row: &mut RowWriter, state: &PartitionState) {
@@ -559,7 +538,7 @@ pub(crate) fn decode_partition(row: &[u8]) -> Result<PartitionState> {
         Ok(()) => old_maxima(max_timestamp_ms, max_timestamp_offset, &mut state),
         Err(_) => get_maxima(&mut row, &mut state)?,
     }
-    state.moved = get_moved(&mut row)?;
+    state.moved = moved_fields::get(&mut row)?;
     row.end()?;
     Ok(state)
 }

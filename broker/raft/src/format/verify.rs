@@ -17,6 +17,7 @@ use crate::format::staged;
 pub use crate::format::staged::staged_for;
 use crate::format::tombstones;
 use crate::model::command::{Command, Outcome};
+use crate::model::remote::{REMOTE_ONLY, RemoteLog};
 use crate::model::state::{EpochStart, PartitionState};
 use crate::model::step::partition_of;
 use crate::model::transactions::Transactions;
@@ -43,6 +44,7 @@ pub struct PartitionEnd {
     pub removed: bool,
     /// What its leader epochs have on top of its group's terms.
     epoch_base: i32,
+    remote: Option<RemoteLog>,
     /// Its own rows are missing or damaged, so that it may end elsewhere; or it is a copy that is not complete.
     pub is_unclear: bool,
     /// A snapshot that is being received has put batches behind the end, up to here.
@@ -50,6 +52,17 @@ pub struct PartitionEnd {
 }
 
 impl PartitionEnd {
+    /// `None` if the partition was never tiered. `log_start_offset` is that of the local tier.
+    pub fn remote(&self) -> Option<&RemoteLog> {
+        self.remote.as_ref()
+    }
+
+    fn trim_remote(&mut self, offset: i64) {
+        self.remote
+            .iter_mut()
+            .for_each(|remote| remote.trim(offset));
+    }
+
     /// The leader epoch in which `offset` was written; -1 if the log does not know.
     pub fn epoch_at(&self, offset: i64) -> i32 {
         let next = self.epochs.partition_point(|e| e.start_offset <= offset);
@@ -232,6 +245,7 @@ impl GroupCheck {
             log_end_offset: state.log_end_offset,
             epoch_base: state.epoch_base(),
             is_unclear: staged.is_unclear || state.is_copying(),
+            remote: state.remote().cloned(),
             epochs: state.epochs,
             transactions: state.transactions,
             position_bytes: state.position_bytes,
@@ -336,6 +350,7 @@ impl GroupCheck {
                 (Command::Trim { .. }, Outcome::Trimmed { log_start_offset }) => {
                     let start = partition.log_start_offset.max(*log_start_offset);
                     partition.log_start_offset = start;
+                    partition.trim_remote(*log_start_offset);
                     let end = partition.log_end_offset;
                     if start > end && !std::mem::replace(&mut partition.is_unclear, true) {
                         let detail = format!(
@@ -344,6 +359,22 @@ impl GroupCheck {
                         );
                         self.problem(Some(id), detail);
                     }
+                }
+                (
+                    Command::Adopt {
+                        epoch_base: REMOTE_ONLY,
+                        state,
+                        ..
+                    },
+                    Outcome::Adopted,
+                ) => {
+                    let first = partition
+                        .remote()
+                        .map_or(partition.log_start_offset, |r| r.start_offset);
+                    partition.remote = state.remote().cloned();
+                    partition.trim_remote(first);
+                    let start = state.log_start_offset.max(state.first_offset());
+                    partition.log_start_offset = partition.log_start_offset.max(start);
                 }
                 (
                     Command::Adopt {
@@ -356,6 +387,7 @@ impl GroupCheck {
                     partition.epochs = state.epochs.clone();
                     partition.transactions = state.transactions.clone();
                     partition.epoch_base = *epoch_base;
+                    partition.remote = state.remote().cloned();
                     partition.is_unclear = false;
                 }
                 (Command::Remove { .. }, Outcome::Removed) => {

@@ -185,7 +185,7 @@ impl Group {
                 .and_then(|b| batch_span(b));
             let keep_from = span.map_or(start, |(base, _)| base.min(start));
             let kept = self.log.store().index_at(partition.id, keep_from)?;
-            (keep_from, kept.map_or(0, |row| row.position_bytes))
+            (keep_from, kept.map_or(before, |row| row.position_bytes))
         };
         // After a restart it is unknown what was deleted; usually all of it was.
         let is_done =

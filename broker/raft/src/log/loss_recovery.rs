@@ -29,7 +29,7 @@ use crate::format::restored::Restored;
 use crate::format::rows;
 use crate::log::truncate;
 use crate::model::command::{BatchMeta, Command, Outcome, ProducerMeta};
-use crate::model::migration_state::{Moved, Phase};
+use crate::model::migration_state::Phase;
 use crate::model::state::{EntryContext, PartitionState};
 use crate::model::step::{context, partition_of};
 use crate::model::transactions::{AbortedTransaction, TransactionMeta};
@@ -92,10 +92,7 @@ pub(crate) fn begin_again(
     restored.vote = Some(Vote::new(voted.max(term), replica));
     for (partition, epoch_base) in moved {
         let mut state = PartitionState::new();
-        state.moved = Some(Box::new(Moved {
-            epoch_base,
-            phase: Phase::Served,
-        }));
+        state.set_moved(Phase::Served, epoch_base);
         restored.partitions.insert(partition, state);
     }
     mend(id, replica, store, restored, true)?;
@@ -368,6 +365,14 @@ impl<'a> Mend<'a> {
                 break;
             }
             for facts in found.iter().filter_map(|batch| BatchFacts::of(batch)) {
+                if let Some(tiered_end) = state.remote().map(|remote| remote.end_offset)
+                    && is_first
+                {
+                    // The remote tier has these records, and a trim would delete it.
+                    next = next.max(tiered_end.min(facts.base_offset));
+                    state.trim_local(next);
+                    is_first = state.first_offset() == state.log_start_offset;
+                }
                 let gap = next..facts.base_offset;
                 match facts.base_offset > next {
                     // Deleted, or lost: what is first is where the log starts.
@@ -384,6 +389,12 @@ impl<'a> Mend<'a> {
                 is_first = false;
                 next = facts.end();
             }
+        }
+        if let Some(tiered_end) = state.remote().map(|remote| remote.end_offset)
+            && next < tiered_end
+        {
+            next = tiered_end;
+            state.trim_local(next);
         }
         // The last batch of a log never goes, so what is missing at its end is lost.
         if next < end {

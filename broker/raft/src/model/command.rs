@@ -71,6 +71,7 @@ pub enum Command {
         copy: PartitionId,
     },
     /// Makes a copy that ends at `end` what the partition was when it was released: all that its batches do not tell.
+    /// [`Command::set_remote`] also takes this form.
     Adopt {
         partition: PartitionId,
         end: i64,
@@ -98,7 +99,10 @@ impl Command {
     pub fn size_bytes(&self) -> usize {
         match self {
             Command::Append { meta, .. } => meta.size_bytes as usize,
-            Command::Adopt { state, .. } => 256 + state.producers.len() * 160,
+            Command::Adopt { state, .. } => {
+                let index_bytes = state.remote().map_or(0, |remote| remote.index.len());
+                256 + state.producers.len() * 160 + index_bytes
+            }
             Command::ExpireProducers { ids, .. } => 32 + ids.len() * 8,
             Command::CopyProducers { producers, .. } => 32 + producers.len() * 160,
             _ => 32,

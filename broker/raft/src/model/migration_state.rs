@@ -8,21 +8,25 @@ use ottla_proto::ids::PartitionId;
 
 use crate::model::command::{BatchMeta, Copied, Outcome};
 use crate::model::producers::ProducerState;
+use crate::model::remote::RemoteLog;
 use crate::model::state::{EntryContext, PartitionState};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Where a partition's data has moved: to another group, or to remote storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Moved {
     /// The partition's leader epochs are its group's terms and this on top, so that they never go back, whatever the
     /// new group's term is.
     pub epoch_base: i32,
     pub phase: Phase,
+    pub remote: Option<RemoteLog>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     /// A copy that is not complete.
     Copying,
     /// At home in this group.
+    #[default]
     Served,
     /// Nothing is appended any more: this copy of it may take its place.
     Released(PartitionId),
@@ -35,11 +39,17 @@ impl PartitionState {
     }
 
     fn set_phase(&mut self, phase: Phase) {
-        let epoch_base = self.epoch_base();
-        self.moved = match (phase, epoch_base) {
-            (Phase::Served, 0) => None,
-            _ => Some(Box::new(Moved { epoch_base, phase })),
+        self.set_moved(phase, self.epoch_base());
+    }
+
+    pub(crate) fn set_moved(&mut self, phase: Phase, epoch_base: i32) {
+        let remote = self.moved.take().and_then(|moved| moved.remote);
+        let moved = Moved {
+            epoch_base,
+            phase,
+            remote,
         };
+        self.moved = (moved != Moved::default()).then(|| Box::new(moved));
     }
 
     /// What the partition's leader epochs have on top of its group's terms.
@@ -153,6 +163,7 @@ impl PartitionState {
         self.moved = Some(Box::new(Moved {
             epoch_base,
             phase: Phase::Served,
+            remote: former.remote().cloned(),
         }));
     }
 

@@ -5,6 +5,7 @@ pub mod id_set;
 pub mod max_timestamps;
 pub mod migration_state;
 pub mod producers;
+pub mod remote;
 pub mod state;
 pub mod step;
 pub mod transactions;

@@ -47,7 +47,7 @@ pub struct PartitionState {
     /// Position of the last row written to the sparse index.
     pub indexed_position_bytes: Option<u64>,
     pub removed: bool,
-    /// `None` for one that was never moved by itself.
+    /// `None` for one that was never moved by itself, nor tiered.
     pub moved: Option<Box<Moved>>,
 }
 
@@ -135,7 +135,7 @@ impl PartitionState {
             _ if !self.is_served() => Outcome::Away,
             o if o < 0 || o > self.log_end_offset => Outcome::OffsetOutOfRange,
             o => Outcome::Trimmed {
-                log_start_offset: o.max(self.log_start_offset),
+                log_start_offset: o.max(self.first_offset()),
             },
         }
     }
@@ -234,12 +234,11 @@ impl PartitionState {
     }
 
     pub fn trim(&mut self, log_start_offset: i64) {
-        self.log_start_offset = self.log_start_offset.max(log_start_offset);
-        let kept = self
-            .epochs
-            .partition_point(|e| e.start_offset <= self.log_start_offset);
+        self.trim_remote(log_start_offset);
+        self.trim_local(log_start_offset);
+        let first = self.first_offset();
+        let kept = self.epochs.partition_point(|e| e.start_offset <= first);
         self.epochs.drain(..kept.saturating_sub(1));
-        self.maxima.trim(self.log_start_offset);
     }
 
     /// Bytes between log start offset and log end offset, to the grain of the index.
@@ -263,7 +262,7 @@ impl PartitionState {
         let found = next.checked_sub(1).map_or(epoch, |i| self.epochs[i].epoch);
         let end = self.epochs.get(next);
         let end = end.map_or(self.log_end_offset, |e| e.start_offset);
-        Some((found, end.max(self.log_start_offset)))
+        Some((found, end.max(self.first_offset())))
     }
 
     /// The leader epoch in which `offset` was written; -1 if the log does not know.

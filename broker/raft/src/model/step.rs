@@ -4,6 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use ottla_proto::ids::PartitionId;
 
 use crate::model::command::{BatchMeta, Command, GroupEntry, Outcome};
+use crate::model::remote::REMOTE_ONLY;
 use crate::model::state::{EntryContext, PartitionState};
 use crate::model::transactions::AbortedTransaction;
 use crate::model::types::Entry;
@@ -80,6 +81,11 @@ pub(crate) fn decide(state: &PartitionState, command: &Command, context: &EntryC
         Command::Remove { .. } => Outcome::Removed,
         Command::Release { copy, .. } => state.decide_release(*copy),
         Command::Resume { copy, .. } => state.decide_resume(*copy),
+        Command::Adopt {
+            epoch_base: REMOTE_ONLY,
+            state: proposed,
+            ..
+        } => state.decide_remote(proposed),
         Command::Adopt { end, .. } => state.decide_adopt(*end),
     }
 }
@@ -103,6 +109,14 @@ pub(crate) fn advance(
         }
         (Command::Release { copy, .. }, Outcome::Released) => state.release(*copy),
         (Command::Resume { .. }, Outcome::Resumed) => state.resume(),
+        (
+            Command::Adopt {
+                epoch_base: REMOTE_ONLY,
+                state: proposed,
+                ..
+            },
+            Outcome::Adopted,
+        ) => state.adopt_remote(proposed),
         (
             Command::Adopt {
                 state: former,

@@ -3,6 +3,7 @@
 
 pub mod producer_cache;
 pub mod producer_memory;
+mod remote;
 pub mod sizes;
 mod tail_cache;
 mod transactions;
@@ -96,6 +97,7 @@ pub struct Partition {
     pub id: PartitionId,
     pub group: GroupId,
     log_start_offset: AtomicI64,
+    remote_start_offset: AtomicI64,
     high_watermark: AtomicI64,
     last_stable_offset: AtomicI64,
     /// See [`Partition::epoch_base`]; negative where it is not served.
@@ -143,6 +145,7 @@ impl Partition {
             id,
             group,
             log_start_offset: AtomicI64::new(inner.applied.log_start_offset),
+            remote_start_offset: AtomicI64::new(remote::start_offset(&inner.applied)),
             high_watermark: AtomicI64::new(inner.applied.log_end_offset),
             last_stable_offset: AtomicI64::new(inner.applied.last_stable_offset()),
             epoch_base: AtomicI32::new(epoch_base(&inner.applied)),
@@ -334,6 +337,8 @@ impl Partition {
     fn publish(&self, inner: &Inner) {
         let (state, start) = (&inner.applied, inner.log_start_offset());
         let stable = state.last_stable_offset().max(start);
+        self.remote_start_offset
+            .store(remote::start_offset(state), Ordering::Release);
         self.log_start_offset.store(start, Ordering::Release);
         self.high_watermark
             .store(state.log_end_offset, Ordering::Release);

@@ -6,6 +6,7 @@ pub mod node;
 mod peering;
 mod security;
 mod storage;
+mod tiering;
 mod watchdog;
 
 use std::collections::BTreeSet;
@@ -28,6 +29,7 @@ use ottla_node::controller_client::LateMetadata;
 use ottla_node::controller_client::rpc::{Calls, GrpcCalls};
 use ottla_node::security::credentials::Credentials;
 use ottla_node::security::listeners::offer_connections;
+use ottla_node::tiering::Tiering;
 use ottla_peer::{GrpcTransport, PeerServer};
 use ottla_proto::config::{HostPort, ServerConfig};
 use ottla_proto::ids::{GroupId, METADATA_GROUP};
@@ -58,6 +60,7 @@ pub struct Server {
     gate: Gate,
     telemetry: Arc<Telemetry>,
     cleaner: Cleaner,
+    tiering: tiering::Running,
     /// Changes whenever another node would join this one, which runs alone.
     pub refused_others: watch::Receiver<u64>,
 }
@@ -101,6 +104,7 @@ impl Server {
         learned_voters::resume(&folder, &mut config);
         raise_open_files();
         let memory = memory_limit::shares(config.memory_bytes);
+        let (memory, tiering_bytes) = tiering::divide_memory(&config, memory);
         let store = storage::open(&mut folder, &config, memory).await?;
         let late_groups = Arc::new(OnceLock::new());
         if let Some(listener) = ports.metrics {
@@ -256,6 +260,16 @@ impl Server {
             voting: node.voting.clone(),
             started: std::time::Instant::now(),
         });
+        let tiering = Tiering {
+            topics: topics.clone(),
+            metadata: metadata.clone(),
+            store: store.clone(),
+            identity,
+            incarnation_id: incarnation,
+            memory_bytes: tiering_bytes,
+            problems: services.health.tiering_problems.clone(),
+        };
+        let tiering = tiering::Running::start(tiering, &config, node.stopping.subscribe());
         let retention = Retention::new(store.clone(), topics.clone(), metadata);
         tokio::spawn(retention.run(node.stopping.subscribe()));
         tokio::spawn(scrub::run(
@@ -284,6 +298,7 @@ impl Server {
             gate,
             telemetry,
             cleaner,
+            tiering,
             refused_others,
         })
     }
@@ -341,7 +356,7 @@ impl Server {
         self.stop_serving().await;
     }
 
-    async fn stop_serving(self) {
+    async fn stop_serving(mut self) {
         self.node.stopping.send_replace(true);
         self.store.stop_waiting();
         self.node.services.transactions.shutdown().await;
@@ -363,6 +378,7 @@ impl Server {
         {
             tracing::error!("compaction did not stop cleanly");
         }
+        self.tiering.stopped().await;
         self.groups.shutdown().await;
     }
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::PartitionData;
+use ottla_log::batch_span;
 use ottla_node::partitions::topics::Replica;
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_proto::metadata::Image;
 use ottla_raft::Partition;
 use ottla_tests::history::{Event, Read};
 use ottla_tests::reader::decode;
+use ottla_wire::batch;
 use tokio::time::Instant;
 
 use super::clients::{PARTITIONS, TOPIC, TRANSACTIONAL_TOPIC};
@@ -129,7 +131,7 @@ fn members(image: &Image, index: i32) -> usize {
 }
 
 /// Those of the group's members. A broker that leaves may still name what it has just deleted.
-fn replicas(world: &World, topic: &str, index: i32) -> Vec<(NodeId, Replica)> {
+pub fn replicas(world: &World, topic: &str, index: i32) -> Vec<(NodeId, Replica)> {
     let replica = |(node, process): (NodeId, Arc<Process>)| {
         let services = process.services()?;
         let topic = services.topics.by_name(topic).ok()?;
@@ -149,16 +151,22 @@ pub fn high_watermark(world: &World, index: i32) -> i64 {
 }
 
 /// Tells the journal all that each replica has, for the checker to compare.
-pub fn read_replicas(world: &World) {
+pub async fn read_replicas(world: &World) {
     for index in 0..PARTITIONS {
         for (node, replica) in replicas(world, TOPIC, index) {
             let end = replica.partition.bounds().high_watermark;
-            let read = |next| {
-                let found = replica
-                    .group
-                    .read(&replica.partition, next, end, READ_BYTES);
-                found.expect("memory can be read").concat().into()
-            };
+            let (mut parts, mut next) = (BTreeMap::new(), 0);
+            while next < end
+                && let Ok(segments) = replica.read_cold(next, end, READ_BYTES).await
+                && let Ok(batches) = batch::split(segments.concat().into())
+                && let Some((_, last)) = batches.last().and_then(|last| batch_span(last))
+            {
+                parts.insert(
+                    std::mem::replace(&mut next, last + 1),
+                    Bytes::from(batches.concat()),
+                );
+            }
+            let read = |next| parts.get(&next).cloned().unwrap_or_default();
             read_replica(&world.journal, node, index, end, read);
         }
     }

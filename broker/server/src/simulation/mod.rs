@@ -23,10 +23,12 @@
 //! | Storm | connection attempts, failed control calls and log lines stay within the limits of `costs.rs` |
 //! | Stuck | when all is well again, everything that was asked for happens, and all nodes come to the same |
 //!
+//! Every third seed has tiered storage, and the rules of `bucket.rs`.
 //! `volumes.rs`, `disks.rs` and `restores.rs` have further kinds of history, with their own rules.
 //!
 //! `make sim SEEDS=N` runs N seeds, `make sim SEED=S` one, and shows where its history is.
 
+mod bucket;
 mod clients;
 mod connection;
 mod costs;
@@ -51,13 +53,14 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
+use bucket::FaultyStore;
 use clients::{
     Client, Member, Operator, PARTITIONS, Producer, RackReader, Reader, Simulated, TOPIC,
     TRANSACTIONAL_TOPIC,
 };
 use faults::Misfortune;
 use journal::{Counts, Violation};
-use world::World;
+use world::{Options, World};
 
 const STEPS: u64 = 16;
 /// How long things may take when nothing is wrong any more.
@@ -84,6 +87,7 @@ pub struct Broken {
     pub refuses_for_ever: bool,
     /// A node stays in service after a storage failure, and queues writes beyond its memory budget.
     pub ignores_disks: bool,
+    pub bucket: bucket::Bug,
 }
 
 pub const WHOLE: Broken = Broken {
@@ -95,6 +99,7 @@ pub const WHOLE: Broken = Broken {
     resets_consumers: false,
     refuses_for_ever: false,
     ignores_disks: false,
+    bucket: bucket::Bug::None,
 };
 
 pub struct Outcome {
@@ -126,7 +131,17 @@ fn shape(seed: u64) -> (NodeId, NodeId) {
 
 async fn simulate(seed: u64, broken: Broken) -> Outcome {
     let (voters, size) = shape(seed);
-    let world = World::new(seed, voters, size, broken);
+    let is_tiered = broken.bucket != bucket::Bug::None || (broken == WHOLE && seed % 3 == 1);
+    let options = Options {
+        settings: if is_tiered {
+            bucket::BROKER_SETTINGS
+        } else {
+            &[]
+        },
+        bucket: is_tiered.then(|| FaultyStore::new(seed, broken.bucket)),
+        ..Options::default()
+    };
+    let world = World::with(seed, voters, size, broken, options);
     world.nodes().for_each(|node| world.start(node));
     let watching = tokio::spawn(judge::watch(world.clone()));
 
@@ -165,6 +180,9 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     let mover = tokio::spawn(Operator::new(&world, 102).keep_moving(until));
     let operator = tokio::spawn(Operator::new(&world, 101).run(until));
 
+    if let Some(store) = world.options.bucket.clone() {
+        tokio::spawn(store.misbehave(world.clone(), until));
+    }
     let mut misfortune = Misfortune::new(&world);
     for _ in 0..STEPS {
         misfortune.pause().await;
@@ -207,6 +225,9 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         if let Some((workload, share_group)) = workload {
             read_workload(&world, &workload, &share_group).await;
         }
+    }
+    if let Some(store) = &world.options.bucket {
+        bucket::judge(&world, store, Instant::now() + SETTLE).await;
     }
     finish(&world, Instant::now() + SETTLE).await;
     judge::compare_indexes(&world).await;
@@ -305,7 +326,7 @@ async fn finish(world: &Arc<World>, deadline: Instant) {
     if let Err(why) = judge::settle(world, deadline).await {
         stuck(world, &why);
     }
-    judge::read_replicas(world);
+    judge::read_replicas(world).await;
 }
 
 fn stuck(world: &World, what: &str) {

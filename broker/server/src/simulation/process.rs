@@ -8,16 +8,19 @@ use ottla_log::Store;
 use ottla_node::base::identity::Identity;
 use ottla_node::cluster::control_service::ControlService;
 use ottla_node::controller_client::rpc::{CallError, Calls};
+use ottla_node::tiering::Tiering;
 use ottla_proto::config::{QuorumVoter, ServerConfig};
 use ottla_proto::ids::NodeId;
 use ottla_proto::memory::{MIN_MEMORY_BYTES, MemoryShares};
 use ottla_proto::peer::{ControlReply, ControlRequest, IntroduceReply};
 use ottla_raft::{Clock, Groups};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
+use super::bucket;
 use super::costs::Cost;
 use super::world::World;
 use crate::kafka::services::Services;
@@ -102,6 +105,8 @@ impl Process {
             transaction_bytes: 1 << 20,
             ..MemoryShares::of(MIN_MEMORY_BYTES)
         };
+        let (incarnation_id, world) = (Uuid::new_v4(), calls.world.upgrade());
+        let bucket = world.and_then(|world| Some(world.options.bucket.as_ref()?.bucket()));
         let start = async {
             let quorum = Quorum::start(
                 Arc::new(config),
@@ -116,7 +121,7 @@ impl Process {
             Node::start(
                 quorum,
                 &identity,
-                Uuid::new_v4(),
+                incarnation_id,
                 Some(calls),
                 &memory,
                 Default::default(),
@@ -127,7 +132,24 @@ impl Process {
         match start.await {
             Ok(node) => {
                 node.services.coordinators.evict_to(store.clone()).await;
-                node.services.transactions.evict_to(store).await;
+                node.services.transactions.evict_to(store.clone()).await;
+                if let Some(bucket) = bucket {
+                    let tiering = Tiering {
+                        topics: node.services.topics.clone(),
+                        metadata: node.services.metadata.clone(),
+                        store,
+                        identity,
+                        incarnation_id,
+                        // So little that readers evict each other's chunks.
+                        memory_bytes: 256 << 10,
+                        problems: Arc::default(),
+                    };
+                    let stopping = node.stopping.subscribe();
+                    self.tasks
+                        .spawn(tiering.start(Ok(bucket), Handle::current(), stopping));
+                    self.tasks
+                        .spawn(bucket::reclaim(node.services.topics.clone()));
+                }
                 *self.node.lock().expect("no holder panics") = Some(node);
             }
             Err(error) => {

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
 
+use super::bucket::Bug;
 use super::clients::{Client, PARTITIONS, TOPIC, create_topic};
 use super::journal::Counts;
 use super::process::Process;
@@ -120,6 +121,9 @@ const BROKEN: &[(&str, Broken)] = &[
     ("stale-reads", lying(Lie::StaleReads)),
     ("forgets-producers", lying(Lie::ForgetProducers)),
     ("old-offsets", lying(Lie::OldOffsets)),
+    ("loses-uploads", bucket(Bug::LosesUploads)),
+    ("refuses-uploads", bucket(Bug::RefusesUploads)),
+    ("keeps-deleted", bucket(Bug::KeepsDeleted)),
     (
         "resets-consumers",
         Broken {
@@ -170,6 +174,10 @@ const BROKEN: &[(&str, Broken)] = &[
         },
     ),
 ];
+
+const fn bucket(bucket: Bug) -> Broken {
+    Broken { bucket, ..WHOLE }
+}
 
 const fn lying(lie: Lie) -> Broken {
     Broken { lie, ..WHOLE }
@@ -407,6 +415,13 @@ fn a_stale_read_is_found() {
 #[test]
 fn a_forgotten_producer_is_found() {
     is_found("forgets-producers", &["Duplicate"]);
+}
+
+#[test]
+fn a_bucket_that_breaks_its_promises_is_found() {
+    is_found("loses-uploads", &["LostObject"]);
+    is_found("refuses-uploads", &["NotTiered"]);
+    is_found("keeps-deleted", &["Orphan"]);
 }
 
 #[test]

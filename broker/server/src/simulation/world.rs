@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Broken;
+use super::bucket::FaultyStore;
 use super::costs::CountedTransport;
 use super::journal::Journal;
 use super::process::Process;
@@ -50,6 +51,7 @@ pub struct Options {
     /// The memory budget of replication, in place of the smallest real one.
     pub budget_bytes: Option<u64>,
     pub settings: &'static [&'static str],
+    pub bucket: Option<FaultyStore>,
 }
 
 pub struct World {

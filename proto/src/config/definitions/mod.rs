@@ -228,7 +228,6 @@ const ALWAYS_SYNCED: &str = "an acknowledged record is already synced to disk";
 const ONE_LZ4_LEVEL: &str = "the broker's LZ4 encoder has only one level";
 const NO_UNCLEAN: &str =
     "Ottla never elects an unclean leader: a leader always holds every acknowledged record";
-const TIERED: &str = "there is no tiered storage: records stay on the brokers until retention.ms or retention.bytes deletes them";
 /// Kafka's name of the selector that goes by racks.
 pub(super) const RACK_AWARE_SELECTOR: &str =
     "org.apache.kafka.common.replica.RackAwareReplicaSelector";

@@ -2,8 +2,7 @@
 
 use super::{
     ALWAYS_SYNCED, ConfigDef, FLUSH, NO_SEGMENTS, NO_UNCLEAN, ONE_LZ4_LEVEL, RETENTION, ROLL,
-    ROLL_JITTER, THROTTLED, TIERED, Valid, boolean, double, int, int_unset, list, long, synonym,
-    text,
+    ROLL_JITTER, THROTTLED, Valid, boolean, double, int, int_unset, list, long, synonym, text,
 };
 
 const ONE_FORMAT: &str = "records are always stored and served in message format 2";
@@ -43,9 +42,8 @@ pub static UNLISTED: &[ConfigDef] = &[
     text(
         "remote.log.msk.disable.policy",
         "None",
-        "What Amazon MSK does with remote data when tiered storage is turned off.",
-    )
-    .no_effect(TIERED),
+        "Amazon MSK's key: `Delete` means `remote.log.delete.on.disable=true`.",
+    ),
 ];
 
 /// The topic configs of Kafka 4, sorted by name.
@@ -151,7 +149,6 @@ pub static TOPIC: &[ConfigDef] = &[
          `retention.bytes`.",
     )
     .at_least(-2)
-    .no_effect(TIERED)
     .supplied_by(&[synonym("log.local.retention.bytes")]),
     long(
         "local.retention.ms",
@@ -160,7 +157,6 @@ pub static TOPIC: &[ConfigDef] = &[
          `retention.ms`.",
     )
     .at_least(-2)
-    .no_effect(TIERED)
     .supplied_by(&[synonym("log.local.retention.ms")]),
     long(
         "max.compaction.lag.ms",
@@ -239,37 +235,32 @@ pub static TOPIC: &[ConfigDef] = &[
     long(
         "remote.copy.lag.bytes",
         "-1",
-        "Bytes of newer data after which a segment is copied to remote storage.",
+        "Records are uploaded once this many bytes follow them, or after `remote.copy.lag.ms`. -1 is the local retention.",
     )
     .at_least(-1)
-    .no_effect(TIERED)
     .supplied_by(&[synonym("log.remote.copy.lag.bytes")]),
     long(
         "remote.copy.lag.ms",
         "0",
-        "The age at which a segment is copied to remote storage.",
+        "Records are uploaded at this age, or after `remote.copy.lag.bytes`. 0 is no delay, and -1 is the local retention.",
     )
     .at_least(-1)
-    .no_effect(TIERED)
     .supplied_by(&[synonym("log.remote.copy.lag.ms")]),
     boolean(
         "remote.log.copy.disable",
         "false",
         "Stops copying to remote storage while keeping it readable.",
-    )
-    .no_effect(TIERED),
+    ),
     boolean(
         "remote.log.delete.on.disable",
         "false",
         "Deletes remote data when remote storage is turned off for the topic.",
-    )
-    .no_effect(TIERED),
+    ),
     boolean(
         "remote.storage.enable",
         "false",
         "Moves old data of the topic to remote storage.",
-    )
-    .no_effect(TIERED),
+    ),
     long(
         "retention.bytes",
         "-1",
@@ -287,7 +278,8 @@ pub static TOPIC: &[ConfigDef] = &[
         "segment.bytes",
         "1073741824",
         "Granularity of compaction by size: data written since the partition last passed a multiple of this \
-         size stays uncompacted (there are no segment files). `retention.bytes` is accurate to 64 KB.",
+         size stays uncompacted (there are no segment files). `retention.bytes` is accurate to 64 KB. Also limits the size of a \
+         remote object.",
     )
     .at_least(14)
     .supplied_by(&[synonym("log.segment.bytes")]),
@@ -312,7 +304,7 @@ pub static TOPIC: &[ConfigDef] = &[
         "604800000",
         "Granularity of compaction by time: older records may be compacted even if `segment.bytes` would \
          hold them back. Records are deleted at most this long after `retention.ms` has passed, or a tenth \
-         of `retention.ms` if that is less.",
+         of `retention.ms` if that is less. A tiered topic uploads records at the latest after this time.",
     )
     .at_least(1)
     .supplied_by(ROLL),

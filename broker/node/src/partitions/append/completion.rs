@@ -103,7 +103,7 @@ impl Completed {
             outcome,
             lacks_copies: batch.needs_copies && !outcomes.has_copies,
             log_append_time_ms: batch.log_append_time_ms,
-            log_start_offset: batch.partition.bounds().log_start_offset,
+            log_start_offset: batch.partition.visible_bounds().log_start_offset,
         })
     }
 }

@@ -19,7 +19,9 @@ pub(super) async fn forget_producer(
     let Some(header) = header.filter(|header| header.producer_id >= 0) else {
         return Ok(None);
     };
-    let Replica { group, partition } = replica;
+    let Replica {
+        group, partition, ..
+    } = replica;
     let read = |state: &ProducerState| {
         let batch = state.batches.last().map(|batch| batch.base_offset);
         let last_offset = batch.max(state.last_marker.map(|marker| marker.offset))?;

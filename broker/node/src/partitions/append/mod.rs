@@ -149,7 +149,9 @@ impl<'a> Appender<'a> {
         replica: &Replica,
         batch: Batch,
     ) -> Result<Enqueued, Error> {
-        let Replica { group, partition } = replica;
+        let Replica {
+            group, partition, ..
+        } = replica;
         let forget_producer = match topic.is_recovered {
             true => lost_sequences::forget_producer(self.metadata, replica, &batch.records)
                 .await
@@ -219,7 +221,9 @@ impl<'a> Appender<'a> {
         batch: &Batch,
         forgets_producer: bool,
     ) -> Result<i32, Error> {
-        let Replica { group, partition } = replica;
+        let Replica {
+            group, partition, ..
+        } = replica;
         let (current, _) = replica.terms().map_err(Error::Unavailable)?;
         // The partition was moved or recreated during the verification.
         if matches!(batch.transaction, Some((id, _)) if id != partition.id) {

@@ -110,7 +110,7 @@ impl Copies {
             Blocked::new(cause, "Check this broker's disk and log.")
         };
         // A batch can still hold records that were deleted.
-        let log_start_offset = source.partition.bounds().log_start_offset;
+        let log_start_offset = source.partition.visible_bounds().log_start_offset;
         let existing = |one: &Archiving| one.offsets.start.max(log_start_offset)..one.offsets.end;
         let ranges = records.iter().map(existing);
         let wanted = Wanted {

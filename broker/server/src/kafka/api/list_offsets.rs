@@ -1,9 +1,11 @@
-//! ListOffsets v1 to v10 (KIP-79, KIP-207, KIP-320, KIP-405, KIP-734, KIP-1005).
+//! ListOffsets v1 to v11 (KIP-79, KIP-207, KIP-320, KIP-405, KIP-734, KIP-1005, KIP-1023).
 //!
 //! By time: the first record at or after it. -1 latest, -2 earliest, -3 the record with the highest
-//! timestamp, -4 earliest local (the log start offset: all data is local), -5 latest tiered (there
-//! is none: -1). For read_committed, the latest offset is the last stable offset, and a search finds
+//! timestamp, -4 earliest local, -5 latest tiered, -6 earliest pending upload.
+//! For read_committed, the latest offset is the last stable offset, and a search finds
 //! nothing from there on.
+
+mod remote;
 
 use std::ops::Range;
 
@@ -14,11 +16,11 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_node::partitions::max_timestamp_cache::Searched;
+use ottla_node::partitions::topics::Replica;
 use ottla_proto::limits::{FETCH_READ_BYTES, INDEX_INTERVAL_BYTES};
 use ottla_raft::{Bounds, off_reactor};
 use ottla_wire::batch;
-use ottla_node::partitions::max_timestamp_cache::Searched;
-use ottla_node::partitions::topics::Replica;
 
 use super::RequestContext;
 use super::errors::Refusal;
@@ -29,6 +31,7 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 const READ_COMMITTED: i8 = 1;
 /// The replica id of a consumer. As in Kafka, the isolation level applies to no other.
@@ -56,16 +59,30 @@ pub(super) async fn handle(
                 .map_err(|e| *e)
                 .and_then(|t| t.replica(asked.partition_index).cloned());
             let topic_id = served.as_ref().ok().map(|served| served.topic.id);
+            let is_tiered = served
+                .as_ref()
+                .is_ok_and(|served| served.tiering.is_enabled);
             async move {
                 let answer = match replica {
                     Ok(replica) => {
-                        find(services, context.version, &replica, &asked, read_committed).await
+                        find(
+                            services,
+                            context.version,
+                            &replica,
+                            &asked,
+                            read_committed,
+                            is_tiered,
+                        )
+                        .await
                     }
                     Err(error) => Err(error.into()),
                 };
                 if let (Some(topic_id), Ok((Some((offset, _)), _))) = (topic_id, &answer)
                     && matches!(asked.timestamp, LATEST | EARLIEST)
-                    && !context.peer.fetched.contains((topic_id, asked.partition_index))
+                    && !context
+                        .peer
+                        .fetched
+                        .contains((topic_id, asked.partition_index))
                 {
                     services.health.starts.note(
                         context.client_id.as_deref().unwrap_or_default(),
@@ -116,6 +133,7 @@ async fn find(
     replica: &Replica,
     asked: &ListOffsetsPartition,
     read_committed: bool,
+    is_tiered: bool,
 ) -> Result<(Found, i32), Refusal> {
     let client_epoch = if version >= 4 {
         asked.current_leader_epoch
@@ -124,7 +142,7 @@ async fn find(
     };
     let leader_epoch = replica.lead(client_epoch)?;
     let stable = read_committed.then(|| replica.last_stable_offset());
-    let bounds = replica.partition.bounds();
+    let bounds = replica.partition.visible_bounds();
     let end = stable.unwrap_or(bounds.high_watermark);
     let is_visible = |(offset, _): &(i64, i64)| *offset < end;
     if version < first_version(asked.timestamp) {
@@ -132,12 +150,16 @@ async fn find(
     }
     let found = match asked.timestamp {
         LATEST => return Ok((Some((end, -1)), leader_epoch)),
-        EARLIEST | EARLIEST_LOCAL => Some((bounds.log_start_offset, -1)),
-        LATEST_TIERED => None,
-        MAX_TIMESTAMP => latest_record(services, replica, bounds)
-            .await?
-            .filter(is_visible),
-        time if time >= 0 => first_at_or_after(services, replica, bounds, time)
+        EARLIEST => Some((bounds.log_start_offset, -1)),
+        EARLIEST_LOCAL => Some((replica.partition.bounds().log_start_offset, -1)),
+        LATEST_TIERED => remote::tiered_end(replica).map(|end| (end - 1, -1)),
+        EARLIEST_PENDING_UPLOAD => replica
+            .partition
+            .remote()
+            .filter(|_| is_tiered)
+            .map(|log| (log.end_offset, -1)),
+        MAX_TIMESTAMP => latest_record(services, replica).await?.filter(is_visible),
+        time if time >= 0 => first_at_or_after(services, replica, time)
             .await?
             .filter(is_visible),
         _ => return Err(ResponseError::UnsupportedVersion.into()),
@@ -154,11 +176,45 @@ fn first_version(timestamp: i64) -> i16 {
         MAX_TIMESTAMP => 7,
         EARLIEST_LOCAL => 8,
         LATEST_TIERED => 9,
+        EARLIEST_PENDING_UPLOAD => 11,
         _ => 1,
     }
 }
 
+/// Searches both tiers, and again if records leave the local one meanwhile.
 pub(super) async fn first_at_or_after(
+    services: &Services,
+    replica: &Replica,
+    time: i64,
+) -> Result<Found, Refusal> {
+    loop {
+        let bounds = replica.partition.bounds();
+        if replica.has_remote_only_records()
+            && let Some(found) = remote::first_at_or_after(services, replica, time).await?
+        {
+            return Ok(Some(found));
+        }
+        let found = first_local(services, replica, bounds, time).await;
+        if !replica.partition.is_remote(bounds.log_start_offset) {
+            return found;
+        }
+    }
+}
+
+/// The first record that has the highest timestamp in both tiers.
+async fn latest_record(services: &Services, replica: &Replica) -> Result<Found, Refusal> {
+    // In this order, because records can leave the local tier meanwhile.
+    let local = latest_local(services, replica, replica.partition.bounds()).await?;
+    if !replica.has_remote_only_records() {
+        return Ok(local);
+    }
+    let both = local
+        .into_iter()
+        .chain(remote::latest_record(services, replica).await?);
+    Ok(both.max_by_key(|(offset, time)| (*time, -offset)))
+}
+
+async fn first_local(
     services: &Services,
     replica: &Replica,
     bounds: Bounds,
@@ -175,7 +231,7 @@ pub(super) async fn first_at_or_after(
 }
 
 /// The first record that has the highest timestamp.
-async fn latest_record(
+async fn latest_local(
     services: &Services,
     replica: &Replica,
     bounds: Bounds,

@@ -21,8 +21,8 @@ use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use kafka_protocol::messages::{
-    ApiKey, ListOffsetsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
-    OffsetFetchResponse, TopicName, TxnOffsetCommitRequest,
+    ApiKey, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+    TopicName, TxnOffsetCommitRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::balance::is_cordoned;
@@ -41,10 +41,6 @@ use super::{
     write_txn_markers,
 };
 use crate::kafka::services::Services;
-
-/// Timestamps of ListOffsets that refer to tiered storage (KIP-1005, KIP-1023).
-const LATEST_TIERED: i64 = -5;
-const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// Returns a [`Served`], so that no version can bypass its API's authorization rule.
 pub(super) async fn answer(
@@ -96,7 +92,7 @@ pub(super) async fn answer(
     Ok(match request {
         Request::ListOffsets(request) => {
             let handle = |request| list_offsets::handle(services, context, request);
-            let served = serve(services, context, Client, without_uploads(request), handle).await;
+            let served = serve(services, context, Client, request, handle).await;
             served.map(|response| Reply::encode(context, &response))
         }
         Request::OffsetCommit { request, topic_ids } => {
@@ -169,16 +165,6 @@ async fn keep<R, T>(answer: impl Future<Output = (R, T)>, fields: &mut T) -> R {
     let response;
     (response, *fields) = answer.await;
     response
-}
-
-/// Without tiered storage no offset is pending upload, and the response is the same as for the latest tiered offset.
-fn without_uploads(mut request: ListOffsetsRequest) -> ListOffsetsRequest {
-    for partition in request.topics.iter_mut().flat_map(|t| &mut t.partitions) {
-        if partition.timestamp == EARLIEST_PENDING_UPLOAD {
-            partition.timestamp = LATEST_TIERED;
-        }
-    }
-    request
 }
 
 fn name_of(image: &Image, id: Uuid) -> Option<TopicName> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, ElectLeadersRequest,
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::{
     Client, PARTITIONS, SHARE_STATE_TOPIC, STATE_TOPIC, TOPIC, TRANSACTIONAL_TOPIC, topic,
 };
+use crate::simulation::bucket::TOPIC_CONFIGS;
 use crate::simulation::world::World;
 
 const CREATE_TOPICS: i16 = 7;
@@ -36,7 +37,18 @@ pub async fn create_topic(
     until: Instant,
 ) -> bool {
     while Instant::now() < until {
+        let is_tiered =
+            client.world.options.bucket.is_some() && [TOPIC, TRANSACTIONAL_TOPIC].contains(&name);
+        let configs = TOPIC_CONFIGS
+            .iter()
+            .filter(|_| is_tiered)
+            .map(|(key, value)| {
+                CreatableTopicConfig::default()
+                    .with_name((*key).into())
+                    .with_value(Some((*value).into()))
+            });
         let wanted = CreatableTopic::default()
+            .with_configs(configs.collect())
             .with_name(topic(name))
             .with_num_partitions(partitions)
             .with_replication_factor(client.world.voters as i16);

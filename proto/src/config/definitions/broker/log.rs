@@ -2,7 +2,7 @@
 
 use super::super::{
     ALWAYS_SYNCED, ConfigDef, FLUSH, NO_SEGMENTS, ONE_LZ4_LEVEL, RETENTION, ROLL, ROLL_JITTER,
-    TIERED, Valid, boolean, class_unset, double, int, int_unset, list, long, long_unset, text,
+    Valid, boolean, class_unset, double, int, int_unset, list, long, long_unset, text,
     topic::COMPRESSION_TYPES,
 };
 use super::{THREADS, list_unset};
@@ -363,7 +363,6 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Default of `remote.copy.lag.ms`.",
     )
     .at_least(-1)
-    .no_effect(TIERED)
     .cluster_wide(),
     long(
         "log.remote.copy.lag.bytes",
@@ -371,7 +370,6 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Default of `remote.copy.lag.bytes`.",
     )
     .at_least(-1)
-    .no_effect(TIERED)
     .cluster_wide(),
     long(
         "log.local.retention.ms",
@@ -379,7 +377,6 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Default of `local.retention.ms`.",
     )
     .at_least(-2)
-    .no_effect(TIERED)
     .cluster_wide(),
     long(
         "log.local.retention.bytes",
@@ -387,7 +384,6 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "Default of `local.retention.bytes`.",
     )
     .at_least(-2)
-    .no_effect(TIERED)
     .cluster_wide(),
     class_unset(
         "create.topic.policy.class.name",

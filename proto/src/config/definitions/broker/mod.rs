@@ -1,7 +1,6 @@
 //! The keys of `server.properties`, by area. Between them the areas hold every key that a Kafka 4.4
 //! broker or controller in KRaft mode knows; [`recognise`] also knows what older versions had.
 
-mod absent;
 mod coordinator;
 mod http;
 mod log;
@@ -12,6 +11,7 @@ mod sasl;
 mod security;
 mod share;
 mod streams;
+mod tiering;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -67,7 +67,7 @@ static AREAS: [&[ConfigDef]; 11] = [
     security::DEFS,
     sasl::DEFS,
     http::DEFS,
-    absent::DEFS,
+    tiering::DEFS,
 ];
 
 /// The definition of a broker key.
@@ -147,8 +147,8 @@ const FOREIGN_PREFIXES: &[(&str, &str)] = &[
     ("password.encoder.", NO_ZOOKEEPER),
     ("metrics.jmx.", NO_JVM_METRICS),
     ("metrics.context.", NO_JVM_METRICS),
-    ("rsm.config.", super::TIERED),
-    ("rlmm.config.", super::TIERED),
+    ("rsm.config.", tiering::NO_PLUG_INS),
+    ("rlmm.config.", tiering::NO_PLUG_INS),
     ("confluent.", "a key of another distribution"),
 ];
 

@@ -12,7 +12,7 @@ use super::{Mend, SKIPPED_TERMS, lead, replay};
 use crate::format::restored::Restored;
 use crate::format::{rows, staged};
 use crate::log::truncate;
-use crate::model::migration_state::{Moved, Phase};
+use crate::model::migration_state::Phase;
 use crate::model::state::PartitionState;
 use crate::model::transactions::TransactionMeta;
 use crate::model::types::{self, StoredMembership};
@@ -40,8 +40,7 @@ pub fn continue_group(
         if state.is_copying() {
             complete_copy(store, partition, &mut state)?;
         }
-        let phase = Phase::Served;
-        state.moved = (epoch_base != 0).then(|| Box::new(Moved { epoch_base, phase }));
+        state.set_moved(Phase::Served, epoch_base);
         mend.restored.partitions.insert(partition, state);
     }
     let (own, index) = last.map_or((0, 0), |last| (last.leader_id.term, last.index));

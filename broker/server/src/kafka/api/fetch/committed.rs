@@ -101,7 +101,7 @@ impl<'a> Lookup<'a> {
                 return Ok(None);
             }
         }
-        Ok((partition.bounds().log_start_offset <= offset).then_some(aborted))
+        Ok((partition.visible_bounds().log_start_offset <= offset).then_some(aborted))
     }
 }
 

@@ -76,6 +76,15 @@ impl Fetch<'_> {
             }
             let replica = self.replica(answer.at.topic, partition.index);
             let replica = replica.expect("the partition has no error");
+            match replica.is_readable(offset) {
+                Ok(true) => {}
+                // A later response has these records.
+                Ok(false) => continue,
+                Err(error) => {
+                    partition.error_code = Refusal::from(error).code;
+                    continue;
+                }
+            }
             if self.read_committed {
                 lookups.push(Lookup::before_read(i, replica));
             }
@@ -144,7 +153,7 @@ impl Fetch<'_> {
     ) -> Result<fetch::Partition, Refusal> {
         let replica = self.replica(at.topic, index)?;
         let role = roles.of(replica, index, wanted.leader_epoch)?;
-        let bounds = replica.partition.bounds();
+        let bounds = replica.partition.visible_bounds();
         let mut partition = fetch::Partition {
             index,
             high_watermark: bounds.high_watermark,

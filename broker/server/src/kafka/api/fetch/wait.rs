@@ -1,10 +1,13 @@
-//! The long poll. A fetch is woken by the partitions that it watches and by metadata changes. It never polls.
+//! The long poll. A fetch is woken by the partitions that it watches and by metadata changes. It polls only
+//! while it waits for room in the cache of remote records.
 
 use std::sync::Arc;
 
+use futures_util::future::OptionFuture;
 use kafka_protocol::error::ResponseError;
 use ottla_node::partitions::topics::Replica;
 use ottla_raft::{Partition, Waiter};
+use ottla_tier::Reader;
 
 use super::Fetch;
 use super::committed::Extent;
@@ -23,8 +26,13 @@ impl Fetch<'_> {
         let mut images = self.services.metadata.watch();
         let mut stopping = self.services.stopping.clone();
         // Check again before the first wait: data may have arrived before the watch began.
-        while !self.has_bytes(min_bytes) {
+        loop {
+            let remote = watching.remote_reader.map(|reader| reader.progress());
+            if self.has_bytes(min_bytes) {
+                break;
+            }
             tokio::select! {
+                Some(()) = OptionFuture::from(remote) => {}
                 _ = watching.waiter.changed() => {}
                 Ok(()) = images.changed() => {}
                 _ = tokio::time::sleep_until(self.deadline) => break,
@@ -62,13 +70,17 @@ impl Fetch<'_> {
             return None;
         }
         let (partition, offset) = (&replica.partition, wanted.offset);
-        let bounds = partition.bounds();
+        let bounds = partition.visible_bounds();
         match offset_error(role, replica, offset, bounds) {
             // The follower may catch up, or finish a repair, while the fetch waits.
             Some(ResponseError::NotLeaderOrFollower) => return Some(0),
             Some(_) => return None,
             None if offset >= bounds.high_watermark => return Some(0),
             None => {}
+        }
+        // An error waits too, or the client would retry without a pause.
+        if partition.is_remote(offset) && !replica.is_readable(offset).unwrap_or(false) {
+            return Some(0);
         }
         let stable = self.read_committed.then(|| replica.last_stable_offset());
         let cached = match stable {
@@ -96,6 +108,8 @@ fn cached_before(partition: &Partition, offset: i64, end: i64, enough: usize) ->
 struct Watching<'a> {
     waiter: Arc<Waiter>,
     replicas: Vec<&'a Replica>,
+    /// Set if the fetch asks for records that only the bucket has.
+    remote_reader: Option<&'a Arc<Reader>>,
 }
 
 impl<'a> Watching<'a> {
@@ -104,7 +118,17 @@ impl<'a> Watching<'a> {
         let replicas = partitions.filter_map(|(at, index, _)| fetch.replica(at.topic, index).ok());
         let (waiter, replicas) = (Arc::default(), Vec::from_iter(replicas));
         replicas.iter().for_each(|r| r.partition.watch(&waiter));
-        Watching { waiter, replicas }
+        let remote_reader = fetch.services.topics.remote_reader.get().filter(|_| {
+            fetch.set.partitions().any(|(at, index, wanted)| {
+                let replica = fetch.replica(at.topic, index);
+                replica.is_ok_and(|replica| replica.partition.is_remote(wanted.offset))
+            })
+        });
+        Watching {
+            waiter,
+            replicas,
+            remote_reader,
+        }
     }
 }
 

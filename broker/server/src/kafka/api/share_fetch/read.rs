@@ -248,7 +248,7 @@ impl Fetch<'_> {
         partition: Partition,
         shared: &SharePartition,
     ) -> Result<i64, Refusal> {
-        let bounds = shared.replica.partition.bounds();
+        let bounds = shared.replica.partition.visible_bounds();
         let time = match self.settings.reset {
             OffsetReset::Latest => None,
             OffsetReset::Earliest => return Ok(bounds.log_start_offset),
@@ -260,7 +260,7 @@ impl Fetch<'_> {
             let waiting_from = self.session.waiting_from(partition);
             return Ok(waiting_from.unwrap_or(bounds.high_watermark));
         };
-        let found = first_at_or_after(self.services, &shared.replica, bounds, time).await?;
+        let found = first_at_or_after(self.services, &shared.replica, time).await?;
         let offset = found.map_or(bounds.high_watermark, |(offset, _)| offset);
         let recovered_end = shared.recovered_end_offset().unwrap_or(offset);
         Ok(offset.min(recovered_end).max(bounds.log_start_offset))

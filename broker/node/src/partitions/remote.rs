@@ -1,0 +1,116 @@
+//! Reads a partition across its two tiers.
+//!
+//! A local read can race with the deletion of uploaded records, and then skips them. So each local result counts only if
+//! its first offset is still local afterwards.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_log::StoreError;
+use ottla_proto::limits::REMOTE_READ_WAIT_MS;
+use ottla_raft::{AbortedTransaction, off_reactor};
+use ottla_tier::{Index, Reader, RemoteError};
+
+use crate::partitions::topics::Replica;
+
+/// Empty on a broker without remote storage.
+pub type RemoteReader = Arc<OnceLock<Arc<Reader>>>;
+
+impl Replica {
+    /// The reader and the index of the remote tier.
+    pub fn remote(&self) -> Result<(&Arc<Reader>, Index), StoreError> {
+        let unavailable = |why: &str| RemoteError::Unavailable(why.to_owned());
+        let reader = self
+            .reader
+            .get()
+            .ok_or_else(|| unavailable("it is not configured on this broker"))?;
+        let log = self
+            .partition
+            .remote()
+            .ok_or_else(|| unavailable("the partition is not tiered"))?;
+        Ok((reader, Index::of(&log)?))
+    }
+
+    /// Whether some records are only in the remote tier.
+    pub fn has_remote_only_records(&self) -> bool {
+        self.partition
+            .is_remote(self.partition.visible_bounds().log_start_offset)
+    }
+
+    /// Whether a read at `offset` needs no request to the bucket. Otherwise this starts that request.
+    pub fn is_readable(&self, offset: i64) -> Result<bool, StoreError> {
+        if !self.partition.is_remote(offset) {
+            return Ok(true);
+        }
+        let (reader, index) = self.remote()?;
+        Ok(reader.is_ready(&index, offset)?)
+    }
+
+    /// Reads committed batches from the disk, off the reactor, or from the bucket.
+    pub async fn read_cold(
+        &self,
+        offset: i64,
+        end_offset: i64,
+        max_bytes: usize,
+    ) -> Result<Vec<Bytes>, StoreError> {
+        if !self.partition.is_remote(offset) {
+            let replica = self.clone();
+            let read = move || {
+                replica
+                    .group
+                    .read(&replica.partition, offset, end_offset, max_bytes)
+            };
+            let batches = off_reactor(read).await;
+            if !self.partition.is_remote(offset) {
+                return batches;
+            }
+        }
+        let (reader, index) = self.remote()?;
+        let offset = offset.max(self.partition.visible_bounds().log_start_offset);
+        match self.partition.is_remote(offset) {
+            true => in_time(reader.read(&index, offset..end_offset, max_bytes)).await,
+            // These records were deleted from both tiers.
+            false => Box::pin(self.read_cold(offset, end_offset, max_bytes)).await,
+        }
+    }
+
+    /// The aborted transactions that overlap the offsets, by first offset.
+    pub(super) async fn aborted_rows(
+        &self,
+        mut from: i64,
+        to: i64,
+    ) -> Result<Vec<AbortedTransaction>, StoreError> {
+        let mut found = Vec::new();
+        while from < to {
+            if self.partition.is_remote(from) {
+                let end = to.min(self.partition.bounds().log_start_offset);
+                let start = from.max(self.partition.visible_bounds().log_start_offset);
+                let (reader, index) = self.remote()?;
+                found.extend(in_time(reader.aborted(&index, start..end)).await?);
+                from = end;
+                continue;
+            }
+            let local = self
+                .group
+                .aborted_transactions(&self.partition, from..to)
+                .await;
+            if !self.partition.is_remote(from) {
+                found.extend(local?);
+                break;
+            }
+        }
+        found.sort_unstable_by_key(|row| (row.first_offset, row.producer_id));
+        found.dedup();
+        Ok(found)
+    }
+}
+
+/// The load continues after a timeout, so the client's next attempt finds it.
+pub async fn in_time<T>(
+    read: impl Future<Output = Result<T, RemoteError>>,
+) -> Result<T, StoreError> {
+    let timed = tokio::time::timeout(Duration::from_millis(REMOTE_READ_WAIT_MS), read).await;
+    let late = |_| RemoteError::Unavailable("the read timed out".to_owned());
+    Ok(timed.map_err(late)??)
+}

@@ -1,0 +1,94 @@
+//! Tiered storage: uploads, local and remote retention, and deletion of objects (decision 55).
+//!
+//! - `context.rs`: what the tasks share.
+//! - `markers.rs`: whether this broker may write to the bucket.
+//! - `schedule.rs`: which partition needs work next.
+//! - `job.rs`, `upload.rs`, `expiry.rs`, `sweep.rs`: the work on one partition.
+//! - `deleted_topics.rs`: deletes the objects of deleted topics.
+//! - `status.rs`: problems and metrics.
+
+mod context;
+mod deleted_topics;
+mod expiry;
+mod job;
+mod markers;
+mod schedule;
+mod status;
+mod sweep;
+mod upload;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_base::problems::Problems;
+use ottla_log::Store;
+use ottla_proto::limits::REMOTE_FAILURE_REPORT_MS;
+use ottla_tier::{Bucket, Reader};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::base::identity::Identity;
+use crate::metadata::Metadata;
+use crate::partitions::topics::Topics;
+use context::Context;
+
+pub struct Tiering {
+    pub topics: Arc<Topics>,
+    pub metadata: Arc<Metadata>,
+    pub store: Arc<dyn Store>,
+    pub identity: Identity,
+    /// That of this process's registration.
+    pub incarnation_id: uuid::Uuid,
+    /// For uploads, and as much again for the read cache.
+    pub memory_bytes: u64,
+    /// What health reports.
+    pub problems: Arc<Problems>,
+}
+
+impl Tiering {
+    /// Makes the remote tier readable, and returns the task that maintains it until `stopping`. Without a bucket, that task
+    /// only reports the topics that need one. Both belong on `runtime`.
+    pub fn start(
+        self,
+        bucket: Result<Bucket, String>,
+        runtime: Handle,
+        mut stopping: watch::Receiver<bool>,
+    ) -> impl Future<Output = ()> {
+        let reader = bucket.map(|bucket| Reader::new(Arc::new(bucket), self.memory_bytes, runtime));
+        if let Ok(reader) = &reader {
+            self.topics.remote_reader.get_or_init(|| reader.clone());
+        }
+        async move {
+            let stopped = async { drop(stopping.wait_for(|stop| *stop).await) };
+            let mut jobs = JoinSet::new();
+            tokio::select! {
+                biased;
+                () = stopped => {}
+                () = self.run(reader, &mut jobs) => {}
+            }
+            jobs.shutdown().await;
+        }
+    }
+
+    async fn run(self, reader: Result<Arc<Reader>, String>, jobs: &mut schedule::Jobs) {
+        let context = match reader {
+            Ok(reader) => Arc::new(Context::new(self, reader)),
+            Err(why) => loop {
+                self.problems.replace(status::inactive_topics(
+                    &self.topics,
+                    &self.metadata,
+                    Some(&why),
+                ));
+                tokio::time::sleep(Duration::from_millis(REMOTE_FAILURE_REPORT_MS)).await;
+            },
+        };
+        tracing::info!(bucket = context.bucket().name(), directory = %context.cluster, "tiered storage is configured");
+        tokio::join!(
+            markers::run(&context),
+            schedule::run(&context, jobs),
+            deleted_topics::run(&context),
+            status::verify_suspects(&context),
+        );
+    }
+}

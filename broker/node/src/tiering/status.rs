@@ -1,0 +1,220 @@
+//! The problems and metrics of tiered storage.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use ottla_base::problems::{Problem, SubjectType};
+use ottla_proto::limits::{REMOTE_FAILURE_REPORT_MS, REMOTE_UPLOAD_STALL_MS};
+use ottla_proto::metadata::TIERED_STORAGE_VERSION;
+use ottla_tier::{Home, Index, RemoteError};
+use tokio::time::{Instant, sleep};
+
+use super::context::{Context, obstacle};
+use super::markers;
+use super::schedule::Task;
+use crate::metadata::Metadata;
+use crate::partitions::topics::{ServedTopic, Topics};
+
+const CHECKS_AT_ONCE: usize = 4;
+
+fn problem(
+    metadata: &Metadata,
+    topic: &ServedTopic,
+    kind: &str,
+    cause: String,
+    remedy: &str,
+) -> Problem {
+    let problem = Problem::new(kind, SubjectType::Topic, &*topic.topic.name, cause, remedy);
+    problem.in_part(format!("broker {}", metadata.node_id()))
+}
+
+/// The topics that ask for remote storage or have records there, and do not get it. `no_bucket` says why there is none.
+pub(super) fn inactive_topics(
+    topics: &Topics,
+    metadata: &Metadata,
+    no_bucket: Option<&str>,
+) -> Vec<Problem> {
+    let level = metadata.current().feature(TIERED_STORAGE_VERSION);
+    let inactive = |topic: &ServedTopic| {
+        let has_history = topic
+            .replicas()
+            .any(|(_, replica)| replica.has_remote_only_records());
+        let asks = topic.tiering.is_enabled
+            && topic
+                .replicas()
+                .any(|(_, replica)| replica.lead(-1).is_ok());
+        let (cause, remedy) = match (no_bucket, obstacle(topic)) {
+            (Some(why), _) if has_history => (
+                format!("its tiered records cannot be read, because {why}"),
+                "Restore this broker's remote storage settings.",
+            ),
+            _ if !asks => return None,
+            (Some(why), _) => (
+                format!(
+                    "it has remote.storage.enable=true and stays on local disks, because {why}"
+                ),
+                "Configure tiered storage on all brokers, or remove that key from the topic.",
+            ),
+            _ if level < 1 => (
+                format!(
+                    "it has remote.storage.enable=true and stays on local disks, because {TIERED_STORAGE_VERSION} is 0"
+                ),
+                "Raise that feature to 1, or remove that key from the topic.",
+            ),
+            (_, Some(why)) => (
+                format!(
+                    "it has remote.storage.enable=true and stays on local disks, because {why}"
+                ),
+                "Set remote.storage.enable=false and remote.log.delete.on.disable=true, or change its cleanup.policy.",
+            ),
+            _ => return None,
+        };
+        Some(problem(metadata, topic, "tiering_inactive", cause, remedy))
+    };
+    topics
+        .all()
+        .iter()
+        .filter_map(|topic| inactive(topic))
+        .collect()
+}
+
+pub(super) fn report<'a>(context: &Context, tasks: impl Iterator<Item = &'a Task>) {
+    let metadata = &context.metadata;
+    let mut problems = inactive_topics(&context.topics, metadata, None);
+    let (mut stored_bytes, mut pending_bytes, mut longest) = (0, 0, Duration::ZERO);
+    for task in tasks {
+        if let Some(log) = task.replica.partition.remote() {
+            stored_bytes += Index::of(&log).map_or(0, |index| index.record_bytes(log.start_offset));
+        }
+        pending_bytes += task.pending_bytes().unwrap_or(0);
+        let waited = |since: Option<Instant>| since.map_or(Duration::ZERO, |since| since.elapsed());
+        longest = longest.max(waited(task.due_since));
+        let (topic, index) = (&task.topic, task.home.index);
+        if waited(task.due_since).max(waited(task.failing_since))
+            >= Duration::from_millis(REMOTE_UPLOAD_STALL_MS)
+        {
+            let why = task
+                .last_failure
+                .as_deref()
+                .unwrap_or("it is waiting for the bucket");
+            let cause =
+                format!("tiering of partition {index} has not progressed for 15 minutes: {why}");
+            let remedy =
+                "Check the bucket, the upload quota and this broker's log before its disk fills.";
+            problems.push(problem(
+                metadata,
+                topic,
+                "remote_upload_stalled",
+                cause,
+                remedy,
+            ));
+        }
+        if let Some((cause, remedy)) = &task.notes.unmanaged {
+            let cause = format!("partition {index}: {cause}");
+            problems.push(problem(
+                metadata,
+                topic,
+                "remote_objects_unmanaged",
+                cause,
+                remedy,
+            ));
+        }
+    }
+    if let Some(cause) = context
+        .bucket()
+        .failure(Duration::from_millis(REMOTE_FAILURE_REPORT_MS))
+    {
+        let remedy = "Check the bucket, the network and the credentials. Records stay on the local disk meanwhile.";
+        problems.push(markers::problem(
+            context,
+            "remote_storage_unavailable",
+            &cause,
+            remedy,
+        ));
+    }
+    context.report("partitions", problems);
+    metrics::gauge!("ottla_remote_stored_bytes").set(stored_bytes as f64);
+    metrics::gauge!("ottla_remote_pending_bytes").set(pending_bytes as f64);
+    metrics::gauge!("ottla_remote_upload_delay_seconds").set(longest.as_secs_f64());
+    metrics::gauge!("ottla_remote_cache_bytes").set(context.reader.expire_cache() as f64);
+}
+
+/// Reads again where a read or a sweep found an object missing or corrupt, and reports it for as long as that lasts.
+pub(super) async fn verify_suspects(context: &Context) {
+    let mut confirmed: BTreeMap<Home, (i64, Problem)> = BTreeMap::new();
+    let mut recheck_at = Instant::now();
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        let mut suspects = context.reader.take_suspects();
+        suspects.retain(|home, _| !confirmed.contains_key(home));
+        if Instant::now() >= recheck_at {
+            recheck_at = Instant::now() + context.marker_interval();
+            suspects.extend(confirmed.iter().map(|(home, (offset, _))| (*home, *offset)));
+        }
+        if suspects.is_empty() {
+            continue;
+        }
+        let check =
+            |(home, offset)| async move { (home, offset, verify(context, home, offset).await) };
+        let mut checks = stream::iter(suspects).map(check).buffered(CHECKS_AT_ONCE);
+        while let Some((home, offset, result)) = checks.next().await {
+            match result {
+                Ok(Some(problem)) => {
+                    if confirmed.insert(home, (offset, problem.clone())).is_none() {
+                        tracing::error!("{problem}");
+                    }
+                }
+                Ok(None) => drop(confirmed.remove(&home)),
+                Err(_) => {}
+            }
+        }
+        context.report(
+            "objects",
+            confirmed
+                .values()
+                .map(|(_, problem)| problem.clone())
+                .collect(),
+        );
+    }
+}
+
+/// An error leaves the question open.
+async fn verify(
+    context: &Context,
+    home: Home,
+    offset: i64,
+) -> Result<Option<Problem>, RemoteError> {
+    let Ok(topic) = context.topics.by_id(home.topic_id) else {
+        return Ok(None);
+    };
+    let log = topic
+        .replica(home.index)
+        .ok()
+        .and_then(|replica| replica.partition.remote());
+    let Some((index, log)) = log.and_then(|log| Some((Index::of(&log).ok()?, log))) else {
+        return Ok(None);
+    };
+    let offset = offset.max(log.start_offset);
+    if offset >= log.end_offset {
+        return Ok(None);
+    }
+    match context.reader.chunk(&index, offset).await {
+        Ok(_) => Ok(None),
+        Err(error @ RemoteError::Unavailable(_)) => Err(error),
+        Err(error) => {
+            let cause = format!(
+                "partition {} cannot be read at offset {offset}: {error}",
+                home.index
+            );
+            let remedy = "Put the object back into the bucket, or delete the records up to the end offset in its name.";
+            Ok(Some(problem(
+                &context.metadata,
+                &topic,
+                "remote_data_corrupt",
+                cause,
+                remedy,
+            )))
+        }
+    }
+}

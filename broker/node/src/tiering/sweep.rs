@@ -1,0 +1,123 @@
+//! Compares a partition's index with the bucket: deletes the objects that it does not refer to, and finds missing ones.
+//! "Deletion needs no clock" in decision 55 says why any committed index is a safe basis.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, stream};
+use ottla_tier::{Index, Object, ObjectName, RemoteError};
+
+use super::context::Failure;
+use super::job::Job;
+
+const PAGES_AT_ONCE: usize = 8;
+
+impl Job {
+    pub(super) async fn sweep(&mut self) -> Result<(), Failure> {
+        let ((mut log, mut index), context) = (self.state()?, self.context.clone());
+        let clusters = context.owned_clusters()?;
+        let mut listed = Vec::new();
+        for cluster in &clusters {
+            listed.extend(context.bucket().list(&self.home.directory(cluster)).await?);
+        }
+        let mut wanted = self.referenced(&index).await?;
+        let (mut garbage, mut kept, mut newest) = (Vec::new(), Vec::new(), 0);
+        for found in listed {
+            let name = ObjectName::parse(self.home, &found.key).map(|name| name.stamp);
+            match (wanted.get(&found.key), name) {
+                (Some(object), _) if object.size_bytes == found.size_bytes => {
+                    drop(wanted.remove(&found.key))
+                }
+                (Some(_), _) => {}
+                (None, Some(stamp))
+                    if stamp.version <= log.version && !index.is_of_lost_history(&stamp) =>
+                {
+                    newest = newest.max(stamp.version);
+                    garbage.push(found.key);
+                }
+                (None, _) => kept.push(found.key),
+            }
+        }
+        let (missing, inherited): (Vec<_>, Vec<_>) = wanted
+            .into_values()
+            .partition(|o| clusters.contains(&o.stamp.cluster));
+        let missing = missing
+            .iter()
+            .filter(|object| object.end_offset > log.start_offset);
+        let missing = missing
+            .map(|object| object.start_offset.max(log.start_offset))
+            .min();
+        let is_uploaded_again =
+            missing.is_some_and(|offset| self.forget_from(&mut index, &mut log.end_offset, offset));
+        if let Some(offset) = missing.filter(|_| !is_uploaded_again) {
+            context.reader.suspect(self.home, offset);
+        }
+        // After this commit, no object of the present version can join the index.
+        if newest == log.version || is_uploaded_again {
+            self.commit(log, &index, 0).await?;
+        }
+        context.check_open()?;
+        context.bucket().delete(&garbage).await?;
+        self.notes.needs_sweep = is_uploaded_again;
+        self.notes.unmanaged = unmanaged(&kept, &inherited);
+        Ok(())
+    }
+
+    /// Every object of the index, by key.
+    async fn referenced(&self, index: &Index) -> Result<BTreeMap<String, Object>, RemoteError> {
+        let (mut all, mut level) = (BTreeMap::new(), index.objects.clone());
+        let (reader, home) = (&self.context.reader, self.home);
+        while !level.is_empty() {
+            let pages = Vec::from_iter(level.iter().filter(|object| object.is_page()).cloned());
+            all.extend(level.drain(..).map(|object| (object.key(home), object)));
+            let read = |page| async move { reader.page(home, &page).await };
+            let mut pages = stream::iter(pages).map(read).buffered(PAGES_AT_ONCE);
+            while let Some(entries) = pages.next().await {
+                level.extend(entries?);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Ends the remote log before `offset` if the local disk still has the records after that, which are then uploaded again.
+    fn forget_from(&self, index: &mut Index, end_offset: &mut i64, offset: i64) -> bool {
+        let bounds = self.replica.partition.bounds();
+        let first_offset = self.replica.partition.visible_bounds().log_start_offset;
+        let at = index
+            .objects
+            .partition_point(|object| object.end_offset <= offset);
+        let start = index
+            .objects
+            .get(at)
+            .map(|object| object.start_offset.max(first_offset));
+        let Some(start) = start.filter(|start| *start >= bounds.log_start_offset) else {
+            return false;
+        };
+        tracing::warn!(topic = %self.topic.topic.name, partition = self.home.index, offset, "an object is missing or corrupt; uploading its records again");
+        index.objects.truncate(at);
+        index.trimmed_since_ms.take_if(|_| at == 0);
+        *end_offset = start;
+        true
+    }
+}
+
+fn unmanaged(kept: &[String], inherited: &[Object]) -> Option<(String, String)> {
+    if let Some(object) = inherited.first() {
+        let cluster = &object.stamp.cluster;
+        return Some((
+            format!(
+                "it has objects of cluster {cluster}, which this cluster never deletes and that one may"
+            ),
+            format!(
+                "Once that cluster is gone for good, add {cluster} to ottla.remote.storage.adopted.clusters."
+            ),
+        ));
+    }
+    let first = kept.first()?;
+    Some((
+        format!(
+            "{} objects, such as {first}, are not in its log, and may hold records that a recovery lost",
+            kept.len()
+        ),
+        "Save or delete these objects.".to_owned(),
+    ))
+}

@@ -1,0 +1,123 @@
+//! Copies a partition's records to the bucket.
+
+use ottla_log::StoreError;
+use ottla_proto::limits::{INDEX_INTERVAL_BYTES, REMOTE_CHUNK_BYTES};
+use ottla_raft::off_reactor;
+use ottla_tier::{Chunk, Draft};
+
+use super::context::Failure;
+use super::job::Job;
+
+impl Job {
+    /// The offset before which records may be uploaded. Transactions before it have ended.
+    pub(super) async fn upload_limit(&self) -> Result<i64, Failure> {
+        let stable = self.replica.last_stable_offset();
+        match self.topic.tiering.copy_lag {
+            _ if !self.is_copied() => Ok(0),
+            Some(lag) => Ok(stable.min(self.offset_past(lag).await?)),
+            None => Ok(stable),
+        }
+    }
+
+    /// The partition's byte position at a local offset, or up to one interval of the sparse index less.
+    pub(super) async fn position(&self, offset: i64) -> Result<u64, StoreError> {
+        let partition = &self.replica.partition;
+        let (end_offset, start, end) =
+            partition.with_state(|s| (s.log_end_offset, s.start_position_bytes, s.position_bytes));
+        if offset >= end_offset {
+            return Ok(end);
+        }
+        let (group, id) = (self.replica.group.clone(), partition.id);
+        let row = off_reactor(move || group.index_at(id, offset)).await?;
+        Ok(row.map_or(start, |row| row.position_bytes))
+    }
+
+    /// Uploads and commits the next object, if the records before `limit` fill one or `flush` is set. Returns whether it did.
+    pub(super) async fn upload(&mut self, limit: i64, flush: bool) -> Result<bool, Failure> {
+        let (mut log, mut index) = self.state()?;
+        let (context, object_bytes) =
+            (self.context.clone(), self.context.object_bytes(&self.topic));
+        self.notes.uploaded_position = self.position(log.end_offset).await?;
+        if log.end_offset >= limit {
+            return Ok(false);
+        }
+        let waiting = self
+            .position(limit)
+            .await?
+            .saturating_sub(self.notes.uploaded_position);
+        if waiting < object_bytes && !flush {
+            return Ok(false);
+        }
+        let _memory = context
+            .reserve_upload(object_bytes.min(waiting + INDEX_INTERVAL_BYTES))
+            .await;
+        let mut draft = Draft::new(log.end_offset);
+        while draft.size_bytes() < object_bytes {
+            let max_bytes = REMOTE_CHUNK_BYTES.min(object_bytes - draft.size_bytes());
+            match self
+                .read_chunk(draft.end_offset(), limit, max_bytes)
+                .await?
+            {
+                Some(chunk) => draft.push(&chunk),
+                None => break,
+            }
+        }
+        if draft.size_bytes() == 0 {
+            return Ok(false);
+        }
+        self.check_current()?;
+        // Until the commit, the object is garbage.
+        let needed_sweep = std::mem::replace(&mut self.notes.needs_sweep, true);
+        let object = draft
+            .upload(context.bucket(), self.home, self.stamp(&log))
+            .await?;
+        log.end_offset = object.end_offset;
+        index
+            .push(object, log.start_offset, context.bucket(), || {
+                self.stamp(&log)
+            })
+            .await?;
+        self.commit(log, &index, 0).await?;
+        (self.notes.needs_sweep, self.has_uploaded) = (needed_sweep, true);
+        Ok(true)
+    }
+
+    /// `None` if there is no batch from `offset` to `limit`.
+    async fn read_chunk(
+        &self,
+        offset: i64,
+        limit: i64,
+        max_bytes: u64,
+    ) -> Result<Option<Chunk>, Failure> {
+        if offset >= limit {
+            return Ok(None);
+        }
+        let replica = self.replica.clone();
+        let read = move || {
+            Ok(replica
+                .group
+                .read(&replica.partition, offset, limit, max_bytes as usize)?
+                .concat())
+        };
+        let batches = off_reactor(read).await?;
+        if batches.is_empty() {
+            return Ok(None);
+        }
+        let malformed = || StoreError::Damaged {
+            what: format!("the log at offset {offset}"),
+            detail: "its batches are malformed".to_owned(),
+        };
+        let chunk = Chunk::new(batches.into()).filter(|chunk| chunk.end_offset() > offset);
+        let mut chunk = chunk.ok_or_else(malformed)?;
+        let (group, partition) = (&self.replica.group, &self.replica.partition);
+        let aborted = group
+            .aborted_transactions(partition, offset..chunk.end_offset())
+            .await;
+        if partition.bounds().log_start_offset > offset {
+            // Retention or DeleteRecords was faster.
+            return Err(Failure::Interrupted);
+        }
+        chunk.aborted = aborted?;
+        Ok(Some(chunk))
+    }
+}
