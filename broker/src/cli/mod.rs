@@ -11,6 +11,7 @@ mod image_secrets;
 mod migrate;
 mod profile;
 mod providers;
+mod recover;
 mod registry;
 mod settings;
 mod startup;
@@ -32,7 +33,6 @@ use ottla_connect_worker::cli::AnyConnectorCommand;
 use ottla_connect_worker::role::{Role, Running};
 use ottla_node::security::audit::worker_queues;
 use ottla_offline::doctor;
-use ottla_offline::recover::{self, RecoverCommand};
 use ottla_proto::config::{LogFormat, SecurityProtocol, ServerConfig};
 use ottla_server::server::Server;
 use ottla_server::server::node::is_clustered;
@@ -81,7 +81,7 @@ enum Command {
     /// Prepare the data directory of a stopped node after a restore or the loss of other nodes.
     Recover {
         #[command(subcommand)]
-        command: RecoverCommand,
+        command: recover::Command,
     },
     /// Manage the brokers of a running cluster.
     Broker {

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use ottla_node::security::credentials::InitialUsers;
+use ottla_node::tiering::backup::Cipher;
 use ottla_proto::config::definitions::broker::{Recognised, recognise};
 use ottla_proto::config::properties::{self, MAX_FILE_BYTES};
 use ottla_proto::config::{self, ConfigErrors, ServerConfig};
@@ -57,6 +58,7 @@ impl Settings {
         )
         .map_err(|e| e.to_string())?;
         InitialUsers::parse(&config).map_err(|e| e.to_string())?;
+        Cipher::of(&config)?;
         if self.strict && !config.warnings().is_empty() {
             return Err(ConfigErrors(config.warnings().to_vec()).to_string());
         }

@@ -240,9 +240,21 @@ impl Broker {
             .append(true)
             .open(self.log_path())
             .expect("the log file opens");
+        let mut command = self.configured(&["server"]);
+        let errors = log.try_clone().expect("the log file opens twice");
+        let spawned = command
+            .stdin(Stdio::null())
+            .stdout(log)
+            .stderr(errors)
+            .spawn();
+        self.child = Some(spawned.unwrap_or_else(|e| panic!("{}: {e}", binary().display())));
+    }
+
+    /// A subcommand of the program, with the settings of this broker's next start.
+    pub fn configured(&self, subcommand: &[&str]) -> Command {
         let mut command = self.command();
         command
-            .arg("server")
+            .args(subcommand)
             .args(&self.file)
             .env_remove("KAFKA_OPTS")
             .envs(self.environment.iter().map(|(k, v)| (k, v)))
@@ -254,13 +266,7 @@ impl Broker {
         for setting in own.iter().chain(&self.overrides) {
             command.args(["--override", setting]);
         }
-        let errors = log.try_clone().expect("the log file opens twice");
-        let spawned = command
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors)
-            .spawn();
-        self.child = Some(spawned.unwrap_or_else(|e| panic!("{}: {e}", binary().display())));
+        command
     }
 
     /// The process will be the broker itself, wherever it runs.

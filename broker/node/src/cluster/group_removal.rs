@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ottla_log::StoreError;
 use ottla_proto::ids::{GroupId, LogPosition};
 use ottla_proto::metadata::Image;
 use ottla_raft::{GroupError, Groups};
@@ -36,7 +37,7 @@ impl GroupRemoval {
             for id in removed.into_iter().rev() {
                 match self.delete(id).await {
                     Ok(()) => {}
-                    Err(GroupError::Stopping) => return,
+                    Err(GroupError::Stopping | GroupError::Store(StoreError::Closed)) => return,
                     Err(error) => {
                         tracing::error!(group = %id, %error, "failed to delete a removed Raft group; its data stays on disk until the next start")
                     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_base::problems::{Problem, Problems};
 use ottla_log::{Op, Store, StoreError, Table};
+use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{
     REMOTE_MARKER_MS, REMOTE_OBJECT_BYTES, REMOTE_SWEEP_MS, REMOTE_UPLOADS_MIN,
 };
@@ -43,6 +44,8 @@ pub(super) struct Permission {
     pub until: Instant,
     /// The directories of this cluster and of the adopted ones.
     pub clusters: Vec<Arc<str>>,
+    /// The other brokers that ran, all of which use the bucket.
+    pub peers: Vec<Uuid>,
 }
 
 pub(super) struct Context {
@@ -52,6 +55,8 @@ pub(super) struct Context {
     pub reader: Arc<Reader>,
     /// This cluster's directory in the bucket.
     pub cluster: Arc<str>,
+    /// See `Identity::origin`.
+    pub origin: String,
     /// Identifies this data directory. It changes when the directory loses data.
     pub writer: String,
     pub incarnation_id: Uuid,
@@ -71,6 +76,7 @@ impl Context {
         Context {
             cluster: cluster_directory(&identity.cluster_id, &identity.origin),
             writer: format!("{:x}-{}", identity.replica_id(), tiering.store.losses()),
+            origin: identity.origin.clone(),
             topics: tiering.topics,
             metadata: tiering.metadata,
             store: tiering.store,
@@ -95,9 +101,19 @@ impl Context {
 
     /// Whether this broker may change the bucket, and delete local records that the bucket has.
     pub fn is_open(&self) -> bool {
-        lock(&self.permission)
-            .as_ref()
-            .is_some_and(|p| Instant::now() < p.until)
+        let peers = self.peers();
+        lock(&self.permission).as_ref().is_some_and(|p| {
+            Instant::now() < p.until && peers.iter().all(|(_, peer)| p.peers.contains(peer))
+        })
+    }
+
+    /// The other running brokers, and their incarnations.
+    pub fn peers(&self) -> Vec<(NodeId, Uuid)> {
+        let image = self.metadata.current();
+        let others = image
+            .brokers()
+            .filter(|b| !b.fenced && b.id != self.metadata.node_id());
+        others.map(|b| (b.id, b.incarnation_id)).collect()
     }
 
     pub fn check_open(&self) -> Result<(), Failure> {

@@ -10,7 +10,8 @@ use ottla_base::problems::{Problem, SubjectType};
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{REMOTE_FAILURE_REPORT_MS, REMOTE_MARKER_MS};
 use ottla_tier::{Index, Listed};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
 
 use super::context::{Context, Failure, Permission};
 
@@ -79,17 +80,25 @@ pub(super) async fn run(context: &Context) {
             continue;
         }
         let began = Instant::now();
-        let obstacle = match check(context, &mut written_at).await {
+        let (mut images, peers) = (context.metadata.watch(), context.peers());
+        let obstacle = match check(context, &peers, &mut written_at).await {
             Ok((clusters, problems)) => {
                 let until = began + MISSED_MARKERS * interval.max(Duration::from_secs(10));
-                context.set_permission(Some(Permission { until, clusters }));
+                let peers = peers.into_iter().map(|(_, peer)| peer).collect();
+                context.set_permission(Some(Permission {
+                    until,
+                    clusters,
+                    peers,
+                }));
                 context.report("markers", problems);
                 if std::mem::take(&mut is_logged) {
                     tracing::info!("tiered storage has resumed");
                 }
                 failing_since = None;
                 backoff.reset();
-                sleep(interval).await;
+                // A broker that starts ends the permission, until its marker has been seen.
+                let ended = async { while context.is_open() && images.changed().await.is_ok() {} };
+                let _ = timeout(interval, ended).await;
                 continue;
             }
             Err(obstacle) => obstacle,
@@ -126,12 +135,24 @@ fn directory(cluster: &str) -> String {
     format!("{cluster}/brokers")
 }
 
+/// The key of the marker that a restore leaves, by which the new brokers recognise the bucket that holds their index pages.
+pub fn restore_marker(cluster: &str, node: NodeId) -> String {
+    let marker = Marker {
+        node,
+        writer: "restore".to_owned(),
+        incarnation: "restore".to_owned(),
+        counter: 0,
+    };
+    format!("{}/{}", directory(cluster), marker.name())
+}
+
 /// Returns the directories that this broker may delete in, and why an adopted one is not among them.
 async fn check(
     context: &Context,
+    peers: &[(NodeId, Uuid)],
     written_at: &mut Option<Instant>,
 ) -> Result<(Vec<Arc<str>>, Vec<Problem>), Obstacle> {
-    let (bucket, image) = (context.bucket(), context.metadata.current());
+    let bucket = context.bucket();
     let directory = directory(&context.cluster);
     let parse = |listed: &Listed| Marker::parse(listed.key.rsplit('/').next()?);
     let markers = Vec::from_iter(bucket.list(&directory).await?.iter().filter_map(parse));
@@ -191,17 +212,14 @@ async fn check(
         bucket.get(&key(&next), Some(0), 1).await?;
         *written_at = Some(Instant::now());
     }
-    let others = image
-        .brokers()
-        .filter(|b| !b.fenced && b.id != context.metadata.node_id());
-    for broker in others {
-        let incarnation = broker.incarnation_id.simple().to_string();
+    for (id, incarnation) in peers {
+        let incarnation = incarnation.simple().to_string();
         if !markers
             .iter()
             .any(|marker| marker.incarnation == incarnation)
         {
             return Err(Obstacle::Fenced(
-                format!("broker {} does not use {}", broker.id, bucket.name()),
+                format!("broker {id} does not use {}", bucket.name()),
                 "Give all brokers the same remote storage settings, and check that broker's health.",
             ));
         }

@@ -5,8 +5,10 @@
 //! - `schedule.rs`: which partition needs work next.
 //! - `job.rs`, `upload.rs`, `expiry.rs`, `sweep.rs`: the work on one partition.
 //! - `deleted_topics.rs`: deletes the objects of deleted topics.
+//! - `backup/`: backups of metadata, offsets and compacted topics.
 //! - `status.rs`: problems and metrics.
 
+pub mod backup;
 mod context;
 mod deleted_topics;
 mod expiry;
@@ -88,6 +90,7 @@ impl Tiering {
             markers::run(&context),
             schedule::run(&context, jobs),
             deleted_topics::run(&context),
+            backup::run(&context),
             status::verify_suspects(&context),
         );
     }

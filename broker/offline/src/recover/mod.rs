@@ -1,6 +1,7 @@
 //! `ottla recover`: offline changes to a data directory after a restore or the loss of other nodes. Each one can be
 //! interrupted and run again. docs/operate/recover.md says when to use which.
 
+pub mod bucket;
 mod contents;
 mod report;
 pub mod restore;

@@ -1,5 +1,6 @@
 //! Makes a replica the only voter of its group, after the others are lost. Works on a store that no group runs on.
 
+pub mod rebuild;
 pub mod restore;
 
 use bytes::{Bytes, BytesMut};

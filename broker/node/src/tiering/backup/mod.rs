@@ -1,0 +1,289 @@
+//! Periodic backups of what the tiered objects lack, for `ottla recover bucket` ("Backups" in decision 55).
+//!
+//! - `manifest.rs`, `parts.rs`: the formats.
+//! - `round.rs`: what a backup holds.
+//! - `secrets.rs`: encryption, and what is left out without it.
+//! - `catalog.rs`: which backups exist, and which can be deleted.
+
+mod catalog;
+mod manifest;
+mod parts;
+mod round;
+mod secrets;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use ottla_base::Backoff;
+use ottla_proto::limits::{
+    BACKUP_EARLY_MS, BACKUP_PART_BYTES, BACKUP_RETRY_MAX_MS, BACKUP_REUSE_MS, REMOTE_CHUNK_BYTES,
+    REMOTE_FAILURE_REPORT_MS,
+};
+use ottla_proto::metadata::Image;
+use ottla_tier::RemoteError;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::context::{Context, Failure};
+use super::markers::problem;
+pub use super::markers::restore_marker;
+pub use catalog::Catalog;
+use catalog::Listing;
+pub use manifest::{BackupId, Entry, Extent, METADATA, Manifest, Tiered};
+pub use parts::{BackupError, Parts, Writer};
+pub use round::metadata_entry;
+use round::{Copies, PartitionError, Round};
+pub use secrets::{Cipher, ENCRYPTION_KEY};
+
+const INTERVAL: &str = "ottla.remote.backup.interval.ms";
+const POLL: Duration = Duration::from_millis(250);
+/// Deleted records stay in reused parts for a quarter of the erasure time, and then in older backups for three intervals.
+const REUSES_PER_ERASURE: u64 = 4;
+const INTERVALS_PER_ERASURE: u64 = 8;
+
+#[derive(Debug, thiserror::Error)]
+enum RoundError {
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error("tiered storage is paused")]
+    Paused(#[from] Failure),
+}
+
+struct Backups<'a> {
+    context: &'a Context,
+    cipher: Option<Cipher>,
+    sequence: u64,
+    copies: Copies,
+}
+
+pub(super) async fn run(context: &Context) {
+    let config = context.metadata.config();
+    if !config.roles.broker {
+        return;
+    }
+    let configured = config.values().get(INTERVAL).and_then(|ms| ms.parse().ok());
+    let longest_ms = (config.storage.erasure_ms / INTERVALS_PER_ERASURE).min(BACKUP_REUSE_MS);
+    let interval = Duration::from_millis(longest_ms.max(1).min(configured.unwrap_or(0)));
+    let cipher = match Cipher::of(&config) {
+        Ok(cipher) => cipher,
+        Err(why) => return report(context, Some(why)),
+    };
+    let backups = Backups {
+        context,
+        cipher,
+        sequence: 0,
+        copies: Copies::new(),
+    };
+    match interval.is_zero() {
+        true => backups.turn_off().await,
+        false => backups.repeat(interval).await,
+    }
+}
+
+fn report(context: &Context, cause: Option<String>) {
+    let remedy = "Check the bucket, this broker's disk and its other problems. Until then, a restore from the bucket \
+                  loses more, and older backups keep deleted records.";
+    let stale = cause.map(|cause| problem(context, "remote_backup_stale", &cause, remedy));
+    context.report("backups", Vec::from_iter(stale));
+}
+
+fn backoff() -> Backoff {
+    Backoff::new(
+        Duration::from_secs(1),
+        Duration::from_millis(BACKUP_RETRY_MAX_MS),
+    )
+}
+
+impl Backups<'_> {
+    async fn repeat(mut self, interval: Duration) {
+        let context = self.context;
+        let (early, mut last) = (Duration::from_millis(BACKUP_EARLY_MS), Instant::now());
+        if self.cipher.is_none() {
+            tracing::info!(
+                "backups leave out SCRAM users, dynamic passwords and connector configs, because {ENCRYPTION_KEY} is not set"
+            );
+        }
+        loop {
+            while !context.is_feature_enabled() {
+                sleep(POLL).await;
+                last = Instant::now();
+            }
+            let known = context.metadata.current().next_partition_id();
+            let overdue = async {
+                sleep_until(last + interval + interval.max(early)).await;
+                let cause = "its backup to the bucket is more than one interval overdue";
+                report(context, Some(cause.to_owned()));
+                std::future::pending().await
+            };
+            let incomplete = tokio::select! {
+                biased;
+                incomplete = self.until_written() => incomplete,
+                never = overdue => never,
+            };
+            report(context, incomplete);
+            last = Instant::now();
+            // Without metadata that names a topic, its objects cannot be restored.
+            let new_partitions = async {
+                sleep(early).await;
+                let mut images = context.metadata.watch();
+                let _ = images.wait_for(|i| i.next_partition_id() != known).await;
+            };
+            let _ = tokio::time::timeout(interval, new_partitions).await;
+        }
+    }
+
+    /// Returns why the backup lacks a partition, if it does.
+    async fn until_written(&mut self) -> Option<String> {
+        let (mut backoff, mut failing_since) = (backoff(), None);
+        loop {
+            self.wait_until_open().await;
+            let error = match self.write().await {
+                Ok(incomplete) => return incomplete,
+                Err(error) => error,
+            };
+            tracing::warn!(%error, "failed to back up to the bucket; retrying");
+            let failing = failing_since.get_or_insert_with(Instant::now).elapsed();
+            if failing >= Duration::from_millis(REMOTE_FAILURE_REPORT_MS) {
+                report(self.context, Some(format!("its backups fail: {error}")));
+            }
+            sleep(backoff.next_exact_delay()).await;
+        }
+    }
+
+    async fn wait_until_open(&self) {
+        while !self.context.is_open() {
+            sleep(POLL).await;
+        }
+    }
+
+    async fn own_objects(&self) -> Result<Listing, RemoteError> {
+        let (context, node) = (self.context, self.context.metadata.node_id());
+        let directory = format!("{}/{node}", manifest::directory(&context.cluster));
+        Listing::read(context.bucket(), &directory).await
+    }
+
+    /// Backs up the partitions that this broker leads. The live broker with the lowest id adds the metadata, and deletes
+    /// obsolete backups.
+    async fn write(&mut self) -> Result<Option<String>, RoundError> {
+        let context = self.context;
+        let part_bytes = BACKUP_PART_BYTES.min(context.object_bytes_max());
+        let memory = context
+            .reserve_upload(part_bytes + REMOTE_CHUNK_BYTES.min(part_bytes))
+            .await;
+        let (image, node) = (context.metadata.current(), context.metadata.node_id());
+        let is_first = image.brokers().all(|b| b.fenced || b.id >= node);
+        self.sequence += 1;
+        let id = BackupId {
+            broker_epoch: image.broker(node).ok_or(Failure::Interrupted)?.epoch,
+            sequence: self.sequence,
+            node,
+        };
+        let parts = Parts {
+            bucket: context.bucket(),
+            cipher: self.cipher.as_ref(),
+        };
+        let erasure_ms = context.metadata.config().storage.erasure_ms;
+        let mut round = Round {
+            writer: parts.writer(&context.cluster, id, part_bytes),
+            store: &context.store,
+            listing: self.own_objects().await?,
+            now_ms: context.topics.now_ms(),
+            reuse_ms: BACKUP_REUSE_MS.min(erasure_ms / REUSES_PER_ERASURE),
+            before: self.copies.clone(),
+            after: Copies::new(),
+        };
+        let mut manifest = Manifest {
+            origin: context.origin.clone(),
+            time_ms: round.now_ms,
+            entries: Vec::new(),
+        };
+        let incomplete = add_partitions(context, &mut round, &mut manifest.entries).await?;
+        let Round {
+            mut writer, after, ..
+        } = round;
+        if is_first {
+            manifest
+                .entries
+                .push(metadata_entry(&mut writer, &image).await?);
+        }
+        writer.flush().await?;
+        // Whether or not the manifest arrives, no later one may need a part that it does without.
+        self.copies = after;
+        context.check_open()?;
+        writer.finish(&manifest).await?;
+        drop(memory);
+        if is_first {
+            delete_obsolete(context, &image).await?;
+        }
+        Ok(incomplete)
+    }
+
+    /// Backups that are not renewed would keep deleted records.
+    async fn turn_off(self) {
+        let mut backoff = backoff();
+        loop {
+            self.wait_until_open().await;
+            let delete = async {
+                let listing = self.own_objects().await?;
+                let own = listing.objects().filter(|(_, id, _)| !id.is_plan());
+                let keys = Vec::from_iter(own.map(|(key, ..)| key.clone()));
+                self.context.bucket().delete(&keys).await
+            };
+            match delete.await {
+                Ok(()) => return,
+                Err(_) => sleep(backoff.next_exact_delay()).await,
+            }
+        }
+    }
+}
+
+/// A partition that cannot be read keeps its older backups, and does not hold up the others. Returns one such error.
+async fn add_partitions(
+    context: &Context,
+    round: &mut Round<'_>,
+    entries: &mut Vec<Entry>,
+) -> Result<Option<String>, RoundError> {
+    let (mut topics, mut incomplete) = (context.topics.all(), None);
+    topics.sort_unstable_by_key(|topic| topic.topic.id);
+    for topic in &topics {
+        for (index, replica) in topic.replicas() {
+            let Ok(leader_epoch) = replica.lead(-1) else {
+                continue;
+            };
+            context.check_open()?;
+            match round.partition(topic, index, replica, leader_epoch).await {
+                Ok(entry) => entries.push(entry),
+                Err(PartitionError::Backup(error)) => return Err(error.into()),
+                Err(PartitionError::Local(error)) => {
+                    let name = &topic.topic.name;
+                    let is_led = replica.lead(leader_epoch).is_ok()
+                        && context.topics.by_id(topic.topic.id).is_ok();
+                    if is_led {
+                        tracing::warn!(topic = %name, partition = index, %error, "failed to back up a partition");
+                        incomplete = Some(format!(
+                            "its last backup lacks a compacted partition: {error}"
+                        ));
+                    }
+                }
+            }
+        }
+    }
+    Ok(incomplete)
+}
+
+/// The backups of adopted clusters go once this cluster's own are complete.
+async fn delete_obsolete(context: &Context, image: &Image) -> Result<(), RoundError> {
+    let bucket = context.bucket();
+    let catalog = Catalog::read(bucket, &context.cluster).await?;
+    let mut keys = catalog.obsolete(image);
+    for cluster in context.owned_clusters()? {
+        if cluster != context.cluster && catalog.covers(image) {
+            let listing = Listing::read(bucket, &manifest::directory(&cluster)).await?;
+            keys.extend(listing.objects().map(|(key, ..)| key.clone()));
+        }
+    }
+    context.check_open()?;
+    Ok(bucket.delete(&keys).await?)
+}
