@@ -183,7 +183,8 @@ fn check(
         ));
     }
     let current = image.feature(&update.feature);
-    if update.level < current && update.feature == OTTLA_VERSION {
+    if update.level < current && [OTTLA_VERSION, TIERED_STORAGE_VERSION].contains(&&*update.feature)
+    {
         return refuse(format!(
             "The cluster stores data in the formats of level {current}, which cannot be converted back."
         ));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -58,6 +59,8 @@ pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     name: String,
     prefix: Path,
+    /// Set if the store is a directory.
+    pub(crate) root: Option<PathBuf>,
     uploads: Quota,
     downloads: Quota,
     /// By operation, since its last success.
@@ -78,6 +81,7 @@ impl Bucket {
             store,
             name,
             prefix,
+            root: None,
             uploads: Quota::new(),
             downloads: Quota::new(),
             failures: Mutex::default(),
@@ -197,6 +201,25 @@ impl Bucket {
         Ok(())
     }
 
+    /// Deletes the partial files that a crash has left in a directory store, which listings hide. An upload to that
+    /// directory fails if it is under way.
+    pub async fn delete_partial_uploads(&self, directory: &str) -> Result<(), RemoteError> {
+        let Some(root) = &self.root else {
+            return Ok(());
+        };
+        let path = root.join(self.path(directory).as_ref());
+        let deleted = tokio::task::spawn_blocking(move || delete_staged(&path)).await;
+        match deleted.unwrap_or_else(|error| Err(error.into())) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(RemoteError::Unavailable(format!(
+                    "cannot clean {directory} in {}: {error}",
+                    self.name
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn path(&self, key: &str) -> Path {
         let parts = key.split('/').filter(|part| !part.is_empty());
         self.prefix.parts().chain(parts.map(Into::into)).collect()
@@ -247,6 +270,24 @@ impl Bucket {
         }
         result
     }
+}
+
+/// The library writes to `NAME#NUMBER`, and then renames that file.
+fn delete_staged(directory: &std::path::Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        let (entry, is_number) = (entry?, |text: &str| text.parse::<u32>().is_ok());
+        if entry.file_type()?.is_dir() {
+            delete_staged(&entry.path())?;
+        } else if entry
+            .file_name()
+            .to_string_lossy()
+            .rsplit_once('#')
+            .is_some_and(|(_, end)| is_number(end))
+        {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// The root cause. Of S3's response it quotes only the code and the message, because other elements echo session tokens.
@@ -317,6 +358,22 @@ mod tests {
         let body = "Server returned 403: <?xml?><Error><Code>Denied</Code><Message>No.</Message><Token>t0k</Token>";
         let error = std::io::Error::other(body);
         assert_eq!(summary(&error), "Server returned 403: Denied: No.");
+    }
+
+    #[tokio::test]
+    async fn only_partial_uploads_are_cleaned_up() {
+        let root = tempfile::tempdir().unwrap();
+        let store = object_store::local::LocalFileSystem::new_with_prefix(root.path()).unwrap();
+        let mut bucket = Bucket::new(Arc::new(store), "test".into(), "prefix".into());
+        bucket.root = Some(root.path().to_owned());
+        bucket.put("topic/0/a.log", vec!["a".into()]).await.unwrap();
+        let partial = root.path().join("prefix/topic/0/b.log#1");
+        std::fs::write(&partial, "b").unwrap();
+        for directory in ["topic", "absent"] {
+            bucket.delete_partial_uploads(directory).await.unwrap();
+        }
+        assert!(!partial.exists());
+        assert_eq!(bucket.list("topic").await.unwrap().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]

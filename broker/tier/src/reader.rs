@@ -1,4 +1,4 @@
-//! Reads remote logs through a cache, with read-ahead.
+//! Reads remote logs through the cache. Chunks load in the background, in the order in which readers ask for them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,68 +7,86 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use ottla_base::Backoff;
 use ottla_log::batch_span;
 use ottla_proto::limits::{REMOTE_CACHE_IDLE_MS, REMOTE_READ_AHEAD_CHUNKS};
 use ottla_raft::AbortedTransaction;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, timeout};
 
-use crate::cache::{Cache, Key, ROOM_POLL};
-use crate::footer::{ChunkEntry, Footer};
+use crate::cache::{Cache, GRACE};
+use crate::objects::{Objects, Place, holder};
 use crate::{Bucket, Chunk, Home, Index, Object, RemoteError};
 
-/// The cost of a cache entry besides its data.
-const ENTRY_BYTES: u64 = 1024;
-/// The lookup of aborted transactions follows the read of their batches.
-const LOOKUP_GRACE: Duration = Duration::from_millis(20);
+/// How often a waiting reader or load looks again.
+const POLL: Duration = Duration::from_millis(50);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
+/// Further readers wait to be queued.
+const QUEUED_LOADS_MAX: usize = 1024;
+const INDEX_WALKS_MAX: usize = 64;
+/// Footers and uncached reads each get this fraction of the memory.
+const SIDE_MEMORY_DIVISOR: u64 = 8;
+const PERMIT_BYTES: u64 = 1024;
 
 type Result<T> = std::result::Result<T, RemoteError>;
 
 pub struct Reader {
-    bucket: Arc<Bucket>,
+    pub(crate) objects: Objects,
     runtime: Handle,
-    loaded: Arc<Notify>,
-    footers: Arc<Cache<Footer>>,
-    chunks: Arc<Cache<Chunk>>,
-    /// For each partition, the lowest offset at which an object was missing or corrupt.
-    suspects: Mutex<BTreeMap<Home, i64>>,
+    /// A load has ended.
+    loaded: Notify,
+    /// A chunk can be evicted.
+    freed: Notify,
+    state: Mutex<State>,
+    cache_bytes: u64,
+    walks: Semaphore,
+    /// Held by the load that is next to get room, so that small chunks cannot starve a large one.
+    turn: tokio::sync::Mutex<()>,
+    uncached: Semaphore,
+    uncached_permits: u64,
 }
 
-/// Where a chunk is.
-#[derive(Clone)]
-pub(crate) struct Place {
-    pub home: Home,
-    pub object: Object,
-    pub chunk: ChunkEntry,
+#[derive(Default)]
+struct State {
+    cache: Cache,
+    /// By the offset that a reader wants.
+    requests: BTreeMap<(Home, i64), Request>,
+    queued: usize,
+    /// For each partition, the lowest offset at which a read has failed.
+    suspects: BTreeMap<Home, i64>,
 }
 
-impl Place {
-    fn cache_key(&self) -> Key {
-        (self.object.stamp.nonce, self.chunk.position)
-    }
-
-    fn cache_bytes(&self) -> u64 {
-        self.chunk.size_bytes() + ENTRY_BYTES
-    }
+struct Request {
+    asked_at: Instant,
+    /// It stays while the next attempt runs.
+    error: Option<RemoteError>,
+    failures: u32,
+    /// `None` while an attempt runs.
+    retry_at: Option<Instant>,
 }
 
 impl Reader {
-    /// Requests run on `runtime`.
-    pub fn new(bucket: Arc<Bucket>, cache_bytes: u64, runtime: Handle) -> Arc<Reader> {
-        let (loaded, footer_bytes) = (Arc::new(Notify::new()), cache_bytes / 8);
+    /// Loads run on `runtime`.
+    pub fn new(bucket: Arc<Bucket>, memory_bytes: u64, runtime: Handle) -> Arc<Reader> {
+        let side_bytes = memory_bytes / SIDE_MEMORY_DIVISOR;
+        let uncached_permits = (side_bytes / PERMIT_BYTES).clamp(1, u32::MAX.into());
         Arc::new(Reader {
-            bucket,
-            footers: Cache::new(footer_bytes, runtime.clone(), loaded.clone()),
-            chunks: Cache::new(cache_bytes - footer_bytes, runtime.clone(), loaded.clone()),
+            objects: Objects::new(bucket, side_bytes),
             runtime,
-            loaded,
-            suspects: Mutex::default(),
+            loaded: Notify::new(),
+            freed: Notify::new(),
+            state: Mutex::default(),
+            cache_bytes: memory_bytes - 2 * side_bytes,
+            walks: Semaphore::new(INDEX_WALKS_MAX),
+            turn: Default::default(),
+            uncached: Semaphore::new(uncached_permits as usize),
+            uncached_permits,
         })
     }
 
     pub fn bucket(&self) -> &Arc<Bucket> {
-        &self.bucket
+        &self.objects.bucket
     }
 
     /// Batches from the one that holds `offsets.start`, at most to the end of its chunk. The first is returned whatever its
@@ -79,47 +97,45 @@ impl Reader {
         offsets: Range<i64>,
         max_bytes: usize,
     ) -> Result<Vec<Bytes>> {
-        let place = self.locate(index, offsets.start).await?;
-        let chunk = self.load(&place, offsets.start).await?;
+        let chunk = self.cached(index, offsets.start).await?;
         let batches = chunk.read(offsets, max_bytes);
         let last = batches.last().and_then(|batch| batch_span(batch));
-        let grace = LOOKUP_GRACE * u32::from(chunk.has_transactions());
-        if last.is_some_and(|(_, last)| last + 1 == chunk.end_offset())
-            && let Some(streak) = self.chunks.finish(place.cache_key(), grace)
-        {
-            let ahead = self
-                .clone()
-                .read_ahead(index.clone(), chunk.end_offset(), streak);
-            self.runtime.spawn(ahead);
+        let reached_end = last.is_some_and(|(_, last)| last + 1 == chunk.end_offset());
+        let streak = self
+            .state()
+            .cache
+            .note_read(index.home, &chunk, reached_end);
+        if reached_end {
+            self.freed.notify_one();
+        }
+        if let Some(streak) = streak {
+            self.runtime.spawn(
+                self.clone()
+                    .read_ahead(index.clone(), chunk.end_offset(), streak),
+            );
         }
         Ok(batches)
     }
 
-    /// Whether a read at `offset` would succeed without waiting. If not, it starts the next load that the read needs.
-    pub fn is_ready(&self, index: &Index, offset: i64) -> Result<bool> {
-        let chunk = self.chunk(index, offset).now_or_never();
-        Ok(chunk.transpose()?.is_some())
+    /// Whether a read at `offset` would succeed without waiting. If not, it starts the load.
+    pub fn is_ready(self: &Arc<Self>, index: &Index, offset: i64) -> Result<bool> {
+        Ok(self.poll(index, offset)?.is_some())
     }
 
     /// Resolves when [`Reader::is_ready`] is worth asking again. Call it before that, so that no load is missed.
     pub fn progress(&self) -> impl Future<Output = ()> {
-        timeout(ROOM_POLL, self.loaded.notified()).map(drop)
-    }
-
-    /// The chunk that holds `offset`, or the next batch after it.
-    pub async fn chunk(&self, index: &Index, offset: i64) -> Result<Arc<Chunk>> {
-        self.load(&self.locate(index, offset).await?, offset).await
+        timeout(POLL, self.loaded.notified()).map(drop)
     }
 
     /// The aborted transactions that overlap `offsets`. One that spans chunks is repeated.
     pub async fn aborted(
-        &self,
+        self: &Arc<Self>,
         index: &Index,
         offsets: Range<i64>,
     ) -> Result<Vec<AbortedTransaction>> {
         let (mut next, mut found) = (offsets.start, Vec::new());
         while next < offsets.end {
-            let chunk = self.chunk(index, next).await?;
+            let chunk = self.cached(index, next).await?;
             let overlaps = |row: &&AbortedTransaction| {
                 row.first_offset < offsets.end && row.marker_offset >= offsets.start
             };
@@ -129,128 +145,192 @@ impl Reader {
         Ok(found)
     }
 
-    /// The entries of a page.
-    pub async fn page(&self, home: Home, page: &Object) -> Result<Vec<Object>> {
-        let footer = self.footer(home, page, page.start_offset).await?;
-        // A sweep reads each page once.
-        self.footers.finish((page.stamp.nonce, 0), Duration::ZERO);
-        Ok(footer.objects.clone())
+    /// Reads the chunk that holds `offset`, or the next batch after it, from the bucket and not from the cache.
+    pub async fn chunk(&self, index: &Index, offset: i64) -> Result<Chunk> {
+        let object = holder(&index.objects, offset)?;
+        self.uncached(&self.objects.locate(index.home, object, offset).await?)
+            .await
     }
 
-    /// Evicts idle entries, so that deleted records leave the memory too. Returns the size of the cache.
+    pub(crate) async fn uncached(&self, place: &Place) -> Result<Chunk> {
+        let permits = (place.entry.size_bytes() / PERMIT_BYTES).clamp(1, self.uncached_permits);
+        let _memory = self.uncached.acquire_many(permits as u32).await;
+        self.objects.chunk(place).await
+    }
+
+    /// The entries of a page.
+    pub async fn page(&self, home: Home, page: &Object) -> Result<Vec<Object>> {
+        let footer = self.objects.footer(home, page).await;
+        Ok(self
+            .noting(home, page.start_offset, footer)?
+            .objects
+            .clone())
+    }
+
+    /// Evicts idle chunks, so that deleted records leave the memory too. Returns the size of the rest.
     pub fn expire_cache(&self) -> u64 {
-        let idle = Duration::from_millis(REMOTE_CACHE_IDLE_MS);
-        self.footers.expire(idle) + self.chunks.expire(idle)
+        let (mut state, idle) = (self.state(), Duration::from_millis(REMOTE_CACHE_IDLE_MS));
+        let is_current =
+            |request: &Request| request.retry_at.is_none() || request.asked_at.elapsed() < idle;
+        state.requests.retain(|_, request| is_current(request));
+        state.cache.expire(idle)
     }
 
     pub fn suspect(&self, home: Home, offset: i64) {
-        let mut suspects = self.suspects();
-        let lowest = suspects.entry(home).or_insert(offset);
+        let mut state = self.state();
+        let lowest = state.suspects.entry(home).or_insert(offset);
         *lowest = offset.min(*lowest);
     }
 
-    /// Where reads have failed since the last call. A reader with an outdated index can cause a false alarm.
+    /// Where reads have failed since the last call. The cause can also be an outage, or a reader's outdated index.
     pub fn take_suspects(&self) -> BTreeMap<Home, i64> {
-        std::mem::take(&mut self.suspects())
+        std::mem::take(&mut self.state().suspects)
     }
 
-    fn suspects(&self) -> MutexGuard<'_, BTreeMap<Home, i64>> {
-        self.suspects.lock().expect("never poisoned")
+    pub(crate) fn noting<T>(&self, home: Home, offset: i64, result: Result<T>) -> Result<T> {
+        result.inspect_err(|_| self.suspect(home, offset))
     }
 
-    fn noting<T>(&self, home: Home, offset: i64, result: Result<T>) -> Result<T> {
-        if let Err(RemoteError::Missing(_) | RemoteError::Corrupt { .. }) = result {
-            self.suspect(home, offset);
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("never poisoned")
+    }
+
+    async fn cached(self: &Arc<Self>, index: &Index, offset: i64) -> Result<Arc<Chunk>> {
+        loop {
+            let progress = self.progress();
+            match self.poll(index, offset)? {
+                Some(chunk) => return Ok(chunk),
+                None => progress.await,
+            }
         }
+    }
+
+    fn poll(self: &Arc<Self>, index: &Index, offset: i64) -> Result<Option<Arc<Chunk>>> {
+        let (home, now) = (index.home, Instant::now());
+        let mut guard = self.state();
+        let state = &mut *guard;
+        let is_loading = match state.cache.find(home, offset) {
+            Some((_, slot)) if slot.chunk.is_some() => return Ok(slot.chunk.clone()),
+            found => found.is_some(),
+        };
+        let object = holder(&index.objects, offset)?;
+        let is_due = match state.requests.get(&(home, offset)) {
+            Some(request) => request.retry_at.is_some_and(|at| at <= now),
+            None => true,
+        };
+        if is_due && !is_loading && state.queued < QUEUED_LOADS_MAX {
+            let request = state.requests.entry((home, offset)).or_insert(Request {
+                asked_at: now,
+                error: None,
+                failures: 0,
+                retry_at: None,
+            });
+            request.retry_at = None;
+            state.queued += 1;
+            self.runtime.spawn(self.clone().serve(home, object, offset));
+        }
+        let Some(request) = state.requests.get_mut(&(home, offset)) else {
+            return Ok(None);
+        };
+        request.asked_at = now;
+        request.error.clone().map_or(Ok(None), Err)
+    }
+
+    async fn serve(self: Arc<Self>, home: Home, object: Object, offset: i64) {
+        let result = self.noting(
+            home,
+            offset,
+            self.load_requested(home, object, offset).await,
+        );
+        let mut state = self.state();
+        state.queued -= 1;
+        match (result, state.requests.get_mut(&(home, offset))) {
+            (Err(error), Some(request)) => {
+                request.retry_at = Some(Instant::now() + RETRY.delay_after(request.failures));
+                request.failures = request.failures.saturating_add(1);
+                request.error = Some(error);
+            }
+            _ => drop(state.requests.remove(&(home, offset))),
+        }
+        drop(state);
+        self.loaded.notify_waiters();
+    }
+
+    /// Does nothing if the reader has stopped asking, or another load has the chunk.
+    async fn load_requested(&self, home: Home, object: Object, offset: i64) -> Result<()> {
+        let walk = self.walks.acquire().await;
+        let place = self.objects.locate(home, object, offset).await?;
+        drop(walk);
+        let turn = self.turn.lock().await;
+        loop {
+            {
+                let mut state = self.state();
+                let request = state.requests.get(&(home, offset));
+                // Sooner than the reader's other chunks can be evicted for this one.
+                let is_wanted =
+                    request.is_some_and(|request| request.asked_at.elapsed() < GRACE - 10 * POLL);
+                if !is_wanted || state.cache.contains((home, place.offsets.end)) {
+                    return Ok(());
+                }
+                // An offset before the first object is read from that object's first batch.
+                let offsets = place.offsets.start.min(offset)..place.offsets.end;
+                if state
+                    .cache
+                    .admit(home, offsets, place.entry.size_bytes(), 0, self.cache_bytes)
+                {
+                    break;
+                }
+            }
+            let _ = timeout(POLL, self.freed.notified()).await;
+        }
+        drop(turn);
+        self.load(&place).await
+    }
+
+    /// Fills the chunk's slot, or removes it.
+    async fn load(&self, place: &Place) -> Result<()> {
+        let (key, result) = (
+            (place.home, place.offsets.end),
+            self.objects.chunk(place).await,
+        );
+        let mut state = self.state();
+        let result = result.map(|chunk| state.cache.fill(key, chunk));
+        if result.is_err() {
+            state.cache.remove(key);
+        }
+        drop(state);
+        self.loaded.notify_waiters();
         result
     }
 
-    async fn read_ahead(self: Arc<Self>, index: Index, mut offset: i64, streak: u32) {
-        for _ in 0..(2 << streak.min(8)).min(REMOTE_READ_AHEAD_CHUNKS) {
-            let Ok(place) = self.locate(&index, offset).await else {
-                return;
-            };
-            let (key, bytes) = (place.cache_key(), place.cache_bytes());
-            let load = || get_chunk(self.bucket.clone(), place.clone());
-            if !self
-                .chunks
-                .prefetch(key, bytes, streak.saturating_add(1), load)
-            {
-                return;
-            }
-            offset = place.chunk.end_offset;
-        }
-    }
-
-    pub(crate) async fn locate(&self, index: &Index, offset: i64) -> Result<Place> {
+    /// Leaves a quarter of the cache to chunks that readers wait for, and all of it while one waits for room.
+    async fn read_ahead(self: Arc<Self>, index: Index, mut offset: i64, streak: u32) -> Option<()> {
         let home = index.home;
-        let holder = |objects: &[Object]| {
-            let at = objects.partition_point(|object| object.end_offset <= offset);
-            let found = objects.get(at).cloned();
-            found.ok_or_else(|| RemoteError::Unavailable(format!("offset {offset} is not tiered")))
-        };
-        let mut object = holder(&index.objects)?;
-        loop {
-            let footer = self.footer(home, &object, offset).await?;
-            match footer.chunks.iter().find(|chunk| chunk.end_offset > offset) {
-                Some(&chunk) => {
-                    return Ok(Place {
-                        home,
-                        object,
-                        chunk,
-                    });
-                }
-                None => object = holder(&footer.objects)?,
+        for _ in 0..(2 << streak.min(8)).min(REMOTE_READ_AHEAD_CHUNKS) {
+            let cached_end = self.state().cache.find(home, offset).map(|(end, _)| end);
+            if let Some(end) = cached_end {
+                offset = end;
+                continue;
             }
+            let object = holder(&index.objects, offset).ok()?;
+            let place = self.objects.locate(home, object, offset).await.ok()?;
+            offset = place.offsets.end;
+            let _turn = self.turn.try_lock().ok()?;
+            let cache = &mut self.state().cache;
+            if cache.contains((home, offset)) {
+                continue;
+            }
+            let (bytes, limit_bytes) = (place.entry.size_bytes(), self.cache_bytes / 4 * 3);
+            let is_admitted = cache.admit(
+                home,
+                place.offsets.clone(),
+                bytes,
+                streak.saturating_add(1),
+                limit_bytes,
+            );
+            let reader = is_admitted.then(|| self.clone())?;
+            self.runtime.spawn(async move { reader.load(&place).await });
         }
+        Some(())
     }
-
-    /// `offset` is what the caller wants to read.
-    pub(crate) async fn footer(
-        &self,
-        home: Home,
-        object: &Object,
-        offset: i64,
-    ) -> Result<Arc<Footer>> {
-        let bytes = 2 * u64::from(object.footer_bytes) + ENTRY_BYTES;
-        let load = || get_footer(self.bucket.clone(), home, object.clone());
-        let loaded = self.footers.get((object.stamp.nonce, 0), bytes, load).await;
-        self.noting(home, offset, loaded)
-    }
-
-    pub(crate) async fn load(&self, place: &Place, offset: i64) -> Result<Arc<Chunk>> {
-        let load = || get_chunk(self.bucket.clone(), place.clone());
-        let loaded = self
-            .chunks
-            .get(place.cache_key(), place.cache_bytes(), load)
-            .await;
-        self.noting(place.home, offset, loaded)
-    }
-}
-
-async fn get_footer(bucket: Arc<Bucket>, home: Home, object: Object) -> Result<Footer> {
-    let key = object.key(home);
-    let (bytes, size_bytes) = bucket.get(&key, None, object.footer_bytes.into()).await?;
-    if size_bytes != object.size_bytes {
-        let detail = format!("it has {size_bytes} bytes instead of {}", object.size_bytes);
-        return Err(RemoteError::corrupt(&key, detail));
-    }
-    match Footer::decode(&bytes) {
-        Ok(footer) if footer.belongs_to(&object) => Ok(footer),
-        Ok(_) => Err(RemoteError::corrupt(&key, "it has another object's footer")),
-        Err(error) => Err(RemoteError::corrupt(&key, error)),
-    }
-}
-
-async fn get_chunk(bucket: Arc<Bucket>, place: Place) -> Result<Chunk> {
-    let (key, entry) = (place.object.key(place.home), place.chunk);
-    let (bytes, _) = bucket
-        .get(&key, Some(entry.position), entry.size_bytes())
-        .await?;
-    let intact = (crc32fast::hash(&bytes) == entry.crc).then_some(bytes);
-    let chunk = intact.and_then(|bytes| Chunk::decode(bytes, entry.batch_bytes as usize));
-    let detail = || format!("checksum mismatch in the chunk at byte {}", entry.position);
-    chunk
-        .filter(|chunk| chunk.end_offset() == entry.end_offset)
-        .ok_or_else(|| RemoteError::corrupt(&key, detail()))
 }

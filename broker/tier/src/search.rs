@@ -1,11 +1,21 @@
 //! Searches a remote log by time and by size. Each search reads only the objects on its path through the index.
 
+use bytes::Bytes;
 use ottla_log::BatchFacts;
 
-use crate::reader::Place;
+use crate::objects::places;
 use crate::{Index, Object, Reader, RemoteError};
 
 type Result<T> = std::result::Result<T, RemoteError>;
+
+/// The objects that an index no longer refers to.
+#[derive(Default)]
+pub struct Pruned {
+    /// With all objects below them.
+    pub expired: Vec<Object>,
+    /// Pages whose entries have taken their place.
+    pub expanded: Vec<Object>,
+}
 
 impl Reader {
     /// The first batch that ends after `offset` and has a timestamp of at least `timestamp_ms`.
@@ -14,7 +24,7 @@ impl Reader {
         index: &Index,
         offset: i64,
         timestamp_ms: i64,
-    ) -> Result<Option<BatchFacts>> {
+    ) -> Result<Option<(BatchFacts, Bytes)>> {
         let may_hold = |end: i64, max_ms: i64| end > offset && max_ms >= timestamp_ms;
         let home = index.home;
         let mut stack = reversed(&index.objects);
@@ -22,28 +32,19 @@ impl Reader {
             if !may_hold(object.end_offset, object.max_timestamp_ms) {
                 continue;
             }
-            let mut start = object.start_offset.max(offset);
-            let footer = self.footer(home, &object, start).await?;
+            let footer = self.objects.footer(home, &object).await;
+            let footer = self.noting(home, object.start_offset, footer)?;
             stack.extend(reversed(&footer.objects));
-            for &chunk in &footer.chunks {
-                if may_hold(chunk.end_offset, chunk.max_timestamp_ms) {
-                    let object = object.clone();
-                    let loaded = self
-                        .load(
-                            &Place {
-                                home,
-                                object,
-                                chunk,
-                            },
-                            start,
-                        )
-                        .await?;
-                    let mut batches = loaded.batches(offset).map(|(facts, _)| facts);
-                    if let Some(found) = batches.find(|b| b.max_timestamp_ms >= timestamp_ms) {
-                        return Ok(Some(found));
-                    }
+            for place in places(home, &object, &footer) {
+                if !may_hold(place.offsets.end, place.entry.max_timestamp_ms) {
+                    continue;
                 }
-                start = start.max(chunk.end_offset);
+                let chunk = self.noting(home, place.offsets.start, self.uncached(&place).await)?;
+                let mut batches = chunk.batches(offset).map(|(facts, _)| facts);
+                if let Some(found) = batches.find(|batch| batch.max_timestamp_ms >= timestamp_ms) {
+                    let bytes = chunk.read(found.base_offset..found.end(), 0).pop();
+                    return Ok(bytes.map(|bytes| (found, bytes)));
+                }
             }
         }
         Ok(None)
@@ -57,22 +58,17 @@ impl Reader {
             if object.start_offset > offset {
                 highest = highest.max(Some(object.max_timestamp_ms));
             } else if object.end_offset > offset {
-                let footer = self.footer(home, &object, offset).await?;
+                let footer = self.noting(home, offset, self.objects.footer(home, &object).await)?;
                 stack.extend(footer.objects.iter().cloned());
-                let mut chunks = footer.chunks.iter().filter(|c| c.end_offset > offset);
-                if let Some(&chunk) = chunks.next() {
-                    let first = self
-                        .load(
-                            &Place {
-                                home,
-                                object,
-                                chunk,
-                            },
-                            offset,
-                        )
-                        .await?;
-                    let times = first.batches(offset).map(|(b, _)| b.max_timestamp_ms);
-                    highest = highest.max(times.chain(chunks.map(|c| c.max_timestamp_ms)).max());
+                let live =
+                    places(home, &object, &footer).filter(|place| place.offsets.end > offset);
+                if let [first, rest @ ..] = &Vec::from_iter(live)[..] {
+                    let first = self.noting(home, offset, self.uncached(first).await)?;
+                    let times = first
+                        .batches(offset)
+                        .map(|(batch, _)| batch.max_timestamp_ms);
+                    let later = rest.iter().map(|place| place.entry.max_timestamp_ms);
+                    highest = highest.max(times.chain(later).max());
                 }
             }
         }
@@ -98,19 +94,20 @@ impl Reader {
     }
 
     /// Removes the entries before `start_offset`. Afterwards only a data object can begin before it.
-    pub async fn prune(&self, index: &mut Index, start_offset: i64) -> Result<()> {
+    pub async fn prune(&self, index: &mut Index, start_offset: i64) -> Result<Pruned> {
+        let mut pruned = Pruned::default();
         while let Some(first) = index.objects.first() {
-            let entries = match first {
-                _ if first.end_offset <= start_offset => Vec::new(),
-                _ if first.is_page() && first.start_offset < start_offset => {
-                    self.page(index.home, first).await?
-                }
-                _ => break,
-            };
-            index.objects.splice(..1, entries);
+            if first.end_offset <= start_offset {
+                pruned.expired.push(index.objects.remove(0));
+            } else if first.is_page() && first.start_offset < start_offset {
+                let entries = self.page(index.home, first).await?;
+                pruned.expanded.extend(index.objects.splice(..1, entries));
+            } else {
+                break;
+            }
             index.trimmed_since_ms = None;
         }
-        Ok(())
+        Ok(pruned)
     }
 }
 

@@ -44,7 +44,7 @@ pub fn open(config: &ServerConfig, default_root: Option<PathBuf>) -> Result<Buck
     let backend = backend.and_then(|class| class.rsplit('.').next());
     let prefix = text(values, "rsm.config.key.prefix").unwrap_or_default();
     let prefix = Path::parse(prefix).map_err(|e| format!("rsm.config.key.prefix: {e}"))?;
-    let (store, name) = match (backend, text(values, BUCKET), text(values, ROOT)) {
+    let (store, name, root) = match (backend, text(values, BUCKET), text(values, ROOT)) {
         (None, Some(_), Some(_)) => return Err(format!("set either {BUCKET} or {ROOT}")),
         (None | Some("S3Storage"), Some(bucket), _) => s3(values, bucket)?,
         (None | Some("FileSystemStorage"), _, Some(root)) => directory(root.into())?,
@@ -65,7 +65,9 @@ pub fn open(config: &ServerConfig, default_root: Option<PathBuf>) -> Result<Buck
         "" => name,
         prefix => format!("{name}/{prefix}"),
     };
-    Ok(Bucket::new(store, name, prefix))
+    let mut bucket = Bucket::new(store, name, prefix);
+    bucket.root = root;
+    Ok(bucket)
 }
 
 fn text<'a>(values: &'a Values, key: &str) -> Option<&'a str> {
@@ -76,7 +78,8 @@ fn is_true(values: &Values, key: &str) -> bool {
     text(values, key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-type Named = (Arc<dyn ObjectStore>, String);
+/// A store, its name, and its directory if it is one.
+type Named = (Arc<dyn ObjectStore>, String, Option<PathBuf>);
 
 fn directory(root: PathBuf) -> Result<Named, String> {
     let name = root.display().to_string();
@@ -85,7 +88,7 @@ fn directory(root: PathBuf) -> Result<Named, String> {
         .filter(|_| root.is_dir())
         .ok_or(format!("{ROOT}: {name} is not a directory"))?;
     let store = store.with_fsync(true).with_automatic_cleanup(true);
-    Ok((Arc::new(store), name))
+    Ok((Arc::new(store), name, Some(root)))
 }
 
 fn s3(values: &Values, bucket: &str) -> Result<Named, String> {
@@ -157,5 +160,5 @@ fn s3(values: &Values, bucket: &str) -> Result<Named, String> {
         .with_retry(retry)
         .build();
     let store = built.map_err(|error| format!("invalid S3 settings: {error}"))?;
-    Ok((Arc::new(store), format!("s3://{bucket}")))
+    Ok((Arc::new(store), format!("s3://{bucket}"), None))
 }

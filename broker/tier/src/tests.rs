@@ -110,7 +110,7 @@ proptest! {
         excess in 0..60_000u64,
     ) {
         run(async {
-            let History { reader, mut index, batches } = history(&timestamps, 32 << 10).await;
+            let History { reader, mut index, batches } = history(&timestamps, 128 << 10).await;
             assert!(index.objects.len() <= 31);
             assert_eq!(Index::of(&log_with(index.encode())).unwrap(), index);
             let end = batches.len() as i64 * BATCH_OFFSETS;
@@ -119,7 +119,7 @@ proptest! {
             for _ in ["before pruning", "after pruning"] {
                 let found = reader.first_batch_since(&index, start, time).await.unwrap();
                 let expected = (first..batches.len()).find(|at| timestamps[*at] >= time);
-                assert_eq!(found.map(|b| (b.base_offset / BATCH_OFFSETS) as usize), expected);
+                assert_eq!(found.map(|(b, _)| (b.base_offset / BATCH_OFFSETS) as usize), expected);
                 let highest = reader.max_timestamp(&index, start).await.unwrap();
                 assert_eq!(highest, timestamps[first..].iter().max().copied());
                 let kept = first / 4 * 4 + (excess / 400) as usize * 4;
@@ -132,7 +132,7 @@ proptest! {
             while first + read.len() < batches.len() {
                 let next = start.max((first + read.len()) as i64 * BATCH_OFFSETS);
                 read.extend(reader.read(&index, next..end, 1 + excess as usize % 300).await.unwrap());
-                assert!(reader.expire_cache() <= 32 << 10);
+                assert!(reader.expire_cache() <= 96 << 10);
             }
             assert_eq!(read, batches[first..]);
             let open = start / 6 * 6;
@@ -173,7 +173,7 @@ proptest! {
             let root = index.encode();
             let _ = Index::of(&log_with(with_checksum(change(&root[..root.len() - 4])).into()));
             for object in &index.objects {
-                let row = reader.footer(HOME, object, 0).await.unwrap().encode();
+                let row = reader.objects.footer(HOME, object).await.unwrap().encode();
                 let row = [with_checksum(change(&row[..row.len() - 8])), vec![0; 4]].concat();
                 let _ = Footer::decode(&row);
                 let name = String::from_utf8_lossy(&change(object.key(HOME).as_bytes())).into_owned();
@@ -228,5 +228,68 @@ fn a_missing_object_fails_until_it_is_back() {
             reader.progress().await;
         }
         assert_eq!(reader.read(&index, 0..6, 1000).await, Ok(batches));
+    });
+}
+
+/// Far more partitions than the cache has chunks or footers for, polled in one order as a fetch does.
+#[test]
+fn many_cold_partitions_all_progress() {
+    run(async {
+        let bucket = Arc::new(Bucket::new(
+            Arc::new(InMemory::new()),
+            "memory".into(),
+            "".into(),
+        ));
+        let (mut logs, mut nonce) = (Vec::new(), 0);
+        let mut stamp = || {
+            nonce += 1;
+            Stamp {
+                cluster: "c".into(),
+                version: 1,
+                leader_epoch: 1,
+                nonce,
+            }
+        };
+        for partition in 0..60 {
+            let mut index = Index::new(Home {
+                index: partition,
+                ..HOME
+            });
+            for offset in (0..16).map(|at| at * BATCH_OFFSETS) {
+                // One partition's chunks exceed the whole cache.
+                let batches = if partition == 50 { 2000 } else { 1 };
+                let start = offset * batches;
+                let all = (0..batches).map(|at| batch(start + at * BATCH_OFFSETS, 1));
+                let mut draft = Draft::new(start);
+                draft.push(&Chunk::new(Vec::from_iter(all).concat().into()).unwrap());
+                let object = draft.upload(&bucket, index.home, stamp()).await.unwrap();
+                index.push(object, 0, &bucket, &mut stamp).await.unwrap();
+            }
+            logs.push((index, 0));
+        }
+        let reader = Reader::new(bucket, 128 << 10, Handle::current());
+        let mut fetches = 0;
+        while logs.iter().any(|(_, next)| *next == 0) {
+            let progress = reader.progress();
+            for (index, next) in logs
+                .iter_mut()
+                .filter(|(index, next)| *next < index.objects[0].end_offset)
+            {
+                if reader.is_ready(index, *next).unwrap() {
+                    let batches = reader
+                        .read(index, *next..i64::MAX, usize::MAX)
+                        .await
+                        .unwrap();
+                    *next += batches.len() as i64 * BATCH_OFFSETS;
+                }
+            }
+            progress.await;
+            fetches += 1;
+            assert!(fetches < 500, "a partition starves");
+        }
+        assert!(
+            logs[0].1 < logs[0].0.objects[0].end_offset,
+            "the partitions take turns"
+        );
     });
 }

@@ -93,8 +93,7 @@ fn a_config_that_an_older_broker_cannot_read_needs_level_1() {
     assert!(error.to_string().contains("ottla.version=1"), "{error}");
     let records = vec![crate::features::record(OTTLA_VERSION, 1)];
     cluster.apply(Decision { records, reply: () });
-    let note = create_one(&mut cluster, tiered()).unwrap().note.unwrap();
-    assert!(note.contains("records stay on the brokers"), "{note}");
+    assert_eq!(create_one(&mut cluster, tiered()).unwrap().note, None);
 }
 
 #[test]

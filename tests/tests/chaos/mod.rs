@@ -3,6 +3,7 @@
 //! brokers that are broken on purpose, which it must find.
 //!
 //! Every third round is a storage round on three to seven brokers: lasting disk faults, then a restore from snapshots.
+//! Half of the other rounds use tiered storage.
 //!
 //! `OTTLA_CHAOS_ROUNDS` rounds (default 4), each with a new cluster and a seed of its own: `OTTLA_CHAOS_SEED` and
 //! the numbers that follow it. Timing is not repeated: a failure may need several runs. Needs root, for the
@@ -18,6 +19,7 @@ mod real;
 mod replicas;
 mod restores;
 mod round;
+mod tiers;
 mod vanished;
 mod volumes;
 
@@ -108,7 +110,8 @@ async fn rounds() {
             let layout = Layout::Spread(3 + (seed / 3 % 5) as i32);
             with_hosts(&what, seed, layout, restores::run).await;
         } else {
-            with_hosts(&what, seed, layout, round::run).await;
+            let round = |hosts, random| round::run(hosts, random, (seed / 4).is_multiple_of(2));
+            with_hosts(&what, seed, layout, round).await;
         }
     }
 }

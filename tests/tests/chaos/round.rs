@@ -16,7 +16,7 @@ use super::faults::{Fault, hold, one, torn};
 use super::hosts::Hosts;
 use super::java::Java;
 use super::real::{self, Real};
-use super::{SHAPE, TOPIC, replicas};
+use super::{SHAPE, TOPIC, replicas, tiers};
 
 pub const BATCHES_PER_SECOND: usize = 160;
 /// Acknowledged after everything is well again.
@@ -82,7 +82,8 @@ fn step(random: &mut Random, brokers: &[i32], draw: &impl Fn(&mut Random) -> Fau
     }
 }
 
-pub async fn run(mut hosts: Hosts, mut random: Random) {
+pub async fn run(mut hosts: Hosts, mut random: Random, is_tiered: bool) {
+    let bucket = is_tiered.then(|| tiers::configure(&mut hosts));
     let plan = plan(&mut random, &mut hosts);
     hosts.start().await;
     let mut load = Load::start(hosts.places(), TOPIC, SHAPE, &mut random).await;
@@ -94,6 +95,9 @@ pub async fn run(mut hosts: Hosts, mut random: Random) {
     let expiring = Keyed::start(&places, "expiring", EXPIRING, &mut random).await;
     let recorder = Recorder::default();
     let (mut workload, mut share_group) = start_workload(&places, &recorder, random.number()).await;
+    if bucket.is_some() {
+        tiers::enable(&hosts, &[TOPIC, TRANSACTIONAL_TOPIC]).await;
+    }
     let began = Instant::now();
     progress(&mut load).await;
     let healthy = if plan.is_empty() { QUIET } else { BASELINE };
@@ -116,6 +120,9 @@ pub async fn run(mut hosts: Hosts, mut random: Random) {
     workload.take_over_group().await;
     let keyed = [compacted.stop().await, expiring.stop().await];
     hosts.make_whole().await;
+    if bucket.is_some() {
+        tiers::wait_for_local_deletion(&hosts, TOPIC).await;
+    }
     judge(
         &mut hosts,
         &mut random,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_log::StoreError;
 use ottla_proto::limits::REMOTE_READ_WAIT_MS;
-use ottla_raft::{AbortedTransaction, off_reactor};
+use ottla_raft::{AbortedTransaction, RemoteLog, off_reactor};
 use ottla_tier::{Index, Reader, RemoteError};
 
 use crate::partitions::topics::Replica;
@@ -30,6 +30,11 @@ impl Replica {
             .remote()
             .ok_or_else(|| unavailable("the partition is not tiered"))?;
         Ok((reader, Index::of(&log)?))
+    }
+
+    pub fn has_remote_records(&self) -> bool {
+        let has_records = |log: RemoteLog| log.start_offset < log.end_offset;
+        self.partition.has_remote() && self.partition.remote().is_some_and(has_records)
     }
 
     /// Whether some records are only in the remote tier.

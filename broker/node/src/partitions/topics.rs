@@ -7,7 +7,7 @@ use std::sync::{Arc, RwLock};
 use ottla_log::{Lifetime, Store};
 use ottla_proto::config::{self, ServerConfig, TopicCompression, TopicConfig, TopicTiering};
 use ottla_proto::ids::PartitionId;
-use ottla_proto::metadata::{Image, Topic};
+use ottla_proto::metadata::{Image, TIERED_STORAGE_VERSION, Topic};
 use ottla_raft::{Group, Groups, Partition};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -83,6 +83,7 @@ pub struct ServedTopic {
     pub topic: Arc<Topic>,
     pub config: Arc<TopicConfig>,
     pub tiering: TopicTiering,
+    has_local_retention: bool,
     /// `None`: batches are stored as they arrive.
     pub compression: Option<TopicCompression>,
     pub(crate) max_decompressed_message_bytes: u32,
@@ -120,13 +121,10 @@ impl ServedTopic {
     }
 
     /// How long the records of each local partition are expected to live.
-    fn lifetimes(
-        &self,
-        has_remote_storage: bool,
-    ) -> impl Iterator<Item = (PartitionId, Option<Lifetime>)> {
+    fn lifetimes(&self) -> impl Iterator<Item = (PartitionId, Option<Lifetime>)> {
         let config = &self.config;
         let local = self.tiering.local_retention;
-        let limits = match self.tiering.is_enabled && has_remote_storage {
+        let limits = match self.has_local_retention {
             true => (local.bytes, local.ms),
             false => (config.retention_bytes, config.retention_ms),
         };
@@ -245,9 +243,7 @@ impl Topics {
             // Later entries replace earlier ones, which withdraws the lifetimes of the partitions that have left.
             let before = served.iter().filter_map(|t| view.by_id.get(&t.topic.id));
             let before = before.chain(&gone).flat_map(|t| t.local_partitions());
-            let now = served
-                .iter()
-                .flat_map(|t| t.lifetimes(self.remote_reader.get().is_some()));
+            let now = served.iter().flat_map(|t| t.lifetimes());
             let lifetimes: HashMap<_, _> = before.map(|id| (id, None)).chain(now).collect();
             if !lifetimes.is_empty() {
                 store.expect_lifetimes(lifetimes.into_iter().collect());
@@ -272,12 +268,7 @@ impl Topics {
     /// Tells the store how long the records of each partition are expected to live, now and after every change.
     pub fn report_lifetimes_to(&self, store: Arc<dyn Store>) {
         let mut view = self.view.write().expect("never poisoned");
-        store.expect_lifetimes(
-            view.by_id
-                .values()
-                .flat_map(|t| t.lifetimes(self.remote_reader.get().is_some()))
-                .collect(),
-        );
+        store.expect_lifetimes(view.by_id.values().flat_map(|t| t.lifetimes()).collect());
         view.store = Some(store);
     }
 
@@ -338,10 +329,15 @@ impl Topics {
         if offline > 0 {
             tracing::error!(topic = %topic.name, partitions = offline, "partitions are offline on this broker; see the errors above");
         }
+        let tiering = config::topic_tiering(config, image.topic_configs(&topic.name));
         ServedTopic {
             topic: topic.clone(),
             config: Arc::new(effective),
-            tiering: config::topic_tiering(config, image.topic_configs(&topic.name)),
+            tiering,
+            has_local_retention: tiering.is_enabled
+                && !tiering.is_copy_disabled
+                && ottla_tier::is_enabled(config)
+                && image.feature(TIERED_STORAGE_VERSION) >= 1,
             compression: config::topic_compression(config, image.topic_configs(&topic.name)),
             max_decompressed_message_bytes: config::max_decompressed_message_bytes(
                 config,

@@ -116,13 +116,12 @@ impl Known {
                         .into_iter()
                         .map(|found| found.key),
                 );
-                if keys.is_empty() {
-                    continue;
-                } else if self.deleted.contains_key(&id) {
+                if self.deleted.contains_key(&id) {
                     context.check_open()?;
+                    bucket.delete_partial_uploads(&directory).await?;
                     bucket.delete(&keys).await?;
                     tracing::info!(topic_id = %id, objects = keys.len(), "deleted the remote objects of a deleted topic");
-                } else {
+                } else if !keys.is_empty() {
                     unknown.insert(directory);
                 }
             }

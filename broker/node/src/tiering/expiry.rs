@@ -117,7 +117,7 @@ impl Job {
             .reader
             .first_batch_since(index, log.start_offset, before_ms)
             .await?;
-        self.notes.first_batch = found.map(|batch| {
+        self.notes.first_batch = found.map(|(batch, _)| {
             (
                 batch.base_offset.max(log.start_offset),
                 batch.max_timestamp_ms,
@@ -134,7 +134,7 @@ impl Job {
         let (log, before) = self.state()?;
         let (context, start_offset, mut index) =
             (self.context.clone(), log.start_offset, before.clone());
-        context.reader.prune(&mut index, start_offset).await?;
+        let pruned = context.reader.prune(&mut index, start_offset).await?;
         let now_ms = context.topics.now_ms();
         if index
             .objects
@@ -144,8 +144,10 @@ impl Job {
             index.trimmed_since_ms.get_or_insert(now_ms);
         }
         if index != before {
-            self.notes.needs_sweep |= index.objects != before.objects;
+            // A sweep is the fallback: it lists all of the partition's objects.
+            let needed_sweep = std::mem::replace(&mut self.notes.needs_sweep, true);
             self.commit(log, &index, 0).await?;
+            self.notes.needs_sweep = self.delete_pruned(pruned).await.is_err() || needed_sweep;
         }
         self.notes.start_offset = start_offset;
         let wait_ms = context.metadata.config().storage.erasure_ms / 2;

@@ -44,6 +44,8 @@ pub(super) struct Job {
     pub term: i32,
     pub notes: Notes,
     pub has_uploaded: bool,
+    /// Whether it has uploaded all that was eligible.
+    pub has_caught_up: bool,
 }
 
 impl Job {
@@ -62,7 +64,11 @@ impl Job {
     async fn upload_backlog(&mut self, flush: bool) -> Result<(), Failure> {
         let end = Instant::now() + SLICE;
         let limit = self.upload_limit().await?;
-        while self.upload(limit, flush).await? && Instant::now() < end {
+        while Instant::now() < end {
+            self.has_caught_up = !self.upload(limit, flush).await?;
+            if self.has_caught_up {
+                break;
+            }
             self.delete_local().await?;
         }
         Ok(())

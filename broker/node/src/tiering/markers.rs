@@ -131,6 +131,19 @@ pub(super) fn problem(context: &Context, kind: &str, cause: &str, remedy: &str) 
     Problem::new(kind, SubjectType::Broker, node, cause, remedy)
 }
 
+/// Whether the bucket serves some object.
+pub(super) async fn is_readable(context: &Context) -> bool {
+    let markers = context
+        .bucket()
+        .list(&directory(&context.cluster))
+        .await
+        .unwrap_or_default();
+    match markers.iter().max_by_key(|marker| marker.modified_ms) {
+        Some(marker) => context.bucket().get(&marker.key, Some(0), 1).await.is_ok(),
+        None => false,
+    }
+}
+
 fn directory(cluster: &str) -> String {
     format!("{cluster}/brokers")
 }

@@ -30,8 +30,9 @@ pub(super) struct Task {
     pub replica: Replica,
     pub home: Home,
     pub notes: Notes,
-    /// Since when an upload has been due and none has succeeded.
+    /// Since when the records before `due_end` have been due for upload.
     pub due_since: Option<Instant>,
+    due_end: i64,
     pub last_failure: Option<String>,
     /// Since when its jobs have failed.
     pub failing_since: Option<Instant>,
@@ -73,6 +74,7 @@ impl Task {
             },
             notes: Notes::default(),
             due_since: None,
+            due_end: 0,
             last_failure: None,
             failing_since: None,
             term,
@@ -206,7 +208,11 @@ impl Schedule<'_> {
                 waited.is_some_and(|waited| waited >= ms(task.topic.config.compaction.segment_ms));
             let is_full =
                 waited.is_some() && pending >= Some(self.context.object_bytes(&task.topic));
-            task.due_since = (flush || is_full).then(|| task.due_since.unwrap_or(now));
+            if !flush && !is_full {
+                task.due_since = None;
+            } else if task.due_since.is_none() {
+                (task.due_since, task.due_end) = (Some(now), task.replica.last_stable_offset());
+            }
             if self.running.contains_key(id) || now < task.retry_at {
                 continue;
             }
@@ -218,13 +224,15 @@ impl Schedule<'_> {
             {
                 turns.push((task.last_turn_ms, *id));
             }
-            // A partition that is always busy is swept with its uploads.
-            let sweep = now >= task.sweep_at;
-            if flush || is_full || has_new_start || now >= task.maintain_at {
-                let sweep = sweep
-                    && (task.notes.needs_sweep || now >= task.sweep_at + ms(REMOTE_UPLOAD_AGE_MS));
+            // An urgent sweep joins the partition's other work. A routine one waits for the queue to empty.
+            let has_work = flush || is_full || has_new_start || now >= task.maintain_at;
+            let is_urgent =
+                task.notes.needs_sweep || now >= task.sweep_at + ms(REMOTE_UPLOAD_AGE_MS);
+            let sweep = now >= task.sweep_at && has_work && is_urgent;
+            if has_work {
                 self.queue.push_back((*id, Plan { flush, sweep }));
-            } else if sweep {
+            }
+            if now >= task.sweep_at && !sweep {
                 self.sweeps.push_back(*id);
             }
         }
@@ -261,21 +269,18 @@ impl Schedule<'_> {
                 < REMOTE_SWEEPS;
             let (id, plan, only_sweep) = match self.queue.pop_front() {
                 Some((id, plan)) => (id, plan, false),
-                None => match self.sweeps.front().filter(|_| may_sweep) {
-                    Some(&id) => (
-                        id,
-                        Plan {
-                            flush: false,
-                            sweep: true,
-                        },
-                        true,
-                    ),
-                    None => return,
-                },
+                None => {
+                    let is_idle = |id| !self.running.contains_key(id);
+                    let at = self.sweeps.iter().position(is_idle).filter(|_| may_sweep);
+                    let Some(id) = at.and_then(|at| self.sweeps.remove(at)) else {
+                        return;
+                    };
+                    let (flush, sweep) = (false, true);
+                    (id, Plan { flush, sweep }, true)
+                }
             };
-            match only_sweep {
-                true => drop(self.sweeps.pop_front()),
-                false => self.cursor = id,
+            if !only_sweep {
+                self.cursor = id;
             }
             let task = self
                 .tasks
@@ -298,6 +303,7 @@ impl Schedule<'_> {
                 term: task.term,
                 notes: task.notes.clone(),
                 has_uploaded: false,
+                has_caught_up: false,
             };
             self.running.insert(id, only_sweep);
             jobs.spawn(async move {
@@ -321,8 +327,15 @@ impl Schedule<'_> {
             return;
         };
         task.notes = job.notes;
-        if job.has_uploaded {
+        let uploaded_end = task
+            .replica
+            .partition
+            .remote()
+            .map_or(0, |log| log.end_offset);
+        if job.has_caught_up || uploaded_end >= task.due_end {
             task.due_since = None;
+        }
+        if job.has_uploaded && job.has_caught_up {
             task.waiting_since = None;
         }
         if task.notes.needs_sweep {

@@ -49,6 +49,18 @@ pub(super) fn inactive_topics(
                 format!("its tiered records cannot be read, because {why}"),
                 "Restore this broker's remote storage settings.",
             ),
+            (_, Some(why))
+                if topic
+                    .replicas()
+                    .any(|(_, replica)| replica.has_remote_records()) =>
+            {
+                (
+                    format!(
+                        "it has records in the bucket and {why}, so it is neither tiered nor compacted any further"
+                    ),
+                    "Set the topic's cleanup.policy=delete. To compact it, copy its records to a new topic.",
+                )
+            }
             _ if !asks => return None,
             (Some(why), _) => (
                 format!(
@@ -97,9 +109,9 @@ pub(super) fn report<'a>(context: &Context, tasks: impl Iterator<Item = &'a Task
             let why = task
                 .last_failure
                 .as_deref()
-                .unwrap_or("it is waiting for the bucket");
+                .unwrap_or("the bucket or the upload quota is too slow");
             let cause =
-                format!("tiering of partition {index} has not progressed for 15 minutes: {why}");
+                format!("tiering of partition {index} is more than 15 minutes behind: {why}");
             let remedy =
                 "Check the bucket, the upload quota and this broker's log before its disk fills.";
             problems.push(problem(
@@ -155,6 +167,14 @@ pub(super) async fn verify_suspects(context: &Context) {
         if suspects.is_empty() {
             continue;
         }
+        // During an outage every read fails, and that says nothing about its object.
+        if !markers::is_readable(context).await {
+            suspects
+                .into_iter()
+                .for_each(|(home, offset)| context.reader.suspect(home, offset));
+            sleep(context.marker_interval().max(Duration::from_secs(5))).await;
+            continue;
+        }
         let check =
             |(home, offset)| async move { (home, offset, verify(context, home, offset).await) };
         let mut checks = stream::iter(suspects).map(check).buffered(CHECKS_AT_ONCE);
@@ -199,15 +219,28 @@ async fn verify(
     if offset >= log.end_offset {
         return Ok(None);
     }
-    match context.reader.chunk(&index, offset).await {
-        Ok(_) => Ok(None),
-        Err(error @ RemoteError::Unavailable(_)) => Err(error),
+    let read = async || context.reader.chunk(&index, offset).await.map(drop);
+    let mut result = read().await;
+    if let Err(error @ RemoteError::Unavailable(_)) = result {
+        // Such as an archived object, if other objects can be read before and after a second failure.
+        markers::is_readable(context)
+            .await
+            .then_some(())
+            .ok_or(error.clone())?;
+        result = read().await;
+        markers::is_readable(context)
+            .await
+            .then_some(())
+            .ok_or(error)?;
+    }
+    match result {
+        Ok(()) => Ok(None),
         Err(error) => {
             let cause = format!(
                 "partition {} cannot be read at offset {offset}: {error}",
                 home.index
             );
-            let remedy = "Put the object back into the bucket, or delete the records up to the end offset in its name.";
+            let remedy = "Put the object back or make it readable, or delete the records up to the end offset in its name.";
             Ok(Some(problem(
                 &context.metadata,
                 &topic,

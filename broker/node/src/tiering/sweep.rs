@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
-use ottla_tier::{Index, Object, ObjectName, RemoteError};
+use ottla_tier::{Index, Object, ObjectName, Pruned, RemoteError};
 
 use super::context::Failure;
 use super::job::Job;
@@ -19,7 +19,7 @@ impl Job {
         for cluster in &clusters {
             listed.extend(context.bucket().list(&self.home.directory(cluster)).await?);
         }
-        let mut wanted = self.referenced(&index).await?;
+        let mut wanted = self.referenced(index.objects.clone()).await?;
         let (mut garbage, mut kept, mut newest) = (Vec::new(), Vec::new(), 0);
         for found in listed {
             let name = ObjectName::parse(self.home, &found.key).map(|name| name.stamp);
@@ -28,9 +28,10 @@ impl Job {
                     drop(wanted.remove(&found.key))
                 }
                 (Some(_), _) => {}
-                (None, Some(stamp))
-                    if stamp.version <= log.version && !index.is_of_lost_history(&stamp) =>
-                {
+                (None, Some(stamp)) if index.is_of_lost_history(&stamp) => kept.push(found.key),
+                // No version of this cluster's log can add another cluster's object.
+                (None, Some(stamp)) if stamp.cluster != context.cluster => garbage.push(found.key),
+                (None, Some(stamp)) if stamp.version <= log.version => {
                     newest = newest.max(stamp.version);
                     garbage.push(found.key);
                 }
@@ -57,14 +58,31 @@ impl Job {
         }
         context.check_open()?;
         context.bucket().delete(&garbage).await?;
+        let directory = self.home.directory(&context.cluster);
+        context.bucket().delete_partial_uploads(&directory).await?;
         self.notes.needs_sweep = is_uploaded_again;
         self.notes.unmanaged = unmanaged(&kept, &inherited);
         Ok(())
     }
 
-    /// Every object of the index, by key.
-    async fn referenced(&self, index: &Index) -> Result<BTreeMap<String, Object>, RemoteError> {
-        let (mut all, mut level) = (BTreeMap::new(), index.objects.clone());
+    /// Deletes the objects that a committed index has dropped.
+    pub(super) async fn delete_pruned(&self, pruned: Pruned) -> Result<(), Failure> {
+        let clusters = self.context.owned_clusters()?;
+        let expired = self.referenced(pruned.expired).await?.into_values();
+        let owned = expired
+            .chain(pruned.expanded)
+            .filter(|object| clusters.contains(&object.stamp.cluster));
+        let keys = Vec::from_iter(owned.map(|object| object.key(self.home)));
+        self.context.check_open()?;
+        Ok(self.context.bucket().delete(&keys).await?)
+    }
+
+    /// These entries and all objects below them, by key.
+    async fn referenced(
+        &self,
+        mut level: Vec<Object>,
+    ) -> Result<BTreeMap<String, Object>, RemoteError> {
+        let mut all = BTreeMap::new();
         let (reader, home) = (&self.context.reader, self.home);
         while !level.is_empty() {
             let pages = Vec::from_iter(level.iter().filter(|object| object.is_page()).cloned());

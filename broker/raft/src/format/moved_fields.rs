@@ -49,3 +49,21 @@ pub(super) fn get(row: &mut RowReader) -> Result<Option<Box<Moved>>, StoreError>
         remote,
     })))
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::format::rows::{decode_partition, encode_partition};
+    use crate::model::state::PartitionState;
+
+    proptest! {
+        #[test]
+        fn a_remote_log_round_trips(version: u64, start_offset: i64, end_offset: i64, index: Vec<u8>) {
+            let (mut state, index) = (PartitionState::new(), index.into());
+            state.set_remote(RemoteLog { version, start_offset, end_offset, index });
+            prop_assert_eq!(decode_partition(&encode_partition(&state)).unwrap(), state);
+        }
+    }
+}

@@ -116,7 +116,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::format::rows::{decode_partition, encode_partition};
     use crate::model::state::{EntryContext, EpochStart};
     use crate::model::step::{advance, decide};
 
@@ -230,7 +229,6 @@ mod tests {
                 let end = state.remote().map_or(state.log_start_offset, |r| r.end_offset);
                 prop_assert!([before.0, state.first_offset(), state.log_start_offset, end, 100].is_sorted());
                 prop_assert!(before.1 <= state.log_start_offset);
-                prop_assert_eq!(&decode_partition(&encode_partition(&state)).unwrap(), &state);
             }
         }
     }

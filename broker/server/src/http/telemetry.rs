@@ -18,7 +18,8 @@ use tokio::net::TcpListener;
 use crate::http::metrics::Board;
 use crate::kafka::api::APIS;
 
-pub const STANDARD_LEVELS: &str = "info,openraft=error";
+/// `object_store` logs every retry. Its callers report failures once.
+pub const STANDARD_LEVELS: &str = "info,openraft=error,object_store=warn";
 
 /// The counters without labels. docs/reference/metrics.md says what each metric means.
 const COUNTERS: &[&str] = &[

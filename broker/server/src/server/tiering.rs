@@ -53,7 +53,9 @@ impl Running {
             runtime = Some(built.map_err(|error| format!("its threads did not start: {error}"))?);
             Ok(bucket)
         });
-        if let (Err(why), true) = (&bucket, ottla_tier::is_enabled(config)) {
+        // A dedicated controller needs no bucket.
+        let is_needed = config.roles.broker && ottla_tier::is_enabled(config);
+        if let (Err(why), true) = (&bucket, is_needed) {
             tracing::error!("tiered storage is off, because {why}");
         }
         let handle = runtime

@@ -227,7 +227,8 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         }
     }
     if let Some(store) = &world.options.bucket {
-        bucket::judge(&world, store, Instant::now() + SETTLE).await;
+        let patience = if broken == WHOLE { SETTLE } else { PROGRESS };
+        bucket::judge(&world, store, Instant::now() + patience).await;
     }
     finish(&world, Instant::now() + SETTLE).await;
     judge::compare_indexes(&world).await;

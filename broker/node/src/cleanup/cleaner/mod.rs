@@ -323,7 +323,8 @@ impl Shared {
         if job.replica.epoch_base().is_err() || job.replica.partition.is_pulled() {
             return Ok(None);
         }
-        let Some(log) = extent(&job.replica) else {
+        // Removing a tombstone would resurrect its key from the bucket.
+        let Some(log) = extent(&job.replica).filter(|_| !job.replica.has_remote_records()) else {
             return Ok(None);
         };
         let id = job.replica.partition.id;

@@ -48,6 +48,16 @@ pub(super) async fn handle(
     context: &RequestContext,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
+    answer(services, context, context.version, request).await
+}
+
+/// `version` is the client's. For v11, the context has v10, whose encoding is the same.
+pub(super) async fn answer(
+    services: &Services,
+    context: &RequestContext,
+    version: i16,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
     let read_committed =
         request.isolation_level == READ_COMMITTED && request.replica_id.0 == CONSUMER;
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -67,7 +77,7 @@ pub(super) async fn handle(
                     Ok(replica) => {
                         find(
                             services,
-                            context.version,
+                            version,
                             &replica,
                             &asked,
                             read_committed,

@@ -91,7 +91,7 @@ pub(super) async fn answer(
     };
     Ok(match request {
         Request::ListOffsets(request) => {
-            let handle = |request| list_offsets::handle(services, context, request);
+            let handle = |request| list_offsets::answer(services, context, version, request);
             let served = serve(services, context, Client, request, handle).await;
             served.map(|response| Reply::encode(context, &response))
         }

@@ -3,7 +3,7 @@
 use ottla_node::partitions::remote::in_time;
 use ottla_node::partitions::topics::Replica;
 
-use super::{Found, find_in_batch};
+use super::{Found, look};
 use crate::kafka::api::errors::Refusal;
 use crate::kafka::services::Services;
 
@@ -19,16 +19,14 @@ pub(super) async fn first_at_or_after(
     time: i64,
 ) -> Result<Found, Refusal> {
     let (reader, index) = replica.remote()?;
-    let bounds = replica.partition.visible_bounds();
-    let mut next = bounds.log_start_offset;
-    while let Some(batch) = in_time(reader.first_batch_since(&index, next, time)).await? {
-        let found =
-            find_in_batch(services, replica, bounds, batch.base_offset.max(next), time).await?;
+    let mut next = replica.partition.visible_bounds().log_start_offset;
+    while let Some((facts, batch)) = in_time(reader.first_batch_since(&index, next, time)).await? {
+        let found = look(services, &batch, time, next).await?;
         if found.is_some() {
             return Ok(found);
         }
         // Its matching records were deleted.
-        next = batch.end();
+        next = facts.end();
     }
     Ok(None)
 }
@@ -42,7 +40,10 @@ pub(super) async fn latest_record(
     let start = replica.partition.visible_bounds().log_start_offset;
     let first = in_time(reader.first_batch_since(&index, start, i64::MIN)).await?;
     // The first batch may have its highest timestamp in a deleted record.
-    for from in [start].into_iter().chain(first.map(|batch| batch.end())) {
+    for from in [start]
+        .into_iter()
+        .chain(first.map(|(batch, _)| batch.end()))
+    {
         if let Some(time) = in_time(reader.max_timestamp(&index, from)).await?
             && let Some(found) = first_at_or_after(services, replica, time).await?
         {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use ottla_coordinator::Partition;
 use ottla_coordinator::share::{Acquired, Batch, Demand, Failure, Rules};
 use ottla_node::partitions::topics::Replica;
@@ -98,6 +99,10 @@ struct Survey {
     /// Whether a partition could deliver records if its log had any.
     is_ready: bool,
     lacks_memory: bool,
+    /// Whether a partition waits for the bucket.
+    is_loading: bool,
+    /// Why the bucket has failed for some of those.
+    unreadable: Vec<(Partition, Refusal)>,
 }
 
 /// A long poll's registration at the logs of its partitions, taken back however the poll ends.
@@ -152,8 +157,17 @@ impl Fetch<'_> {
                     self.deliveries
                         .insert(partition, Err(share_state_unread(failure)));
                 }
+                let unreadable = survey.unreadable.into_iter().filter(|_| is_due);
+                self.deliveries
+                    .extend(unreadable.map(|(partition, refusal)| (partition, Err(refusal))));
                 return;
             }
+            let reader = self
+                .services
+                .topics
+                .remote_reader
+                .get()
+                .filter(|_| survey.is_loading);
             match &watching {
                 _ if has_advanced => tokio::task::yield_now().await,
                 // Look again before the first wait: records may arrive before the watch begins.
@@ -166,6 +180,7 @@ impl Fetch<'_> {
                     Ok(()) = images.changed() => {}
                     Ok(()) = freed.changed(), if survey.lacks_memory => {}
                     () = sleep(TURN), if survey.lacks_memory => {}
+                    Some(()) = OptionFuture::from(reader.map(|reader| reader.progress())) => {}
                     () = sleep_until(self.deadline) => {}
                 },
             }
@@ -216,6 +231,14 @@ impl Fetch<'_> {
             survey.is_ready |= matches!(next, Next::Read(_));
             match next {
                 Next::Read(wanted) if wanted.start < end_offset => {
+                    let readable = replica.is_readable(wanted.start);
+                    if !matches!(readable, Ok(true)) {
+                        survey.is_loading = true;
+                        survey
+                            .unreadable
+                            .extend(readable.err().map(|error| (partition, error.into())));
+                        continue;
+                    }
                     let cached = replica
                         .partition
                         .cached_bytes(wanted.start, self.min_bytes.max(1));

@@ -1,0 +1,134 @@
+//! Reads and verifies the parts of objects. Footers are cached.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::OnceCell;
+
+use crate::footer::{ChunkEntry, Footer};
+use crate::{Bucket, Chunk, Home, Object, RemoteError};
+
+/// The cost of a cached footer besides twice its encoded size.
+const FOOTER_OVERHEAD_BYTES: u64 = 512;
+
+type Result<T> = std::result::Result<T, RemoteError>;
+
+/// Where a chunk is.
+pub(crate) struct Place {
+    pub home: Home,
+    pub object: Object,
+    pub offsets: Range<i64>,
+    pub entry: ChunkEntry,
+}
+
+pub(crate) struct Objects {
+    pub bucket: Arc<Bucket>,
+    footers: Mutex<Footers>,
+    capacity_bytes: u64,
+}
+
+/// Two generations, by nonce. Once the new one is full, it replaces the old one.
+#[derive(Default)]
+struct Footers {
+    new: BTreeMap<u64, Arc<OnceCell<Arc<Footer>>>>,
+    old: BTreeMap<u64, Arc<OnceCell<Arc<Footer>>>>,
+    new_bytes: u64,
+}
+
+/// The entry that holds `offset`, or the next batch after it.
+pub(crate) fn holder(objects: &[Object], offset: i64) -> Result<Object> {
+    let at = objects.partition_point(|object| object.end_offset <= offset);
+    let found = objects.get(at).cloned();
+    found.ok_or_else(|| RemoteError::Unavailable(format!("offset {offset} is not tiered")))
+}
+
+/// The chunks of a data object.
+pub(crate) fn places(home: Home, object: &Object, footer: &Footer) -> impl Iterator<Item = Place> {
+    let mut start = object.start_offset;
+    footer.chunks.iter().map(move |&entry| Place {
+        home,
+        object: object.clone(),
+        offsets: std::mem::replace(&mut start, entry.end_offset)..entry.end_offset,
+        entry,
+    })
+}
+
+impl Objects {
+    pub fn new(bucket: Arc<Bucket>, capacity_bytes: u64) -> Objects {
+        Objects {
+            bucket,
+            footers: Mutex::default(),
+            capacity_bytes,
+        }
+    }
+
+    /// Finds the chunk with `offset` below an entry of the index.
+    pub async fn locate(&self, home: Home, mut object: Object, offset: i64) -> Result<Place> {
+        loop {
+            let footer = self.footer(home, &object).await?;
+            if let Some(place) =
+                places(home, &object, &footer).find(|place| place.offsets.end > offset)
+            {
+                return Ok(place);
+            }
+            object = holder(&footer.objects, offset)?;
+        }
+    }
+
+    /// Concurrent callers share one request.
+    pub async fn footer(&self, home: Home, object: &Object) -> Result<Arc<Footer>> {
+        let cell = self.cell(object);
+        cell.get_or_try_init(|| self.read_footer(home, object))
+            .await
+            .cloned()
+    }
+
+    fn cell(&self, object: &Object) -> Arc<OnceCell<Arc<Footer>>> {
+        let (mut footers, nonce) = (
+            self.footers.lock().expect("never poisoned"),
+            object.stamp.nonce,
+        );
+        if let Some(cell) = footers.new.get(&nonce) {
+            return cell.clone();
+        }
+        let cell = footers.old.remove(&nonce).unwrap_or_default();
+        if footers.new_bytes >= self.capacity_bytes / 2 {
+            (footers.old, footers.new_bytes) = (std::mem::take(&mut footers.new), 0);
+        }
+        footers.new_bytes += 2 * u64::from(object.footer_bytes) + FOOTER_OVERHEAD_BYTES;
+        footers.new.insert(nonce, cell.clone());
+        cell
+    }
+
+    async fn read_footer(&self, home: Home, object: &Object) -> Result<Arc<Footer>> {
+        let key = object.key(home);
+        let (bytes, size_bytes) = self
+            .bucket
+            .get(&key, None, object.footer_bytes.into())
+            .await?;
+        if size_bytes != object.size_bytes {
+            let detail = format!("it has {size_bytes} bytes instead of {}", object.size_bytes);
+            return Err(RemoteError::corrupt(&key, detail));
+        }
+        match Footer::decode(&bytes) {
+            Ok(footer) if footer.belongs_to(object) => Ok(Arc::new(footer)),
+            Ok(_) => Err(RemoteError::corrupt(&key, "it has another object's footer")),
+            Err(error) => Err(RemoteError::corrupt(&key, error)),
+        }
+    }
+
+    pub async fn chunk(&self, place: &Place) -> Result<Chunk> {
+        let (key, entry) = (place.object.key(place.home), place.entry);
+        let (bytes, _) = self
+            .bucket
+            .get(&key, Some(entry.position), entry.size_bytes())
+            .await?;
+        let intact = (crc32fast::hash(&bytes) == entry.crc).then_some(bytes);
+        let chunk = intact.and_then(|bytes| Chunk::decode(bytes, entry.batch_bytes as usize));
+        let detail = || format!("checksum mismatch in the chunk at byte {}", entry.position);
+        chunk
+            .filter(|chunk| chunk.end_offset() == entry.end_offset)
+            .ok_or_else(|| RemoteError::corrupt(&key, detail()))
+    }
+}
