@@ -9,7 +9,7 @@ CARGO_FLAGS := --release --workspace
 # Tests have overflow checks and debug assertions. The binary that end-to-end tests start is the release build.
 TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/checked.toml
 # The simulations run several times faster with these, which repays the compile time when there are many seeds.
-SIM_FLAGS := $(foreach crate,controller coordinator log node proto raft server simulation wire,\
+SIM_FLAGS := $(foreach crate,controller coordinator log node proto raft server simulation tier wire,\
 	--config profile.release.package.ottla-$(crate).opt-level=1)
 OTTLA := $(CARGO_TARGET_DIR)/release/ottla
 DIST := $(CARGO_TARGET_DIR)/dist/ottla
@@ -75,7 +75,7 @@ NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n
 # $(call measure,TARGET) runs ignored tests with full optimisation.
 measure = OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) $(1) -- --nocapture --ignored --test-threads=1
 
-.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console example
+.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-tiering example
 
 run: build-broker ## builds, starts a broker with the fraud demo, and keeps running
 	@deploy/demo $(OTTLA)
@@ -200,6 +200,9 @@ bench-connect: setup-tests build ## CPU cost and delay of the S3 sink, and throu
 
 bench-sql: setup-tests build-broker ## the SQL connector compared with Flink, and its latency, memory and restore time; one part: BENCH_SQL="--part latency"
 	python=$$(set -o pipefail; python3 tests/servers.py python-clients | tail -n 1) && "$$python" -B loadtest/sql.py $(OTTLA) $(BENCH_SQL)
+
+bench-tiering: setup-tests build ## tiered storage: cost to producers, reads of history, uploads of slow partitions, rebuilds
+	$(call measure,--test e2e) tiering::bench::
 
 bench-console: setup-tests build ## page load times in a large cluster, and the memory of the console; needs 12 GB of disk
 	OTTLA_BIN=$(OTTLA) broker/console/ui/run test --config bench

@@ -9,6 +9,7 @@
 | mirror-maker | Connect of Apache Kafka 4.3, with MirrorMaker 2 and the file connectors | Maven Central |
 | debezium | Debezium's PostgreSQL connector and transforms, a plugin for Kafka Connect | Maven Central |
 | kafka-3.9 | the broker of Apache Kafka 3.9 | Maven Central |
+| kafka-tiered | the tiered storage plugin of Apache Kafka's own tests | Maven Central |
 | avro | Apache Avro for Java, the reference for compatibility verdicts | Maven Central |
 | java-clients | the class path of the Java client and of tests/clients/java/ | Maven Central |
 | flink-sql | the class path of Flink SQL and of deploy/examples/flink/ | Maven Central |
@@ -119,6 +120,10 @@ def kafka_3_9():
     return _jars("kafka-3.9", HERE / "kafka-3.9" / "pom.xml")
 
 
+def kafka_tiered() -> pathlib.Path:
+    return _jars("kafka-tiered", HERE / "kafka-tiered" / "pom.xml")
+
+
 def avro():
     return _jars("avro", HERE / "avro" / "pom.xml")
 
@@ -157,7 +162,7 @@ def python_clients():
 
 WHAT = {"kinesis-js": kinesis_js,
         "java-clients": java_clients, "seaweedfs": seaweedfs, "opensearch": opensearch, "kafka": kafka, "reader": reader,
-        "mirror-maker": mirror_maker, "debezium": debezium,
+        "mirror-maker": mirror_maker, "debezium": debezium, "kafka-tiered": kafka_tiered,
         "webhooks": webhooks, "moto": moto, "nextest": nextest, "kafka-3.9": kafka_3_9, "python-clients": python_clients,
         "duckdb": duckdb, "flink-sql": flink_sql, "avro": avro, "msk-signer": msk_signer, "msk-iam-auth": msk_iam_auth}
 

@@ -75,6 +75,9 @@ class Servers:
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="ottla-example-"))
         self.processes = []
         self.logs = {}
+        # A story's `prepare` can add to these.
+        self.buckets = [BUCKET]
+        self.broker_settings = {}
         self.port = {} if any_port else dict(PORTS)
         for name in (*PORTS, *INNER):
             self.port.setdefault(name, free_port(GRPC_OFFSET))
@@ -166,7 +169,8 @@ class Servers:
         ports = [self.port["opensearch"], self.port["transport"]]
         opensearch = self.spawn("opensearch", java, *options, "-cp", classes, "OpenSearchServer", config.parent, *ports)
         filer = f"http://127.0.0.1:{self.port['filer']}"
-        self.up("the S3 server", s3, lambda: ask("POST", f"{filer}/buckets/{BUCKET}/", b"", "")[0] in (200, 201))
+        for bucket in self.buckets:
+            self.up("the S3 server", s3, lambda name=bucket: ask("POST", f"{filer}/buckets/{name}/", b"", "")[0] in (200, 201))
         self.up("OpenSearch", opensearch, lambda: self.search("GET", "_cluster/health?wait_for_status=yellow&timeout=1s")[0] == 200)
 
     def weed_options(self):
@@ -175,7 +179,7 @@ class Servers:
         (self.folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
         ports = [f"-{name}.port={self.port[name]}" for name in ("s3", "master", "volume", "filer")]
         return ["server", "-master.telemetry=false", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-filer", "-s3", "-s3.port.iceberg=0",
-                "-master.volumeSizeLimitMB=64", "-volume.max=20", "-volume.preStopSeconds=0",
+                "-master.volumeSizeLimitMB=64", "-volume.max=30", "-volume.preStopSeconds=0",
                 f"-dir={self.folder}", f"-s3.config={self.folder}/s3.json", *ports]
 
     def broker_options(self):
@@ -196,7 +200,7 @@ class Servers:
             "ottla.metrics.listener": f"127.0.0.1:{self.port['metrics']}",
             # On by default only in a secured cluster.
             "ottla.security.audit.enable": "true",
-        }
+        } | self.broker_settings
         return [word for key, value in settings.items() for word in ("--override", f"{key}={value}")]
 
     @property

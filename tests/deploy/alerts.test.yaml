@@ -897,3 +897,36 @@ tests:
               summary: "Rule large has had the problem column_missing for 5 minutes"
               runbook_url: docs/runbooks/OttlaRuleProblem.md
       - { alertname: OttlaRuleProblem, eval_time: 9m, exp_alerts: [] }
+
+  - name: a bucket is unavailable to two brokers, and then returns
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="remote_storage_unavailable", subject_type="broker", subject="1"}'
+        values: '0+60x7 stale'
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="b", kind="remote_storage_unavailable", subject_type="broker", subject="2"}'
+        values: '0+60x7 stale'
+    alert_rule_test:
+      - { alertname: OttlaTieredStorageFails, eval_time: 5m, exp_alerts: [] }
+      - alertname: OttlaTieredStorageFails
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, ottla_cluster: x, kind: remote_storage_unavailable }
+            exp_annotations:
+              summary: "Cluster x cannot upload or read tiered records (remote_storage_unavailable)"
+              runbook_url: docs/runbooks/OttlaTieredStorageFails.md
+      - { alertname: OttlaTieredStorageFails, eval_time: 9m, exp_alerts: [] }
+
+  - name: unmanaged objects are only a warning
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="remote_objects_unmanaged", subject_type="topic", subject="orders"}'
+        values: '0+60x12'
+    alert_rule_test:
+      - { alertname: OttlaTieredStorageFails, eval_time: 11m, exp_alerts: [] }
+      - alertname: OttlaClusterUnhealthy
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, kind: remote_objects_unmanaged }
+            exp_annotations:
+              summary: "Cluster x has had the problem remote_objects_unmanaged for 10 minutes"
+              runbook_url: docs/runbooks/OttlaClusterUnhealthy.md

@@ -76,6 +76,7 @@ VALUES = {
         "commonLabels": {"team": "payments", "build": 20261225},
         "commonAnnotations": {"scrape": True},
     },
+    "tiered": {"tieredStorage": {"enabled": True, "bucket": "history", "existingSecret": "s3"}},
     "separate": {"controllers": {"separate": True, "replicas": 5, "size": "1Gi"}},
     "closed": {
         "networkPolicy": {

@@ -13,7 +13,7 @@ FULL_PROFILE = pytest.mark.skipif(os.environ.get("OTTLA_TEST_FULL") != "1", reas
 
 @pytest.mark.parametrize("name, shown", [
     ("audit", ["5000 documents linked to their objects", "Ed25519 signatures are valid. Every partition is complete",
-               "and its evidence"]),
+               "and its evidence", "A consumer read all 5000 events from the bucket"]),
     pytest.param("fraud", ["came by webhook", "2 of 2 records verified", "Alerts by rule",
                            "Cards by flagged amount", "labels are generated", "raised every one of their alerts",
                            "All rules together: precision"], marks=FULL_PROFILE),

@@ -95,7 +95,7 @@ def test_a_cluster_moves_by_the_guide(source, target, tmp_path):
 
     # 1. Check the source.
     check = migrate("check", "--source", source)
-    assert check.returncode == 1 and "local.retention.ms" in check.stdout
+    assert check.returncode == 1 and "unclean.leader.election.enable" in check.stdout
     assert "ledger" not in check.stdout, "a transactional producer is no obstacle"
 
     # 3. Copy, while producers and consumers run.

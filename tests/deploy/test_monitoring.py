@@ -9,7 +9,7 @@ import yaml
 
 from harness import chart, tools
 from harness.ports import running, wait_for
-from harness.prometheus import CLUSTER, Load, Prometheus, Worker, exported, rules, three_brokers
+from harness.prometheus import CLUSTER, Broker, Load, Prometheus, Worker, exported, rules, three_brokers
 
 # These tests run in one process, so that they share the brokers and Prometheus.
 shares_servers = pytest.mark.xdist_group("monitoring")
@@ -167,6 +167,12 @@ def test_a_workers_metrics_are_as_documented(prometheus, worker):
     told = set(METRIC.findall("\n".join(sections)))
     # This one has samples only while there is a problem.
     assert told == exported(worker.metrics) | {"ottla_problem_age_seconds"}
+
+
+@shares_servers
+def test_the_metrics_of_tiered_storage_are_as_documented(prometheus: Prometheus, brokers: list[Broker]) -> None:
+    section = METRICS_PAGE.split("\n## Tiered storage\n")[1].split("\n## ")[0]
+    assert {name for name in exported(brokers[0].metrics) if "_remote_" in name} == set(METRIC.findall(section))
 
 
 def test_dashboards_are_what_grafana_expects():

@@ -91,7 +91,7 @@ def test_all_three_requests_store_every_setting(broker):
             assert topic_settings(admin, topic) == settings
 
 
-def test_local_retention_deletes_nothing(broker):
+def test_local_retention_deletes_nothing_without_tiered_storage(broker):
     create_topic(broker.admin, "tiered", TIERED | {"segment.bytes": "14", "segment.ms": "1"})
     create_topic(broker.admin, "no-policy", {"cleanup.policy": "", "retention.ms": "1"})
     create_topic(broker.admin, "expiring", {"retention.ms": "1"})
@@ -112,14 +112,15 @@ def test_local_retention_deletes_nothing(broker):
 
 
 def test_a_setting_without_effect_causes_one_warning(broker):
-    create_topic(broker.admin, "tiered", TIERED, validate_only=True)
-    create_topic(broker.admin, "tiered", TIERED)
+    flushed = {"flush.ms": "1", "flush.messages": "1"}
+    create_topic(broker.admin, "flushed", flushed, validate_only=True)
+    create_topic(broker.admin, "flushed", flushed)
     # As MirrorMaker does periodically.
-    alter_topic(broker.admin, "tiered", TIERED)
-    alter_topic(broker.admin, "tiered", TIERED | {"preallocate": "true"})
+    alter_topic(broker.admin, "flushed", flushed)
+    alter_topic(broker.admin, "flushed", flushed | {"preallocate": "true"})
     first, second = log_lines(broker, "without effect")
-    assert all(text in first for text in [*TIERED, "tiered", "records stay on the brokers"])
-    assert "preallocate" in second and "local.retention" not in second
+    assert all(text in first for text in [*flushed, "flushed", "already synced to disk"])
+    assert "preallocate" in second and "flush.ms" not in second
 
 
 def test_refusals_are_logged_once_with_their_reason(broker):

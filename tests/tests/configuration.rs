@@ -107,19 +107,16 @@ async fn what_a_broker_ignores_or_cannot_do_is_logged_once() {
         broker.restart().await;
         let mut connection = Connection::open(broker.address).await.unwrap();
         let topic = Topic {
-            name: "tiered",
+            name: "orders",
             partitions: -1,
-            configs: &[
-                ("remote.storage.enable", "true"),
-                ("local.retention.ms", "1"),
-            ],
+            configs: &[("preallocate", "true")],
         };
         connection.create_topic(topic).await.unwrap();
-        let described = connection.metadata("tiered").await.unwrap();
+        let described = connection.metadata("orders").await.unwrap();
         assert_eq!(described.topics[0].partitions.len(), 3);
         let unclean = "unclean.leader.election.enable";
         connection
-            .alter_topic("tiered", unclean, "true")
+            .alter_topic("orders", unclean, "true")
             .await
             .unwrap();
 
@@ -141,7 +138,7 @@ async fn what_a_broker_ignores_or_cannot_do_is_logged_once() {
         for (subject, explanation) in [
             ("num.partitons", "did you mean num.partitions?"),
             ("KAFKA_ENABLE_KRAFT", "not a configuration key"),
-            ("local.retention.ms", "records stay on the brokers"),
+            ("preallocate", "not segment files"),
             (unclean, "never elects"),
             (
                 "__consumer_offsets",

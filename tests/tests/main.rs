@@ -27,5 +27,6 @@ mod share;
 mod space;
 mod sql;
 mod telemetry;
+mod tiering;
 mod transactions;
 mod upgrade;

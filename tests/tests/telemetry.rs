@@ -126,7 +126,12 @@ fn documented() -> BTreeMap<String, (String, String)> {
         Some((cells.next()?, (cells.next()?, cells.next()?)))
     };
     // Other tests check these sections, against a node that has the feature.
-    let optional = ["Secured nodes\n", "Schema registry\n", "Connect workers\n"];
+    let optional = [
+        "Tiered storage\n",
+        "Secured nodes\n",
+        "Schema registry\n",
+        "Connect workers\n",
+    ];
     text.split("\n## ")
         .filter(|section| !optional.iter().any(|title| section.starts_with(title)))
         .flat_map(str::lines)

@@ -21,6 +21,8 @@ pub mod problems;
 pub mod records;
 mod rights;
 pub mod schemas;
+#[doc(hidden)]
+pub mod tiers;
 pub mod topics;
 pub mod users;
 

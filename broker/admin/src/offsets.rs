@@ -29,13 +29,40 @@ pub enum Position {
 }
 
 impl Position {
-    fn timestamp(self) -> i64 {
-        match self {
+    fn query(self) -> Query {
+        let timestamp = match self {
             Position::Start => -2,
             Position::End | Position::LastStable => -1,
             Position::Time(time) => time.max(0),
+        };
+        Query {
+            timestamp,
+            read_committed: self == Position::LastStable,
+            version: 5,
         }
     }
+}
+
+/// A ListOffsets request without its partitions.
+#[derive(Clone, Copy)]
+pub(crate) struct Query {
+    timestamp: i64,
+    read_committed: bool,
+    version: i16,
+}
+
+impl Query {
+    pub const LOCAL_START: Query = Query {
+        timestamp: -4,
+        read_committed: false,
+        version: 8,
+    };
+    /// The offset is negative if nothing is tiered.
+    pub const LAST_TIERED: Query = Query {
+        timestamp: -5,
+        read_committed: false,
+        version: 9,
+    };
 }
 
 /// The offsets of all of `partitions`. Retries during leader changes, and fails if any offset is unavailable.
@@ -65,11 +92,11 @@ pub async fn list(
     position: Position,
 ) -> Offsets {
     let Position::Time(_) = position else {
-        return ask_leaders(cluster, metadata, partitions, position).await;
+        return ask_leaders(cluster, metadata, partitions, position.query()).await;
     };
     // The end is read first, so that a record written between the two requests is not skipped.
-    let mut offsets = ask_leaders(cluster, metadata, partitions, Position::End).await;
-    let found = ask_leaders(cluster, metadata, partitions, position).await;
+    let mut offsets = ask_leaders(cluster, metadata, partitions, Position::End.query()).await;
+    let found = ask_leaders(cluster, metadata, partitions, position.query()).await;
     offsets.extend(
         found
             .into_iter()
@@ -80,11 +107,11 @@ pub async fn list(
 
 type ByTopic<'a> = BTreeMap<&'a str, BTreeSet<i32>>;
 
-async fn ask_leaders(
+pub(crate) async fn ask_leaders(
     cluster: &Cluster,
     metadata: &Metadata,
     partitions: &[TopicPartition],
-    position: Position,
+    query: Query,
 ) -> Offsets {
     let mut offsets = Offsets::new();
     let mut by_leader: BTreeMap<&str, ByTopic> = BTreeMap::new();
@@ -101,7 +128,7 @@ async fn ask_leaders(
     }
     let mut calls = Vec::new();
     for (address, topics) in &by_leader {
-        calls.push(ask_leader(cluster, address, topics, position));
+        calls.push(ask_leader(cluster, address, topics, query));
     }
     offsets.extend(join_all(calls).await.into_iter().flatten());
     offsets
@@ -111,10 +138,14 @@ async fn ask_leader(
     cluster: &Cluster,
     address: &str,
     topics: &ByTopic<'_>,
-    position: Position,
+    query: Query,
 ) -> Offsets {
     let (returned, missing) = match cluster
-        .call_briefly(address, 5..=5, &request(topics, position))
+        .call_briefly(
+            address,
+            query.version..=query.version,
+            &request(topics, query),
+        )
         .await
     {
         Ok(response) => (
@@ -144,11 +175,11 @@ async fn ask_leader(
     offsets
 }
 
-fn request(topics: &ByTopic, position: Position) -> ListOffsetsRequest {
+fn request(topics: &ByTopic, query: Query) -> ListOffsetsRequest {
     let partition = |index: &i32| {
         ListOffsetsPartition::default()
             .with_partition_index(*index)
-            .with_timestamp(position.timestamp())
+            .with_timestamp(query.timestamp)
     };
     let topics = topics.iter().map(|(name, partitions)| {
         ListOffsetsTopic::default()
@@ -157,6 +188,6 @@ fn request(topics: &ByTopic, position: Position) -> ListOffsetsRequest {
     });
     ListOffsetsRequest::default()
         .with_replica_id(CONSUMER_REPLICA_ID)
-        .with_isolation_level((position == Position::LastStable).into())
+        .with_isolation_level(query.read_committed.into())
         .with_topics(topics.collect())
 }

@@ -6,10 +6,15 @@ import random
 import time
 
 from local import Failed, openssl
+from pipeline import Pipeline, check_equal
 
 HERE = pathlib.Path(__file__).resolve().parent
 EVENTS = 5000
 ACTIONS = ["login", "read", "update", "export", "delete"]
+# The topic's records are not masked, so they do not share the archive's bucket.
+HISTORY_BUCKET = "history"
+# Kept for ever, but on the broker's disk for only a second, so that the example ends soon.
+TIERED = ["remote.storage.enable=true", "retention.ms=-1", "local.retention.ms=1000", "segment.ms=1000"]
 
 
 def events():
@@ -25,11 +30,23 @@ def events():
         yield f"{user}\t{json.dumps(event)}"
 
 
+def prepare(servers: Pipeline) -> None:
+    servers.buckets.append(HISTORY_BUCKET)
+    servers.broker_settings |= {
+        "remote.log.storage.system.enable": "true",
+        "rsm.config.storage.s3.bucket.name": HISTORY_BUCKET,
+        "rsm.config.storage.s3.region": "us-east-1",
+        "rsm.config.storage.s3.endpoint.url": servers.url("s3"),
+        "log.retention.check.interval.ms": "1000",
+    }
+
+
 def play(servers):
-    servers.topic("events")
+    servers.create_topic("events", *(f"--config={setting}" for setting in TIERED))
     servers.connector(HERE / "archive.json")
     servers.connector(HERE / "search.json")
-    servers.produce("events", events())
+    sent = list(events())
+    servers.produce("events", sent)
     print(f"\n{EVENTS} events are in the topic. Users and addresses are hashed, IP addresses masked, in both sinks.")
 
     servers.audit(["link", "s3://archive/topics", f"{servers.url('opensearch')}/events"], f"{EVENTS} documents")
@@ -52,6 +69,22 @@ def play(servers):
         raise Failed(f"the evidence of {hit} is not in {evidence}")
     print(f"and its evidence, one of {len(lines)} lines of {evidence['object']}:\n ", found[0])
     security_log(servers, verify_options)
+    history(servers, sent)
+
+
+def history(servers: Pipeline, sent: list[str]) -> None:
+    """The topic keeps its records after they have left the broker's disk."""
+    describe = ["topic", "describe", "events", "--bootstrap-server", servers.bootstrap]
+
+    def is_only_in_the_bucket() -> bool:
+        topic = json.loads(servers.run(*describe, "--json").stdout)
+        return [tiers["local_start_offset"] for tiers in topic["tiers"]] == [p["end_offset"] for p in topic["partitions"]]
+
+    servers.wait_for("the events to leave the broker's disk", is_only_in_the_bucket)
+    print(f"\nThe topic is tiered: its records have moved to s3://{HISTORY_BUCKET}.\n\n$ ottla topic describe events")
+    print(servers.run(*describe).stdout)
+    check_equal("events read from the bucket", servers.kcat("events", "-C", "-e", "-q", "-K", "\t").splitlines(), sent)
+    print(f"A consumer read all {len(sent)} events from the bucket, through the broker.")
 
 
 def security_log(servers, verify_options):

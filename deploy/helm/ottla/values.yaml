@@ -78,6 +78,24 @@ persistence:
   whenDeleted: Retain
   whenScaled: Retain
 
+# An S3 bucket for the older records of topics that have remote.storage.enable=true. See docs/operate/tiered-storage.md.
+tieredStorage:
+  enabled: false
+  bucket: ""
+  region: ""
+  # The URL of an S3-compatible store, such as http://minio.storage:9000. Defaults to Amazon S3.
+  endpoint: ""
+  # A directory within the bucket. Do not change it, or the bucket, once records are tiered.
+  prefix: ""
+  # A Secret with the entries AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without it, the brokers use the IAM role of
+  # their service account; see serviceAccount.annotations.
+  existingSecret: ""
+  # Former clusters that this one was copied or restored from, as `ottla cluster health` names them. Their objects are
+  # then deleted like its own.
+  adoptedClusters: []
+  # NetworkPolicyPeers of the store, and of STS for an IAM role. An empty list allows their ports at all addresses.
+  destinations: []
+
 # Use "[::]" if pods have IPv6 addresses. It accepts IPv4 connections too.
 listenAddress: 0.0.0.0
 ports:

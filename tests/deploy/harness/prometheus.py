@@ -63,6 +63,7 @@ def three_brokers(folder):
     controllers = free_ports(3)
     voters = ",".join(f"{i}@127.0.0.1:{port}" for i, port in enumerate(controllers))
     brokers = []
+    (folder / "remote").mkdir()
     for index, port in enumerate(controllers):
         own = folder / str(index)
         own.mkdir()
@@ -76,6 +77,8 @@ def three_brokers(folder):
             "controller.listener.names": "CONTROLLER",
             "listeners": f"PLAINTEXT://127.0.0.1:{broker.kafka},CONTROLLER://127.0.0.1:{port}",
             "default.replication.factor": "3",
+            "remote.log.storage.system.enable": "true",
+            "rsm.config.storage.root": str(folder / "remote"),
         }
         brokers.append(broker)
     return brokers

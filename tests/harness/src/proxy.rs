@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::random::Random;
@@ -55,10 +56,14 @@ pub struct Proxy {
 struct Shared {
     server: SocketAddr,
     silence: Duration,
-    random: Mutex<Random>,
-    calm: AtomicBool,
+    rule: Mutex<Rule>,
     made: Mutex<BTreeMap<Trouble, u64>>,
+    requests: AtomicU64,
+    delay: watch::Sender<Duration>,
 }
+
+/// Chooses the trouble for a request by its first line, such as `PUT /bucket/key HTTP/1.1`.
+type Rule = Box<dyn FnMut(&str) -> Option<Trouble> + Send>;
 
 struct Request {
     head: String,
@@ -67,16 +72,30 @@ struct Request {
 
 impl Proxy {
     /// In front of this server. An answer that does not come is waited for as long as `silence`.
-    pub async fn start(server: SocketAddr, silence: Duration, random: Random) -> Proxy {
+    pub async fn start(server: SocketAddr, silence: Duration, mut random: Random) -> Proxy {
+        let rule = move |_: &str| {
+            let is_due = random.one_in(TROUBLE_ONE_IN);
+            is_due.then(|| TROUBLES[random.below(TROUBLES.len() as u64) as usize])
+        };
+        Proxy::with_rule(server, silence, Box::new(rule)).await
+    }
+
+    /// A proxy that passes every request until it gets a rule or a delay.
+    pub async fn start_calm(server: SocketAddr) -> Proxy {
+        Proxy::with_rule(server, Duration::MAX, Box::new(|_| None)).await
+    }
+
+    async fn with_rule(server: SocketAddr, silence: Duration, rule: Rule) -> Proxy {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await;
         let listener = listener.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let shared = Arc::new(Shared {
             server,
             silence,
-            random: Mutex::new(random),
-            calm: AtomicBool::new(false),
+            rule: Mutex::new(rule),
             made: Mutex::default(),
+            requests: AtomicU64::new(0),
+            delay: watch::Sender::new(Duration::ZERO),
         });
         let for_all = shared.clone();
         let accepting = tokio::spawn(async move {
@@ -99,7 +118,22 @@ impl Proxy {
 
     /// From here on everything passes.
     pub fn calm(&self) {
-        self.shared.calm.store(true, Ordering::Relaxed);
+        self.set_rule(|_| None);
+    }
+
+    /// From now on, `rule` chooses the trouble for each request by its first line.
+    pub fn set_rule(&self, rule: impl FnMut(&str) -> Option<Trouble> + Send + 'static) {
+        *self.shared.rule.lock().expect("no panic") = Box::new(rule);
+    }
+
+    /// Holds each request for this long. Those held so far go to the server now, even if their clients have left.
+    pub fn set_delay(&self, delay: Duration) {
+        self.shared.delay.send_replace(delay);
+    }
+
+    /// The number of requests so far.
+    pub fn requests(&self) -> u64 {
+        self.shared.requests.load(Ordering::Relaxed)
     }
 
     /// What was made so far, and how often.
@@ -115,15 +149,9 @@ impl Drop for Proxy {
 }
 
 impl Shared {
-    fn trouble(&self) -> Option<Trouble> {
-        if self.calm.load(Ordering::Relaxed) {
-            return None;
-        }
-        let mut random = self.random.lock().expect("no panic");
-        if !random.one_in(TROUBLE_ONE_IN) {
-            return None;
-        }
-        let trouble = TROUBLES[random.below(TROUBLES.len() as u64) as usize];
+    fn trouble(&self, request: &Request) -> Option<Trouble> {
+        let line = request.head.lines().next().unwrap_or_default();
+        let trouble = self.rule.lock().expect("no panic")(line)?;
         *self
             .made
             .lock()
@@ -135,7 +163,13 @@ impl Shared {
 
     async fn serve(&self, mut client: TcpStream) -> io::Result<()> {
         let request = read(&mut client).await?;
-        let trouble = self.trouble();
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        let mut delays = self.delay.subscribe();
+        let delay = *delays.borrow_and_update();
+        if !delay.is_zero() {
+            let _ = tokio::time::timeout(delay, delays.changed()).await;
+        }
+        let trouble = self.trouble(&request);
         if let Some(Trouble::Refused(status)) = trouble {
             let answer = format!(
                 "HTTP/1.1 {status} Trouble\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"

@@ -46,7 +46,7 @@ pub mod search;
 mod search_once;
 mod search_secure;
 mod search_trouble;
-mod seaweed;
+pub mod seaweed;
 mod secrets;
 pub mod secure;
 mod server;

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use ottla_tests::broker::free_address;
 use ottla_tests::client::Connection;
 use ottla_tests::cluster::wait_for;
@@ -132,28 +134,45 @@ impl Kafka {
             "{}",
             std::fs::read_to_string(at("log")).expect("a log")
         );
-        let child = java("kafka.Kafka")
-            .arg(at("server.properties"))
-            .stdout(log())
-            .stderr(log())
-            .spawn();
         let kafka = Kafka {
-            child: child.expect("java starts"),
+            child: Kafka::spawn(folder.path()),
             folder,
             plain,
             sasl,
             tls,
         };
+        kafka.wait_until_up().await;
+        kafka
+    }
+
+    fn spawn(folder: &Path) -> Child {
+        let log = || File::options().append(true).open(folder.join("log"));
+        let child = java("kafka.Kafka")
+            .arg(folder.join("server.properties"))
+            .stdout(log().expect("a log"))
+            .stderr(log().expect("a log"))
+            .spawn();
+        child.expect("java starts")
+    }
+
+    async fn wait_until_up(&self) {
         let began = Instant::now();
-        while Connection::open(plain).await.is_err() {
+        while Connection::open(self.plain).await.is_err() {
             assert!(
                 began.elapsed() < WAIT,
                 "Kafka does not start:\n{}",
-                kafka.log()
+                self.log()
             );
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        kafka
+    }
+
+    /// Shuts the node down cleanly, and starts it again.
+    pub async fn restart(&mut self) {
+        kill(Pid::from_raw(self.child.id() as i32), Signal::SIGTERM).expect("our own child");
+        self.child.wait().expect("our own child");
+        self.child = Kafka::spawn(self.folder.path());
+        self.wait_until_up().await;
     }
 
     fn log(&self) -> String {

@@ -103,7 +103,7 @@ async fn write(address: SocketAddr, partition: i32) -> Vec<f64> {
     taken
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
+pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
 }

@@ -33,7 +33,7 @@ const NO_TAGS: u8 = 0;
 const NULL: u8 = 0;
 
 /// Sends a body of the API's newest version, and returns the response's body.
-async fn call(connection: &mut Connection, api: ApiKey, body: &[u8]) -> Bytes {
+pub async fn call(connection: &mut Connection, api: ApiKey, body: &[u8]) -> Bytes {
     let newest = NEWER_THAN_THE_CRATE
         .iter()
         .find(|(key, _)| *key == api as i16);
@@ -55,7 +55,7 @@ async fn call(connection: &mut Connection, api: ApiKey, body: &[u8]) -> Bytes {
     response
 }
 
-fn decode<T: Decodable>(mut body: Bytes, version: i16) -> T {
+pub fn decode<T: Decodable>(mut body: Bytes, version: i16) -> T {
     let response = T::decode(&mut body, version).unwrap();
     assert!(body.is_empty(), "{body:?} follows the response");
     response

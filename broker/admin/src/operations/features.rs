@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
+use ottla_proto::metadata::TIERED_STORAGE_VERSION;
 use serde::Serialize;
 
 use super::{BROKER_TIMEOUT_MS, text};
 use crate::{Cluster, Error, Result, check, retry, topics};
 
-/// Kafka raises it only by itself, and it changes how the controllers must be configured.
-const QUORUM_FEATURE: &str = "kraft.version";
+/// Raised only if named. The first changes how Kafka's controllers must be configured. The second activates topic
+/// configs that earlier releases stored without effect.
+const OPT_IN: [&str; 2] = ["kraft.version", TIERED_STORAGE_VERSION];
 
 #[derive(Debug, Serialize)]
 pub struct Feature {
@@ -61,18 +63,9 @@ pub async fn plan(cluster: &Cluster, levels: &BTreeMap<String, i16>) -> Result<V
         )));
     }
     let mut upgrades = Vec::new();
-    for Feature {
-        name,
-        level,
-        max_level,
-        ..
-    } in features
-    {
-        let new_level = match levels.get(&name) {
-            Some(wanted) => *wanted,
-            None if levels.is_empty() && name != QUORUM_FEATURE => max_level.max(level),
-            None => level,
-        };
+    for feature in features {
+        let new_level = target_level(&feature, levels);
+        let Feature { name, level, .. } = feature;
         if new_level < level {
             return Err(Error::invalid(format!(
                 "{name} is at level {level}, and an upgrade cannot lower it"
@@ -90,6 +83,16 @@ pub async fn plan(cluster: &Cluster, levels: &BTreeMap<String, i16>) -> Result<V
         update(cluster, &upgrades, true).await?;
     }
     Ok(upgrades)
+}
+
+fn target_level(feature: &Feature, levels: &BTreeMap<String, i16>) -> i16 {
+    match levels.get(&feature.name) {
+        Some(wanted) => *wanted,
+        None if levels.is_empty() && !OPT_IN.contains(&feature.name.as_str()) => {
+            feature.max_level.max(feature.level)
+        }
+        None => feature.level,
+    }
 }
 
 pub async fn apply(cluster: &Cluster, upgrades: &[Upgrade]) -> Result<()> {
@@ -127,4 +130,23 @@ async fn update(cluster: &Cluster, upgrades: &[Upgrade], validate_only: bool) ->
         Ok(())
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tiered_storage_is_raised_only_if_it_is_named() {
+        let off = |name: &str| Feature {
+            name: name.to_owned(),
+            level: 0,
+            min_level: 0,
+            max_level: 1,
+        };
+        let (tiered, other) = (off(TIERED_STORAGE_VERSION), off("group.version"));
+        let targets = |levels| [&tiered, &other].map(|feature| target_level(feature, &levels));
+        assert_eq!(targets(BTreeMap::new()), [0, 1]);
+        assert_eq!(targets(BTreeMap::from([(tiered.name.clone(), 1)])), [1, 0]);
+    }
 }

@@ -5,7 +5,8 @@ use axum::routing::get;
 use axum::{Json, Router};
 use ottla_admin::own_topics::{self, Marked};
 use ottla_admin::problems::{CheckedTopics, of_topics};
-use ottla_admin::topics::{self, Alteration, Created, NewTopic, TopicDescription, TopicList};
+use ottla_admin::tiers::{self, Described};
+use ottla_admin::topics::{self, Alteration, Created, NewTopic, TopicList};
 use serde::Deserialize;
 
 use crate::error::ApiResult;
@@ -31,12 +32,9 @@ async fn create(session: Session, Json(topic): Json<NewTopic>) -> ApiResult<Crea
     Ok(Json(topics::create(session.cluster(), &topic).await?))
 }
 
-async fn describe(
-    session: Session,
-    topic: Query<Topic>,
-) -> ApiResult<CheckedTopics<Marked<TopicDescription>>> {
+async fn describe(session: Session, topic: Query<Topic>) -> ApiResult<CheckedTopics<Described>> {
     let (cluster, name) = (session.cluster(), topic.name.as_str());
-    let described = own_topics::describe(cluster, name);
+    let described = tiers::describe(cluster, name);
     Ok(Json(of_topics(cluster, Some(name), described).await?))
 }
 

@@ -1,6 +1,6 @@
 import type { Page } from '@playwright/test'
 import { parseConfig } from '../src/pages/topics/config'
-import { expect, FULL, GUEST, screenshot, signIn, test, type Stack } from './support'
+import { expect, FULL, GUEST, screenshot, signIn, Stack, test } from './support'
 
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
 const describe = async (stack: Stack, topic: string) =>
@@ -38,6 +38,28 @@ test('a topic is created and deleted with the keyboard', async ({ page, stack })
   await page.keyboard.press('Enter')
   await expect(page).toHaveTitle('Topics · Ottla')
   await expect(describe(stack, 'typed')).rejects.toThrow('does not exist')
+})
+
+test('a tiered topic shows where its tiers meet', async ({ page }) => {
+  const broker = { 'remote.log.storage.system.enable': 'true', 'log.retention.check.interval.ms': 100 }
+  await new Stack({ broker }).run(async (stack) => {
+    const configs = ['remote.storage.enable=true', 'segment.ms=1', 'local.retention.ms=1']
+    await stack.cli(['topic', 'create', 'history', '--partitions=1', ...configs.map((config) => `--config=${config}`)])
+    await stack.cli(['topic', 'produce', 'history'], 'a\nb\nc\n')
+    const tiers = [{ partition: 0, local_start_offset: 3, last_tiered_offset: 2 }]
+    await expect.poll(async () => (await describe(stack, 'history')).tiers).toEqual(tiers)
+    await page.goto(`${stack.url}/#/topics/history/partitions`)
+    const table = page.getByRole('table', { name: 'Partitions' })
+    await expect(table.getByRole('columnheader')).toContainText([
+      'Start offset',
+      'Local start',
+      'Last tiered',
+      'End offset',
+    ])
+    expect((await table.getByRole('cell').allInnerTexts()).slice(-5, -1)).toEqual(['0', '3', '2', '3'])
+    await screenshot(page, 'topic-tiered')
+    await page.goto('about:blank')
+  })
 })
 
 test("Ottla's own topics are marked and cannot be deleted", async ({ page, stack }) => {

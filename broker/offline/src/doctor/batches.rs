@@ -11,7 +11,8 @@ use ottla_raft::verify::PartitionEnd;
 use ottla_wire::batch::{self, BatchHeader};
 
 use super::catalog::{Catalog, Standing};
-use super::report::{Check, Finding, PartitionFound, PartitionRow};
+use super::remote;
+use super::report::{Check, Finding, PartitionFound, PartitionRow, Tiers};
 use super::rows::Stored;
 use super::transactions::TransactionCheck;
 
@@ -31,8 +32,12 @@ pub fn check(
         row: PartitionRow {
             id,
             name: catalog.name(id),
-            log_start_offset: end.log_start_offset,
+            log_start_offset: remote::first_offset(&end),
             log_end_offset: end.log_end_offset,
+            tiers: end.remote().filter(|_| !is_gone).map(|log| Tiers {
+                local_start_offset: end.log_start_offset,
+                remote_end_offset: log.end_offset,
+            }),
             is_compacted: is_compacted && standing != Standing::Unknown,
             ..PartitionRow::default()
         },
@@ -247,6 +252,9 @@ impl Walk<'_> {
         if self.is_certain {
             self.check_end(standing);
             for finding in self.transactions.finish(&self.end) {
+                self.find(finding);
+            }
+            for finding in remote::check(&self.end) {
                 self.find(finding);
             }
         }

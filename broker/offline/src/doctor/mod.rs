@@ -13,6 +13,7 @@
 
 mod batches;
 mod catalog;
+pub(crate) mod remote;
 mod report;
 mod rows;
 pub mod salvage;

@@ -148,10 +148,19 @@ pub struct PartitionRow {
     pub bytes: u64,
     pub log_start_offset: i64,
     pub log_end_offset: i64,
+    /// `None` if it was never tiered.
+    pub tiers: Option<Tiers>,
     /// Batches that lie before the log start offset, or of a deleted topic: their space comes back.
     pub reclaimable_bytes: u64,
     pub is_compacted: bool,
     pub findings: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tiers {
+    pub local_start_offset: i64,
+    /// The first offset that is not uploaded.
+    pub remote_end_offset: i64,
 }
 
 /// What the check of one partition brought.
@@ -353,6 +362,11 @@ impl Report {
     pub fn finish(&mut self, read_bytes: u64, elapsed: Duration) {
         self.read_bytes = read_bytes;
         self.elapsed = elapsed;
+        if self.rows.iter().any(|row| row.tiers.is_some()) {
+            self.note(
+                "the objects of tiered partitions were not read; running brokers check them".into(),
+            );
+        }
         let mut of: HashMap<PartitionId, u64> = HashMap::new();
         for (id, _) in self.findings.iter().filter_map(|f| f.partition.as_ref()) {
             *of.entry(*id).or_default() += 1;

@@ -26,6 +26,13 @@ pub fn run(folder: &Path, to: &Path) -> ExitCode {
             }
             let (rows, gaps, to) = (copied.rows, copied.gaps.len(), to.display());
             println!("{rows} rows copied to {to}, {gaps} corrupt ranges left out.");
+            let remote = folder.join("remote");
+            if remote.is_dir() {
+                let remote = remote.display();
+                println!(
+                    "{remote} holds the tiered records and was not copied. Copy it to {to}/remote first."
+                );
+            }
             println!(
                 "Start a broker with log.dirs={to} to serve them; it logs which offsets are lost."
             );

@@ -1,5 +1,6 @@
 //! Damages that no checksum notices, planted through the store: rows that contradict each other.
 
+mod remote;
 mod transactions;
 
 use std::path::Path;

@@ -8,6 +8,7 @@ use ottla_raft::verify::Members;
 
 use super::contents::Contents;
 use super::survivor::Plan;
+use crate::doctor::remote::first_offset;
 
 pub fn survivor(me: NodeId, plan: &Plan, contents: &Contents) -> String {
     let offset = contents.image.applied_offset();
@@ -96,7 +97,11 @@ fn kept(contents: &Contents, partition: &Partition) -> String {
     let Some(end) = end.filter(|end| end.log_end_offset > 0) else {
         return "has no records here; any that were written are missing".to_owned();
     };
-    let mut text = kept_offsets(end.log_start_offset, end.log_end_offset);
+    let mut text = kept_offsets(first_offset(end), end.log_end_offset);
+    if first_offset(end) < end.log_start_offset {
+        let local = end.log_start_offset;
+        let _ = write!(text, "; offsets before {local} are only in remote storage");
+    }
     if end.is_unclear || group.is_some_and(|group| !group.is_certain) {
         text += "; its log is corrupt, so earlier records may be missing too";
     }

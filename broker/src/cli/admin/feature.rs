@@ -15,7 +15,7 @@ pub enum Command {
     List,
     /// Raise feature levels. Older releases may not start afterwards.
     Upgrade {
-        /// Such as ottla.version=2 [default: every feature to its highest level]
+        /// Such as ottla.version=2 [default: every feature but tiered.storage.version to its highest level]
         #[arg(value_name = "FEATURE=LEVEL", value_parser = level)]
         levels: Vec<(String, i16)>,
         #[command(flatten)]

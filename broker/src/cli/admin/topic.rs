@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use ottla_admin::own_topics::{self, Marked};
 use ottla_admin::problems::{Problem, of_topics};
+use ottla_admin::tiers::{self, PartitionTiers};
 use ottla_admin::topics::{
     self, Alteration, ConfigEntry, ConfigSource, NewTopic, TopicDescription, TopicSummary,
 };
@@ -81,7 +82,7 @@ pub struct Alter {
     /// Allow a topic that holds Ottla's own state.
     #[arg(long)]
     force: bool,
-    /// Do not ask before changing retention or the cleanup policy.
+    /// Do not ask before changing retention or the cleanup policy, or deleting tiered records.
     #[arg(short, long)]
     yes: bool,
 }
@@ -113,12 +114,13 @@ pub async fn run(command: Command, context: &Context) -> Result<()> {
         Command::List { internal } => list(internal, context).await,
         Command::Create(options) => create(options, context).await,
         Command::Describe { topic, all } => {
-            let described = own_topics::describe(&context.cluster, &topic);
+            let described = tiers::describe(&context.cluster, &topic);
             let checked = of_topics(&context.cluster, Some(&topic), described).await?;
             let problems = checked.problems.as_deref();
-            output::warn(&checked.topics.value.warnings);
+            output::warn(&checked.topics.topic.value.warnings);
             context.show(&checked, || {
-                description(&checked.topics, problems, all)
+                description(&checked.topics.topic, problems, all)
+                    + &tier_table(&checked.topics.tiers)
                     + &appendix(problems, &checked.open_transactions)
             })
         }
@@ -256,6 +258,21 @@ fn description(
     }
 }
 
+fn tier_table(partitions: &[PartitionTiers]) -> String {
+    if partitions.is_empty() {
+        return String::new();
+    }
+    let mut table = Table::new(["partition", "local-start", "last-tiered"]);
+    for tiers in partitions {
+        table.row([
+            &tiers.partition,
+            &optional(tiers.local_start_offset),
+            &optional(tiers.last_tiered_offset),
+        ]);
+    }
+    format!("\n{table}")
+}
+
 fn config_table(configs: &[&ConfigEntry]) -> Table<3> {
     let mut table = Table::new(["key", "value", "source"]);
     for entry in configs {
@@ -288,6 +305,9 @@ async fn alter(options: Alter, context: &Context) -> Result<()> {
     {
         let action = format!("change {key} of topic {name}, which can delete records");
         output::confirm(options.yes, &action)?;
+    }
+    if !options.yes && tiers::deletes_records(&context.cluster, &name, &alteration).await? {
+        output::confirm(false, &format!("delete the remote records of topic {name}"))?;
     }
     topics::alter(&context.cluster, &name, &alteration).await?;
     context.show(&json!({ "altered": name }), || {

@@ -314,6 +314,16 @@ groups:
           summary: "Cluster {{ $labels.ottla_cluster }} has had the problem {{ $labels.kind }} for 10 minutes"
           runbook_url: docs/runbooks/OttlaClusterUnhealthy.md
 
+      # OttlaClusterUnhealthy covers the other problems of tiered storage.
+      - alert: OttlaTieredStorageFails
+        expr: >-
+          max by (ottla_cluster, kind)
+          (ottla_problem_age_seconds{kind=~"remote_storage_unavailable|remote_storage_fenced|remote_upload_stalled|remote_data_corrupt"}) > 300
+        labels: { severity: critical }
+        annotations:
+          summary: "Cluster {{ $labels.ottla_cluster }} cannot upload or read tiered records ({{ $labels.kind }})"
+          runbook_url: docs/runbooks/OttlaTieredStorageFails.md
+
       - alert: OttlaConsumersStalled
         expr: >-
           max by (ottla_cluster, kind, subject)

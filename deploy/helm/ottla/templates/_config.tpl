@@ -98,6 +98,7 @@ interBroker unset. */}}
 {{- $_ := set $config "ottla.storage.accept.loss" true -}}
 {{- end -}}
 {{- include "ottla.security.config" (dict "root" $root "config" $config) -}}
+{{- include "ottla.tiering.config" (dict "root" $root "part" .part "config" $config) -}}
 {{- $client := include "ottla.clientListener" $root -}}
 {{- $protocol := ternary "PLAINTEXT" "SASL_SSL" (eq (include "ottla.security.stage" $root) "off") -}}
 {{- $isBroker := ne .part "controller" -}}

@@ -75,6 +75,13 @@ spec:
         - {{ include "ottla.security.variable" (dict "name" "NODE_PASSWORD" "secret" .passwords "key" "node-password") }}
         - {{ include "ottla.security.variable" (dict "name" "NODE_ALTERNATE_PASSWORD" "secret" .passwords "key" "node-alternate-password") }}
         {{- end }}
+        {{- with and (include "ottla.tiering.hasBucket" $part) .Values.tieredStorage.existingSecret }}
+        {{- $secret := . }}
+        {{- range $key, $entry := include "ottla.tiering.credentials" . | fromYaml }}
+        - name: {{ include "ottla.variable" $key }}
+          valueFrom: { secretKeyRef: {{ dict "name" $secret "key" $entry | toJson }} }
+        {{- end }}
+        {{- end }}
         {{- range $key, $from := .Values.configFromSecrets }}
         - name: {{ include "ottla.variable" $key }}
           valueFrom: { secretKeyRef: {{ toJson $from }} }

@@ -18,6 +18,12 @@ first would wait for a majority for ever. */}}
 {{- $spec := omit $pod.spec "nodeSelector" "tolerations" "affinity" }}
 {{- $_ := set $spec "securityContext" $settings.podSecurityContext }}
 {{- $_ := set (first $spec.containers) "securityContext" $settings.securityContext }}
+{{- /* `ottla recover bucket` reads the node's configuration, with its variables and files. */}}
+{{- if include "ottla.tiering.hasBucket" $node }}
+{{- $original := include "ottla.pod" (dict "root" $ "part" $part "pod" (include "ottla.nodePod" (dict "root" $ "part" $part "resources" "{}"))) | fromYaml }}
+{{- range $field, $value := pick (first $original.spec.containers) "env" "envFrom" "volumeMounts" }}{{ $_ := set (first $spec.containers) $field $value }}{{ end }}
+{{- $_ := set $spec "volumes" (concat $spec.volumes $original.spec.volumes) }}
+{{- end }}
 {{- with $settings.nodeSelector }}{{ $_ := set $spec "nodeSelector" (include "ottla.strings" (list .) | fromJson) }}{{ end }}
 {{- with $settings.tolerations }}{{ $_ := set $spec "tolerations" . }}{{ end }}
 {{- with merge (pick ($settings.affinity | default dict) "nodeAffinity") (omit ($pod.spec.affinity | default dict) "nodeAffinity") }}{{ $_ := set $spec "affinity" . }}{{ end }}

@@ -55,6 +55,7 @@ spec:
     - ports: [{ port: {{ int .Values.ports.kafka }} }, { port: {{ int .Values.ports.controller }} }{{ with include "ottla.interBroker.port" . }}, { port: {{ . }} }{{ end }}]
       to: [{ podSelector: {{ include "ottla.nodes" . | fromYaml | toJson }} }]
     - ports: [{ port: 53, protocol: UDP }, { port: 53, protocol: TCP }]
+    {{- if (.Values.tieredStorage).enabled }}{{ include "ottla.tiering.egress" .Values.tieredStorage | nindent 4 }}{{ end }}
     {{- with .Values.networkPolicy.extraEgress }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end }}
 {{- define "ottla.serviceAccountObject" -}}

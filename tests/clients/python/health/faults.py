@@ -153,6 +153,13 @@ def missing_dead_letter_topic(site: Deployment, name: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
+def missing_bucket(site: Deployment, name: str) -> Iterator[None]:
+    site.ottla("topic", "create", name, "-p", 1, "-r", 1, "--config", "remote.storage.enable=true")
+    yield
+    site.ottla("topic", "alter", name, "--unset", "remote.storage.enable", "--yes")
+
+
+@contextlib.contextmanager
 def open_transaction(site: Deployment, name: str) -> Iterator[None]:
     """Also has a group. After the abort, only the aborted record and the marker follow its offset."""
     topic(site, name)

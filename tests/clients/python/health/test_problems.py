@@ -57,6 +57,7 @@ OF_CLIENTS = [
     ),
     Fault("share", faults.stuck_share_member, ("group_stalled share_group",)),
     Fault("share-letters", faults.missing_dead_letter_topic, ("dead_letters_blocked share_group",), "does not exist"),
+    Fault("untiered", faults.missing_bucket, ("tiering_inactive topic",), "remote.log.storage.system.enable"),
     Fault("share-stopped", partial(faults.stuck_share_member, leaves=True), ("group_without_members share_group",)),
     *(
         Fault(

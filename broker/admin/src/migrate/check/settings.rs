@@ -9,6 +9,7 @@ use ottla_security::sasl::Mechanism;
 
 use crate::migrate::report::Finding;
 use crate::migrate::topics::{AFTER_THE_COPY, Origin, Settings, must_follow_the_copy, value};
+use crate::tiers;
 
 /// Stands for a secret, which brokers do not return.
 const HIDDEN: &str = "[hidden]";
@@ -77,6 +78,19 @@ fn gather(
 
 fn of_topic(key: &str, value: &str) -> Option<Finding> {
     let (message, action) = match topic_setting_support(key, value) {
+        Support::Honoured if key == tiers::ENABLE && tiers::is_true(value) => (
+            format!(
+                "{key}={value} needs tiered storage on Ottla. The source's objects cannot be reused, so MirrorMaker copies both tiers"
+            ),
+            "Give Ottla's brokers a bucket before you copy; see docs/operate/tiered-storage.md. Otherwise their disks must \
+             hold the remote records too.",
+        ),
+        Support::Honoured if key == "remote.log.copy.disable" && tiers::is_true(value) => (
+            format!(
+                "{key}={value} would keep all copied records on Ottla's disks, including the source's remote ones"
+            ),
+            "Add it to MirrorMaker's config.properties.exclude, or size the disks for both tiers.",
+        ),
         Support::Honoured => return None,
         Support::Stored { instead } => (
             format!("{key}={value} is stored but has no effect: {instead}"),
@@ -339,6 +353,24 @@ mod tests {
             assert!(finding.message.contains(text), "{finding:?}");
         }
         assert!(!format!("{found:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn a_tiered_topic_needs_a_bucket() {
+        let found = |value| {
+            let settings = [
+                ("local.retention.ms", "5", Origin::Topic),
+                ("remote.log.copy.disable", value, Origin::Topic),
+                ("remote.storage.enable", value, Origin::Topic),
+            ];
+            findings(&one("t", &settings), &BTreeMap::new())
+        };
+        let [copy, enable] = &found("true")[..] else {
+            panic!("{:?}", found("true"));
+        };
+        assert!(copy.message.contains("would keep all copied records"));
+        assert!(enable.message.contains("needs tiered storage on Ottla"));
+        assert!(found("false").is_empty());
     }
 
     #[test]

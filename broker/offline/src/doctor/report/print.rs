@@ -73,17 +73,19 @@ impl Report {
 
     pub fn json(&self) -> String {
         let row = |row: &PartitionRow| {
-            json!({
+            without_nulls(json!({
                 "partition": row.name,
                 "batches": row.batches,
                 "records": row.records,
                 "bytes": row.bytes,
                 "log_start_offset": row.log_start_offset,
                 "log_end_offset": row.log_end_offset,
+                "local_start_offset": row.tiers.map(|tiers| tiers.local_start_offset),
+                "remote_end_offset": row.tiers.map(|tiers| tiers.remote_end_offset),
                 "reclaimable_bytes": row.reclaimable_bytes,
                 "compacted": row.is_compacted,
                 "findings": row.findings,
-            })
+            }))
         };
         let finding = |finding: &Finding| {
             without_nulls(json!({
@@ -142,12 +144,16 @@ fn cells(row: &PartitionRow, total: bool) -> [String; 8] {
         true => String::new(),
         false => offset.to_string(),
     };
-    let verdict = match (total, row.findings, row.is_compacted) {
+    let mut verdict = match (total, row.findings, row.is_compacted) {
         (true, _, _) => String::new(),
         (_, 0, false) => "intact".into(),
         (_, 0, true) => "intact, compacted".into(),
         _ => "DAMAGED".into(),
     };
+    if let Some(tiers) = row.tiers {
+        let (start, end) = (tiers.local_start_offset, tiers.remote_end_offset);
+        let _ = write!(verdict, ", tiered: local start {start}, remote end {end}");
+    }
     [
         row.name.clone(),
         row.batches.to_string(),

@@ -19,6 +19,8 @@ use ottla_tier::{Home, RemoteError};
 use super::{BucketError, batches, metadata};
 use crate::recover::survivor::takeover_batch;
 
+type Groups<'a> = BTreeMap<GroupId, Vec<(Partition, &'a Entry)>>;
+
 pub struct Plan {
     /// The node that starts the metadata quorum.
     pub controller: NodeId,
@@ -52,10 +54,7 @@ impl Plan {
     }
 
     /// The groups that start on this node, with their partitions.
-    pub fn groups(
-        &self,
-        node: NodeId,
-    ) -> Result<BTreeMap<GroupId, Vec<(Partition, &Entry)>>, BucketError> {
+    pub fn groups(&self, node: NodeId) -> Result<Groups<'_>, BucketError> {
         let own = self.image.groups().filter(|group| group.members[0] == node);
         let mut groups = BTreeMap::from_iter(own.map(|group| (group.id, Vec::new())));
         let later = self.later.entries();

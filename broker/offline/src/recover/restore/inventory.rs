@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::RestoreError;
 use super::document::{DirectoryId, Document, EncodedImage};
+use crate::doctor::remote::first_offset;
 use crate::recover::contents::Rows;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -136,7 +137,7 @@ impl Inventory {
                 } else {
                     replica
                         .partitions
-                        .insert(id.0, (partition.log_start_offset, partition.log_end_offset));
+                        .insert(id.0, (first_offset(&partition), partition.log_end_offset));
                 }
             }
             replica.removed.extend(removed_later);

@@ -45,19 +45,22 @@ pub(super) const APIS: &[Api] = &[
             ]),
         ]),
     ]),
-    api(2, "ListOffsets").version_range(5, 5).of(&[
-        int32("ThrottleTimeMs"),
-        array("Topics").of(&[
-            string("Name"),
-            array("Partitions").of(&[
-                int32("PartitionIndex"),
-                int16("ErrorCode"),
-                int64("Timestamp"),
-                int64("Offset"),
-                int32("LeaderEpoch"),
+    api(2, "ListOffsets")
+        .version_range(5, 9)
+        .flexible_since(6)
+        .of(&[
+            int32("ThrottleTimeMs"),
+            array("Topics").of(&[
+                string("Name"),
+                array("Partitions").of(&[
+                    int32("PartitionIndex"),
+                    int16("ErrorCode"),
+                    int64("Timestamp"),
+                    int64("Offset"),
+                    int32("LeaderEpoch"),
+                ]),
             ]),
         ]),
-    ]),
     api(3, "Metadata")
         .version_range(0, 13)
         .flexible_since(9)

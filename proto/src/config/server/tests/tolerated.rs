@@ -18,7 +18,7 @@ fn each_ignored_key_gives_one_warning() {
         ("inter.broker.protocol.version=3.9", "removed from Kafka"),
         ("zookeeper.set.acl=false", "there is no ZooKeeper"),
         ("ssl.enabled=false", "not a configuration key"),
-        ("rsm.config.dir=/r", "there is no tiered storage"),
+        ("rsm.config.dir=/r", "has no plug-ins"),
         ("listener.name.plaintext.max.connections=1", "per listener"),
         ("listener.name.other.max.connections=1", "no listener other"),
         ("listener.name.plaintext.x=1", "not a configuration key"),
@@ -76,11 +76,8 @@ fn settings_that_ask_for_no_protection_are_accepted_with_a_notice() {
             "never elects an unclean",
         ),
         ("ssl.provider=SunJSSE", "OpenSSL provides TLS"),
-        (
-            "remote.log.storage.system.enable=true",
-            "records stay on the brokers",
-        ),
-        ("log.local.retention.ms=1", "records stay on the brokers"),
+        ("remote.log.storage.manager.class.name=x", "has no plug-ins"),
+        ("remote.log.reader.threads=1", "sizes its cache and tasks"),
         ("group.share.enable=true", "share.version"),
         ("offsets.topic.compression.codec=3", "stored uncompressed"),
     ] {

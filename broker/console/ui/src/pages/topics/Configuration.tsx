@@ -20,7 +20,7 @@ const SOURCES = {
   broker: <Badge>Broker</Badge>,
   default: <span class="muted">Default</span>,
 }
-const DESTRUCTIVE_KEYS = ['cleanup.policy', 'retention.bytes', 'retention.ms']
+const DESTRUCTIVE_KEYS = ['cleanup.policy', 'remote.storage.enable', 'retention.bytes', 'retention.ms']
 
 function renderValue({ name, value, sensitive }: ConfigEntry) {
   if (sensitive) return <span class="muted">Hidden</span>

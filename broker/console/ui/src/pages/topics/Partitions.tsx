@@ -6,6 +6,11 @@ import { alterTopic, MAX_PARTITIONS, type Partition, type TopicProps } from './t
 
 export function Partitions({ topic, onChanged }: TopicProps) {
   const [adding, setAdding] = useState(false)
+  const tiers = new Map(topic.tiers?.map((row) => [row.partition, row]))
+  const tierColumns: Column<Partition>[] = [
+    { title: 'Local start', numeric: true, value: (row) => tiers.get(row.partition)?.local_start_offset },
+    { title: 'Last tiered', numeric: true, value: (row) => tiers.get(row.partition)?.last_tiered_offset },
+  ]
   const columns: Column<Partition>[] = [
     {
       title: 'Partition',
@@ -18,8 +23,14 @@ export function Partitions({ topic, onChanged }: TopicProps) {
     },
     ...REPLICATION_COLUMNS,
     { title: 'Start offset', numeric: true, value: (row) => row.start_offset },
+    ...(topic.tiers ? tierColumns : []),
     { title: 'End offset', numeric: true, value: (row) => row.end_offset },
-    { title: 'Size', numeric: true, value: (row) => row.size_bytes, render: (row) => formatBytes(row.size_bytes) },
+    {
+      title: topic.tiers ? 'Local size' : 'Size',
+      numeric: true,
+      value: (row) => row.size_bytes,
+      render: (row) => formatBytes(row.size_bytes),
+    },
   ]
   return (
     <>

@@ -100,7 +100,7 @@ function Summary({ topic }: { topic: Topic }) {
         value={formatNumber(topic.records)}
         hint={policy?.includes('compact') && 'before compaction'}
       />
-      <Stat label="Size" value={formatBytes(topic.size_bytes)} />
+      <Stat label="Size" value={formatBytes(topic.size_bytes)} hint={topic.tiers && 'without remote storage'} />
       <Stat label="Partitions" value={formatNumber(topic.partition_count)} />
       <Stat label="Replicas" value={topic.replication_factor} />
       <Stat

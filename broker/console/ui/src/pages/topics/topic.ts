@@ -25,6 +25,12 @@ export interface Partition extends Replication {
   size_bytes: number | null
 }
 
+interface Tiers {
+  partition: number
+  local_start_offset: number | null
+  last_tiered_offset: number | null
+}
+
 export interface ConfigEntry {
   name: string
   value: string | null
@@ -35,6 +41,8 @@ export interface ConfigEntry {
 
 export interface Topic extends TopicSummary {
   partitions: Partition[]
+  /** Only a tiered topic has them. */
+  tiers?: Tiers[]
   configs: ConfigEntry[] | null
   /** What an internal topic holds, by its name. */
   purposes?: Record<string, string>

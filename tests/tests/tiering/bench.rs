@@ -1,0 +1,292 @@
+//! The benchmarks of `make bench-tiering`. Each prints ratios within one run, and asserts none of them.
+
+use std::process::Command;
+use std::time::Instant;
+
+use ottla_tests::client::Topic;
+use ottla_tests::places::Places;
+use ottla_tests::proxy::Proxy;
+
+use super::bucket::ENDPOINT;
+use super::log::{EARLIEST_LOCAL, LATEST, READ_UNCOMMITTED};
+use super::*;
+use crate::connect::seaweed::{ACCESS_KEY, SECRET_KEY};
+use crate::figures::{median, scale};
+use crate::protocol::wide::{self, Wide};
+
+const MB: f64 = 1e6;
+const RUNS: usize = 3;
+/// The default, where the other tests have a shorter one.
+const TASK_INTERVAL: (&str, &str) = ("remote.log.manager.task.interval.ms", "30000");
+
+/// Runs a scenario of the load harness, and returns its report.
+fn loadtest(places: &Places, arguments: &str) -> Value {
+    let output = Command::new(binary().with_file_name("ottla-loadtest"))
+        .args(arguments.split_whitespace())
+        .args(["--json", "--no-verify", "--bootstrap", &places.bootstrap()])
+        .output()
+        .expect("it is built with the workspace");
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).expect("JSON")
+}
+
+fn figure(report: &Value, name: &str) -> f64 {
+    let figure = report[name].as_f64();
+    figure.unwrap_or_else(|| panic!("no {name} in {report}"))
+}
+
+/// Appends this many megabytes.
+async fn fill(log: &mut Log, megabytes: f64) {
+    let (topic, records) = (&log.topic, (megabytes * 1000.0) as u64);
+    let options = "--partitions 1 --record-bytes 1000 --warmup-seconds 0 --seconds 600";
+    loadtest(
+        &log.places,
+        &format!("produce --topic {topic} --records {records} {options}"),
+    );
+    log.end = log.offset(LATEST).await;
+}
+
+/// Produces with librdkafka to a new broker. Returns the report, and the share of the bytes that was uploaded.
+async fn produce(bucket: Option<&Bucket>, rate: &str) -> (Value, f64) {
+    let mut broker = Broker::prepare(&[TASK_INTERVAL]);
+    let metrics = Metrics::enable(&mut broker);
+    if let Some(bucket) = bucket {
+        bucket.configure(&mut broker);
+        broker.set("remote.log.storage.system.enable", "true");
+    }
+    broker.restart().await;
+    // Small objects, so that uploads run throughout a short measurement.
+    let enable = bucket.is_some().to_string();
+    let topic = Topic {
+        name: "loadtest",
+        partitions: 8,
+        configs: &[
+            ("remote.storage.enable", &enable),
+            ("segment.bytes", "16777216"),
+        ],
+    };
+    let places = Places::from(broker.address);
+    places
+        .any()
+        .await
+        .unwrap()
+        .create_topic(topic)
+        .await
+        .unwrap();
+    // Otherwise the system writes the previous run's files during this one.
+    let synced = Command::new("sync")
+        .arg("--file-system")
+        .arg(broker.data())
+        .status();
+    assert!(synced.expect("sync").success());
+    let report = loadtest(
+        &places,
+        &format!(
+            "produce --client librdkafka --command-property enable.idempotence=false --partitions 8 \
+             --warmup-seconds 1.5 --seconds {} --rate {rate} --pid {}",
+            3.5 * scale(),
+            broker.pid()
+        ),
+    );
+    let upload = [("direction", "upload")];
+    let uploaded = metrics.value("ottla_remote_bytes_total", &upload).await;
+    let written = metrics.value("ottla_log_write_bytes_total", &[]).await;
+    (report, uploaded / written)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a benchmark: make bench-tiering"]
+async fn producing_at_half_the_maximum_rate() {
+    let maximum = figure(&produce(None, "max").await.0, "mb_per_s");
+    let rate = format!("{:.0}", maximum / 2.0);
+    println!("the maximum is {maximum:.0} MB/s");
+    let names = ["off", "directory", "SeaweedFS"];
+    let buckets = [None, Some(Bucket::directory()), Some(Bucket::s3())];
+    let mut reports: [Vec<Value>; 3] = Default::default();
+    for run in 0..RUNS {
+        for turn in 0..names.len() {
+            let which = (run + turn) % names.len();
+            let (report, uploaded) = produce(buckets[which].as_ref(), &rate).await;
+            let [rate, p99] = ["mb_per_s", "p99_ms"].map(|name| figure(&report, name));
+            let (name, percent) = (names[which], 100.0 * uploaded);
+            println!("{name}: {rate:.0} MB/s, p99 {p99:.1} ms, {percent:.0}% uploaded");
+            reports[which].push(report);
+        }
+    }
+    for name in ["p99_ms", "broker_cpu_s_per_gb"] {
+        let of = |runs: &Vec<Value>| median(runs.iter().map(|run| figure(run, name)).collect());
+        let [off, directory, s3] = reports.each_ref().map(of);
+        println!(
+            "{name}, median of {RUNS}: off {off:.2}, directory {directory:.2} ({:.2}x), SeaweedFS {s3:.2} ({:.2}x)",
+            directory / off,
+            s3 / off
+        );
+    }
+}
+
+/// The seconds that curl takes for these objects, 16 at a time.
+fn download(urls: &[String]) -> f64 {
+    let mut curl = Command::new("curl");
+    curl.args(["--no-progress-meter", "--fail", "--noproxy", "*"])
+        .args(["--parallel", "--parallel-immediate", "--parallel-max", "16"])
+        .args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user"])
+        .arg(format!("{ACCESS_KEY}:{SECRET_KEY}"))
+        .args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
+        .args(urls.iter().flat_map(|url| [url, "--output", "/dev/null"]));
+    let began = Instant::now();
+    let output = curl.output().expect("curl runs");
+    assert!(
+        output.status.success() && output.stderr.is_empty(),
+        "{output:?}"
+    );
+    began.elapsed().as_secs_f64()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a benchmark: make bench-tiering"]
+async fn reading_history_with_30_ms_a_request() {
+    const BUDGET: u64 = 1 << 30;
+    let bucket = Bucket::s3();
+    let proxy = Proxy::start_calm(bucket.seaweed().address()).await;
+    let settings = [
+        (ENDPOINT, &*proxy.url()),
+        ("ottla.memory.bytes", &BUDGET.to_string()),
+    ];
+    let mut broker = start(&bucket, &settings).await;
+    let configs = [("segment.bytes", "1073741824"), ("segment.ms", "3000")];
+    let mut log = Log::create(broker.address, "loadtest", &configs).await;
+    let megabytes = 1000.0 * scale();
+    fill(&mut log, megabytes).await;
+    log.wait_until_tiered().await;
+    let url = |key| format!("{}/{}/{key}", proxy.url(), bucket.seaweed().bucket);
+    let objects = bucket.data_objects(&log).into_iter();
+    let urls: Vec<_> = objects.map(|object| url(object.key)).collect();
+    proxy.set_delay(Duration::from_millis(30));
+
+    let (mut ratios, mut firsts, mut peak) = (Vec::new(), Vec::new(), 0);
+    for _ in 0..RUNS {
+        // Empties the caches.
+        broker.terminate().await;
+        broker.restart().await;
+        assert_eq!(log.offset(EARLIEST_LOCAL).await, log.end);
+        let began = Instant::now();
+        assert_eq!(log.fetch(log.ask(0), READ_UNCOMMITTED).await.error_code, 0);
+        firsts.push(began.elapsed().as_secs_f64() * 1000.0);
+        let report = loadtest(&log.places, "consume");
+        assert_eq!(report["records"], log.end);
+        peak = peak.max(broker.peak_resident_bytes());
+        let (read, downloaded) = (figure(&report, "mb_per_s"), megabytes / download(&urls));
+        println!(
+            "one consumer {read:.0} MB/s, curl {downloaded:.0} MB/s for {} objects",
+            urls.len()
+        );
+        ratios.push(read / downloaded);
+    }
+    println!(
+        "median of {RUNS}: {:.2}x a parallel download, first record in {:.0} ms; peak memory {:.2}x the budget",
+        median(ratios),
+        median(firsts),
+        peak as f64 / BUDGET as f64
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a benchmark: make bench-tiering"]
+async fn uploads_of_ten_thousand_slow_partitions() {
+    const PAUSE: Duration = Duration::from_secs(5);
+    let (bucket, partitions) = (Bucket::directory(), (10_000.0 * scale()) as i32);
+    let mut broker =
+        Broker::prepare(&[TASK_INTERVAL, ("remote.log.storage.system.enable", "true")]);
+    bucket.configure(&mut broker);
+    let metrics = Metrics::enable(&mut broker);
+    broker.restart().await;
+    let topic = Wide::create(broker.address, partitions).await;
+    let mut connection = topic.connect().await;
+    // The worst case: every partition is always due.
+    for (key, value) in [
+        ("local.retention.ms", "1"),
+        ("remote.storage.enable", "true"),
+    ] {
+        connection
+            .alter_topic(wide::TOPIC, key, value)
+            .await
+            .unwrap();
+    }
+    let labels = [("operation", "put"), ("outcome", "ok")];
+    let puts = async || metrics.value("ottla_remote_requests_total", &labels).await;
+    let (mut began, mut before) = (Instant::now(), 0.0);
+    for sequence in 0..=(12.0 * scale()).ceil() as i32 {
+        // The first round is the warm-up.
+        if sequence == 1 {
+            (began, before) = (Instant::now(), puts().await);
+        }
+        let outcomes = topic.send(&mut connection, 1, 0, sequence).await;
+        assert!(outcomes.iter().all(|(code, _)| *code == 0));
+        tokio::time::sleep(PAUSE).await;
+    }
+    let rate = (puts().await - before) * 60.0 / began.elapsed().as_secs_f64();
+    println!("{partitions} partitions with a record every {PAUSE:?}: {rate:.1} PUTs a minute");
+}
+
+/// The medians of a broker's rebuild time, start time and memory after the start.
+async fn costs(cluster: &mut Cluster) -> [f64; 3] {
+    let mut runs = Vec::new();
+    for _ in 0..RUNS {
+        cluster.node(3).terminate().await;
+        cluster.wait_for_in_sync(&[1, 2]).await;
+        cluster.node(3).wipe();
+        // A broker on a new disk registers only when its old session has expired. That wait does not count.
+        cluster.node(3).restart().await;
+        let began = Instant::now();
+        cluster.wait_until_whole().await;
+        let rebuild = began.elapsed().as_secs_f64();
+
+        cluster.node(3).terminate().await;
+        let began = Instant::now();
+        cluster.node(3).restart().await;
+        let start = began.elapsed().as_secs_f64();
+        cluster.wait_until_whole().await;
+        runs.push([rebuild, start, cluster.node(3).resident_bytes() as f64 / MB]);
+    }
+    [0, 1, 2].map(|at| median(runs.iter().map(|run| run[at]).collect()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a benchmark: make bench-tiering"]
+async fn rebuild_and_start_at_ten_times_the_history() {
+    let bucket = Bucket::directory();
+    let mut cluster = prepare_cluster(&bucket);
+    for id in cluster.ids() {
+        cluster.node(id).set("broker.session.timeout.ms", "2000");
+        cluster.node(id).set("broker.heartbeat.interval.ms", "200");
+    }
+    cluster.spawn_all();
+    cluster.wait_until_whole().await;
+    let mut log = Log::create(cluster.places(), "tiered", &[("segment.bytes", "524288")]).await;
+    let mut local = Log::create(
+        cluster.places(),
+        "local",
+        &[("remote.storage.enable", "false")],
+    )
+    .await;
+    let megabytes = 50.0 * scale();
+    fill(&mut local, 4.0 * megabytes).await;
+    let mut measured = Vec::new();
+    for more in [megabytes, 9.0 * megabytes] {
+        fill(&mut log, more).await;
+        log.wait_until_tiered().await;
+        println!(
+            "{} MB in {} objects",
+            log.end / 1000,
+            bucket.data_objects(&log).len()
+        );
+        measured.push(costs(&mut cluster).await);
+    }
+    for (at, name) in ["rebuild, s", "start, s", "memory, MB"].iter().enumerate() {
+        let (short, long) = (measured[0][at], measured[1][at]);
+        println!(
+            "{name}, median of {RUNS}: {short:.2}, then {long:.2}: {:.2}x",
+            long / short
+        );
+    }
+}
