@@ -75,7 +75,7 @@ NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n
 # $(call measure,TARGET) runs ignored tests with full optimisation.
 measure = OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) $(1) -- --nocapture --ignored --test-threads=1
 
-.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-tiering example
+.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-tiering bench-balance example
 
 run: build-broker ## builds, starts a broker with the fraud demo, and keeps running
 	@deploy/demo $(OTTLA)
@@ -203,6 +203,10 @@ bench-sql: setup-tests build-broker ## the SQL connector compared with Flink, an
 
 bench-tiering: setup-tests build ## tiered storage: cost to producers, reads of history, uploads of slow partitions, rebuilds
 	$(call measure,--test e2e) tiering::bench::
+
+bench-balance: setup-tests build ## growth from three brokers to nine, the pause of a split, idle Raft groups; simulated rebuilds of 10 TB brokers
+	$(call measure,--test e2e) figures::balance::
+	$(call measure,--lib) balance::simulation::
 
 bench-console: setup-tests build ## page load times in a large cluster, and the memory of the console; needs 12 GB of disk
 	OTTLA_BIN=$(OTTLA) broker/console/ui/run test --config bench

@@ -2,7 +2,8 @@
 //!
 //! 1. Replicas leave brokers that are drained, unregistered or offline for long (`balance/repair.rs`).
 //! 2. Groups that violate rack placement are spread out (the same file).
-//! 3. Replica and leader counts are evened out (`balance/even.rs`).
+//! 3. Groups that are too large or too coarse are split (`balance/split.rs`).
+//! 4. Load is evened out (`balance/by_load.rs`), or without much load the numbers of groups (`balance/even.rs`).
 //!
 //! A move starts only if it fits (`space.rs`), and `balance/revert.rs` undoes those that have become harmful or needless.
 //!
@@ -15,14 +16,21 @@ use ottla_proto::limits::GROUP_CHANGES_PER_DECISION;
 use ottla_proto::metadata::{Group, Image, MetadataRecord};
 
 use crate::empty_groups::CopyTargets;
+use crate::load::Loads;
 use crate::racks::Racks;
 use crate::space::{Ledger, Reverted};
 use crate::{Decision, reassignments};
 
+mod by_load;
 mod even;
+mod model;
+mod preview;
 mod repair;
 mod revert;
+mod split;
 
+use model::{Model, weight};
+pub(crate) use preview::preview;
 pub use repair::{Blocked, Cause, Obstacle};
 
 /// One replica's place, given to another broker.
@@ -70,7 +78,15 @@ pub fn decide(
     gone: &BTreeSet<NodeId>,
     even_out: bool,
 ) -> Decision<Vec<Replacement>> {
-    plan(image, gone, &BTreeSet::new(), Ledger::default(), even_out).decision
+    plan(
+        image,
+        gone,
+        &BTreeSet::new(),
+        Ledger::default(),
+        &Loads::default(),
+        even_out,
+    )
+    .decision
 }
 
 pub(crate) struct Plan {
@@ -79,6 +95,8 @@ pub(crate) struct Plan {
     pub blocked: Blocked,
     pub reverted: Vec<Reverted>,
     pub space: Ledger,
+    /// The groups to split, of which this decision may record some.
+    pub splits: BTreeSet<GroupId>,
 }
 
 /// As [`decide`], within the free `space`. The brokers in `was_full` only replace members that must leave.
@@ -87,13 +105,14 @@ pub(crate) fn plan(
     gone: &BTreeSet<NodeId>,
     was_full: &BTreeSet<NodeId>,
     space: Ledger,
+    loads: &Loads,
     even_out: bool,
 ) -> Plan {
-    let mut balancer = Balancer::new(image, gone, space);
+    let mut balancer = Balancer::new(image, gone, space, loads);
     balancer.restart_filling_copy();
     balancer.repair(was_full);
-    if even_out && !balancer.has_urgent_work {
-        balancer.even_out();
+    if even_out {
+        balancer.balance();
     }
     let decision = Decision {
         records: balancer.records,
@@ -104,12 +123,21 @@ pub(crate) fn plan(
         blocked: balancer.blocked,
         reverted: balancer.reverted,
         space: balancer.space,
+        splits: balancer.splits,
     }
 }
 
 #[cfg(test)]
 fn blocked(image: &Image, gone: &BTreeSet<NodeId>) -> Blocked {
-    plan(image, gone, &BTreeSet::new(), Ledger::default(), false).blocked
+    plan(
+        image,
+        gone,
+        &BTreeSet::new(),
+        Ledger::default(),
+        &Loads::default(),
+        false,
+    )
+    .blocked
 }
 
 fn data_groups(image: &Image) -> impl Iterator<Item = &Group> {
@@ -150,27 +178,36 @@ struct Balancer<'a> {
     busy: BTreeMap<NodeId, usize>,
     /// A repair begins or waits for its turn, a manual reassignment is in progress, or a move waits for a report.
     has_urgent_work: bool,
-    /// Groups that have a record in this decision.
+    /// Groups that have a record in this decision, or wait for a split.
     changed: BTreeSet<GroupId>,
     records: Vec<MetadataRecord>,
     moves: Vec<Replacement>,
     blocked: Blocked,
     space: Ledger,
     reverted: Vec<Reverted>,
+    loads: &'a Loads,
+    /// The load once all moves are complete.
+    model: Model,
+    splits: BTreeSet<GroupId>,
 }
 
 impl<'a> Balancer<'a> {
-    fn new(image: &'a Image, gone: &'a BTreeSet<NodeId>, space: Ledger) -> Self {
+    fn new(image: &'a Image, gone: &'a BTreeSet<NodeId>, space: Ledger, loads: &'a Loads) -> Self {
         let ids = image.brokers().map(|broker| broker.id);
         let active = image.brokers().filter(|b| b.is_active() && !b.disk_full);
         let is_open = |id: &NodeId| !gone.contains(id) && !is_cordoned(image, *id);
+        let open = active.map(|broker| broker.id).filter(is_open).collect();
+        let racks = Racks::new(image);
         let mut balancer = Balancer {
             image,
             gone,
-            racks: Racks::new(image),
+            loads,
+            model: Model::new(image, loads, &racks, &open),
+            splits: BTreeSet::new(),
+            racks,
             copy_targets: CopyTargets::new(image),
             drained: ids.filter(|id| is_drained(image, *id)).collect(),
-            open: active.map(|broker| broker.id).filter(is_open).collect(),
+            open,
             load: BTreeMap::new(),
             busy: BTreeMap::new(),
             has_urgent_work: false,
@@ -183,6 +220,22 @@ impl<'a> Balancer<'a> {
         };
         data_groups(image).for_each(|group| balancer.count(group));
         balancer
+    }
+
+    fn balance(&mut self) {
+        self.split_large();
+        if self.has_urgent_work || self.loads.is_incomplete {
+            return;
+        }
+        if !self.model.is_loaded {
+            self.even_out();
+        } else if !self.loads.is_unsteady {
+            self.even_out_load();
+            let is_idle = self.busy.is_empty() && self.changed.is_empty();
+            if is_idle && self.blocked.is_empty() && !self.has_urgent_work {
+                self.split_coarse();
+            }
+        }
     }
 
     /// Notes a group's memberships and its move. A move that cannot make progress holds up no other one.
@@ -277,6 +330,8 @@ impl<'a> Balancer<'a> {
         self.records.push(record);
         self.records.extend(self.replacement_record(group, members));
         self.changed.insert(group.id);
+        self.model
+            .change(&weight(group, self.loads), &group.members, members);
     }
 
     fn replace(&mut self, group: &Group, from: NodeId, to: NodeId) {
@@ -298,6 +353,10 @@ impl<'a> Balancer<'a> {
 #[cfg(test)]
 mod convergence_tests;
 #[cfg(test)]
+mod load_tests;
+#[cfg(test)]
 mod repair_tests;
+#[cfg(test)]
+mod simulation;
 #[cfg(test)]
 pub(crate) mod tests;

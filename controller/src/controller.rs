@@ -272,6 +272,7 @@ impl<L: MetadataLog> Controller<L> {
             for reverted in &plan.reverted {
                 self.space().note_reverted(reverted, now);
             }
+            self.space().meter.request_splits(&plan.splits);
             plan.decision
         };
         self.run_at(now, decide).await
@@ -286,6 +287,29 @@ impl<L: MetadataLog> Controller<L> {
             Decision::reply(plan.blocked)
         };
         self.run_at(now, decide).await
+    }
+
+    /// The load of each broker, and the steps that balancing would take if it were enabled.
+    pub async fn balance_plan(
+        &self,
+        now: Instant,
+    ) -> Result<ottla_base::balance::Plan, ControllerError> {
+        let inputs = |image: &Image, server: &ServerConfig| {
+            let gone = self.gone(image, server, now);
+            let space = self.space().update(image, self.session_timeout(), now);
+            let loads = self.space().meter.loads(image, server, now);
+            let image = Arc::new(image.clone());
+            Decision::reply((image, gone, space, loads, server.replication.rebalance))
+        };
+        let (image, gone, space, loads, enabled) = self.run_at(now, inputs).await?;
+        // Many decisions on a large cluster take seconds.
+        let preview =
+            tokio::task::spawn_blocking(move || balance::preview(image, &gone, space, loads));
+        let mut plan = preview
+            .await
+            .map_err(|error| AppendError::Storage(error.to_string()))?;
+        plan.enabled = enabled;
+        Ok(plan)
     }
 
     /// Why moves lacked disk space or met corrupt data at the last call of [`Controller::blocked_repairs`], in phrases for operators.
@@ -310,7 +334,15 @@ impl<L: MetadataLog> Controller<L> {
         let gone = self.gone(image, server, now);
         let was_full = self.sessions().recently_full(image, now);
         let space = self.space().update(image, self.session_timeout(), now);
-        balance::plan(image, &gone, &was_full, space, server.replication.rebalance)
+        let loads = self.space().meter.loads(image, server, now);
+        balance::plan(
+            image,
+            &gone,
+            &was_full,
+            space,
+            &loads,
+            server.replication.rebalance,
+        )
     }
 
     fn session_timeout(&self) -> Duration {

@@ -33,6 +33,7 @@ pub mod elect_leaders;
 mod empty_groups;
 pub mod features;
 pub mod leaders;
+mod load;
 mod log;
 mod memory_log;
 mod partition_moves;

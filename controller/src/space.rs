@@ -12,6 +12,7 @@ use ottla_proto::peer::{DiskUsage, Reservations, ReservedReplica};
 use tokio::time::Instant;
 
 use crate::balance::{Blocked, Cause, Obstacle};
+use crate::load::Meter;
 
 mod ledger;
 
@@ -70,6 +71,7 @@ pub(crate) struct Space {
     cancelled: BTreeMap<GroupId, (NodeId, Instant)>,
     /// See [`crate::Controller::space_problems`].
     pub problems: Vec<String>,
+    pub meter: Meter,
 }
 
 impl Space {
@@ -97,6 +99,7 @@ impl Space {
             self.reserved
                 .extend(usage.held.iter().flat_map(Reservation::all_of));
         }
+        let splits = self.meter.report(image, id, &usage, now);
         if let Some(broker) = image.broker(id) {
             let reporter = Reporter {
                 epoch: broker.epoch,
@@ -111,7 +114,10 @@ impl Space {
             self.update(image, timeout, now);
         }
         let is_member = |group| image.group(group).is_some_and(|g| g.has_replica(id));
-        let mut reply = Reservations::default();
+        let mut reply = Reservations {
+            splits,
+            ..Reservations::default()
+        };
         for reservation in &self.reserved {
             match *reservation {
                 Reservation::Replica(group, broker) if is_member(group) => {

@@ -3,6 +3,7 @@
 //! This crate is internal to Ottla: its items may change in any release.
 
 mod backoff;
+pub mod balance;
 pub mod connector_offsets;
 mod environment;
 pub mod files;

@@ -17,6 +17,36 @@ pub enum Lie {
     None,
     /// What it calls synced is not: a crash forgets it, and keeps only what was there when the lie began.
     NeverSyncs,
+    /// The children of a split get no producer rows.
+    SplitsWithoutProducers,
+    /// A split leaves the rows of the parent behind.
+    SplitsWithoutDeletion,
+}
+
+impl Lie {
+    fn alter(self, ops: &mut Vec<Op>) {
+        // Only a split deletes one log and writes another.
+        let deletes_log = |op: &Op| {
+            matches!(
+                op,
+                Op::DeleteRaft {
+                    from: 0,
+                    to: u64::MAX,
+                    ..
+                }
+            )
+        };
+        if !ops.iter().any(deletes_log) || !ops.iter().any(|op| matches!(op, Op::PutRaft { .. })) {
+            return;
+        }
+        ops.retain(|op| {
+            !matches!(
+                (self, op),
+                (Lie::SplitsWithoutProducers, Op::PutRow { .. })
+                    | (Lie::SplitsWithoutDeletion, Op::DeleteRaft { .. })
+            )
+        });
+    }
 }
 
 #[derive(Default)]
@@ -207,7 +237,7 @@ impl Disk {
             let (ops, done): (Vec<_>, Vec<_>) = waiting.into_iter().unzip();
             platter.unwritten_bytes = 0;
             platter.has_failed |= std::mem::take(&mut platter.fails_next_sync);
-            if platter.lie == Lie::None && !platter.has_failed {
+            if platter.lie != Lie::NeverSyncs && !platter.has_failed {
                 platter.synced.extend(ops);
             }
             (done, platter.has_failed)
@@ -258,7 +288,7 @@ impl DiskStore {
 }
 
 impl Store for DiskStore {
-    fn submit(&self, write: Write) {
+    fn submit(&self, mut write: Write) {
         if let Some(queued) = self.stalled.lock().unwrap().as_mut() {
             return queued.push(write);
         }
@@ -267,6 +297,7 @@ impl Store for DiskStore {
             if platter.life != self.life {
                 return drop(platter);
             }
+            platter.lie.alter(&mut write.ops);
             apply(&self.memory, write.ops.clone());
             platter.unwritten_bytes += platter.count(&write.ops);
             platter.peak_unwritten_bytes =

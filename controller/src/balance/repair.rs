@@ -5,6 +5,7 @@ use ottla_proto::ids::{GroupId, NodeId};
 use ottla_proto::limits::{GROUP_MOVES, RACK_REPAIR_MOVES};
 use ottla_proto::metadata::Group;
 
+use super::model::BYTES;
 use super::{Balancer, Kind, can_move, data_groups, has_majority, is_cordoned, waits_for_room};
 use crate::racks::Rack;
 use crate::space::Fit;
@@ -45,7 +46,17 @@ impl Balancer<'_> {
         let image = self.image;
         let lost = self.lost_racks();
         let mut groups: Vec<_> = data_groups(image).collect();
-        groups.sort_by_key(|group| self.kind(group));
+        // Sources take turns, so that all of them send at once.
+        let mut turns = self.busy.clone();
+        groups.sort_by_cached_key(|group| {
+            let must_move = group.members.iter().any(|id| self.is_retired_or_gone(*id));
+            let turn = group.leader.filter(|_| must_move).map(|leader| {
+                let turn = turns.entry(leader).or_default();
+                *turn += 1;
+                *turn
+            });
+            (self.kind(group), turn)
+        });
         for group in &groups {
             self.replace_members(group, &lost);
             self.note_full_destination(group);
@@ -216,8 +227,12 @@ impl Balancer<'_> {
             self.has_turn(group, *id, limit) && self.space.fit(group, *id) == Fit::Yes
         });
         let kind = self.kind(group);
+        let load = |id: &NodeId| match self.model.is_loaded {
+            true => self.model.deviation(*id)[BYTES],
+            false => self.load(kind, *id) as f64,
+        };
         free.map(|(_, id)| *id)
-            .min_by_key(|id| (self.load(kind, *id), *id))
+            .min_by(|a, b| load(a).total_cmp(&load(b)))
     }
 
     /// A manual reassignment is not redirected from a full disk: it waits for space.

@@ -167,6 +167,7 @@ fn a_broker_that_was_full_is_not_filled_again_until_it_has_rested() {
             &BTreeSet::new(),
             &was_full,
             Ledger::default(),
+            &Loads::default(),
             true,
         );
         let causes: Vec<_> = blocked.keys().map(|o| (o.cause, o.broker)).collect();

@@ -338,7 +338,9 @@ fn size(
     let replicas = || group.leader.iter().chain(group.in_sync.iter());
     let reported = replicas().find_map(|id| {
         let usage = space.usage(*id)?;
-        let DataSize { bytes, bytes_per_s } = find(usage)?;
+        let DataSize {
+            bytes, bytes_per_s, ..
+        } = find(usage)?;
         let seconds = bytes.div_ceil(usage.copy_bytes_per_s.max(1));
         Some(Need {
             bytes,

@@ -50,6 +50,7 @@ impl World {
         let size = |mib: u64| DataSize {
             bytes: mib * MIB,
             bytes_per_s: self.traffic * MIB,
+            appended_bytes: 0,
         };
         let copied = |wanted| size(self.copied * u64::from(self.space.reserved.contains(&wanted)));
         let groups = image.groups().filter(|group| group.has_replica(id));
@@ -69,8 +70,7 @@ impl World {
             groups: groups.collect(),
             partitions: partitions.collect(),
             held: self.held.get(&id).cloned(),
-            is_failing: false,
-            corrupt: Default::default(),
+            ..DiskUsage::default()
         }
     }
 
@@ -84,7 +84,14 @@ impl World {
                 .insert(id, self.space.report(&image, id, usage, SESSION, self.now));
         }
         let ledger = self.space.update(&image, SESSION, self.now);
-        let mut plan = balance::plan(&image, &self.gone, &BTreeSet::new(), ledger, true);
+        let mut plan = balance::plan(
+            &image,
+            &self.gone,
+            &BTreeSet::new(),
+            ledger,
+            &Default::default(),
+            true,
+        );
         for reverted in &plan.reverted {
             self.space.note_reverted(reverted, self.now);
         }

@@ -27,6 +27,8 @@ const LEVEL_2_DYNAMIC: &[&str] = &[
     "log.remote.copy.lag.bytes",
     "log.remote.copy.lag.ms",
     "max.decompressed.message.bytes",
+    "ottla.rebalance.split.bytes",
+    "ottla.rebalance.window.ms",
 ];
 
 /// Topic configs of which release 0.1.0 reads only the default.

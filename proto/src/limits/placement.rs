@@ -55,8 +55,8 @@ pub const PARTITIONS_PER_CLUSTER: usize = 2_000_000;
 pub const PARTITIONS_PER_SMALL_CLUSTER: usize = 200_000;
 pub const PARTITIONS_PER_BROKER: usize = 20_000;
 /// Replication groups of each number of replicas that the controller makes for each broker to lead. Several, so that others
-/// can share what it leads when it is gone, and brokers that come later get their part; docs/internals/decisions/0016-balance.md has
-/// what more would cost. Of a single replica there is one: nobody else can lead it.
+/// can share what it leads when it is gone, and brokers that come later get their part; splits add more.
+/// Of a single replica there is one: nobody else can lead it.
 pub const GROUPS_PER_BROKER: usize = 2;
 /// Automatic moves that one broker sends or receives data for at a time. The less urgent kinds start only below their
 /// lower limits, so they never take all turns from the replacement of a drained or lost broker.

@@ -2,8 +2,16 @@
 
 use super::Limit;
 
-pub(super) static REACHABLE: &[&Limit] = &[&PEER_SESSIONS_LIMIT, &SNAPSHOT_STATES_LIMIT];
+pub(super) static REACHABLE: &[&Limit] = &[
+    &PEER_SESSIONS_LIMIT,
+    &SNAPSHOT_STATES_LIMIT,
+    &SPLIT_GROUPS_LIMIT,
+];
 
+pub static SPLIT_GROUPS_LIMIT: Limit = Limit::new(
+    "split_groups",
+    "Raise ottla.rebalance.split.bytes, add brokers, or enable tiered storage.",
+);
 pub static PEER_SESSIONS_LIMIT: Limit = Limit::new(
     "peer_sessions",
     "Reassign partitions to fewer distinct replica lists, so that the two brokers share fewer Raft groups.",
@@ -146,3 +154,10 @@ pub const SNAPSHOT_REPAIR_WAIT_MS: u64 = 5_000;
 pub const TOMBSTONE_HOLD_MS: u64 = 10_000;
 /// How long the other side of a snapshot transfer may be silent.
 pub const SNAPSHOT_SILENCE_MS: u64 = 30_000;
+
+/// Automatically placed Raft groups per broker, beyond which none of them is split.
+pub const SPLIT_GROUPS_PER_BROKER: usize = 1024;
+/// The most partitions in the second child of a split, so that its record fits a metadata record.
+pub const SPLIT_PARTITIONS: usize = 16_384;
+/// Entries before the checkpoint that the children of a split keep for their followers.
+pub const SPLIT_KEPT_ENTRIES: u64 = 256;

@@ -33,6 +33,7 @@ impl Image {
     pub(super) fn replay_extension(&mut self, config: &Config) -> Replayed {
         match decode(config).ok_or_else(|| impossible("extension record", config.value()))? {
             Kind::Recovery(recovery) => self.replay_recovery(&recovery),
+            Kind::Split(split) => self.replay_split(split),
             Kind::Disconnect(disconnect) => {
                 self.replay_disconnect(disconnect);
                 Ok(())

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::SharedMap;
 use super::records::{Recovery, ScramDecoyKey, SecurityProtocol};
 use super::security::{Acls, ClientQuotas, ScramUsers};
+use super::{SharedMap, Split};
 use crate::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId, replica_id};
 
 /// The metadata quorum's own topic. It is in no image, and no client may create it.
@@ -164,6 +164,7 @@ pub struct Image {
     pub(super) recoveries: SharedMap<(Uuid, i32), Arc<[Recovery]>>,
     pub(super) groups: SharedMap<GroupId, Group>,
     pub(super) replaced: SharedMap<GroupId, Arc<[u64]>>,
+    pub(super) splits: SharedMap<GroupId, Split>,
     pub(super) brokers: SharedMap<NodeId, Arc<Broker>>,
     pub(super) topic_configs: SharedMap<Arc<str>, Arc<ConfigMap>>,
     pub(super) broker_configs: SharedMap<Arc<str>, Arc<ConfigMap>>,
@@ -195,6 +196,7 @@ impl Default for Image {
             recoveries: SharedMap::default(),
             groups: SharedMap::default(),
             replaced: SharedMap::default(),
+            splits: SharedMap::default(),
             brokers: SharedMap::default(),
             topic_configs: SharedMap::default(),
             broker_configs: SharedMap::default(),
@@ -323,9 +325,11 @@ impl Image {
         self.replaced.get(&id).map_or(&[], |replicas| replicas)
     }
 
-    /// Whether the id was given to a group that no longer exists. False for an id that this image has not reached yet.
+    /// Whether the id was given to a group that no longer exists. False for an id that this image has not reached yet,
+    /// and for a group that continues in the children of a split.
     pub fn is_removed_group(&self, id: GroupId) -> bool {
-        id != METADATA_GROUP && id.0 < self.next_group_id && !self.groups.contains_key(&id)
+        let exists = self.groups.contains_key(&id) || self.splits.contains_key(&id);
+        id != METADATA_GROUP && id.0 < self.next_group_id && !exists
     }
 
     /// Groups in id order.

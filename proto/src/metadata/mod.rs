@@ -11,6 +11,7 @@
 //! - `extension.rs`: how the records from `ottla.version` 2 on are stored.
 //! - `disconnects.rs`: orders to end a user's connections.
 //! - `recoveries.rs`: where the logs of recovered partitions ended.
+//! - `splits.rs`: groups that have been split in two.
 //! - `security.rs`: ACLs, SCRAM credentials and client quotas.
 //! - `shared_map.rs`: the map that makes an image cheap to derive from its predecessor.
 //! - `features.rs`: the feature levels that this build knows.
@@ -25,6 +26,7 @@ mod replay;
 mod security;
 mod shared_map;
 mod snapshot;
+mod splits;
 
 pub use disconnects::DISCONNECT_MECHANISM;
 pub use features::{
@@ -41,6 +43,7 @@ pub use replay::{ReplayError, replay_all};
 pub use security::{Acl, Acls, ClientQuotas, QuotaEntity, QuotaName, QuotaValues};
 pub use shared_map::SharedMap;
 pub use snapshot::{partition_move, restore, snapshot};
+pub use splits::Split;
 
 #[cfg(test)]
 mod tests;

@@ -166,6 +166,7 @@ impl Image {
                 Some(_) => {
                     self.groups.remove(&id);
                     self.replaced.remove(&id);
+                    self.prune_splits(id);
                     Ok(())
                 }
             };
@@ -341,7 +342,7 @@ impl Image {
         }
     }
 
-    fn count_partition(&mut self, group: GroupId, change: i32) {
+    pub(super) fn count_partition(&mut self, group: GroupId, change: i32) {
         let group = self.groups.get_mut(&group);
         let group = group.expect("a partition's group exists as long as the partition");
         let count = group.partitions.checked_add_signed(change);

@@ -24,6 +24,7 @@ pub fn snapshot(image: &Image) -> Vec<MetadataRecord> {
     for group in image.groups() {
         push_group(&mut out, group);
     }
+    out.extend(image.splits().map(|(id, split)| split.record(id)));
     for topic in image.topics() {
         push_topic(&mut out, topic);
     }

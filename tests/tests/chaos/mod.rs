@@ -19,6 +19,7 @@ mod real;
 mod replicas;
 mod restores;
 mod round;
+mod splits;
 mod tiers;
 mod vanished;
 mod volumes;

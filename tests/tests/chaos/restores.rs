@@ -26,7 +26,7 @@ const PROBES: &str = "probes";
 const NEW_PROBES: usize = 10;
 
 pub async fn run(mut hosts: Hosts, mut random: Random) {
-    hosts.start().await;
+    super::splits::start(&mut hosts).await;
     let (places, recorder, seed) = (hosts.places(), Recorder::default(), random.number());
     let transport = Tcp::new(places.brokers(), REQUEST_TIMEOUT, &recorder);
     let partitions = hosts.ids().len() as i32;
@@ -47,6 +47,7 @@ pub async fn run(mut hosts: Hosts, mut random: Random) {
     drop(pace);
     println!("{:?}", load.stop().await.check().await);
 
+    super::splits::report(&hosts);
     let kept_until = recorder.now();
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let mut ids = hosts.ids();

@@ -17,6 +17,7 @@ mod placement;
 mod racks;
 mod restarts;
 mod snapshots;
+pub mod splits;
 
 use std::future::Future;
 

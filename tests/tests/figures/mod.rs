@@ -1,6 +1,7 @@
 //! Figures that docs/reference/performance.md tells, each printed by a test that is run on request (`make figures`). Nothing is
 //! asserted of them: compare within one run.
 
+mod balance;
 mod disk;
 mod disk_small;
 mod groups;

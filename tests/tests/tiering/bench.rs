@@ -20,7 +20,7 @@ const RUNS: usize = 3;
 const TASK_INTERVAL: (&str, &str) = ("remote.log.manager.task.interval.ms", "30000");
 
 /// Runs a scenario of the load harness, and returns its report.
-fn loadtest(places: &Places, arguments: &str) -> Value {
+pub fn loadtest(places: &Places, arguments: &str) -> Value {
     let output = Command::new(binary().with_file_name("ottla-loadtest"))
         .args(arguments.split_whitespace())
         .args(["--json", "--no-verify", "--bootstrap", &places.bootstrap()])
@@ -30,7 +30,7 @@ fn loadtest(places: &Places, arguments: &str) -> Value {
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
-fn figure(report: &Value, name: &str) -> f64 {
+pub fn figure(report: &Value, name: &str) -> f64 {
     let figure = report[name].as_f64();
     figure.unwrap_or_else(|| panic!("no {name} in {report}"))
 }

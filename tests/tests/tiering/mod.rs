@@ -1,6 +1,6 @@
 //! Tiered storage, on a directory and on SeaweedFS.
 
-mod bench;
+pub mod bench;
 mod bucket;
 mod clients;
 mod cluster;

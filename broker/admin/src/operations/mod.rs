@@ -1,5 +1,6 @@
 //! What an operator changes on a running cluster, apart from topics, groups, users and ACLs.
 
+pub mod balance;
 pub mod brokers;
 pub mod configs;
 pub mod features;

@@ -8,7 +8,7 @@ use ottla_controller::space::Reservation;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, PartitionId};
 use ottla_proto::limits::{FIRST_COPY_BYTES_PER_S, MOVE_REPORT_MS};
 use ottla_proto::metadata::Image;
-use ottla_proto::peer::{DataSize, DiskUsage, Reservations};
+use ottla_proto::peer::{DataSize, DiskUsage, PartitionSizes, Reservations};
 use ottla_raft::{DiskState, Groups, Usage};
 use tokio::time::{Instant, sleep};
 
@@ -76,11 +76,12 @@ impl UsageReporter {
     pub async fn run(self) {
         let interval =
             Duration::from_millis(self.metadata.config().lifecycle.heartbeat_interval_ms);
-        let (mut meters, mut held) = (Meters::new(), None);
+        let (mut meters, mut held) = (Meters::new(), None::<Reservations>);
         loop {
+            let splits = held.as_ref().map_or(&[][..], |held| &held.splits);
             let usage = DiskUsage {
                 held: held.clone(),
-                ..self.measure(&mut meters)
+                ..self.measure(&mut meters, splits)
             };
             held = match self.controllers.report_usage(usage, interval * 2).await {
                 Ok(reservations) => Some(reservations),
@@ -110,7 +111,7 @@ impl UsageReporter {
             || moving_partitions(&image).any(|(group, _)| self.groups.get(group).is_some())
     }
 
-    fn measure(&self, meters: &mut Meters) -> DiskUsage {
+    fn measure(&self, meters: &mut Meters, splits: &[u32]) -> DiskUsage {
         let (image, now, earlier) = (
             self.metadata.current(),
             Instant::now(),
@@ -127,6 +128,7 @@ impl UsageReporter {
             DataSize {
                 bytes: usage.stored_bytes,
                 bytes_per_s: traffic.bytes_per_s as u64,
+                appended_bytes: usage.appended_bytes,
             }
         };
         let throttle = self.metadata.config().replication.old_records_bytes_per_s;
@@ -160,6 +162,20 @@ impl UsageReporter {
                 usage
                     .partitions
                     .insert(id.0, size(group, Some(id), running.partition_usage(id)));
+            }
+        }
+        for group in splits.iter().filter_map(|id| self.groups.get(GroupId(*id))) {
+            let ids = group.partition_ids();
+            // Traffic takes two measurements.
+            let has_traffic = |id: &PartitionId| earlier.contains_key(&(group.id, Some(*id)));
+            let is_measured = ids.iter().any(has_traffic);
+            let measure =
+                |id: PartitionId| (id.0, size(group.id, Some(id), group.partition_usage(id)));
+            let partitions = ids.into_iter().map(measure).collect();
+            if is_measured {
+                usage
+                    .splits
+                    .insert(group.id.0, PartitionSizes { partitions });
             }
         }
         usage

@@ -15,5 +15,6 @@ pub mod quorum_members;
 pub mod quorum_readiness;
 pub mod reconcile;
 mod recoveries;
+mod splits;
 pub mod storage_failure;
 pub mod voter_changes;

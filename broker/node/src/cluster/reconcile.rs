@@ -7,10 +7,12 @@ use std::time::Duration;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::limits::{GROUP_START_WAIT_MS, MEMBERSHIP_LOOK_MS};
 use ottla_proto::metadata::{self, Image};
-use ottla_raft::{Command, Group, GroupError, Groups, Remains};
+use ottla_raft::{Command, Group, GroupError, Groups, Remains, Role};
 use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::recoveries;
+use crate::cluster::splits::{Children, Splits};
 use crate::controller_client::Controllers;
 use crate::coordinator::Coordinators;
 use crate::metadata::Metadata;
@@ -34,11 +36,16 @@ impl Reconciler {
         let mut config = self.metadata.config();
         let mut first = Some(first);
         let (mut diverged, mut has_diverged) = (self.groups.diverged(), false);
+        let mut splits = Splits::default();
         loop {
             let image = images.borrow_and_update().clone();
             let before = self.reconciled.borrow().clone();
             let newest = self.metadata.config();
-            let regrouped = self.regroup(&before, &image, first.is_some()).await || has_diverged;
+            let children = splits.apply(&self.groups, &image).await;
+            let regrouped = self
+                .regroup(&before, &image, &children, first.is_some())
+                .await
+                || has_diverged;
             self.adopt(&image, &config, &newest, regrouped).await;
             config = newest;
             if let Some(first) = first.take() {
@@ -47,6 +54,7 @@ impl Reconciler {
             self.reconciled.send_replace(image.clone());
             // A group may be left some time after the metadata said so.
             let pause = Duration::from_millis(MEMBERSHIP_LOOK_MS);
+            let retry_at = splits.retry_at();
             has_diverged = tokio::select! {
                 biased;
                 _ = diverged.changed() => true,
@@ -55,6 +63,7 @@ impl Reconciler {
                     Err(_) => return,
                 },
                 () = tokio::time::sleep(pause), if self.is_leaving(&image) => false,
+                () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => false,
             };
         }
     }
@@ -89,20 +98,30 @@ impl Reconciler {
     /// Starts the groups that this node is a member of, and lets go of those whose leader has said that it
     /// is none any more, or which have moved away. Returns whether that affects partitions of the image `before`: then
     /// every topic must be looked at again, and not only the changed ones.
-    async fn regroup(&self, before: &Image, image: &Image, is_first: bool) -> bool {
+    async fn regroup(
+        &self,
+        before: &Image,
+        image: &Image,
+        children: &Children,
+        is_first: bool,
+    ) -> bool {
         let me = self.metadata.node_id();
         let mut regrouped = false;
         for group in image.groups() {
-            let running = self.groups.get(group.id);
+            let (running, role) = (self.groups.get(group.id), children.created.get(&group.id));
             let changed = match (group.members.contains(&me), running) {
+                _ if children.blocked.contains(&group.id) => false,
                 (true, None) => self.start_group(group).await,
                 // What moved away while this node was not there is found once, and goes next time.
-                (false, None) if is_first || group.leaving.contains(&me) => {
+                (false, None) if is_first || role.is_some() || group.leaving.contains(&me) => {
                     self.go_on_leaving(group).await
                 }
                 (false, Some(running)) => self.leave(&running).await,
                 _ => false,
             };
+            if let (Some(Role::Leader), Some(child)) = (role, self.groups.get(group.id)) {
+                child.resume_leadership();
+            }
             regrouped |= changed && before.group(group.id).is_some_and(|g| g.partitions > 0);
         }
         regrouped

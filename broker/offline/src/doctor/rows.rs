@@ -124,7 +124,8 @@ impl Stored {
         for (id, (group, end)) in &self.ends {
             let detail = match catalog.standing(*id) {
                 _ if end.removed => continue,
-                Standing::Placed(placed) if placed != *group => {
+                // A replica is split only after the metadata is.
+                Standing::Placed(placed) if !catalog.image.lineage(*group).contains(&placed) => {
                     format!("stored in Raft group {group}, but the metadata assigns it to {placed}")
                 }
                 Standing::Unknown => {
@@ -159,7 +160,9 @@ impl Stored {
         }
         let led = catalog.image.groups();
         for group in led.filter(|g| g.leader == Some(identity.node_id) && self.is_certain) {
-            let voted = self.groups.get(&group.id).and_then(|g| g.vote_term);
+            let own = self.groups.iter();
+            let own = own.filter(|(id, _)| catalog.image.lineage(**id).contains(&group.id));
+            let voted = own.filter_map(|(_, g)| g.vote_term).max();
             let epoch = group.leader_epoch;
             if voted.is_none_or(|term| (term as i64) < i64::from(epoch)) {
                 let voted = voted.map_or("no vote is stored".into(), |t| {

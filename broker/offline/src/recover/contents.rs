@@ -22,6 +22,7 @@ pub struct Contents {
     pub diverged: BTreeSet<GroupId>,
 }
 
+#[derive(Clone)]
 pub struct Replica {
     pub members: Members,
     pub end: GroupEnd,
@@ -47,11 +48,32 @@ impl Contents {
         });
         let groups = replicas.filter(|(_, replica)| replica.end.last_index.is_some());
         let incomplete = || RecoverError::Unreadable("the metadata log is incomplete".to_owned());
-        Ok(Contents {
+        let contents = Contents {
             image: doctor::read_metadata(&store).ok_or_else(incomplete)?,
             groups: groups.collect(),
             diverged,
-        })
+        };
+        Ok(contents.after_splits())
+    }
+
+    /// A node can stop between the record of a split and the split of its replica.
+    fn after_splits(mut self) -> Contents {
+        for (parent, split) in self.image.splits() {
+            if self.diverged.remove(&parent) {
+                self.diverged.extend(split.children());
+            }
+            let Some(replica) = self.groups.remove(&parent) else {
+                continue;
+            };
+            for child in split.children() {
+                let mut own = replica.clone();
+                own.end
+                    .partitions
+                    .retain(|id, _| split.child_of(*id) == child);
+                self.groups.insert(child, own);
+            }
+        }
+        self
     }
 }
 

@@ -11,7 +11,7 @@ use ottla_node::base::voter_list::VoterRecord;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, METADATA_PARTITION, NodeId};
 use ottla_proto::metadata::{self, Image, MetadataRecord, QUORUM_RESOURCE, records};
 use ottla_raft::verify::Members;
-use ottla_raft::{node_of, takeover};
+use ottla_raft::{node_of, split_replica, takeover};
 use ottla_wire::batch::BatchBuilder;
 use uuid::Uuid;
 
@@ -108,6 +108,9 @@ impl Plan {
         }
         identity.recovering = true;
         identity.write(directory)?;
+        for (parent, split) in image.splits() {
+            split_replica(store, parent, split)?;
+        }
         for id in &self.taken {
             let batch = (*id == METADATA_GROUP).then(|| (METADATA_PARTITION, self.batch(image)));
             takeover::take_over(store, *id, identity.replica_id(), batch)?;

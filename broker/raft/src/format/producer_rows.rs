@@ -126,6 +126,39 @@ impl ProducerRows {
         Op::PutRow { table, key, value }
     }
 
+    /// The writes that copy a page of rows, from after the key `after`, to the first generation of other groups. Also
+    /// returns the page's last key if more rows follow.
+    pub(crate) fn copy_page(
+        &self,
+        store: &dyn Store,
+        after: Option<Bytes>,
+        group_of: impl Fn(PartitionId) -> GroupId,
+    ) -> Result<(Vec<Op>, Option<Bytes>)> {
+        let from = after.map_or_else(|| self.prefix(), |key| end_of(key.to_vec()));
+        let end = end_of(self.prefix());
+        let rows = store.rows(TABLE, &from, &end, 4 * PAGE_BYTES)?;
+        let mut last = rows.last().map(|(key, _)| key.clone());
+        if let Some(key) = &last
+            && store
+                .rows(TABLE, &end_of(key.to_vec()), &end, 1)?
+                .is_empty()
+        {
+            last = None;
+        }
+        let copy = |(key, value): (Bytes, Bytes)| {
+            let own = key.get(8..)?;
+            let group = group_of(PartitionId(u64::from_be_bytes(*own.first_chunk()?)));
+            let generation = 0;
+            let key = [&ProducerRows { group, generation }.prefix(), own].concat();
+            Some(Op::PutRow {
+                table: TABLE,
+                key: key.into(),
+                value,
+            })
+        };
+        Ok((rows.into_iter().filter_map(copy).collect(), last))
+    }
+
     pub(crate) fn delete_partition(&self, partition: PartitionId) -> Op {
         delete_prefix(self.partition_prefix(partition))
     }

@@ -71,7 +71,7 @@ impl PartitionEnd {
 }
 
 /// What a group's rows say.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct GroupEnd {
     pub group: GroupId,
     pub rows: u64,

@@ -310,7 +310,9 @@ impl Group {
             }
             // Who is not in sync any more is told by time alone.
             let look = Duration::from_millis(GROUP_WATCH_MS);
-            let _ = tokio::time::timeout(look, news.changed()).await;
+            if let Ok(Err(_stopped)) = tokio::time::timeout(look, news.changed()).await {
+                return false;
+            }
         }
     }
 

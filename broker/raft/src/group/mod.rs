@@ -8,6 +8,7 @@ pub mod election;
 pub mod members;
 pub mod migration;
 mod recovery;
+mod split;
 mod transactions;
 pub mod trim;
 pub mod usage;
@@ -84,6 +85,8 @@ pub struct Group {
     pub(crate) suspects: Mutex<BTreeMap<u64, Instant>>,
     /// The partitions in which this replica has found corrupt data that is not repaired.
     pub(crate) corrupt: Mutex<Vec<PartitionId>>,
+    /// When this follower last accepted a heartbeat.
+    pub(crate) heartbeat_at: Mutex<Option<Instant>>,
 }
 
 impl Group {

@@ -24,6 +24,9 @@ impl GroupLog {
     pub(crate) fn checkpoint(&self) -> PendingCheckpoint {
         // Submitted under the lock: each checkpoint holds only changes, so they must be written in order.
         let mut applied = lock(&self.applied);
+        if applied.is_sealed {
+            return PendingCheckpoint(oneshot::channel().1);
+        }
         let ops = self.checkpoint_ops(&mut applied);
         let (checkpoint, stored) = (applied.checkpoint.clone(), self.stored_checkpoint.clone());
         let (sender, receiver) = oneshot::channel();

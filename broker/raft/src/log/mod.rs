@@ -15,6 +15,7 @@ pub mod repairs;
 pub mod skip_corrupt;
 pub mod slow_election;
 pub mod snapshot_install;
+pub mod split;
 pub mod storage;
 pub mod truncate;
 
@@ -79,6 +80,8 @@ pub(crate) struct Applied {
     /// See [`GroupLog::persist_commit`].
     committed: Option<LogId>,
     committed_at: Option<Instant>,
+    /// The replica is being split, and writes no more rows.
+    pub(crate) is_sealed: bool,
 }
 
 #[derive(Default)]
@@ -123,6 +126,8 @@ pub(crate) struct GroupLog {
     pub(crate) history: History,
     pub(crate) repairs: Repairs,
     pub(crate) gaps: Gaps,
+    /// Locked until openraft drops the state machine, which can outlive its shutdown.
+    pub(crate) state_machine: Arc<tokio::sync::Mutex<()>>,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -202,6 +207,7 @@ impl GroupLog {
             history: History::default(),
             repairs,
             gaps,
+            state_machine: Arc::default(),
         };
         log.replay_tail()?;
         log.restore_staging()?;
@@ -481,7 +487,8 @@ impl GroupLog {
     }
 
     fn note_committed(&self, applied: &mut Applied, upto: LogId) {
-        if self.is_alone.load(Ordering::Acquire) || applied.committed >= Some(upto) {
+        let is_alone = self.is_alone.load(Ordering::Acquire);
+        if is_alone || applied.is_sealed || applied.committed >= Some(upto) {
             return;
         }
         applied.committed = Some(upto);

@@ -10,6 +10,7 @@ use openraft::storage::{EntryResponder, IOFlushed, LogState, RaftLogReader, Raft
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use ottla_proto::limits::RAFT_READ_BYTES;
+use tokio::sync::OwnedMutexGuard;
 
 use crate::format::rows::Checkpoint;
 use crate::log::GroupLog;
@@ -126,7 +127,17 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
 }
 
 /// The state machine: applying moves high watermarks. Its snapshot is the group's checkpoint.
-pub(crate) struct StateMachine(pub Arc<GroupLog>);
+pub(crate) struct StateMachine {
+    log: Arc<GroupLog>,
+    _running: OwnedMutexGuard<()>,
+}
+
+impl StateMachine {
+    pub(crate) async fn new(log: Arc<GroupLog>) -> StateMachine {
+        let _running = log.state_machine.clone().lock_owned().await;
+        StateMachine { log, _running }
+    }
+}
 
 /// What a received snapshot carries. A sender takes its image only when the transfer begins.
 pub(crate) struct SnapshotData(pub Option<Arc<Image>>);
@@ -136,7 +147,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = CheckpointBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let applied = self.0.applied();
+        let applied = self.log.applied();
         Ok((applied.applied, applied.membership))
     }
 
@@ -146,17 +157,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
-            let outcomes = self.0.apply(&entry);
+            let outcomes = self.log.apply(&entry);
             if let Some(responder) = responder {
                 responder.send(outcomes);
             }
         }
-        self.0.persist_commit_if_due();
+        self.log.persist_commit_if_due();
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
-        CheckpointBuilder(self.0.checkpoint())
+        CheckpointBuilder(self.log.checkpoint())
     }
 
     async fn install_snapshot(
@@ -165,7 +176,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         let empty = || io::Error::new(io::ErrorKind::InvalidData, "a snapshot without data");
-        self.0.install(snapshot.0.ok_or_else(empty)?).await?;
+        self.log.install(snapshot.0.ok_or_else(empty)?).await?;
         metrics::counter!("ottla_raft_snapshots_installed_total").increment(1);
         Ok(())
     }
@@ -173,7 +184,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_current_snapshot(
         &mut self,
     ) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
-        let checkpoint = self.0.applied();
+        let checkpoint = self.log.applied();
         Ok(checkpoint.applied.is_some().then(|| snapshot(&checkpoint)))
     }
 }

@@ -11,6 +11,7 @@ use ottla_log::{StateKey, Store, StoreError, Tag, Trouble};
 use ottla_proto::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId};
 use ottla_proto::limits::GROUP_ENTRY_BYTES;
 use ottla_proto::memory::MemoryShares;
+use ottla_proto::metadata::Split;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
@@ -22,6 +23,7 @@ use crate::log::GroupLog;
 use crate::log::history;
 use crate::log::loss_recovery::{self, Remains};
 use crate::log::slow_election::SlowElection;
+use crate::log::split::{Role, split_replica};
 use crate::log::storage::{LogStorage, StateMachine};
 use crate::log::truncate;
 use crate::model::tuning::{Clock, Tuning};
@@ -70,6 +72,8 @@ pub struct Groups {
     clustered: bool,
     tuning: Tuning,
     checks_history: bool,
+    /// The periodic tasks of all groups count their ticks from here.
+    started: Instant,
 }
 
 impl Groups {
@@ -107,6 +111,7 @@ impl Groups {
             clustered: true,
             tuning,
             checks_history: true,
+            started: Instant::now(),
         }
     }
 
@@ -311,7 +316,7 @@ impl Groups {
             slow_election,
             append_bytes: GROUP_ENTRY_BYTES.min(self.peers.in_flight_bytes),
         };
-        let machine = StateMachine(log.clone());
+        let machine = StateMachine::new(log.clone()).await;
         let lease = Arc::new(Lease::new(replica, self.tuning.lease));
         let room = Arc::new(Room::default());
         let network = Network {
@@ -407,14 +412,15 @@ impl Groups {
             receiving: tokio::sync::Mutex::new(()),
             suspects: Mutex::default(),
             corrupt: Mutex::default(),
+            heartbeat_at: Mutex::default(),
         });
         let (swept, memory) = (Arc::downgrade(&group), self.producers.clone());
         tokio::spawn(producer_eviction::run(swept.clone(), memory.clone()));
         tokio::spawn(producer_expiry::run(swept, memory, clock, expiration));
         if self.clustered {
-            tokio::spawn(failure_detector::run(Arc::downgrade(&group)));
+            tokio::spawn(failure_detector::run(Arc::downgrade(&group), self.started));
         }
-        tokio::spawn(repair::run(Arc::downgrade(&group)));
+        tokio::spawn(repair::run(Arc::downgrade(&group), self.started));
         let mut groups = self.directory.running.write().expect("never poisoned");
         groups.insert(id, group.clone());
         group
@@ -502,6 +508,29 @@ impl Groups {
         let store = self.store.clone();
         off_reactor(move || store.write(truncate::leave(id, &*store)?)).await?;
         Ok(true)
+    }
+
+    /// Stops this node's replica of `parent`, if it runs, and turns it into replicas of the children. Neither child may
+    /// start before this has succeeded.
+    pub async fn split(&self, parent: GroupId, split: &Split) -> Result<Role, GroupError> {
+        let running = {
+            let mut groups = self.directory.running.write().expect("never poisoned");
+            groups.remove(&parent)
+        };
+        match running {
+            Some(group) => group.seal().await?,
+            None if self.stopping.load(Ordering::Acquire) => return Err(GroupError::Stopping),
+            None => {}
+        }
+        let (store, split) = (self.store.clone(), split.clone());
+        let role = off_reactor(move || split_replica(&*store, parent, &split)).await?;
+        // The children have its marker.
+        let diverged = &self.directory.diverged;
+        diverged.send_if_modified(|groups| groups.remove(&parent));
+        if role != Role::None {
+            metrics::counter!("ottla_raft_splits_total").increment(1);
+        }
+        Ok(role)
     }
 
     /// Stops every group after a last checkpoint, so that the next start replays nothing.

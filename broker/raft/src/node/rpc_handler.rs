@@ -27,6 +27,7 @@ use crate::disk::report::Report;
 use crate::format::wire;
 use crate::group::Group;
 use crate::group::directory::Directory;
+use crate::log::lock;
 use crate::model::types::{self, LogId, TypeConfig};
 use crate::node::{heartbeat, snapshot_receive};
 use crate::transport::peers::Peers;
@@ -311,7 +312,10 @@ async fn single_append(
     answers: Answers,
 ) {
     let result = match heartbeat::answer(&group, request).await {
-        Ok(result) => result_of(result, lacks),
+        Ok(result) => {
+            *lock(&group.heartbeat_at) = result.is_ok().then(Instant::now);
+            result_of(result, lacks)
+        }
         Err(why) => append_reply::Result::Failed(why),
     };
     let _ = answers.send(Answer::Append(answer_to(session, 0, result)));
@@ -392,7 +396,9 @@ async fn vote(
 ) -> Result<call_reply::Result, String> {
     let request = wire::vote_request(request).map_err(|e| e.to_string())?;
     if !request.leadership_transfer {
-        if Instant::now() < group.votes_from {
+        // A lease that this replica granted before it started belongs to the holder of its vote, who gives it up by campaigning.
+        let holder = group.log.vote().map(|vote| vote.leader_id().voted_for);
+        if Instant::now() < group.votes_from && holder != Some(request.vote.leader_id().voted_for) {
             return Err(
                 "vote rejected: this replica has just started and may still be bound by a leader lease".to_owned(),
             );

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::group::Group;
 use crate::group::disk_pressure;
+use crate::tasks::heartbeats::{Heartbeats, next_tick};
 use crate::transport::node_of;
 use crate::transport::peers::Presence;
 
@@ -18,13 +19,14 @@ use crate::transport::peers::Presence;
 const FIRST_ROUNDS: u32 = 20;
 
 /// Watches a group until it stops.
-pub(crate) async fn run(group: Weak<Group>) {
+pub(crate) async fn run(group: Weak<Group>, origin: Instant) {
     let Some(mut changes) = group.upgrade().map(|group| group.peers.changes()) else {
         return;
     };
-    let mut state = State::default();
+    let (mut state, period) = (State::default(), Duration::from_millis(GROUP_WATCH_MS));
+    let mut due = next_tick(origin, period);
     loop {
-        let tick = tokio::time::sleep(Duration::from_millis(GROUP_WATCH_MS));
+        let tick = tokio::time::sleep_until(due);
         let changed = tokio::select! {
             biased;
             changed = changes.changed() => match changed {
@@ -38,12 +40,14 @@ pub(crate) async fn run(group: Weak<Group>) {
             return;
         }
         if changed {
+            state.heartbeats.set_idle(&group, false);
             group.end_lease_if_cut_off();
             group.look_for_room(group.role().0);
             group.exempt_needed_voters();
             group.replace_gone_leader().await;
         } else {
             state.tick(&group).await;
+            due = next_tick(origin, period);
         }
     }
 }
@@ -54,6 +58,7 @@ struct State {
     lost_term: Option<u64>,
     /// Since when this replica has been seen to lead a term that it has handed over.
     handing_over: Option<(u64, Instant)>,
+    heartbeats: Heartbeats,
     purged: u64,
     next_retry: Option<Instant>,
     next_look: Option<Instant>,
@@ -62,6 +67,7 @@ struct State {
 impl State {
     async fn tick(&mut self, group: &Arc<Group>) {
         let (leads, term) = group.role();
+        let is_idle = self.heartbeats.tick(group, leads).await;
         if leads {
             group.look_at_followers(term);
             if group.leader_epoch().is_none() {
@@ -72,7 +78,9 @@ impl State {
             self.notice_refusal(group, term).await;
         } else {
             (self.lost_term, self.handing_over) = (None, None);
-            group.replace_silent_leader().await;
+            if !is_idle {
+                group.replace_silent_leader().await;
+            }
         }
         group.look_for_room(leads);
         group.exempt_needed_voters();

@@ -32,6 +32,7 @@ use crate::group::corruption::unreadable;
 use crate::log::GroupLog;
 use crate::off_reactor;
 use crate::replication::snapshot_send::TransferError;
+use crate::tasks::heartbeats::next_tick;
 use pieces::Taking;
 pub(crate) use pieces::answer;
 
@@ -66,10 +67,10 @@ struct Damage {
 }
 
 /// Heals a group's partitions until the group stops.
-pub(crate) async fn run(group: Weak<Group>) {
+pub(crate) async fn run(group: Weak<Group>, origin: Instant) {
     let mut healer = Healer::default();
     loop {
-        tokio::time::sleep(Duration::from_millis(HEAL_LOOK_MS)).await;
+        tokio::time::sleep_until(next_tick(origin, Duration::from_millis(HEAL_LOOK_MS))).await;
         let Some(group) = group.upgrade() else { return };
         if group.raft.metrics().borrow_watched().running_state.is_err() {
             return;

@@ -14,5 +14,6 @@ mod reconnect;
 mod replication;
 mod simulation;
 mod slow_disk;
+mod splits;
 mod stalled;
 mod transactions;

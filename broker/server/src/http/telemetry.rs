@@ -54,6 +54,7 @@ const COUNTERS: &[&str] = &[
     "ottla_scrub_passes_total",
     "ottla_raft_log_reversions_total",
     "ottla_raft_snapshots_installed_total",
+    "ottla_raft_splits_total",
     "ottla_raft_snapshots_sent_total",
     "ottla_raft_term_changes_total",
     "ottla_unsupported_requests_total",

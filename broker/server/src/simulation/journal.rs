@@ -39,6 +39,7 @@ pub struct Counts {
     pub assignments: u64,
     /// Records that the share group accepted or rejected.
     pub shared: u64,
+    pub splits: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -52,6 +53,7 @@ impl std::ops::AddAssign for Counts {
         self.transactions += other.transactions;
         self.assignments += other.assignments;
         self.shared += other.shared;
+        self.splits += other.splits;
     }
 }
 

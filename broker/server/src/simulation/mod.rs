@@ -23,7 +23,7 @@
 //! | Storm | connection attempts, failed control calls and log lines stay within the limits of `costs.rs` |
 //! | Stuck | when all is well again, everything that was asked for happens, and all nodes come to the same |
 //!
-//! Every third seed has tiered storage, and the rules of `bucket.rs`.
+//! Every third seed has tiered storage, and the rules of `bucket.rs`. Most seeds with spare brokers have `splits.rs`.
 //! `volumes.rs`, `disks.rs` and `restores.rs` have further kinds of history, with their own rules.
 //!
 //! `make sim SEEDS=N` runs N seeds, `make sim SEED=S` one, and shows where its history is.
@@ -38,6 +38,7 @@ mod journal;
 mod judge;
 mod process;
 mod restores;
+mod splits;
 mod tests;
 mod volumes;
 mod world;
@@ -129,6 +130,13 @@ fn shape(seed: u64) -> (NodeId, NodeId) {
     }
 }
 
+fn has_splits(seed: u64, broken: Broken) -> bool {
+    use ottla_simulation::Lie::{NeverSyncs, None};
+    let (voters, size) = shape(seed);
+    size > voters
+        && (!matches!(broken.disks, None | NeverSyncs) || broken == WHOLE && seed / 10 % 4 != 3)
+}
+
 async fn simulate(seed: u64, broken: Broken) -> Outcome {
     let (voters, size) = shape(seed);
     let is_tiered = broken.bucket != bucket::Bug::None || (broken == WHOLE && seed % 3 == 1);
@@ -139,6 +147,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
             &[]
         },
         bucket: is_tiered.then(|| FaultyStore::new(seed, broken.bucket)),
+        splits: has_splits(seed, broken),
         ..Options::default()
     };
     let world = World::with(seed, voters, size, broken, options);
@@ -151,6 +160,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         stuck(&world, "no topic could be made");
         return end(&world);
     }
+    splits::prepare(&mut client, soon).await;
     // The injected bugs here concern the other clients, and their tests run many seeds.
     let mut workload = match broken == WHOLE {
         true => start_workload(&mut client, soon).await,
@@ -230,6 +240,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         let patience = if broken == WHOLE { SETTLE } else { PROGRESS };
         bucket::judge(&world, store, Instant::now() + patience).await;
     }
+    splits::judge(&world).await;
     finish(&world, Instant::now() + SETTLE).await;
     judge::compare_indexes(&world).await;
     judge::find_topics(&world, &made);

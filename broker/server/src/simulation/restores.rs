@@ -14,14 +14,14 @@ use uuid::Uuid;
 
 use super::clients::{self, Client, Operator, PARTITIONS, Simulated, TOPIC};
 use super::volumes::pause;
-use super::world::{BEGAN_MS, World};
+use super::world::{BEGAN_MS, Options, World};
 use super::{
-    Broken, Outcome, RECOVERY, SETTLE, block_on, end, in_time, judge, plan, read_workload, shape,
-    start_workload, stuck,
+    Broken, Outcome, RECOVERY, SETTLE, block_on, end, has_splits, in_time, judge, plan,
+    read_workload, shape, splits, start_workload, stuck,
 };
 
 /// More than a history creates.
-const GROUPS: u32 = 100;
+const GROUPS: u32 = 300;
 
 pub fn run(seed: u64, broken: Broken) -> Outcome {
     block_on(simulate(seed, broken))
@@ -29,7 +29,11 @@ pub fn run(seed: u64, broken: Broken) -> Outcome {
 
 async fn simulate(seed: u64, broken: Broken) -> Outcome {
     let (mut random, (voters, size)) = (Random::new(seed), shape(seed));
-    let world = World::new(seed, voters, size, broken);
+    let options = Options {
+        splits: has_splits(seed, broken),
+        ..Options::default()
+    };
+    let world = World::with(seed, voters, size, broken, options);
     world.nodes().for_each(|node| world.start(node));
     let watching = tokio::spawn(judge::watch(world.clone()));
     let (mut client, soon) = (Client::new(&world, 100), Instant::now() + SETTLE);
@@ -39,6 +43,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         stuck(&world, "the topic could not be created");
         return end(&world);
     }
+    splits::prepare(&mut client, soon).await;
     let workload = start_workload(&mut client, soon).await;
     sleep(Duration::from_secs(1)).await;
     // Only on a small cluster do a partition's old and new replicas always overlap, so that a snapshot has it.
@@ -94,6 +99,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     if let Err(why) = judge::settle(&world, Instant::now() + SETTLE).await {
         stuck(&world, &why);
     }
+    splits::judge(&world).await;
     judge::compare_indexes(&world).await;
     watching.abort();
     end(&world)

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_node::cluster::preferred_leader;
 use ottla_proto::ids::NodeId;
-use ottla_simulation::child;
+use ottla_simulation::{Lie as DiskLie, child};
 use ottla_tests::lies::Lie;
 use tokio::time::Instant;
 use tracing_subscriber::EnvFilter;
@@ -138,12 +138,14 @@ const BROKEN: &[(&str, Broken)] = &[
             ..WHOLE
         },
     ),
+    ("never-syncs", disks(DiskLie::NeverSyncs)),
     (
-        "never-syncs",
-        Broken {
-            disks: ottla_simulation::Lie::NeverSyncs,
-            ..WHOLE
-        },
+        "splits-without-producers",
+        disks(DiskLie::SplitsWithoutProducers),
+    ),
+    (
+        "splits-without-deletion",
+        disks(DiskLie::SplitsWithoutDeletion),
     ),
     (
         "trusts-volumes",
@@ -179,6 +181,10 @@ const fn bucket(bucket: Bug) -> Broken {
     Broken { bucket, ..WHOLE }
 }
 
+const fn disks(disks: DiskLie) -> Broken {
+    Broken { disks, ..WHOLE }
+}
+
 const fn lying(lie: Lie) -> Broken {
     Broken { lie, ..WHOLE }
 }
@@ -195,6 +201,7 @@ fn written(outcome: &Outcome) -> String {
         transactions,
         assignments,
         shared,
+        splits,
     } = outcome.counts;
     let violations: Vec<_> = outcome
         .violations
@@ -202,7 +209,7 @@ fn written(outcome: &Outcome) -> String {
         .map(|v| v.to_string().replace('\n', "\t"))
         .collect();
     format!(
-        "{acknowledged} {commits} {elections} {crashes} {generations} {operations} {transactions} {assignments} {shared}\n{}\n{}\n{}",
+        "{acknowledged} {commits} {elections} {crashes} {generations} {operations} {transactions} {assignments} {shared} {splits}\n{}\n{}\n{}",
         violations.len(),
         violations.join("\n"),
         outcome.history
@@ -231,6 +238,7 @@ fn read(whole: String) -> Answer {
         transactions: next(),
         assignments: next(),
         shared: next(),
+        splits: next(),
     };
     let violations = lines.next().and_then(|n| n.parse().ok());
     let violations = lines.take(violations.expect("a number")).map(str::to_owned);
@@ -321,6 +329,7 @@ fn promises_are_kept() {
         all.transactions / 5,
         all.assignments / 4,
         all.shared / 10,
+        all.splits,
     ];
     for count in seen.into_iter().chain(done) {
         assert!(count >= seeds, "too little happened: {all:?}");
@@ -422,6 +431,12 @@ fn a_bucket_that_breaks_its_promises_is_found() {
     is_found("loses-uploads", &["LostObject"]);
     is_found("refuses-uploads", &["NotTiered"]);
     is_found("keeps-deleted", &["Orphan"]);
+}
+
+#[test]
+fn a_faulty_split_is_found() {
+    is_found("splits-without-producers", &["Duplicate"]);
+    is_found("splits-without-deletion", &["Unsplit"]);
 }
 
 #[test]

@@ -52,6 +52,7 @@ pub struct Options {
     pub budget_bytes: Option<u64>,
     pub settings: &'static [&'static str],
     pub bucket: Option<FaultyStore>,
+    pub splits: bool,
 }
 
 pub struct World {
@@ -409,6 +410,11 @@ impl World {
                 .settings
                 .iter()
                 .map(|setting| setting.to_string()),
+        );
+        set.extend(
+            self.options
+                .splits
+                .then(|| super::splits::SETTING.to_owned()),
         );
         let loaded = ServerConfig::load(None, [], &set);
         loaded.unwrap_or_else(|e| panic!("{e}")).0

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use ottla_admin::health::{self, BrokerState, Health};
+use ottla_admin::operations::balance;
 use ottla_admin::problems::Diagnosis;
 use ottla_admin::{Result, controllers};
 use ottla_proto::config::QuorumVoter;
@@ -20,6 +21,8 @@ pub enum Command {
     Health(super::health::Options),
     /// Show the cluster's id, controllers and brokers.
     Info,
+    /// Show each broker's load, and the splits and moves that would even it out. Changes nothing.
+    Balance,
     /// Make a running controller a voter of the metadata quorum.
     AddController {
         /// Its node id, and the address of its controller listener.
@@ -52,6 +55,10 @@ pub async fn run(command: Command, context: &Context) -> Result<ExitCode> {
             let health = health::check(&context.cluster).await?;
             output::warn(&health.warnings);
             context.show(&health, || info(&health))?;
+        }
+        Command::Balance => {
+            let plan = balance::plan(&context.cluster).await?;
+            context.show(&plan, || super::balance::report(&plan))?;
         }
         Command::AddController { controller } => {
             controllers::add(&context.cluster, &controller).await?;

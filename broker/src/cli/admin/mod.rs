@@ -1,7 +1,8 @@
 //! The commands that operate a running cluster: one module for each noun.
 
 mod acl;
-pub mod broker;
+pub mod balance;
+mod broker;
 mod change;
 mod cluster;
 mod configs;

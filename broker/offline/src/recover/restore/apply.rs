@@ -3,7 +3,7 @@
 //! The node's origin tells how far that is: the plan's former origin before, its new one afterwards, and the new one with
 //! [`UNFINISHED`] in between.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_log::Store;
 use ottla_node::base::identity::{Identity, IdentityError, cluster_name, format_at};
@@ -13,6 +13,7 @@ use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId, replica_id};
 use ottla_proto::limits::LEADER_EPOCHS_PER_GROUP;
 use ottla_proto::metadata::records::{Recovery, extension};
 use ottla_proto::metadata::{self, Image, MetadataRecord, OTTLA_VERSION};
+use ottla_raft::split_replica;
 use ottla_raft::takeover::restore::{continue_group, discard, follow, replace_metadata};
 
 use super::plan::{NodePlan, Takeover};
@@ -91,20 +92,18 @@ impl Plan {
 
     /// The groups other than the metadata quorum whose replica a node deletes.
     pub(super) fn discarded(&self, node: NodeId) -> Result<Vec<GroupId>, RestoreError> {
-        let own = self.node(node)?;
+        let (own, image) = (self.node(node)?, self.metadata.decode()?);
         let is_taken = |id: &u32| {
             self.groups
                 .get(id)
                 .is_some_and(|takeover| takeover.node == node)
         };
-        let ids = own
-            .ends
-            .keys()
-            .filter(|id| !is_taken(id) && !own.follows.contains_key(*id));
-        Ok(ids
-            .map(|id| GroupId(*id))
-            .filter(|id| *id != METADATA_GROUP)
-            .collect())
+        let stored = own.ends.keys().flat_map(|id| image.lineage(GroupId(*id)));
+        let mut ids: BTreeSet<_> = stored.collect();
+        ids.retain(|id| {
+            *id != METADATA_GROUP && !is_taken(&id.0) && !own.follows.contains_key(&id.0)
+        });
+        Ok(ids.into_iter().collect())
     }
 
     /// Changes a store that no group runs on. `save` makes the identity durable. A second call finishes an interrupted one,
@@ -146,7 +145,10 @@ impl Plan {
                 .or_default()
                 .push((partition.id, partition.epoch_base));
         }
-        // First, because a new group takes its partitions from a replica that is discarded.
+        for (parent, split) in image.splits() {
+            split_replica(store, parent, split)?;
+        }
+        // Before the others, because a new group takes its partitions from a replica that is discarded.
         for (id, takeover) in self.taken(me) {
             let served = partitions.remove(&id).unwrap_or_default();
             continue_group(

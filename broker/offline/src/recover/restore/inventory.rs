@@ -159,6 +159,27 @@ impl Inventory {
     }
 }
 
+impl Inventory {
+    /// As it will be once the node has made the splits of `image`.
+    pub(super) fn after_splits(&self, image: &Image) -> Inventory {
+        let mut after = self.clone();
+        for (parent, split) in image.splits() {
+            let replica = after.groups.remove(&parent.0);
+            let Some(replica) = replica.filter(|replica| replica.end.is_some()) else {
+                continue;
+            };
+            for child in split.children() {
+                let is_own = |id: &u64| split.child_of(PartitionId(*id)) == child;
+                let mut own = replica.clone();
+                own.partitions.retain(|id, _| is_own(id));
+                own.transactions.retain(|id, _| is_own(id));
+                after.groups.entry(child.0).or_insert(own);
+            }
+        }
+        after
+    }
+}
+
 pub fn read_metadata(store: &dyn Store) -> Option<Arc<Image>> {
     let (mut follower, mut next) = (None, Some(0));
     while let Some(from) = next.take() {

@@ -35,6 +35,11 @@ pub enum RestoreError {
     #[error("no inventory belongs to a broker, so there are no records to restore")]
     NoBroker,
     #[error(
+        "node {0} has Raft group {1} from a split that the newest readable metadata lacks. Use an earlier snapshot of \
+         that node, or a later one of another node"
+    )]
+    UnknownSplit(NodeId, GroupId),
+    #[error(
         "there are two inventories of node {0}. Use only that of the data directory that it will start on"
     )]
     Duplicate(NodeId),

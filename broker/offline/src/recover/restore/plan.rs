@@ -81,14 +81,18 @@ impl Plan {
         id: Uuid,
         now_ms: i64,
     ) -> Result<(Plan, Report), RestoreError> {
-        let volumes = Volumes::new(inventories)?;
+        let stored = Volumes::new(inventories)?;
+        stored.check_splits_known()?;
+        let split = inventories.iter().map(|i| i.after_splits(&stored.image));
+        let split: Vec<_> = split.collect();
+        let volumes = Volumes::new(&split)?;
         volumes.check_complete(lost)?;
         let controller = volumes.controller(controller)?;
         let mut report = Report::new(&volumes, lost, controller);
         let placement = Placement::new(&volumes, &mut report, now_ms)?;
 
         let nodes = volumes.nodes.keys().copied().chain([controller]);
-        let nodes = nodes.map(|node| (node, NodePlan::new(volumes.nodes.get(&node).copied(), id)));
+        let nodes = nodes.map(|node| (node, NodePlan::new(stored.nodes.get(&node).copied(), id)));
         let mut nodes: BTreeMap<_, _> = nodes.collect();
         let takeover = |node, group, source| Takeover {
             node,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_node::base::identity::{cluster_name, list};
-use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId};
+use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId, PartitionId};
 use ottla_proto::metadata::{Image, Partition};
 use uuid::Uuid;
 
@@ -159,6 +159,18 @@ impl<'a> Volumes<'a> {
             true => Ok(()),
             false => Err(RestoreError::Missing(list(&Vec::from_iter(missing)))),
         }
+    }
+
+    /// Fails if a replica comes from a split that no readable metadata has. The restore would delete its partitions.
+    pub fn check_splits_known(&self) -> Result<(), RestoreError> {
+        let exists = |id: &u64| self.image.partition_by_id(PartitionId(*id)).is_some();
+        for (group, replicas) in self.replicas.range(self.image.next_group_id()..) {
+            let mut replicas = replicas.iter();
+            if let Some((node, _)) = replicas.find(|(_, r)| r.partitions.keys().any(exists)) {
+                return Err(RestoreError::UnknownSplit(*node, *group));
+            }
+        }
+        Ok(())
     }
 
     fn check_known(&self, flag: &'static str, node: NodeId) -> Result<NodeId, RestoreError> {

@@ -1,7 +1,8 @@
 //! ListPartitionReassignments v0 (KIP-455): the partitions whose groups move, as the active controller knows
 //! it. Partitions that do not move, or do not exist, are left out.
 //!
-//! The message of a successful response says why moves are blocked, one reason per line.
+//! The message of a successful response says why moves are blocked, one reason per line. A request with the tagged field
+//! [`PLAN_TAG`] also gets the balancer's plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,9 @@ use kafka_protocol::messages::{
     BrokerId, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_base::balance::PLAN_TAG;
 use ottla_controller::reassignments::{self, Reassignment};
+use tokio::time::Instant;
 
 use super::RequestContext;
 use super::errors::{NONE, Refusal};
@@ -22,7 +25,7 @@ use crate::kafka::services::Services;
 
 pub(super) async fn handle(
     services: &Services,
-    _: &RequestContext,
+    context: &RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     if !services.metadata.is_leader() {
@@ -32,7 +35,18 @@ pub(super) async fn handle(
     let found = reassignments::list(&services.metadata.current(), asked.as_ref());
 let problems = services.controller.space_problems();
 let message = (!problems.is_empty()).then(|| StrBytes::from_string(problems.join("\n")));
-response(found).with_error_message(message)
+let response = response(found).with_error_message(message);
+    if !request.unknown_tagged_fields.contains_key(&PLAN_TAG) {
+        return response;
+    }
+    context.wait_for_place(services).await;
+    match services.controller.balance_plan(Instant::now()).await {
+        Ok(plan) => {
+            let json = serde_json::to_vec(&plan).expect("a plan is plain data");
+            response.with_unknown_tagged_field(PLAN_TAG, json.into())
+        }
+        Err(_) => refused(ResponseError::NotController.into()),
+    }
 }
 
 fn named(topics: Vec<ListPartitionReassignmentsTopics>) -> BTreeMap<String, BTreeSet<i32>> {

@@ -105,9 +105,25 @@ pub(super) static DEFS: &[ConfigDef] = &[
     boolean(
         "ottla.rebalance.enable",
         "true",
-        "Whether replicas are reassigned automatically to brokers that have fewer, such as new ones. \
+        "Whether Raft groups are split and reassigned automatically to spread load over all brokers, such as new ones. \
          Rack violations are repaired regardless. Specific to Ottla.",
     )
+    .cluster_wide(),
+    long(
+        "ottla.rebalance.split.bytes",
+        "107374182400",
+        "Size above which a Raft group of several partitions is split, if there are more brokers than it has \
+         replicas. Specific to Ottla.",
+    )
+    .valid(Valid::AtLeast(1))
+    .cluster_wide(),
+    long(
+        "ottla.rebalance.window.ms",
+        "1800000",
+        "Time over which the balancer averages traffic. It balances by load once it has observed every Raft group for \
+         a tenth of this time. Specific to Ottla.",
+    )
+    .valid(Valid::AtLeast(1000))
     .cluster_wide(),
     class_unset(
         "replica.selector.class",

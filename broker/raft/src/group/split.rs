@@ -1,0 +1,47 @@
+//! Ends a group that is split, and lets its leader continue in the children.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_base::Backoff;
+use ottla_log::StoreError;
+use tokio::time::{Instant, sleep};
+
+use crate::group::Group;
+use crate::log::lock;
+
+/// The followers split their replicas at about the same time as the leader.
+const FIRST_RETRY: Duration = Duration::from_millis(4);
+
+impl Group {
+    /// Stops the replica. When this returns, all its writes are stored and none follows.
+    pub(crate) async fn seal(&self) -> Result<(), StoreError> {
+        self.lease.hand_over(self.role().1);
+        self.shutdown().await;
+        drop(self.log.state_machine.lock().await);
+        lock(&self.log.applied).is_sealed = true;
+        for partition in self.log.partitions() {
+            partition.begin_life();
+            partition.wake();
+        }
+        self.log.write(Vec::new()).await
+    }
+
+    /// For a child of a group that this node led. The followers' promises were made to this node, so they vote for it
+    /// without waiting.
+    pub fn resume_leadership(self: &Arc<Self>) {
+        let (group, (_, term)) = (Arc::downgrade(self), self.role());
+        let mut backoff = Backoff::new(FIRST_RETRY, self.tuning.heartbeat / 2);
+        let deadline = self.votes_from;
+        tokio::spawn(async move {
+            while let Some(group) = group.upgrade()
+                && group.role() == (false, term)
+                && Instant::now() < deadline
+            {
+                let _ = group.raft.trigger().elect(true).await;
+                drop(group);
+                sleep(backoff.next_exact_delay()).await;
+            }
+        });
+    }
+}

@@ -1,0 +1,355 @@
+//! The real balancer, space ledger and traffic meter against brokers that only report sizes and copy at a fixed rate.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_base::balance::{BrokerLoad, Plan};
+use ottla_proto::config::ServerConfig;
+use ottla_proto::ids::{GroupId, NodeId, PartitionId};
+use ottla_proto::limits::FIRST_COPY_BYTES_PER_S;
+use ottla_proto::metadata::{Group, Image, MetadataRecord, OTTLA_VERSION, records};
+use ottla_proto::peer::{DataSize, DiskUsage, PartitionSizes, Reservations};
+use tokio::time::Instant;
+
+use super::preview::{brokers, completion, preview};
+use super::{data_groups, plan};
+use crate::space::{Reservation, Space};
+use crate::tests::{ClusterImage, server};
+
+pub const GB: u64 = 1_000_000_000;
+const SESSION: Duration = Duration::from_secs(9);
+/// What a destination writes at most, in bytes per second.
+const RECEIVE_RATE: f64 = 400e6;
+const DISK_BYTES: u64 = 16_000 * GB;
+
+pub struct World {
+    pub cluster: ClusterImage,
+    pub server: ServerConfig,
+    racks: i32,
+    space: Space,
+    started: Instant,
+    elapsed: Duration,
+    /// The bytes and bytes per second of each partition. Retention keeps the bytes constant.
+    partitions: BTreeMap<PartitionId, (u64, u64)>,
+    copied: BTreeMap<GroupId, f64>,
+    held: BTreeMap<NodeId, Reservations>,
+    gone: BTreeSet<NodeId>,
+    pub moved_bytes: u64,
+    /// The brokers that have sent and received data.
+    pub sources: BTreeSet<NodeId>,
+    pub receivers: BTreeSet<NodeId>,
+}
+
+impl World {
+    /// `racks` 0: brokers have none.
+    pub fn new(brokers: i32, racks: i32) -> World {
+        let mut world = World {
+            cluster: ClusterImage::default(),
+            server: server(&[]),
+            racks,
+            space: Space::default(),
+            started: Instant::now(),
+            elapsed: Duration::ZERO,
+            partitions: BTreeMap::new(),
+            copied: BTreeMap::new(),
+            held: BTreeMap::new(),
+            gone: BTreeSet::new(),
+            moved_bytes: 0,
+            sources: BTreeSet::new(),
+            receivers: BTreeSet::new(),
+        };
+        world.grow_to(brokers);
+        world
+            .cluster
+            .replay(vec![crate::features::record(OTTLA_VERSION, 2)]);
+        world
+    }
+
+    pub fn grow_to(&mut self, brokers: i32) {
+        for id in self.cluster.image().brokers().count() as i32 + 1..=brokers {
+            let rack = (self.racks > 0).then(|| format!("rack-{}", id % self.racks));
+            self.cluster.add_broker(id, rack.as_deref());
+        }
+    }
+
+    /// With three replicas. `load` gives each partition's bytes and bytes per second.
+    pub fn create(&mut self, name: &str, count: i32, mut load: impl FnMut(usize) -> (u64, u64)) {
+        self.cluster.create(name, count, 3);
+        let image = self.cluster.image();
+        let partitions = image.topic(name).unwrap().partitions.iter().enumerate();
+        self.partitions
+            .extend(partitions.map(|(index, p)| (p.id, load(index))));
+    }
+
+    /// Decides every `step` until nothing has changed for the averaging window. Returns the time of the last change.
+    pub fn converge(&mut self, step: Duration) -> Duration {
+        let (start, mut last) = (self.elapsed, self.elapsed);
+        while self.elapsed - last < Duration::from_secs(1800) {
+            assert!(
+                self.elapsed - start < step * 20_000,
+                "balancing does not end"
+            );
+            if self.step(step) {
+                last = self.elapsed;
+            }
+        }
+        last - start
+    }
+
+    /// Returns how long it takes until no group has the broker as a member.
+    pub fn rebuild(&mut self, lost: NodeId) -> Duration {
+        self.cluster.fence(lost);
+        self.gone.insert(lost);
+        (self.sources, self.receivers) = Default::default();
+        let start = self.elapsed;
+        while data_groups(&self.cluster.image()).any(|group| group.has_replica(lost)) {
+            assert!(
+                self.elapsed - start < Duration::from_secs(100 * 3600),
+                "the rebuild does not end"
+            );
+            self.step(Duration::from_secs(15));
+        }
+        self.elapsed - start
+    }
+
+    pub fn brokers(&mut self) -> Vec<BrokerLoad> {
+        let (image, now) = (self.cluster.image(), self.started + self.elapsed);
+        brokers(
+            &image,
+            &self.gone,
+            &self.space.meter.loads(&image, &self.server, now),
+        )
+    }
+
+    /// The largest deviation from the mean, relative to it.
+    pub fn spread(&mut self, of: impl Fn(&BrokerLoad) -> u64) -> f64 {
+        let loads: Vec<_> = self.brokers().iter().map(|b| of(b) as f64).collect();
+        let mean = loads.iter().sum::<f64>() / loads.len() as f64;
+        loads
+            .iter()
+            .map(|load| (load / mean - 1.0).abs())
+            .fold(0.0, f64::max)
+    }
+
+    pub fn preview(&mut self) -> Plan {
+        let (image, now) = (self.cluster.image(), self.started + self.elapsed);
+        let loads = self.space.meter.loads(&image, &self.server, now);
+        let ledger = self.space.update(&image, SESSION, now);
+        preview(image, &self.gone, ledger, loads)
+    }
+
+    /// Returns whether anything is changing.
+    pub fn step(&mut self, step: Duration) -> bool {
+        self.elect();
+        let (image, now) = (self.cluster.image(), self.started + self.elapsed);
+        let contents = self.contents(&image);
+        self.report(&image, &contents, now);
+        let loads = self.space.meter.loads(&image, &self.server, now);
+        let ledger = self.space.update(&image, SESSION, now);
+        let enabled = self.server.replication.rebalance;
+        let plan = plan(
+            &image,
+            &self.gone,
+            &BTreeSet::new(),
+            ledger,
+            &loads,
+            enabled,
+        );
+        self.space.meter.request_splits(&plan.splits);
+        let has_decided = !plan.decision.records.is_empty() || !plan.splits.is_empty();
+        self.cluster.apply(plan.decision);
+        self.elapsed += step;
+        self.copy(&contents, step) || has_decided
+    }
+
+    fn size(&self, id: PartitionId) -> DataSize {
+        let (bytes, bytes_per_s) = self.partitions[&id];
+        DataSize {
+            bytes,
+            bytes_per_s,
+            appended_bytes: bytes + bytes_per_s * self.elapsed.as_secs(),
+        }
+    }
+
+    fn contents(&self, image: &Image) -> BTreeMap<GroupId, (DataSize, Vec<PartitionId>)> {
+        let mut contents: BTreeMap<_, (DataSize, Vec<_>)> = BTreeMap::new();
+        for partition in image.topics().flat_map(|topic| &topic.partitions) {
+            let (size, (sum, ids)) = (
+                self.size(partition.id),
+                contents.entry(partition.group).or_default(),
+            );
+            sum.bytes += size.bytes;
+            sum.bytes_per_s += size.bytes_per_s;
+            sum.appended_bytes += size.appended_bytes;
+            ids.push(partition.id);
+        }
+        contents
+    }
+
+    fn report(
+        &mut self,
+        image: &Image,
+        contents: &BTreeMap<GroupId, (DataSize, Vec<PartitionId>)>,
+        now: Instant,
+    ) {
+        let live = image.brokers().filter(|broker| !broker.fenced);
+        let mut reports: BTreeMap<_, _> = live
+            .map(|broker| (broker.id, DiskUsage::default()))
+            .collect();
+        for (group, (size, _)) in contents {
+            let group = image.group(*group).unwrap();
+            for id in group.replicas() {
+                let bytes = match group.home().contains(&id) {
+                    true => size.bytes,
+                    false => self.copied.get(&group.id).map_or(0, |bytes| *bytes as u64),
+                };
+                if let Some(report) = reports.get_mut(&id) {
+                    report
+                        .groups
+                        .insert(group.id.0, DataSize { bytes, ..*size });
+                }
+            }
+        }
+        for (id, mut usage) in reports {
+            let stored: u64 = usage.groups.values().map(|size| size.bytes).sum();
+            usage.room_bytes = Some(DISK_BYTES.saturating_sub(stored));
+            usage.copy_bytes_per_s = FIRST_COPY_BYTES_PER_S;
+            usage.held = self.held.get(&id).cloned();
+            for group in usage.held.iter().flat_map(|held| &held.splits) {
+                let ids = contents
+                    .get(&GroupId(*group))
+                    .into_iter()
+                    .flat_map(|(_, ids)| ids);
+                let partitions = ids.map(|id| (id.0, self.size(*id))).collect();
+                usage.splits.insert(*group, PartitionSizes { partitions });
+            }
+            self.held
+                .insert(id, self.space.report(image, id, usage, SESSION, now));
+        }
+    }
+
+    /// The preferred member leads if it has the data. Otherwise the others take turns, as Raft's elections make them.
+    fn elect(&mut self) {
+        let image = self.cluster.image();
+        let elect = |group: &Group| {
+            let mut in_sync = group.home().to_vec();
+            in_sync.retain(|id| !self.gone.contains(id));
+            let preferred = in_sync
+                .contains(&group.members[0])
+                .then_some(group.members[0]);
+            let other = in_sync[group.id.0 as usize % in_sync.len()];
+            let leader = group
+                .leader
+                .filter(|_| group.is_moving())
+                .or(preferred)
+                .or(group.leader)
+                .unwrap_or(other);
+            (group.leader != Some(leader)).then(|| {
+                MetadataRecord::LeaderChange(records::LeaderChange {
+                    group_id: group.id.0,
+                    leader,
+                    leader_epoch: group.leader_epoch + 1,
+                    in_sync,
+                })
+            })
+        };
+        self.cluster
+            .replay(data_groups(&image).filter_map(elect).collect());
+    }
+
+    /// Each leader divides its rate among the moves that have a reservation. Returns whether any move is left.
+    fn copy(
+        &mut self,
+        contents: &BTreeMap<GroupId, (DataSize, Vec<PartitionId>)>,
+        step: Duration,
+    ) -> bool {
+        let image = self.cluster.image();
+        let reserved: BTreeSet<_> = self.held.values().flat_map(Reservation::all_of).collect();
+        let moves = data_groups(&image).filter_map(|group| {
+            let to = group
+                .adding()
+                .find(|to| reserved.contains(&Reservation::Replica(group.id, *to)))?;
+            Some((group, group.leader?, to))
+        });
+        let moves: Vec<_> = moves.collect();
+        let mut done = Vec::new();
+        for &(group, from, to) in &moves {
+            let sending = moves.iter().filter(|(_, other, _)| *other == from).count() as f64;
+            let receiving = moves.iter().filter(|(_, _, other)| *other == to).count() as f64;
+            let rate = (FIRST_COPY_BYTES_PER_S as f64 / sending).min(RECEIVE_RATE / receiving);
+            let (copied, bytes) = (
+                self.copied.entry(group.id).or_default(),
+                contents[&group.id].0.bytes,
+            );
+            *copied += rate * step.as_secs_f64();
+            self.sources.insert(from);
+            self.receivers.insert(to);
+            if *copied >= bytes as f64 {
+                self.copied.remove(&group.id);
+                self.moved_bytes += bytes;
+                done.extend(completion(&image, group));
+            }
+        }
+        self.cluster.replay(done);
+        data_groups(&image).any(Group::is_moving)
+    }
+}
+
+/// 200 led partitions per broker of three sizes, in total `stored` bytes per broker and a week's worth of traffic.
+pub fn filled(brokers: i32, racks: i32, stored: u64) -> World {
+    let mut world = World::new(brokers, racks);
+    let mean = stored / 3 / 200;
+    for topic in 0..10 {
+        world.create(&format!("t{topic}"), 20 * brokers, |index| {
+            let bytes = mean * [1, 1, 2, 2, 4][(index * 7919 / 13 + topic) % 5] / 2;
+            (bytes, bytes / (7 * 86_400) * [1, 5, 10][topic % 3])
+        });
+    }
+    world
+}
+
+#[test]
+#[ignore = "a benchmark: make bench-balance"]
+fn figures_of_rebuilds_and_growth() {
+    let (step, minutes) = (Duration::from_secs(120), |time: Duration| {
+        time.as_secs() / 60
+    });
+    for (brokers, racks) in [(30, 0), (30, 3), (300, 3)] {
+        let mut unsplit = filled(brokers, racks, 10_000 * GB);
+        unsplit.server = server(&["ottla.rebalance.enable=false"]);
+        unsplit.converge(step);
+        let mut world = filled(brokers, racks, 10_000 * GB);
+        let time = world.converge(step);
+        println!(
+            "{brokers} brokers of 10 TB, {racks} racks (simulated): balanced in {} h, copying {:.2} of the data, into {} groups \
+             per broker; bytes within {:.2} of the mean, writes {:.2}, leader writes {:.2}, leaders {:.2}",
+            minutes(time) / 60,
+            world.moved_bytes as f64 / (brokers as u64 * 10_000 * GB) as f64,
+            world.brokers()[0].groups,
+            world.spread(|b| b.stored_bytes),
+            world.spread(|b| b.replicated_bytes_per_second),
+            world.spread(|b| b.leader_bytes_per_second),
+            world.spread(|b| b.leader_partitions),
+        );
+        let (stored, time) = (world.brokers()[0].stored_bytes, world.rebuild(1));
+        println!(
+            "  rebuild of {} GB: {} min from {} sources to {} receivers; without splits {} min",
+            stored / GB,
+            minutes(time),
+            world.sources.len(),
+            world.receivers.len(),
+            minutes(unsplit.rebuild(1)),
+        );
+    }
+    let mut world = filled(30, 3, 10_000 * GB);
+    world.converge(step);
+    world.moved_bytes = 0;
+    world.grow_to(39);
+    let time = world.converge(step);
+    let new: u64 = world.brokers()[30..].iter().map(|b| b.stored_bytes).sum();
+    println!(
+        "30 brokers grown to 39 (simulated): {} h, copying {:.2} times what the new ones hold; bytes within {:.2} of the mean",
+        minutes(time) / 60,
+        world.moved_bytes as f64 / new as f64,
+        world.spread(|b| b.stored_bytes),
+    );
+}
