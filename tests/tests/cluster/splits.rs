@@ -65,7 +65,7 @@ async fn groups_split_and_spread_under_load_as_planned() {
         let mut load = Load::start(cluster.places(), "splits", SHAPE, &mut random).await;
         let pace = load.pace(100);
         grow(&mut cluster, 5).await;
-        let dynamic = "broker alter --default --config";
+        let dynamic = "broker alter --defaults --config";
         ottla(
             &cluster,
             &format!("{dynamic} ottla.rebalance.split.bytes=1000"),

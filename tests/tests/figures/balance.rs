@@ -93,7 +93,7 @@ async fn the_pause_of_a_split() {
         if splits {
             let configs =
                 "--config ottla.rebalance.split.bytes=1 --config ottla.rebalance.enable=true";
-            ottla(&cluster, &format!("broker alter --default {configs}"));
+            ottla(&cluster, &format!("broker alter --defaults {configs}"));
         }
         let report = producer.await.expect("the producer ends");
         let [p99, max] = ["p99_ms", "max_ms"].map(|name| figure(&report, name));
@@ -127,7 +127,7 @@ async fn idle_groups() {
     for limit in [u32::MAX, 1] {
         ottla(
             &cluster,
-            &format!("broker alter --default --config ottla.rebalance.split.bytes={limit}"),
+            &format!("broker alter --defaults --config ottla.rebalance.split.bytes={limit}"),
         );
         let mut quiet = 0;
         while quiet < 3 {
