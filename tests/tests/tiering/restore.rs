@@ -1,12 +1,16 @@
 //! Backups, and `ottla recover bucket` (docs/operate/restore-from-bucket.md).
 
+mod adoption;
 mod backups;
 mod clusters;
 mod damage;
+mod report;
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
+use std::time::SystemTime;
 
 use ottla_tests::batch::{Batch, Record, now_ms};
 use ottla_tests::broker::{Broker, binary};
@@ -16,6 +20,7 @@ use ottla_tests::places::{Places, settled};
 
 use super::{Bucket, Log};
 
+const ADOPTED: &str = "ottla.remote.storage.adopted.clusters";
 const INTERVAL: &str = "ottla.remote.backup.interval.ms";
 const KEY: &str = "ottla.remote.backup.encryption.key";
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -85,6 +90,15 @@ fn destroy(node: &mut Broker) {
     }
 }
 
+/// An adopted cluster must have been stopped for some minutes.
+fn age_markers(bucket: &Bucket) {
+    for key in bucket.keys().iter().filter(|key| key.contains("/brokers/")) {
+        let file = File::open(bucket.path().join(key)).expect("a marker");
+        file.set_modified(SystemTime::UNIX_EPOCH)
+            .expect("its time changes");
+    }
+}
+
 fn doctor(node: &Broker) {
     succeeded(
         Command::new(binary())
@@ -142,6 +156,12 @@ fn backup_keys(bucket: &Bucket, suffix: &str) -> Vec<String> {
     let mut keys = bucket.keys();
     keys.retain(|key| key.contains("/backups/") && key.ends_with(suffix));
     keys
+}
+
+/// Writes the file that a crash during a backup's upload leaves in a directory store.
+fn leave_partial_upload(bucket: &Bucket) {
+    let key = format!("{}#7", backup_keys(bucket, ".part")[0]);
+    bucket.write(&key, b"a partial upload");
 }
 
 /// The broker epoch and sequence number in the key of a backup's object.

@@ -12,7 +12,7 @@ const PREFIX: &str = "restore-";
 #[error(
     "node {node} was restored with plan {plan}, and this data directory was not. Run `ottla recover restore` on it with \
      that plan or, if the plan does not include it, start on an empty directory; see \"Restore a cluster\" in \
-     docs/operate/recover.md"
+     docs/operate/recover.md. After `ottla recover bucket`, all brokers need the same --plan"
 )]
 pub struct NotRestored {
     node: NodeId,

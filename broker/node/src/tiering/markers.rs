@@ -1,6 +1,7 @@
 //! Decides whether this broker may change the bucket. Each broker keeps a counter in its database and in the name of a
 //! marker object; see "Markers" in decision 55.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use ottla_base::Backoff;
 use ottla_base::problems::{Problem, SubjectType};
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{REMOTE_FAILURE_REPORT_MS, REMOTE_MARKER_MS};
-use ottla_tier::{Index, Listed};
+use ottla_tier::{Home, Index, Listed, RemoteError};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
@@ -17,6 +18,8 @@ use super::context::{Context, Failure, Permission};
 
 const ROW: &str = "remote-marker";
 const ADOPTED: &str = "ottla.remote.storage.adopted.clusters";
+/// Among a cluster's markers, this prefix and a name say which cluster has adopted it.
+const ADOPTED_BY: &str = "adopted-by.";
 /// After this many marker intervals a permission ends, and a cluster without a new marker counts as stopped.
 const MISSED_MARKERS: u32 = 3;
 
@@ -168,7 +171,14 @@ async fn check(
     let bucket = context.bucket();
     let directory = directory(&context.cluster);
     let parse = |listed: &Listed| Marker::parse(listed.key.rsplit('/').next()?);
-    let markers = Vec::from_iter(bucket.list(&directory).await?.iter().filter_map(parse));
+    let listed = bucket.list(&directory).await?;
+    let markers = Vec::from_iter(listed.iter().filter_map(parse));
+    if let Some(adopter) = listed.iter().find_map(adopter_of) {
+        return Err(Obstacle::Fenced(
+            format!("cluster {adopter} has adopted its objects"),
+            "Stop this cluster. To keep it instead, stop that one for good, and delete its adopted-by marker from the bucket.",
+        ));
+    }
     let own = Vec::from_iter(
         markers
             .iter()
@@ -253,8 +263,31 @@ fn has_own_objects(context: &Context) -> bool {
     })
 }
 
+fn adopter_of(marker: &Listed) -> Option<&str> {
+    marker.key.rsplit('/').next()?.strip_prefix(ADOPTED_BY)
+}
+
+/// Whether this cluster can be a copy of that one: they have the same id, or a tiered topic in common.
+async fn is_related(context: &Context, name: &str) -> Result<bool, RemoteError> {
+    let id = |cluster: &str| cluster.rsplit_once('-').map(|(id, _)| id.to_owned());
+    if id(name) == id(&context.cluster) {
+        return Ok(true);
+    }
+    let directory = Home::topics_directory(name);
+    let topics = context.bucket().directories(&directory).await?;
+    let image = context.metadata.current();
+    Ok(topics
+        .iter()
+        .filter_map(|topic| topic.parse::<Uuid>().ok())
+        .any(|topic| image.topic_by_id(topic).is_some()))
+}
+
 async fn adopt(context: &Context) -> Result<(Vec<Arc<str>>, Vec<Problem>), Obstacle> {
-    let (mut clusters, mut problems) = (vec![context.cluster.clone()], Vec::new());
+    let (own, bucket) = (&*context.cluster, context.bucket());
+    let (mut stopped, mut problems) = (BTreeMap::new(), Vec::new());
+    let unmanaged = |name: &str, cause: &str, remedy: &str| {
+        problem(context, "remote_objects_unmanaged", cause, remedy).in_part(name)
+    };
     let config = context.metadata.config();
     let names = config.values().get(ADOPTED).unwrap_or_default().split(',');
     for name in names
@@ -263,22 +296,58 @@ async fn adopt(context: &Context) -> Result<(Vec<Arc<str>>, Vec<Problem>), Obsta
     {
         let running_since_ms =
             context.topics.now_ms() - i64::from(MISSED_MARKERS) * REMOTE_MARKER_MS as i64;
-        let markers = context.bucket().list(&directory(name)).await?;
-        let cause = match markers.iter().map(|marker| marker.modified_ms).max() {
-            None => format!(
-                "the adopted cluster {name} is not in {}",
-                context.bucket().name()
-            ),
+        let markers = bucket.list(&directory(name)).await?;
+        let last_ms = markers
+            .iter()
+            .filter(|marker| adopter_of(marker).is_none())
+            .map(|marker| marker.modified_ms)
+            .max();
+        let cause = match last_ms {
+            None => format!("the adopted cluster {name} is not in {}", bucket.name()),
             Some(ms) if ms > running_since_ms => {
                 format!("the adopted cluster {name} has run in the last three minutes")
             }
             Some(_) => {
-                clusters.push(name.into());
+                stopped.insert(name.to_owned(), markers);
                 continue;
             }
         };
         let remedy = format!("Stop that cluster, or correct {ADOPTED}.");
-        problems.push(problem(context, "remote_objects_unmanaged", &cause, &remedy).in_part(name));
+        problems.push(unmanaged(name, &cause, &remedy));
+    }
+    let mut clusters = vec![context.cluster.clone()];
+    for (name, markers) in &stopped {
+        // A copy with its original's settings must not delete the objects that the original has adopted.
+        let other = markers
+            .iter()
+            .filter_map(adopter_of)
+            .find(|adopter| *adopter != own && !stopped.contains_key(*adopter));
+        if let Some(other) = other {
+            let cause = format!("cluster {other} has already adopted {name}");
+            let remedy = format!(
+                "Remove {name} from {ADOPTED}. Once {other} is gone for good, list both instead."
+            );
+            problems.push(unmanaged(name, &cause, &remedy));
+            continue;
+        }
+        let is_adopted = markers.iter().any(|marker| adopter_of(marker) == Some(own));
+        if !is_adopted {
+            if !is_related(context, name).await? {
+                let cause = format!(
+                    "cluster {name} has another id, and no tiered topic in common with this one"
+                );
+                let remedy = format!(
+                    "Remove it from {ADOPTED}. If it is gone for good, delete its directory in the bucket."
+                );
+                problems.push(unmanaged(name, &cause, &remedy));
+                continue;
+            }
+            let key = format!("{}/{ADOPTED_BY}{own}", directory(name));
+            bucket
+                .put(&key, vec![Bytes::from_static(b"ottla\n")])
+                .await?;
+        }
+        clusters.push(name.as_str().into());
     }
     Ok((clusters, problems))
 }

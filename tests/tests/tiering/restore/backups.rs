@@ -176,3 +176,18 @@ async fn a_failing_backup_is_a_problem() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partial_upload_of_a_backup_is_deleted() {
+    within(TEST_SECONDS, "a crash", async {
+        let bucket = Bucket::directory();
+        let mut broker = start(&bucket, &[OFTEN]).await;
+        wait_for_backups(&bucket, 1).await;
+        broker.kill9();
+        leave_partial_upload(&bucket);
+        broker.restart().await;
+        wait_for_backups(&bucket, 1).await;
+        assert!(!is_in_backups(&bucket, "a partial upload"));
+    })
+    .await;
+}

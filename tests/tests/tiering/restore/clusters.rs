@@ -1,8 +1,5 @@
 //! Whole clusters are destroyed and restored.
 
-use std::fs::File;
-use std::time::SystemTime;
-
 use ottla_tests::client::CALL_WAIT;
 use ottla_tests::cluster::Cluster;
 use ottla_tests::history::Recorder;
@@ -16,7 +13,6 @@ use super::super::{
 use super::*;
 use crate::registry::support::Rest;
 
-const ADOPTED: &str = "ottla.remote.storage.adopted.clusters";
 const SHARED: &[(&str, &str)] = &[
     OFTEN,
     (KEY, SECRET),
@@ -223,12 +219,7 @@ async fn three_brokers_are_restored_and_then_restored_again_as_one() {
             adopted.contains(original) && adopted.contains(plan),
             "{adopted}"
         );
-        // An adopted cluster must have been stopped for some minutes.
-        for key in bucket.keys().iter().filter(|key| key.contains("/brokers/")) {
-            let file = File::open(bucket.path().join(key)).expect("a marker");
-            file.set_modified(SystemTime::UNIX_EPOCH)
-                .expect("its time changes");
-        }
+        age_markers(&bucket);
         alone.set(ADOPTED, adopted);
         // The first sweep waits for a round without a retention check.
         alone.set("log.retention.check.interval.ms", "1000");

@@ -13,6 +13,7 @@ mod secrets;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_base::Backoff;
@@ -158,12 +159,6 @@ impl Backups<'_> {
         }
     }
 
-    async fn own_objects(&self) -> Result<Listing, RemoteError> {
-        let (context, node) = (self.context, self.context.metadata.node_id());
-        let directory = format!("{}/{node}", manifest::directory(&context.cluster));
-        Listing::read(context.bucket(), &directory).await
-    }
-
     /// Backs up the partitions that this broker leads. The live broker with the lowest id adds the metadata, and deletes
     /// obsolete backups.
     async fn write(&mut self) -> Result<Option<String>, RoundError> {
@@ -188,7 +183,7 @@ impl Backups<'_> {
         let mut round = Round {
             writer: parts.writer(&context.cluster, id, part_bytes),
             store: &context.store,
-            listing: self.own_objects().await?,
+            listing: tidy_listing(context, &own_directory(context)).await?,
             now_ms: context.topics.now_ms(),
             reuse_ms: BACKUP_REUSE_MS.min(erasure_ms / REUSES_PER_ERASURE),
             before: self.copies.clone(),
@@ -220,23 +215,58 @@ impl Backups<'_> {
         Ok(incomplete)
     }
 
-    /// Backups that are not renewed would keep deleted records.
+    /// Backups that are not renewed would keep deleted records. An adoption can take effect later, so this never ends.
     async fn turn_off(self) {
-        let mut backoff = backoff();
+        let (mut backoff, mut done) = (backoff(), Vec::new());
         loop {
             self.wait_until_open().await;
-            let delete = async {
-                let listing = self.own_objects().await?;
-                let own = listing.objects().filter(|(_, id, _)| !id.is_plan());
-                let keys = Vec::from_iter(own.map(|(key, ..)| key.clone()));
-                self.context.bucket().delete(&keys).await
-            };
-            match delete.await {
-                Ok(()) => return,
-                Err(_) => sleep(backoff.next_exact_delay()).await,
+            let is_done = delete_all(self.context, &mut done).await.is_ok();
+            if is_done {
+                backoff.reset();
+                sleep(self.context.marker_interval()).await;
+            } else {
+                sleep(backoff.next_exact_delay()).await;
             }
         }
     }
+}
+
+fn own_directory(context: &Context) -> String {
+    let directory = manifest::directory(&context.cluster);
+    format!("{directory}/{}", context.metadata.node_id())
+}
+
+/// Lists a directory that no upload goes to. Partial files are deleted first, because a listing hides them.
+async fn tidy_listing(context: &Context, directory: &str) -> Result<Listing, RemoteError> {
+    context.bucket().delete_partial_uploads(directory).await?;
+    Listing::read(context.bucket(), directory).await
+}
+
+/// Deletes the backups of this broker, of removed brokers and of adopted clusters. `done` has the clusters that are finished.
+async fn delete_all(context: &Context, done: &mut Vec<Arc<str>>) -> Result<(), RoundError> {
+    for cluster in context.owned_clusters()? {
+        if done.contains(&cluster) {
+            continue;
+        }
+        let directory = manifest::directory(&cluster);
+        let idle = match cluster == context.cluster {
+            true => own_directory(context),
+            false => directory.clone(),
+        };
+        context.bucket().delete_partial_uploads(&idle).await?;
+        let listing = Listing::read(context.bucket(), &directory).await?;
+        let (image, mut keys) = (context.metadata.current(), Vec::new());
+        for (key, id, _) in listing.objects() {
+            let is_ours = id.node == context.metadata.node_id() || image.broker(id.node).is_none();
+            if cluster != context.cluster || (is_ours && !id.is_plan()) {
+                keys.push(key.clone());
+            }
+        }
+        context.check_open()?;
+        context.bucket().delete(&keys).await?;
+        done.push(cluster);
+    }
+    Ok(())
 }
 
 /// A partition that cannot be read keeps its older backups, and does not hold up the others. Returns one such error.
@@ -280,7 +310,7 @@ async fn delete_obsolete(context: &Context, image: &Image) -> Result<(), RoundEr
     let mut keys = catalog.obsolete(image);
     for cluster in context.owned_clusters()? {
         if cluster != context.cluster && catalog.covers(image) {
-            let listing = Listing::read(bucket, &manifest::directory(&cluster)).await?;
+            let listing = tidy_listing(context, &manifest::directory(&cluster)).await?;
             keys.extend(listing.objects().map(|(key, ..)| key.clone()));
         }
     }

@@ -72,7 +72,8 @@ impl Round<'_> {
             let epochs = state.epochs.clone();
             Some(Tiered { log, epochs })
         });
-        if topic.config.cleanup_compact {
+        // A broker's default can make a tiered topic compacted. A copy of its local records would lack its history.
+        if topic.config.cleanup_compact && !replica.has_remote_only_records() {
             // A Connect config topic has one partition.
             let may_withhold = topic.partitions() == 1 && !self.writer.encrypts();
             self.copy(&mut entry, replica, leader_epoch, may_withhold)

@@ -147,6 +147,12 @@ async fn restore(config: &ServerConfig, args: &BucketArgs) -> Result<(), BucketE
         Some(name) => Plan::read(parts, name).await?,
         None => None,
     };
+    if plan.is_some() && (args.cluster.is_some() || !args.brokers.is_empty() || args.accept_loss) {
+        say(
+            "Warning: this data directory already has a plan, so --cluster, --brokers and --accept-loss have no effect. \
+             To make another plan, empty the directory.\n",
+        );
+    }
     if former
         .as_ref()
         .is_some_and(|identity| !identity.origin.ends_with(UNFINISHED))

@@ -55,7 +55,14 @@ impl Source {
                 .max();
             if last.is_some() || !catalog.corrupt.is_empty() {
                 let last = last.map_or("corrupt".to_owned(), utc_text);
-                let _ = write!(lines, "\n  {cluster}  last backup: {last}");
+                let is_plan =
+                    catalog.corrupt.is_empty() && catalog.manifests.keys().all(BackupId::is_plan);
+                let what = if is_plan {
+                    "plan of a restore"
+                } else {
+                    "last backup"
+                };
+                let _ = write!(lines, "\n  {cluster}  {what}: {last}");
                 found.extend(
                     wanted
                         .is_none_or(|name| name == cluster)
@@ -122,6 +129,34 @@ impl Source {
                 .map(Arc::from)
                 .collect(),
         })
+    }
+
+    /// The partitions with objects that were added to their topics after the backup of the metadata.
+    async fn newer_partitions(&self, search: &Search<'_>) -> Result<Vec<String>, BucketError> {
+        let (bucket, mut names) = (search.reader.bucket(), Vec::new());
+        let directory = Home::topics_directory(&self.cluster);
+        let topics = Vec::from_iter(
+            search
+                .topics
+                .iter()
+                .filter_map(|id| self.image.topic_by_id(*id)),
+        );
+        let listings = stream::iter(topics).map(|topic| {
+            let path = format!("{directory}/{}", topic.id);
+            async move { (topic, bucket.directories(&path).await) }
+        });
+        let mut listings = listings.buffered(PARTITIONS_AT_ONCE);
+        while let Some((topic, indexes)) = listings.next().await {
+            for index in indexes? {
+                if index
+                    .parse::<usize>()
+                    .is_ok_and(|at| at >= topic.partitions.len())
+                {
+                    names.push(format!("{}-{index}", topic.name));
+                }
+            }
+        }
+        Ok(names)
     }
 
     /// Clients may have seen the leader epochs of a later move, or of an earlier restore from the same backup.
@@ -215,7 +250,9 @@ pub async fn make(
         continuations.insert(partition.entry.home, continuation);
     }
     let new_image = metadata::restored(image, &brokers, &continuations, now_ms)?;
-    let report = table(source, &restored) + &summary(source, &restorer.search, &restored, &brokers);
+    let newer = source.newer_partitions(&restorer.search).await?;
+    let report =
+        table(source, &restored) + &summary(source, &restorer.search, &restored, &newer, &brokers);
     if args.dry_run {
         return Ok(report);
     }
@@ -286,6 +323,7 @@ fn summary(
     source: &Source,
     search: &Search,
     restored: &[(&Arc<Topic>, Restored)],
+    newer_partitions: &[String],
     brokers: &BTreeSet<NodeId>,
 ) -> String {
     let (image, cluster) = (&source.image, &source.cluster);
@@ -318,6 +356,20 @@ fn summary(
         warnings.push(format!(
             "these topic ids have objects but are not in the metadata, and are not restored: {}",
             list(&unknown)
+        ));
+    }
+    if !newer_partitions.is_empty() {
+        warnings.push(format!(
+            "these partitions have objects but are not in the metadata, and are not restored: {}",
+            list(newer_partitions)
+        ));
+    }
+    let without_backup = restored.iter().filter(|(_, r)| r.backup.is_none()).count();
+    if without_backup > 0 {
+        warnings.push(format!(
+            "{without_backup} of {} partitions have no backup, and get only what their tiered objects hold. Unless they are \
+             new, check that {cluster}/backups is complete",
+            restored.len()
         ));
     }
     let mut inherited = BTreeSet::from_iter(
