@@ -5,6 +5,7 @@ mod bucket;
 mod clients;
 mod cluster;
 mod deletion;
+mod edge_cases;
 mod log;
 mod mistakes;
 mod oracle;
