@@ -77,7 +77,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     let options = Options {
         budget_bytes: (!broken.ignores_disks).then_some(BUDGET_BYTES),
         settings: SETTINGS,
-        bucket: None,
+        ..Options::default()
     };
     let world = World::with(seed, voters, size, broken, options);
     world.nodes().for_each(|node| world.start(node));

@@ -1,8 +1,8 @@
 //! The commands that operate a running cluster: one module for each noun.
 
 mod acl;
-pub mod balance;
-mod broker;
+mod balance;
+pub mod broker;
 mod change;
 mod cluster;
 mod configs;
