@@ -35,6 +35,10 @@ fn figure(report: &Value, name: &str) -> f64 {
     figure.unwrap_or_else(|| panic!("no {name} in {report}"))
 }
 
+fn medians(runs: &[[f64; 3]]) -> [f64; 3] {
+    [0, 1, 2].map(|at| median(runs.iter().map(|run| run[at]).collect()))
+}
+
 /// Appends this many megabytes.
 async fn fill(log: &mut Log, megabytes: f64) {
     let (topic, records) = (&log.topic, (megabytes * 1000.0) as u64);
@@ -46,8 +50,10 @@ async fn fill(log: &mut Log, megabytes: f64) {
     log.end = log.offset(LATEST).await;
 }
 
-/// Produces with librdkafka to a new broker. Returns the report, and the share of the bytes that was uploaded.
-async fn produce(bucket: Option<&Bucket>, rate: &str) -> (Value, f64) {
+/// Produces with librdkafka to a new broker, at this many MB/s or else at the maximum.
+/// Returns the report, and the share of the bytes that was uploaded.
+async fn produce(bucket: Option<&Bucket>, rate: Option<f64>) -> (Value, f64) {
+    const PARTITIONS: i32 = 8;
     let mut broker = Broker::prepare(&[TASK_INTERVAL]);
     let metrics = Metrics::enable(&mut broker);
     if let Some(bucket) = bucket {
@@ -55,24 +61,20 @@ async fn produce(bucket: Option<&Bucket>, rate: &str) -> (Value, f64) {
         broker.set("remote.log.storage.system.enable", "true");
     }
     broker.restart().await;
-    // Small objects, so that uploads run throughout a short measurement.
+    // Each partition fills an object in half a second, so that uploads run throughout a short measurement.
+    let object_bytes = rate.map_or(64.0, |rate| rate / 2.0 / f64::from(PARTITIONS)) * MB;
     let enable = bucket.is_some().to_string();
     let topic = Topic {
         name: "loadtest",
-        partitions: 8,
+        partitions: PARTITIONS,
         configs: &[
             ("remote.storage.enable", &enable),
-            ("segment.bytes", "16777216"),
+            ("segment.bytes", &format!("{object_bytes:.0}")),
         ],
     };
     let places = Places::from(broker.address);
-    places
-        .any()
-        .await
-        .unwrap()
-        .create_topic(topic)
-        .await
-        .unwrap();
+    let mut connection = places.any().await.unwrap();
+    connection.create_topic(topic).await.unwrap();
     // Otherwise the system writes the previous run's files during this one.
     let synced = Command::new("sync")
         .arg("--file-system")
@@ -82,23 +84,25 @@ async fn produce(bucket: Option<&Bucket>, rate: &str) -> (Value, f64) {
     let report = loadtest(
         &places,
         &format!(
-            "produce --client librdkafka --command-property enable.idempotence=false --partitions 8 \
-             --warmup-seconds 1.5 --seconds {} --rate {rate} --pid {}",
-            3.5 * scale(),
+            "produce --client librdkafka --command-property enable.idempotence=false --partitions {PARTITIONS} \
+             --warmup-seconds 1.5 --seconds {} --rate {} --pid {}",
+            6.0 * scale(),
+            rate.map_or("max".to_owned(), |rate| rate.to_string()),
             broker.pid()
         ),
     );
     let upload = [("direction", "upload")];
     let uploaded = metrics.value("ottla_remote_bytes_total", &upload).await;
     let written = metrics.value("ottla_log_write_bytes_total", &[]).await;
+    assert!(bucket.is_none() || uploaded > 0.0, "nothing was uploaded");
     (report, uploaded / written)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a benchmark: make bench-tiering"]
 async fn producing_at_half_the_maximum_rate() {
-    let maximum = figure(&produce(None, "max").await.0, "mb_per_s");
-    let rate = format!("{:.0}", maximum / 2.0);
+    let maximum = figure(&produce(None, None).await.0, "mb_per_s");
+    let rate = Some(maximum / 2.0);
     println!("the maximum is {maximum:.0} MB/s");
     let names = ["off", "directory", "SeaweedFS"];
     let buckets = [None, Some(Bucket::directory()), Some(Bucket::s3())];
@@ -106,10 +110,16 @@ async fn producing_at_half_the_maximum_rate() {
     for run in 0..RUNS {
         for turn in 0..names.len() {
             let which = (run + turn) % names.len();
-            let (report, uploaded) = produce(buckets[which].as_ref(), &rate).await;
-            let [rate, p99] = ["mb_per_s", "p99_ms"].map(|name| figure(&report, name));
+            let (report, uploaded) = produce(buckets[which].as_ref(), rate).await;
+            let [rate, p99, cpu] =
+                ["mb_per_s", "p99_ms", "broker_cpu_s_per_gb"].map(|name| figure(&report, name));
             let (name, percent) = (names[which], 100.0 * uploaded);
-            println!("{name}: {rate:.0} MB/s, p99 {p99:.1} ms, {percent:.0}% uploaded");
+            println!(
+                "{name}: {rate:.0} MB/s, p99 {p99:.1} ms, {cpu:.2} CPU s/GB, {percent:.0}% uploaded"
+            );
+            if buckets[which].is_some() && uploaded < 0.8 {
+                println!("  uploads fell behind, so this run understates their cost");
+            }
             reports[which].push(report);
         }
     }
@@ -142,6 +152,13 @@ fn download(urls: &[String]) -> f64 {
     began.elapsed().as_secs_f64()
 }
 
+/// Restarts the broker, after which every record must come from the bucket.
+async fn empty_caches(broker: &mut Broker, log: &Log) {
+    broker.terminate().await;
+    broker.restart().await;
+    assert_eq!(log.offset(EARLIEST_LOCAL).await, log.end);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a benchmark: make bench-tiering"]
 async fn reading_history_with_30_ms_a_request() {
@@ -163,29 +180,31 @@ async fn reading_history_with_30_ms_a_request() {
     let urls: Vec<_> = objects.map(|object| url(object.key)).collect();
     proxy.set_delay(Duration::from_millis(30));
 
-    let (mut ratios, mut firsts, mut peak) = (Vec::new(), Vec::new(), 0);
+    let (mut runs, mut peak) = (Vec::new(), 0);
     for _ in 0..RUNS {
-        // Empties the caches.
-        broker.terminate().await;
-        broker.restart().await;
-        assert_eq!(log.offset(EARLIEST_LOCAL).await, log.end);
+        empty_caches(&mut broker, &log).await;
         let began = Instant::now();
         assert_eq!(log.fetch(log.ask(0), READ_UNCOMMITTED).await.error_code, 0);
-        firsts.push(began.elapsed().as_secs_f64() * 1000.0);
-        let report = loadtest(&log.places, "consume");
-        assert_eq!(report["records"], log.end);
-        peak = peak.max(broker.peak_resident_bytes());
-        let (read, downloaded) = (figure(&report, "mb_per_s"), megabytes / download(&urls));
+        let first_ms = began.elapsed().as_secs_f64() * 1000.0;
+        let mut rates = Vec::new();
+        for client in ["librdkafka", "own"] {
+            empty_caches(&mut broker, &log).await;
+            let report = loadtest(&log.places, &format!("consume --client {client}"));
+            assert_eq!(report["records"], log.end);
+            peak = peak.max(broker.peak_resident_bytes());
+            rates.push(figure(&report, "mb_per_s"));
+        }
+        let (real, own, curl) = (rates[0], rates[1], megabytes / download(&urls));
         println!(
-            "one consumer {read:.0} MB/s, curl {downloaded:.0} MB/s for {} objects",
+            "librdkafka {real:.0} MB/s, the built-in client {own:.0} MB/s, curl {curl:.0} MB/s for {} objects",
             urls.len()
         );
-        ratios.push(read / downloaded);
+        runs.push([real / curl, own / curl, first_ms]);
     }
+    let [real, own, first_ms] = medians(&runs);
     println!(
-        "median of {RUNS}: {:.2}x a parallel download, first record in {:.0} ms; peak memory {:.2}x the budget",
-        median(ratios),
-        median(firsts),
+        "median of {RUNS}: librdkafka {real:.2}x a parallel download (the built-in client {own:.2}x), \
+         first record in {first_ms:.0} ms; peak memory {:.2}x the budget",
         peak as f64 / BUDGET as f64
     );
 }
@@ -225,7 +244,15 @@ async fn uploads_of_ten_thousand_slow_partitions() {
         tokio::time::sleep(PAUSE).await;
     }
     let rate = (puts().await - before) * 60.0 / began.elapsed().as_secs_f64();
-    println!("{partitions} partitions with a record every {PAUSE:?}: {rate:.1} PUTs a minute");
+    let objects = bucket
+        .keys()
+        .iter()
+        .filter(|key| key.ends_with(".log"))
+        .count();
+    assert!(objects > 0, "nothing was uploaded");
+    println!(
+        "{partitions} partitions with a record every {PAUSE:?}: {rate:.1} PUTs a minute; {objects} data objects in all"
+    );
 }
 
 /// The medians of a broker's rebuild time, start time and memory after the start.
@@ -248,7 +275,7 @@ async fn costs(cluster: &mut Cluster) -> [f64; 3] {
         cluster.wait_until_whole().await;
         runs.push([rebuild, start, cluster.node(3).resident_bytes() as f64 / MB]);
     }
-    [0, 1, 2].map(|at| median(runs.iter().map(|run| run[at]).collect()))
+    medians(&runs)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -269,6 +296,7 @@ async fn rebuild_and_start_at_ten_times_the_history() {
         &[("remote.storage.enable", "false")],
     )
     .await;
+    // The local records stay the same. Copying the history too would make the ratio of bytes 2.8.
     let megabytes = 50.0 * scale();
     fill(&mut local, 4.0 * megabytes).await;
     let mut measured = Vec::new();
