@@ -50,6 +50,16 @@ async fn assert_stays_local(log: &mut Log) {
     assert_same(&log.read(start, READ_UNCOMMITTED).await, expected);
 }
 
+/// Restarts the broker with the right bucket, and asserts that it tiers again and has lost nothing.
+async fn assert_resumes(broker: &mut Broker, bucket: &Bucket, log: &Log) {
+    broker.terminate().await;
+    bucket.configure(broker);
+    broker.restart().await;
+    log.wait_until_tiered().await;
+    log.assert_holds(0).await;
+    wait_until_healthy(broker.address).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_of_a_data_directory_is_fenced() {
     within(TEST_SECONDS, "a plain copy", async {
@@ -127,12 +137,7 @@ async fn a_changed_bucket_is_not_used() {
         wait_for_problem(broker.address, FENCED, "").await;
         assert_eq!(other.keys(), [""; 0]);
 
-        broker.terminate().await;
-        bucket.configure(&mut broker);
-        broker.restart().await;
-        log.wait_until_tiered().await;
-        log.assert_holds(0).await;
-        wait_until_healthy(broker.address).await;
+        assert_resumes(&mut broker, &bucket, &log).await;
     })
     .await;
 }
@@ -198,12 +203,7 @@ async fn turning_tiering_off_on_a_broker_loses_nothing() {
             assert_eq!(problem["subject"], "t");
             assert_eq!(bucket.objects(&log), objects);
         }
-        broker.terminate().await;
-        bucket.configure(&mut broker);
-        broker.restart().await;
-        log.wait_until_tiered().await;
-        log.assert_holds(0).await;
-        wait_until_healthy(broker.address).await;
+        assert_resumes(&mut broker, &bucket, &log).await;
     })
     .await;
 }
