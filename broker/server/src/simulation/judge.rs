@@ -220,11 +220,24 @@ pub async fn compare_indexes(world: &World) {
         for (node, replica) in replicas(world, TRANSACTIONAL_TOPIC, partition) {
             let end = replica.partition.bounds().high_watermark;
             let stable = replica.last_stable_offset();
-            let aborted = replica.aborted_transactions(0, end).await;
-            indexes.push((node, (end, stable, aborted.expect("memory can be read"))));
+            indexes.push((node, (end, stable, aborted_before(&replica, end).await)));
         }
         compare(&world.journal, partition, &indexes);
     }
+}
+
+/// Asks for a few offsets at a time, as fetches do. One lookup of a whole remote log would exceed the wait for a read.
+async fn aborted_before(replica: &Replica, end: i64) -> Vec<(i64, i64)> {
+    const OFFSETS: i64 = 16;
+    let mut all = Vec::new();
+    for from in (0..end).step_by(OFFSETS as usize) {
+        let found = replica.aborted_transactions(from, end.min(from + OFFSETS));
+        let mut found = found.await.expect("memory can be read");
+        // A transaction can span several ranges.
+        found.retain(|aborted| !all.contains(aborted));
+        all.extend(found);
+    }
+    all
 }
 
 /// indexes-differ: replicas with the same high watermark agree on open and aborted transactions.
