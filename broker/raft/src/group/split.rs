@@ -1,6 +1,7 @@
 //! Ends a group that is split, and lets its leader continue in the children.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_base::Backoff;
@@ -31,6 +32,8 @@ impl Group {
     /// without waiting.
     pub fn resume_leadership(self: &Arc<Self>) {
         let (group, (_, term)) = (Arc::downgrade(self), self.role());
+        // Like a leadership transfer, this election is no sign of a fault.
+        self.log.invited.store(term, Ordering::Release);
         let mut backoff = Backoff::new(FIRST_RETRY, self.tuning.heartbeat / 2);
         let deadline = self.votes_from;
         tokio::spawn(async move {
