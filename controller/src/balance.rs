@@ -97,6 +97,9 @@ pub(crate) struct Plan {
     pub space: Ledger,
     /// The groups to split, of which this decision may record some.
     pub splits: BTreeSet<GroupId>,
+    /// Those that are not split after all.
+    pub indivisible: Vec<GroupId>,
+    pub is_loaded: bool,
 }
 
 /// As [`decide`], within the free `space`. The brokers in `was_full` only replace members that must leave.
@@ -124,6 +127,8 @@ pub(crate) fn plan(
         reverted: balancer.reverted,
         space: balancer.space,
         splits: balancer.splits,
+        indivisible: balancer.indivisible,
+        is_loaded: balancer.model.is_loaded,
     }
 }
 
@@ -189,6 +194,7 @@ struct Balancer<'a> {
     /// The load once all moves are complete.
     model: Model,
     splits: BTreeSet<GroupId>,
+    indivisible: Vec<GroupId>,
 }
 
 impl<'a> Balancer<'a> {
@@ -204,6 +210,7 @@ impl<'a> Balancer<'a> {
             loads,
             model: Model::new(image, loads, &racks, &open),
             splits: BTreeSet::new(),
+            indivisible: Vec::new(),
             racks,
             copy_targets: CopyTargets::new(image),
             drained: ids.filter(|id| is_drained(image, *id)).collect(),

@@ -272,7 +272,7 @@ impl<L: MetadataLog> Controller<L> {
             for reverted in &plan.reverted {
                 self.space().note_reverted(reverted, now);
             }
-            self.space().meter.request_splits(&plan.splits);
+            self.space().meter.note(&plan, now);
             plan.decision
         };
         self.run_at(now, decide).await

@@ -8,7 +8,7 @@ use ottla_proto::metadata::{Image, OTTLA_VERSION};
 use ottla_proto::peer::{DiskUsage, PartitionSizes};
 use tokio::time::Instant;
 
-use crate::balance::can_move;
+use crate::balance::{Plan, can_move};
 use crate::empty_groups::CopyTargets;
 
 /// A group's traffic is trusted after this part of the averaging window.
@@ -28,6 +28,10 @@ pub(crate) struct Loads {
     pub is_incomplete: bool,
     /// Some group has been observed too briefly to be moved for its traffic.
     pub is_unsteady: bool,
+    /// The last decision balanced by load.
+    pub was_loaded: bool,
+    /// The groups whose partitions were recently found not to divide usefully.
+    pub indivisible: BTreeSet<GroupId>,
     /// `None`: the feature level allows no split.
     pub split_bytes: Option<u64>,
     /// The groups that earlier decisions want to split, with their partitions once the leader has reported them.
@@ -58,6 +62,8 @@ pub(crate) struct Meter {
     started: Option<Instant>,
     samples: BTreeMap<GroupId, Sample>,
     splits: BTreeMap<GroupId, Option<PartitionSizes>>,
+    indivisible: BTreeMap<GroupId, Instant>,
+    was_loaded: bool,
 }
 
 impl Meter {
@@ -114,11 +120,18 @@ impl Meter {
         let number = |key| server.values().get(key)?.trim().parse().ok();
         self.window = Duration::from_millis(number("ottla.rebalance.window.ms").unwrap_or(0));
         let steady = self.window.mul_f64(STEADY_PART);
-        // Until then, a burst would look like sustained traffic.
-        let counts_traffic = now >= *self.started.get_or_insert(now) + steady;
+        // Until then, a burst would look like sustained traffic. But evening out the numbers of groups meanwhile would undo
+        // what an earlier controller has balanced by load.
+        let counts_traffic =
+            now >= *self.started.get_or_insert(now) + steady || image.splits().next().is_some();
+        let window = self.window;
+        self.indivisible
+            .retain(|_, at| now.saturating_duration_since(*at) < window);
         let mut loads = Loads {
             split_bytes: number("ottla.rebalance.split.bytes"),
             splits: self.splits.clone(),
+            was_loaded: self.was_loaded,
+            indivisible: self.indivisible.keys().copied().collect(),
             ..Loads::default()
         };
         for group in image.groups().filter(|group| group.id != METADATA_GROUP) {
@@ -140,10 +153,13 @@ impl Meter {
         loads
     }
 
-    /// Asks the leaders of exactly these groups for their partitions.
-    pub fn request_splits(&mut self, groups: &BTreeSet<GroupId>) {
-        self.splits.retain(|id, _| groups.contains(id));
-        for id in groups {
+    /// Remembers a decision, and asks the leaders of the groups that it wants to split for their partitions.
+    pub fn note(&mut self, plan: &Plan, now: Instant) {
+        self.was_loaded = plan.is_loaded;
+        self.indivisible
+            .extend(plan.indivisible.iter().map(|id| (*id, now)));
+        self.splits.retain(|id, _| plan.splits.contains(id));
+        for id in &plan.splits {
             self.splits.entry(*id).or_default();
         }
     }

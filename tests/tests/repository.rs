@@ -25,7 +25,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("broker/peer", "proto raft log"),
     ("broker/simulation", "proto log"),
     ("broker/tier", "base proto log raft"),
-    ("controller", "proto"),
+    ("controller", "base proto"),
     (
         "broker/node",
         "base proto wire security client coordinator log raft peer tier controller tests",

@@ -119,6 +119,28 @@ fn a_partition_that_outweighs_a_broker_does_not_keep_the_balancer_busy() {
 }
 
 #[test]
+fn a_group_with_one_hot_partition_is_not_split_in_vain() {
+    let mut world = World::new(3, 0);
+    world.create("t", 36, |index| (MB, if index == 0 { 50 * MB } else { 0 }));
+    world.converge(STEP);
+    assert_eq!(groups(&world), 6);
+}
+
+#[test]
+fn a_new_controller_keeps_the_balance_by_traffic() {
+    let mut world = World::new(3, 0);
+    world.create("t", 54, |index| {
+        (MB, if index % 6 == 0 { 10 * MB } else { MB / 10 })
+    });
+    world.grow_to(6);
+    world.converge(STEP / 6);
+    let before = world.cluster.replicas("t");
+    world.fail_over();
+    world.converge(STEP / 6);
+    assert_eq!(world.cluster.replicas("t"), before);
+}
+
+#[test]
 fn a_rebuild_uses_most_brokers() {
     let mut unsplit = filled(12, 0, 3000 * GB);
     unsplit.server = server(&["ottla.rebalance.enable=false"]);

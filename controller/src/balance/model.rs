@@ -69,7 +69,8 @@ impl Model {
         }
         let mean = model.mean(open.iter().copied());
         model.scale = std::array::from_fn(|r| mean[r].max(FLOOR[r]));
-        model.is_loaded = (0..FIRST_OF_LEADER).any(|r| mean[r] >= FLOOR[r]);
+        let hysteresis = if loads.was_loaded { 0.5 } else { 1.0 };
+        model.is_loaded = (0..FIRST_OF_LEADER).any(|r| mean[r] >= hysteresis * FLOOR[r]);
         let mut by_rack: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for id in open {
             by_rack.entry(racks.of(*id)).or_default().push(*id);

@@ -111,6 +111,11 @@ impl World {
         self.elapsed - start
     }
 
+    /// Another controller takes over, and knows only the metadata.
+    pub fn fail_over(&mut self) {
+        self.space = Space::default();
+    }
+
     pub fn brokers(&mut self) -> Vec<BrokerLoad> {
         let (image, now) = (self.cluster.image(), self.started + self.elapsed);
         brokers(
@@ -154,8 +159,8 @@ impl World {
             &loads,
             enabled,
         );
-        self.space.meter.request_splits(&plan.splits);
-        let has_decided = !plan.decision.records.is_empty() || !plan.splits.is_empty();
+        self.space.meter.note(&plan, now);
+        let has_decided = !plan.decision.records.is_empty();
         self.cluster.apply(plan.decision);
         self.elapsed += step;
         self.copy(&contents, step) || has_decided

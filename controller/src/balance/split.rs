@@ -10,11 +10,13 @@ use ottla_proto::limits::{
 use ottla_proto::metadata::{Group, Image, Split};
 use ottla_proto::peer::PartitionSizes;
 
-use super::model::weight;
+use super::model::{Vector, weight};
 use super::{Balancer, Kind, data_groups};
 
 /// A group with a smaller share of the mean broker's load is not split for balance.
 const COARSE: f64 = 0.05;
+/// A partition with more than this share of its group's load prevents an even split.
+const DOMINANT: f64 = 0.6;
 /// In a cluster without much load, a group is split if it has this many times its share of partitions, and this many.
 const CROWDED: f64 = 1.5;
 const CROWDED_PARTITIONS: u32 = 4;
@@ -32,8 +34,9 @@ impl Balancer<'_> {
             let (groups, partitions) = by_factor.entry(group.members.len()).or_default();
             (*groups, *partitions) = (*groups + 1, *partitions + group.partitions);
         }
+        let (brokers, loads) = (self.open.len(), self.loads);
         for group in standard {
-            let (factor, brokers) = (group.members.len(), self.open.len());
+            let factor = group.members.len();
             let (groups, partitions) = by_factor[&factor];
             let wanted = brokers * if factor == 1 { 1 } else { GROUPS_PER_BROKER };
             let share = (f64::from(partitions) / wanted as f64).ceil();
@@ -41,27 +44,50 @@ impl Balancer<'_> {
                 && groups < wanted
                 && group.partitions >= CROWDED_PARTITIONS
                 && f64::from(group.partitions) > CROWDED * share;
-            let is_large = self.loads.of(group.id).bytes > limit;
-            if brokers > factor && (is_large || is_crowded)
-                || self.loads.splits.contains_key(&group.id)
-            {
-                self.want_split(group);
+            let is_due = brokers > factor && (is_crowded || loads.of(group.id).bytes > limit);
+            match loads.splits.get(&group.id) {
+                Some(Some(sizes)) if !is_due && !self.divides_usefully(group, sizes) => {
+                    self.indivisible.push(group.id)
+                }
+                Some(_) => self.want_split(group),
+                None if is_due && !(is_crowded && loads.is_incomplete) => self.want_split(group),
+                None => {}
             }
         }
         self.record_splits();
+    }
+
+    /// Whether a child would be worth moving, or half of a child that no partition dominates.
+    fn divides_usefully(&mut self, group: &Group, sizes: &PartitionSizes) -> bool {
+        let (whole, mut parts) = (weight(group, self.loads), Vec::new());
+        for child in divide(self.image, group.id, sizes) {
+            let [bytes, rate, count] = child.shares;
+            let part = [
+                whole[0] * bytes,
+                whole[1] * rate,
+                whole[2] * rate,
+                whole[3] * count,
+            ];
+            let is_divisible = (0..3).all(|r| child.largest[r] <= DOMINANT * child.shares[r]);
+            parts.push(part);
+            parts.extend(is_divisible.then(|| part.map(|load| load / 2.0)));
+        }
+        self.would_move(group, &parts)
     }
 
     /// For a cluster that no move improves: splits each broker's heaviest group of which a part is worth moving.
     pub(super) fn split_coarse(&mut self) {
         let mut heaviest: BTreeMap<NodeId, (f64, &Group)> = BTreeMap::new();
         for group in data_groups(self.image) {
-            let relative = self.model.relative(&weight(group, self.loads));
-            let share = relative.into_iter().fold(0.0, f64::max);
+            let whole = weight(group, self.loads);
+            let share = self.model.relative(&whole).into_iter().fold(0.0, f64::max);
             let is_heavier = heaviest
                 .get(&group.members[0])
                 .is_none_or(|(most, _)| share > *most);
-            if share > COARSE && is_heavier && self.can_split(group) && self.part_would_move(group)
-            {
+            let is_candidate =
+                share > COARSE && is_heavier && !self.loads.indivisible.contains(&group.id);
+            let parts = [2.0, 4.0].map(|parts| whole.map(|load| load / parts));
+            if is_candidate && self.can_split(group) && self.would_move(group, &parts) {
                 heaviest.insert(group.members[0], (share, group));
             }
         }
@@ -70,9 +96,9 @@ impl Balancer<'_> {
         }
     }
 
-    /// Tries half of the group and a quarter, with another leader and with another member.
-    fn part_would_move(&mut self, group: &Group) -> bool {
-        let (before, whole) = (&*group.members, weight(group, self.loads));
+    /// Whether any of these parts of the group would get another leader or another member.
+    fn would_move(&mut self, group: &Group, parts: &[Vector]) -> bool {
+        let before = &*group.members;
         let mut alternatives = Vec::new();
         for (place, from) in before.iter().enumerate() {
             let mut reordered = before.to_vec();
@@ -88,14 +114,10 @@ impl Balancer<'_> {
         }
         alternatives
             .retain(|after| after[0] == before[0] || self.model.has_gap(before[0], after[0]));
-        let mut parts = [2, 4]
-            .into_iter()
-            .filter(|parts| *parts <= group.partitions);
-        parts.any(|parts| {
-            let part = whole.map(|load| load / f64::from(parts));
+        parts.iter().any(|part| {
             alternatives
                 .iter()
-                .any(|after| self.model.gain(&part, before, after).is_some())
+                .any(|after| self.model.gain(part, before, after).is_some())
         })
     }
 
@@ -134,7 +156,12 @@ impl Balancer<'_> {
             if listed >= SPLIT_PARTITIONS || group.members.iter().any(|id| taken.contains(id)) {
                 continue;
             }
-            let second = divide(self.image, group.id, sizes);
+            let [
+                _,
+                Child {
+                    partitions: second, ..
+                },
+            ] = divide(self.image, group.id, sizes);
             listed += second.len();
             self.records
                 .push(Split::new(first, second).record(group.id));
@@ -144,8 +171,16 @@ impl Balancer<'_> {
     }
 }
 
-/// The partitions of the second child. Both children get about the same bytes, traffic and number of partitions.
-fn divide(image: &Image, group: GroupId, sizes: &PartitionSizes) -> Vec<PartitionId> {
+#[derive(Default)]
+struct Child {
+    partitions: Vec<PartitionId>,
+    /// Of the parent's bytes, traffic and partitions: in total, and the most in one partition.
+    shares: [f64; 3],
+    largest: [f64; 3],
+}
+
+/// Gives both children about the same shares.
+fn divide(image: &Image, group: GroupId, sizes: &PartitionSizes) -> [Child; 2] {
     let partitions = image.topics().flat_map(|topic| &topic.partitions);
     let weigh = |id: PartitionId| {
         let size = sizes.partitions.get(&id.0).copied().unwrap_or_default();
@@ -161,13 +196,15 @@ fn divide(image: &Image, group: GroupId, sizes: &PartitionSizes) -> Vec<Partitio
     }
     let overlap = |a: &[f64; 3], b: &[f64; 3]| a.iter().zip(b).map(|(a, b)| a * b).sum::<f64>();
     partitions.sort_by(|(_, a), (_, b)| overlap(b, b).total_cmp(&overlap(a, a)));
-    let (mut sums, mut second) = ([[0.0; 3]; 2], Vec::new());
+    let mut children: [Child; 2] = Default::default();
     for (id, weight) in partitions {
-        let is_second = overlap(&sums[1], &weight) < overlap(&sums[0], &weight)
-            && second.len() < SPLIT_PARTITIONS;
-        let sum = &mut sums[usize::from(is_second)];
-        *sum = std::array::from_fn(|r| sum[r] + weight[r]);
-        second.extend(is_second.then_some(id));
+        let [first, second] = &children;
+        let is_second = overlap(&second.shares, &weight) < overlap(&first.shares, &weight)
+            && second.partitions.len() < SPLIT_PARTITIONS;
+        let child = &mut children[usize::from(is_second)];
+        child.shares = std::array::from_fn(|r| child.shares[r] + weight[r]);
+        child.largest = std::array::from_fn(|r| child.largest[r].max(weight[r]));
+        child.partitions.push(id);
     }
-    second
+    children
 }

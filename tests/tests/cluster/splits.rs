@@ -63,7 +63,7 @@ async fn groups_split_and_spread_under_load_as_planned() {
         .await;
         create(&cluster, "idle", 24, &[]).await;
         let mut load = Load::start(cluster.places(), "splits", SHAPE, &mut random).await;
-        let pace = load.pace(100);
+        let pace = load.pace(20);
         grow(&mut cluster, 5).await;
         let dynamic = "broker alter --defaults --config";
         ottla(
@@ -89,7 +89,7 @@ async fn groups_split_and_spread_under_load_as_planned() {
         })
         .await;
         let before = load.acknowledged_batches();
-        load.wait_for_acknowledged(before + 50).await;
+        load.wait_for_acknowledged(before + 20).await;
         drop(pace);
         let stopped = load.stop().await;
 

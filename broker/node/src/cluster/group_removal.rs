@@ -12,7 +12,7 @@ use ottla_raft::{GroupError, Groups};
 use tokio::sync::watch;
 
 /// No membership of a removed group can make this broker a member again.
-const END_OF_LOG: LogPosition = LogPosition {
+pub(super) const END_OF_LOG: LogPosition = LogPosition {
     term: u64::MAX,
     index: u64::MAX,
 };
@@ -35,7 +35,7 @@ impl GroupRemoval {
             removed.retain(|id| image.is_removed_group(*id));
             // Newest first: after a start, older ones are mostly long deleted.
             for id in removed.into_iter().rev() {
-                match self.delete(id).await {
+                match self.delete(&image, id).await {
                     Ok(()) => {}
                     Err(GroupError::Stopping | GroupError::Store(StoreError::Closed)) => return,
                     Err(error) => {
@@ -47,10 +47,18 @@ impl GroupRemoval {
         }
     }
 
-    async fn delete(&self, id: GroupId) -> Result<(), GroupError> {
+    async fn delete(&self, image: &Image, id: GroupId) -> Result<(), GroupError> {
         let has_diverged = || self.groups.diverged().borrow().contains(&id);
         if self.groups.get(id).is_none() && !has_diverged() {
             if !self.groups.has_rows(id).await? {
+                return Ok(());
+            }
+            // The child of a split that a recovery has forgotten: its batches are those of existing partitions.
+            let partitions = self.groups.stored_partitions(id).await?;
+            if partitions
+                .iter()
+                .any(|p| image.partition_by_id(*p).is_some())
+            {
                 return Ok(());
             }
             // Only a start reads the divergence marker. A replica that fails to start for another reason is deleted.

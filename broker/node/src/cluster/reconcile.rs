@@ -11,6 +11,7 @@ use ottla_raft::{Command, Group, GroupError, Groups, Remains, Role};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
+use crate::cluster::group_removal::END_OF_LOG;
 use crate::cluster::recoveries;
 use crate::cluster::splits::{Children, Splits};
 use crate::controller_client::Controllers;
@@ -166,6 +167,9 @@ impl Reconciler {
         if self.groups.diverged().borrow().contains(&group.id) {
             return false;
         }
+        if !self.discard_forgotten_children(group).await {
+            return false;
+        }
         // Who is not among those that the group began with waits until its leader adds it.
         let founders = match group.founders.contains(&self.replica) {
             true => &*group.founders,
@@ -197,6 +201,38 @@ impl Reconciler {
             running.wait_for_leadership(wait).await;
         }
         true
+    }
+
+    /// A recovery can return the metadata to a time before a split. The children here then hold the group's batches, and it
+    /// can start only after they are deleted. That needs a leader elsewhere, and the operator's consent. False if it must wait.
+    async fn discard_forgotten_children(&self, group: &metadata::Group) -> bool {
+        let discard = async {
+            let children = self.groups.stored_descendants(group.id).await?;
+            for child in children {
+                let is_expendable = self.is_led_elsewhere(group)
+                    && self.groups.has_lost(child, self.replica).await?;
+                if !is_expendable || !self.groups.leave(child, END_OF_LOG).await? {
+                    return Ok(false);
+                }
+            }
+            Ok::<_, GroupError>(true)
+        };
+        let result = discard.await;
+        if !matches!(result, Ok(true)) {
+            tracing::error!(
+                group = %group.id, error = result.as_ref().err().map(tracing::field::display),
+                "this broker has split the Raft group, but the recovered metadata is older. Its partitions are offline here \
+                 and their data is kept; see docs/operate/recover.md#metadata-from-before-a-split"
+            );
+        }
+        result.unwrap_or(false)
+    }
+
+    fn is_led_elsewhere(&self, group: &metadata::Group) -> bool {
+        let (me, image) = (self.metadata.node_id(), self.metadata.current());
+        group
+            .leader
+            .is_some_and(|id| id != me && image.live_broker(id).is_some())
     }
 
     /// Whether this node lost the group's only replica during a move, before another one had caught up.
@@ -245,11 +281,7 @@ impl Reconciler {
     /// Whether this replica would delete what it has after a loss while no other one is known to lead the group: what is
     /// left here may be all there is.
     async fn needs_a_leader(&self, group: &metadata::Group) -> bool {
-        let me = self.metadata.node_id();
-        let image = self.metadata.current();
-        let is_led = group
-            .leader
-            .is_some_and(|id| id != me && image.live_broker(id).is_some());
+        let is_led = self.is_led_elsewhere(group);
         let has_lost = self.groups.has_lost(group.id, self.replica).await;
         let waits = !is_led && has_lost.unwrap_or(false);
         if waits {

@@ -56,6 +56,9 @@ impl Check {
         nodes.has_controller |= controller.is_some_and(|id| nodes.unknown.contains(&id));
         let mut found = std::mem::take(&mut nodes.problems);
         found.extend(nodes.node_problems(&image));
+        // The answers may be from before or after a split.
+        let image = sources.metadata.current();
+        nodes.led = nodes.led.iter().flat_map(|id| image.lineage(*id)).collect();
         found.extend(nodes.topic_problems(&image));
         self.0.replace(found);
         let (mut problems, now_ms) = (self.0.list(), now_ms());

@@ -16,7 +16,7 @@ pub mod usage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -47,11 +47,19 @@ use crate::transport::node_of;
 use crate::transport::peers::Peers;
 
 /// An append whose place in the log order is taken; await its outcome, one per command.
-pub struct Ticket(oneshot::Receiver<Result<Vec<Outcome>, AppendError>>);
+pub struct Ticket {
+    receiver: oneshot::Receiver<Result<Vec<Outcome>, AppendError>>,
+    is_split: Arc<AtomicBool>,
+}
 
 impl Ticket {
     pub async fn outcome(self) -> Result<Vec<Outcome>, AppendError> {
-        self.0.await.unwrap_or(Err(AppendError::Stopped))
+        match self.receiver.await.unwrap_or(Err(AppendError::Stopped)) {
+            Err(AppendError::Stopped) if self.is_split.load(Ordering::Acquire) => {
+                Err(AppendError::Unknown)
+            }
+            outcome => outcome,
+        }
     }
 }
 
@@ -85,6 +93,8 @@ pub struct Group {
     pub(crate) suspects: Mutex<BTreeMap<u64, Instant>>,
     /// The partitions in which this replica has found corrupt data that is not repaired.
     pub(crate) corrupt: Mutex<Vec<PartitionId>>,
+    /// Its children have replaced it.
+    pub(crate) is_split: Arc<AtomicBool>,
     /// When this follower last accepted a heartbeat.
     pub(crate) heartbeat_at: Mutex<Option<Instant>>,
 }
@@ -116,7 +126,7 @@ impl Group {
     /// server's state: a replica alone in its group goes on to serve reads of what is committed, as
     /// nobody else can have been elected. With others its lease is not renewed any more.
     pub fn leader_epoch(&self) -> Option<i32> {
-        if self.peers.disk.is_offline() {
+        if self.peers.disk.is_offline() || self.is_split.load(Ordering::Acquire) {
             return None;
         }
         let term = self.log.applied_term();
@@ -162,7 +172,7 @@ impl Group {
             None => {
                 let (reply, receiver) = oneshot::channel();
                 let _ = reply.send(Err(AppendError::NotLeader));
-                Ticket(receiver)
+                self.ticket(receiver)
             }
         }
     }
@@ -186,7 +196,12 @@ impl Group {
             permit,
             queued: Instant::now(),
         });
-        Ticket(receiver)
+        self.ticket(receiver)
+    }
+
+    fn ticket(&self, receiver: oneshot::Receiver<Result<Vec<Outcome>, AppendError>>) -> Ticket {
+        let is_split = self.is_split.clone();
+        Ticket { receiver, is_split }
     }
 
     /// Asks for room for a batch's producer, before anything is appended. A new inline producer is refused when those of

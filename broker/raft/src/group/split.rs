@@ -17,12 +17,12 @@ const FIRST_RETRY: Duration = Duration::from_millis(4);
 impl Group {
     /// Stops the replica. When this returns, all its writes are stored and none follows.
     pub(crate) async fn seal(&self) -> Result<(), StoreError> {
-        self.lease.hand_over(self.role().1);
+        self.is_split.store(true, Ordering::Release);
         self.shutdown().await;
         drop(self.log.state_machine.lock().await);
         lock(&self.log.applied).is_sealed = true;
         for partition in self.log.partitions() {
-            partition.begin_life();
+            partition.retire();
             partition.wake();
         }
         self.log.write(Vec::new()).await

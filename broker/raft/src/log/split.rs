@@ -56,11 +56,41 @@ pub fn split_replica(
     }
     let owner = store.state(StateKey::group(Tag::Replica, parent))?;
     let owner = owner.map(|row| rows::decode_replica(&row)).transpose()?;
+    let value = first.0.to_be_bytes().to_vec().into();
+    ops.push(Op::PutState {
+        key: marker(parent),
+        value,
+    });
     store.write(ops)?;
     match vote.is_some_and(|v| v.is_committed() && Some(v.leader_id().voted_for) == owner) {
         true => Ok(Role::Leader),
         false => Ok(Role::Follower),
     }
+}
+
+/// The row with the id of a group's first child. It shares its tag with a row whose readers ignore other ids.
+fn marker(parent: GroupId) -> StateKey {
+    StateKey {
+        id: 2,
+        ..StateKey::group(Tag::Mended, parent)
+    }
+}
+
+pub(crate) fn stored_descendants(
+    store: &dyn Store,
+    id: GroupId,
+) -> Result<Vec<GroupId>, StoreError> {
+    let row = store.state(marker(id))?;
+    let first = row.and_then(|row| Some(GroupId(u32::from_be_bytes(*row.first_chunk()?))));
+    let mut found = Vec::new();
+    for child in first
+        .into_iter()
+        .flat_map(|first| Split::new(first, []).children())
+    {
+        found.extend(truncate::has_rows(child, store)?.then_some(child));
+        found.extend(stored_descendants(store, child)?);
+    }
+    Ok(found)
 }
 
 fn for_both(split: &Split, key: StateKey, value: &Bytes) -> [Op; 2] {

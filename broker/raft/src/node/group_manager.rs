@@ -23,7 +23,7 @@ use crate::log::GroupLog;
 use crate::log::history;
 use crate::log::loss_recovery::{self, Remains};
 use crate::log::slow_election::SlowElection;
-use crate::log::split::{Role, split_replica};
+use crate::log::split::{self, Role, split_replica};
 use crate::log::storage::{LogStorage, StateMachine};
 use crate::log::truncate;
 use crate::model::tuning::{Clock, Tuning};
@@ -413,6 +413,7 @@ impl Groups {
             suspects: Mutex::default(),
             corrupt: Mutex::default(),
             heartbeat_at: Mutex::default(),
+            is_split: Arc::default(),
         });
         let (swept, memory) = (Arc::downgrade(&group), self.producers.clone());
         tokio::spawn(producer_eviction::run(swept.clone(), memory.clone()));
@@ -503,7 +504,7 @@ impl Groups {
             }
             // A pass of compaction that is under way writes nothing any more.
             let partitions = group.log.partitions();
-            partitions.iter().for_each(|p| p.begin_life());
+            partitions.iter().for_each(|p| p.retire());
         }
         let store = self.store.clone();
         off_reactor(move || store.write(truncate::leave(id, &*store)?)).await?;
@@ -531,6 +532,19 @@ impl Groups {
             metrics::counter!("ottla_raft_splits_total").increment(1);
         }
         Ok(role)
+    }
+
+    /// The groups with rows here that came from `id` by splits on this node.
+    pub async fn stored_descendants(&self, id: GroupId) -> Result<Vec<GroupId>, StoreError> {
+        let store = self.store.clone();
+        off_reactor(move || split::stored_descendants(&*store, id)).await
+    }
+
+    /// The partitions in the group's stored checkpoint.
+    pub async fn stored_partitions(&self, id: GroupId) -> Result<Vec<PartitionId>, StoreError> {
+        let store = self.store.clone();
+        let rows = off_reactor(move || store.states(Tag::Partition, id)).await?;
+        Ok(rows.iter().map(|(id, _)| PartitionId(*id)).collect())
     }
 
     /// Stops every group after a last checkpoint, so that the next start replays nothing.

@@ -116,6 +116,9 @@ fn epoch_base(state: &PartitionState) -> i32 {
     }
 }
 
+/// The life of a replica whose data is no longer its own. Nothing is written in it.
+const RETIRED: u64 = u64::MAX;
+
 fn next_life() -> u64 {
     static LIVES: AtomicU64 = AtomicU64::new(0);
     LIVES.fetch_add(1, Ordering::Relaxed)
@@ -177,7 +180,7 @@ impl Partition {
     /// A snapshot that replaces it waits, and is written after.
     pub fn unless_replaced(&self, life: u64, submit: impl FnOnce()) -> bool {
         let now = self.current_life();
-        let same = *now == life;
+        let same = *now == life && life != RETIRED;
         if same {
             submit();
         }
@@ -188,7 +191,7 @@ impl Partition {
     /// `life`; the number of the new life. What compaction has left is to be looked up anew.
     pub(crate) fn replace(&self, life: u64, submit: impl FnOnce()) -> Option<u64> {
         let mut now = self.current_life();
-        if *now != life {
+        if *now != life || life == RETIRED {
             return None;
         }
         *now = next_life();
@@ -202,6 +205,10 @@ impl Partition {
     /// Whoever has read the data before must not write any more.
     pub(crate) fn begin_life(&self) {
         *self.current_life() = next_life();
+    }
+
+    pub(crate) fn retire(&self) {
+        *self.current_life() = RETIRED;
     }
 
     /// What the partition's leader epochs have on top of its group's terms. `None` while it is not served from here: it

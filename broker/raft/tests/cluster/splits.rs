@@ -152,8 +152,16 @@ async fn stored_producers_follow_their_partitions() {
 async fn leaving_one_child_keeps_the_data_of_the_other() {
     let cluster = Cluster::start(5, 1).await;
     write(&cluster, 0..4).await;
-    let groups = cluster.groups(1);
+    let (groups, parent) = (cluster.groups(1), cluster.group(1));
+    let stale = parent.partition(PartitionId(2));
     let (_, [first, second]) = start_children(&groups, 1).await;
+    // A replica that is alone has no lease that could end, and a cleaner may still hold its partition.
+    assert_eq!(parent.leader_epoch(), None);
+    assert!(!stale.unless_replaced(stale.life(), || ()));
+    assert_eq!(
+        groups.stored_descendants(GROUP).await.unwrap(),
+        [first.id, second.id]
+    );
     first.wait_for_leadership(WAIT).await.expect("it leads");
     let (_, at) = first.settled_voters().expect("no change is under way");
     assert!(groups.leave(first.id, at).await.unwrap());

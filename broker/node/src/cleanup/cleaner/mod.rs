@@ -266,8 +266,10 @@ impl Shared {
     /// The job as it is now; `None` if the topic is gone or not compacted any more.
     fn again(&self, job: Job) -> Option<Job> {
         let topic = self.topics.by_name(&job.topic).ok()?;
-        let same = topic.replica(job.index).ok()?.partition.id == job.replica.partition.id;
+        let replica = topic.replica(job.index).ok()?;
+        let same = replica.partition.id == job.replica.partition.id;
         (same && topic.config.cleanup_compact).then(|| Job {
+            replica: replica.clone(),
             settings: topic.config.compaction.clone(),
             ..job
         })

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::join_all;
 use ottla_coordinator::partition_for;
 use ottla_log::{Store, Table};
-use ottla_proto::ids::{NodeId, PartitionId};
+use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_proto::limits::{COORDINATOR_LOADS, COORDINATOR_QUEUE};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -26,7 +26,7 @@ use crate::partitions::topics::{Replica, ServedTopic};
 pub type Queue<S> = mpsc::Sender<Request<S>>;
 
 struct Running<S: Shard> {
-    partition: PartitionId,
+    partition: (GroupId, PartitionId),
     queue: Queue<S>,
     task: JoinHandle<()>,
 }
@@ -153,7 +153,9 @@ impl<S: Shard> Shards<S> {
         let replica = replica.ok_or(CoordinatorError::NotCoordinator)?;
         let mut shards = self.running.lock().expect("never poisoned");
         let shards = shards.as_mut().ok_or(CoordinatorError::NotCoordinator)?;
-        let runs = |s: &&Running<S>| s.partition == replica.partition.id && !s.queue.is_closed();
+        let runs = |s: &&Running<S>| {
+            s.partition == (replica.group.id, replica.partition.id) && !s.queue.is_closed()
+        };
         if let Some(shard) = shards.get(&index).filter(runs) {
             return Ok(shard.queue.clone());
         }
@@ -176,7 +178,7 @@ impl<S: Shard> Shards<S> {
             requests,
         };
         Running {
-            partition: replica.partition.id,
+            partition: (replica.group.id, replica.partition.id),
             queue,
             task: tokio::spawn(task.run()),
         }

@@ -113,7 +113,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "ottla.rebalance.split.bytes",
         "107374182400",
         "Size above which a Raft group of several partitions is split, if there are more brokers than it has \
-         replicas. Specific to Ottla.",
+         replicas. Splits cannot be undone: a small value leaves one group per partition. Specific to Ottla.",
     )
     .valid(Valid::AtLeast(1))
     .cluster_wide(),
