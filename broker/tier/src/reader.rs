@@ -141,6 +141,11 @@ impl Reader {
             };
             found.extend(chunk.aborted.iter().filter(overlaps));
             next = chunk.end_offset();
+            // Makes room for the next one.
+            if next < offsets.end {
+                self.state().cache.note_read(index.home, &chunk, true);
+                self.freed.notify_one();
+            }
         }
         Ok(found)
     }
@@ -232,7 +237,10 @@ impl Reader {
         let Some(request) = state.requests.get_mut(&(home, offset)) else {
             return Ok(None);
         };
-        request.asked_at = now;
+        // An error that nobody has asked about for long says nothing about the bucket now.
+        if now - std::mem::replace(&mut request.asked_at, now) > GRACE {
+            request.error = None;
+        }
         request.error.clone().map_or(Ok(None), Err)
     }
 

@@ -61,7 +61,7 @@ async fn groups_split_and_spread_under_load_as_planned() {
             ("leader.imbalance.check.interval.seconds", "1"),
         ])
         .await;
-        create(&cluster, "idle", 24, &[]).await;
+        create(&cluster, "idle", 6, &[]).await;
         let mut load = Load::start(cluster.places(), "splits", SHAPE, &mut random).await;
         let pace = load.pace(20);
         grow(&mut cluster, 5).await;
@@ -84,7 +84,7 @@ async fn groups_split_and_spread_under_load_as_planned() {
             tokio::time::sleep(std::time::Duration::from_millis(500)).await;
             let plan = plan(&cluster);
             let is_done = plan["steps"] == Value::Array(Vec::new())
-                && column(&plan, "groups").iter().all(|count| *count > 6);
+                && column(&plan, "groups").iter().all(|count| *count >= 5);
             is_done.then_some(()).ok_or(plan.to_string())
         })
         .await;

@@ -563,6 +563,10 @@ impl Partition {
         end_offset: i64,
         max_bytes: usize,
     ) -> Option<Vec<Bytes>> {
+        // Their aborted transactions are in the bucket, and a lookup there covers one chunk at a time.
+        if self.is_remote(offset) {
+            return None;
+        }
         let inner = self.inner();
         let first = inner.cache.partition_point(|b| b.last_offset < offset);
         if inner
