@@ -148,7 +148,7 @@ fn a_rebuild_uses_most_brokers() {
     let mut world = filled(12, 0, 3000 * GB);
     world.converge(STEP * 5);
     assert!(world.spread(|b| b.stored_bytes) <= 0.15);
-    let (before, after) = (unsplit.rebuild(1), world.rebuild(1));
+    let (before, after) = (unsplit.rebuild(1, STEP), world.rebuild(1, STEP));
     assert!(after * 2 < before, "{after:?} against {before:?}");
     assert!(
         world.sources.len() >= 10 && world.receivers.len() >= 9,

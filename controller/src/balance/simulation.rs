@@ -96,7 +96,7 @@ impl World {
     }
 
     /// Returns how long it takes until no group has the broker as a member.
-    pub fn rebuild(&mut self, lost: NodeId) -> Duration {
+    pub fn rebuild(&mut self, lost: NodeId, step: Duration) -> Duration {
         self.cluster.fence(lost);
         self.gone.insert(lost);
         (self.sources, self.receivers) = Default::default();
@@ -106,7 +106,7 @@ impl World {
                 self.elapsed - start < Duration::from_secs(100 * 3600),
                 "the rebuild does not end"
             );
-            self.step(Duration::from_secs(15));
+            self.step(step);
         }
         self.elapsed - start
     }
@@ -315,7 +315,7 @@ pub fn filled(brokers: i32, racks: i32, stored: u64) -> World {
 #[test]
 #[ignore = "a benchmark: make bench-balance"]
 fn figures_of_rebuilds_and_growth() {
-    let (step, minutes) = (Duration::from_secs(120), |time: Duration| {
+    let (step, minutes) = (Duration::from_secs(300), |time: Duration| {
         time.as_secs() / 60
     });
     for (brokers, racks) in [(30, 0), (30, 3), (300, 3)] {
@@ -335,14 +335,14 @@ fn figures_of_rebuilds_and_growth() {
             world.spread(|b| b.leader_bytes_per_second),
             world.spread(|b| b.leader_partitions),
         );
-        let (stored, time) = (world.brokers()[0].stored_bytes, world.rebuild(1));
+        let (stored, time) = (world.brokers()[0].stored_bytes, world.rebuild(1, step / 10));
         println!(
             "  rebuild of {} GB: {} min from {} sources to {} receivers; without splits {} min",
             stored / GB,
             minutes(time),
             world.sources.len(),
             world.receivers.len(),
-            minutes(unsplit.rebuild(1)),
+            minutes(unsplit.rebuild(1, step)),
         );
     }
     let mut world = filled(30, 3, 10_000 * GB);

@@ -125,6 +125,7 @@ pub const TRANSIENT: &[Row] = &[
     row(ApiKey::UpdateFeatures, TIMEOUT, Reports, NotSent),
     row(ApiKey::AlterPartitionReassignments, CONTROLLER, Recovers, NotSent),
     row(ApiKey::AlterPartitionReassignments, TIMEOUT, Reports, NotSent),
+    row(ApiKey::AlterPartitionReassignments, &[KafkaStorageError], Reports, NotSent),
     row(ApiKey::ListPartitionReassignments, CONTROLLER, Recovers, NotSent),
     row(ApiKey::ElectLeaders, CONTROLLER, Reports, Reports),
     row(ApiKey::ElectLeaders, TIMEOUT, Reports, Reports),
