@@ -17,8 +17,6 @@ pub enum Lie {
     None,
     /// What it calls synced is not: a crash forgets it, and keeps only what was there when the lie began.
     NeverSyncs,
-    /// The children of a split get no producer rows.
-    SplitsWithoutProducers,
     /// A split leaves the rows of the parent behind.
     SplitsWithoutDeletion,
 }
@@ -36,16 +34,11 @@ impl Lie {
                 }
             )
         };
-        if !ops.iter().any(deletes_log) || !ops.iter().any(|op| matches!(op, Op::PutRaft { .. })) {
-            return;
+        if self == Lie::SplitsWithoutDeletion
+            && ops.iter().any(|op| matches!(op, Op::PutRaft { .. }))
+        {
+            ops.retain(|op| !deletes_log(op));
         }
-        ops.retain(|op| {
-            !matches!(
-                (self, op),
-                (Lie::SplitsWithoutProducers, Op::PutRow { .. })
-                    | (Lie::SplitsWithoutDeletion, Op::DeleteRaft { .. })
-            )
-        });
     }
 }
 

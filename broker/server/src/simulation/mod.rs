@@ -230,6 +230,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
             BTreeSet::new()
         }
     };
+    splits::stop(&world, deadline + SETTLE).await;
     if judge::settle(&world, deadline + SETTLE).await.is_ok() {
         expect_progress(&world, producers, positions).await;
         if let Some((workload, share_group)) = workload {

@@ -96,6 +96,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
     {
         read_workload(&world, &workload, &share_group).await;
     }
+    splits::stop(&world, Instant::now() + SETTLE).await;
     if let Err(why) = judge::settle(&world, Instant::now() + SETTLE).await {
         stuck(&world, &why);
     }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | Unsplit | in the end, no node has rows of a group that was split |
 
+use ottla_controller::alter_configs::{AlterConfigs, Change, Resource};
 use tokio::time::Instant;
 
 use super::clients::{self, Client};
@@ -20,6 +21,30 @@ pub async fn prepare(client: &mut Client, deadline: Instant) {
         && !clients::create_topic(client, "idle", partitions, deadline).await
     {
         super::stuck(&client.world, "the idle topic could not be created");
+    }
+}
+
+/// Ends splits and automatic moves, so that the final reads find every replica complete.
+pub async fn stop(world: &World, deadline: Instant) {
+    let off = Change::Replace(vec![(
+        "ottla.rebalance.enable".into(),
+        Some("false".into()),
+    )]);
+    let request = AlterConfigs {
+        resources: vec![(Resource::Broker(None), off)],
+        validate_only: false,
+    };
+    while world.options.splits && Instant::now() < deadline {
+        for services in world
+            .running()
+            .iter()
+            .filter_map(|(_, process)| process.services())
+        {
+            if services.controller.alter_configs(&request).await.is_ok() {
+                return;
+            }
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
 }
 

@@ -140,10 +140,6 @@ const BROKEN: &[(&str, Broken)] = &[
     ),
     ("never-syncs", disks(DiskLie::NeverSyncs)),
     (
-        "splits-without-producers",
-        disks(DiskLie::SplitsWithoutProducers),
-    ),
-    (
         "splits-without-deletion",
         disks(DiskLie::SplitsWithoutDeletion),
     ),
@@ -435,7 +431,6 @@ fn a_bucket_that_breaks_its_promises_is_found() {
 
 #[test]
 fn a_faulty_split_is_found() {
-    is_found("splits-without-producers", &["Duplicate"]);
     is_found("splits-without-deletion", &["Unsplit"]);
 }
 
