@@ -95,7 +95,16 @@ async fn groups_split_and_spread_under_load_as_planned() {
 
         cluster.kill9_all();
         cluster.spawn_all();
-        cluster.wait_until_whole().await;
+        for id in cluster.ids() {
+            cluster.node(id).wait_until_up().await;
+        }
+        wait_for("all replicas are in sync", async || {
+            let topics = cluster.topics(1).await.map_err(|e| e.to_string())?;
+            let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+            let behind = partitions.find(|p| p.leader_id.0 < 0 || p.isr_nodes.len() < 3);
+            behind.map_or(Ok(()), |partition| Err(format!("{partition:?}")))
+        })
+        .await;
         stopped.assert_sequences_known().await;
         stopped.read_back().await;
         assert!(stopped.assert_kept().acknowledged_records > 0);

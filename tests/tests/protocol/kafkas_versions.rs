@@ -40,6 +40,8 @@ const DIFFERENCES: &[&str] = &[
     // Stored formats follow `ottla.version`. The level of `metadata.version` is there for Kafka's tools.
     "feature metadata.version has 25 to 25",
     "feature ottla.version is extra",
+    // Earlier releases accepted the keys of tiered storage without effect.
+    "feature tiered.storage.version is extra",
 ];
 
 /// The lowest and highest version, by `api KEY` or `feature NAME`.
