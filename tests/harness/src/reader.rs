@@ -271,9 +271,10 @@ pub async fn read_complete(
     };
     let mut offset = start;
     while offset < end {
-        let data = connection
-            .fetch(FetchAsk::of(topic, partition, offset))
-            .await?;
+        let mut ask = FetchAsk::of(topic, partition, offset);
+        // A fetch that does not wait gets no records that must come from the bucket.
+        (ask.min_bytes, ask.max_wait_ms) = (1, 5000);
+        let data = connection.fetch(ask).await?;
         checked("Fetch", data.error_code, ())?;
         let read = decode(node, data, (asked_at, asked_at), offset)?;
         if read.records.is_empty() {
