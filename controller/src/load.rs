@@ -1,4 +1,4 @@
-//! The size and traffic of each Raft group, from the reports of its leader. Not replicated: a new controller measures anew.
+//! The size and traffic of each Raft group, from the reports of its leader. Not replicated: measurement restarts after a failover.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

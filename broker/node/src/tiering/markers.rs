@@ -176,7 +176,7 @@ async fn check(
     if let Some(adopter) = listed.iter().find_map(adopter_of) {
         return Err(Obstacle::Fenced(
             format!("cluster {adopter} has adopted its objects"),
-            "Stop this cluster. To keep it instead, stop that one for good, and delete its adopted-by marker from the bucket.",
+            "Stop this cluster. To keep it instead, shut down the adopting cluster permanently, and delete its adopted-by marker from the bucket.",
         ));
     }
     let own = Vec::from_iter(
@@ -325,7 +325,7 @@ async fn adopt(context: &Context) -> Result<(Vec<Arc<str>>, Vec<Problem>), Obsta
         if let Some(other) = other {
             let cause = format!("cluster {other} has already adopted {name}");
             let remedy = format!(
-                "Remove {name} from {ADOPTED}. Once {other} is gone for good, list both instead."
+                "Remove {name} from {ADOPTED}. Once {other} is permanently shut down, list both instead."
             );
             problems.push(unmanaged(name, &cause, &remedy));
             continue;
@@ -337,7 +337,7 @@ async fn adopt(context: &Context) -> Result<(Vec<Arc<str>>, Vec<Problem>), Obsta
                     "cluster {name} has another id, and no tiered topic in common with this one"
                 );
                 let remedy = format!(
-                    "Remove it from {ADOPTED}. If it is gone for good, delete its directory in the bucket."
+                    "Remove it from {ADOPTED}. If it is permanently shut down, delete its directory in the bucket."
                 );
                 problems.push(unmanaged(name, &cause, &remedy));
                 continue;

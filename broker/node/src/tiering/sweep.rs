@@ -52,7 +52,7 @@ impl Job {
         if let Some(offset) = missing.filter(|_| !is_uploaded_again) {
             context.reader.suspect(self.home, offset);
         }
-        // After this commit, no object of the present version can join the index.
+        // After this commit, no object with this version can be added to the index.
         if newest == log.version || is_uploaded_again {
             self.commit(log, &index, 0).await?;
         }
@@ -126,7 +126,7 @@ fn unmanaged(kept: &[String], inherited: &[Object]) -> Option<(String, String)> 
                 "it has objects of cluster {cluster}, which this cluster never deletes and that one may"
             ),
             format!(
-                "Once that cluster is gone for good, add {cluster} to ottla.remote.storage.adopted.clusters."
+                "Once that cluster is permanently shut down, add {cluster} to ottla.remote.storage.adopted.clusters."
             ),
         ));
     }

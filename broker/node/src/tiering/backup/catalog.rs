@@ -1,7 +1,7 @@
 //! The backups of one cluster, and the rule by which they are deleted.
 //!
 //! The rule needs no lock and no leadership: a backup goes only if complete ones with newer entries exist for all its
-//! partitions, so the newest entry of a partition is never deleted, whoever applies the rule and however late.
+//! partitions, so the newest entry of a partition is never deleted, even by a broker with an outdated listing.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -382,7 +382,7 @@ fn summary(
         let _ = writeln!(text, "Warning: {warning}.");
     }
     text + &format!(
-        "The restored cluster reads the original's objects, and deletes none of them. Once the original is gone for good, set:\n  \
+        "The restored cluster reads the original's objects, and deletes none of them. Once the original is permanently shut down, set:\n  \
          ottla.remote.storage.adopted.clusters={}\n",
         list(&Vec::from_iter(inherited))
     )
