@@ -31,7 +31,7 @@ pub(super) static DEFS: &[ConfigDef] = &[
         "ottla.remote.storage.adopted.clusters",
         "",
         "The bucket directories of former clusters that this one was copied or restored from. It deletes their objects as \
-         its own. List a cluster only once it is gone for good.",
+         its own. List a cluster only once it is permanently shut down.",
     ),
     long(
         "ottla.remote.backup.interval.ms",
