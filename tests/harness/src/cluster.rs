@@ -44,6 +44,8 @@ pub struct Cluster {
     /// Processes of their own, one on the host of each node; none where the nodes are controllers, too.
     controllers: Vec<Broker>,
     voters: Vec<SocketAddr>,
+    /// Whether partitions have fewer replicas than there are nodes.
+    is_spread: bool,
 }
 
 /// A controller of its own has its host's number and this.
@@ -136,7 +138,13 @@ impl Cluster {
             nodes: (1..).zip(places).map(node).collect(),
             controllers: (first..).zip(of_their_own).map(controller).collect(),
             voters: places.iter().map(|(_, controller)| *controller).collect(),
+            is_spread: false,
         }
+    }
+
+    /// From now on, a node is expected in sync only in the partitions of which it has a replica.
+    pub fn expect_spread_replicas(&mut self) {
+        self.is_spread = true;
     }
 
     /// Has the nodes know each other's addresses only.
@@ -304,7 +312,11 @@ impl Cluster {
             for partition in &topic.partitions {
                 let mut in_sync: Vec<_> = partition.isr_nodes.iter().map(|id| id.0).collect();
                 in_sync.sort_unstable();
-                if !nodes.contains(&partition.leader_id.0) || in_sync != nodes {
+                let mut expected = nodes.to_vec();
+                if self.is_spread {
+                    expected.retain(|id| partition.replica_nodes.contains(&(*id).into()));
+                }
+                if !nodes.contains(&partition.leader_id.0) || in_sync != expected {
                     return Err(format!("{:?}: {partition:?}", topic.name));
                 }
             }

@@ -310,7 +310,7 @@ fn some(random: &mut Random, brokers: &[i32]) -> Vec<i32> {
 async fn begin_move(hosts: &Hosts, lists: &[Vec<i32>], only: Option<i32>) {
     let asked = async {
         let mut connection = hosts.places().any().await?;
-        let plan = |now: &[i32]| lists[now[0] as usize % lists.len()].clone();
+        let plan = |now: &[i32]| Some(lists[now[0] as usize % lists.len()].clone());
         replicas::reassign(&mut connection, only, plan).await
     };
     if let Err(error) = asked.await {

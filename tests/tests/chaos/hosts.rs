@@ -41,6 +41,8 @@ pub enum Layout {
     Five,
     /// Each of three brokers has its controller beside it, as a process of its own.
     ThreeAndControllers,
+    /// The same with four brokers. Partitions have three replicas.
+    FourAndControllers,
     /// This many brokers. The first three are controllers too, and partitions have three replicas.
     Spread(i32),
 }
@@ -53,22 +55,27 @@ pub struct Hosts {
     clocks: Vec<Clock>,
     pub network: Network,
     troubles: Vec<Trouble>,
+    /// The replication factor.
+    pub replicas: usize,
+    /// The nodes up to this id are controllers too.
+    last_combined: i32,
     /// For what is drawn while things happen.
     pub random: Random,
 }
 
 impl Hosts {
-    /// Healthy hosts without a process. Each has a replica of everything, except in [`Layout::Spread`].
+    /// Healthy hosts without a process. Unless the layout says otherwise, each has a replica of everything.
     pub fn make(layout: Layout, seed: u64) -> Result<Hosts, String> {
-        let (brokers, voters) = match layout {
-            Layout::Three | Layout::ThreeAndControllers => (3, 3),
-            Layout::Five => (5, 5),
-            Layout::Spread(brokers) => (brokers, 3),
+        let (brokers, factor, apart) = match layout {
+            Layout::Three => (3, 3, false),
+            Layout::Five => (5, 5, false),
+            Layout::ThreeAndControllers => (3, 3, true),
+            Layout::FourAndControllers => (4, 3, true),
+            Layout::Spread(brokers) => (brokers, 3, false),
         };
-        let apart = matches!(layout, Layout::ThreeAndControllers);
         let ids: Vec<i32> = (1..=brokers).collect();
         let network = Network::make(&ids)?;
-        let replicas = voters.to_string();
+        let replicas = factor.to_string();
         let factors = [
             ("default.replication.factor", &*replicas),
             ("offsets.topic.replication.factor", &*replicas),
@@ -79,8 +86,11 @@ impl Hosts {
             ),
         ];
         let mut cluster = Cluster::prepare_on(&network, &[SETTINGS, &factors].concat(), apart);
-        if voters < brokers {
-            limit_voters(&mut cluster, voters);
+        if factor < brokers {
+            cluster.expect_spread_replicas();
+            if !apart {
+                limit_voters(&mut cluster, factor);
+            }
         }
         if let Some(security) = super::security() {
             cluster.secure(security);
@@ -99,6 +109,8 @@ impl Hosts {
             clocks: hosts.1,
             network,
             troubles: Vec::new(),
+            replicas: factor as usize,
+            last_combined: if apart { 0 } else { factor },
             random: Random::new(seed),
         })
     }
@@ -146,6 +158,20 @@ impl Hosts {
     /// Whether controllers are processes of their own.
     pub fn have_controllers(&mut self) -> bool {
         self.cluster.controller_beside(1).is_some()
+    }
+
+    /// Whether a node's process is a controller too.
+    pub fn is_combined(&self, id: i32) -> bool {
+        id <= self.last_combined
+    }
+
+    /// Sets keys for the next start of every process.
+    pub fn set_all(&mut self, settings: &[(&str, &str)]) {
+        for id in self.ids() {
+            for process in self.cluster.on_host(id) {
+                process.set_all(settings.iter().copied());
+            }
+        }
     }
 
     /// The CPU seconds of each running process, by its id.

@@ -4,6 +4,7 @@
 //!
 //! Every third round is a storage round on three to seven brokers: lasting disk faults, then a restore from snapshots.
 //! Half of the other rounds use tiered storage: SeaweedFS behind a faulty proxy, or a directory in a run of one round.
+//! They have four or five brokers and three replicas, so that the tiered groups split and move during the faults.
 //!
 //! `OTTLA_CHAOS_ROUNDS` rounds (default 4), each with a new cluster and a seed of its own: `OTTLA_CHAOS_SEED` and
 //! the numbers that follow it. Timing is not repeated: a failure may need several runs. Needs root, for the
@@ -100,10 +101,14 @@ async fn rounds() {
     java::install().await;
     for step in 0..rounds {
         let seed = first.wrapping_add(step);
-        let layout = match seed % 4 {
-            0 => Layout::Five,
-            1 => Layout::ThreeAndControllers,
-            _ => Layout::Three,
+        let (is_tiered, is_s3) = ((seed / 4).is_multiple_of(2), rounds > 1);
+        let layout = match (seed % 4, is_tiered) {
+            (0, false) => Layout::Five,
+            (1, false) => Layout::ThreeAndControllers,
+            (_, false) => Layout::Three,
+            (0, true) => Layout::Spread(5),
+            (1, true) => Layout::FourAndControllers,
+            (_, true) => Layout::Spread(4),
         };
         let what = format!("round {} of {rounds}", step + 1);
         // The connector of a storage round has no login.
@@ -111,7 +116,6 @@ async fn rounds() {
             let layout = Layout::Spread(3 + (seed / 3 % 5) as i32);
             with_hosts(&what, seed, layout, restores::run).await;
         } else {
-            let (is_tiered, is_s3) = ((seed / 4).is_multiple_of(2), rounds > 1);
             let round = |hosts, random| round::run(hosts, random, is_tiered, is_s3);
             with_hosts(&what, seed, layout, round).await;
         }

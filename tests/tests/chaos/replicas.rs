@@ -65,7 +65,7 @@ pub async fn read_each(
 async fn lead(hosts: &Hosts, id: i32) -> Result<(), ClientError> {
     let mut connection = hosts.cluster.connect(id).await;
     let all = hosts.ids();
-    reassign(&mut connection, None, |_| first_of(&all, id)).await?;
+    reassign(&mut connection, None, |_| Some(first_of(&all, id))).await?;
     let request = ElectLeadersRequest::default()
         .with_election_type(PREFERRED)
         .with_topic_partitions(None::<Vec<TopicPartitions>>)
@@ -75,23 +75,29 @@ async fn lead(hosts: &Hosts, id: i32) -> Result<(), ClientError> {
 }
 
 /// Partitions that have the same replicas go to the same new ones; which, the plan says. `only`: of each topic the
-/// partition with this index.
+/// partition with this index. Partitions for which the plan has no replicas stay as they are.
 pub async fn reassign(
     connection: &mut Connection,
     only: Option<i32>,
-    plan: impl Fn(&[i32]) -> Vec<i32>,
+    plan: impl Fn(&[i32]) -> Option<Vec<i32>>,
 ) -> Result<(), ClientError> {
     let topics = topics(connection).await?;
     let topics = topics.into_iter().map(|topic| {
         let moves = |partition: &&MetadataResponsePartition| {
             only.is_none_or(|index| index == partition.partition_index)
         };
-        let partitions = topic.partitions.iter().filter(moves).map(|partition| {
-            let wanted = plan(&replicas(partition));
-            ReassignablePartition::default()
-                .with_partition_index(partition.partition_index)
-                .with_replicas(Some(wanted.into_iter().map(BrokerId).collect()))
-        });
+        let partitions = topic
+            .partitions
+            .iter()
+            .filter(moves)
+            .filter_map(|partition| {
+                let wanted = plan(&replicas(partition))?.into_iter().map(BrokerId);
+                Some(
+                    ReassignablePartition::default()
+                        .with_partition_index(partition.partition_index)
+                        .with_replicas(Some(wanted.collect())),
+                )
+            });
         ReassignableTopic::default()
             .with_name(topic.name.clone().unwrap_or_default())
             .with_partitions(partitions.collect())
@@ -108,20 +114,26 @@ pub async fn reassign(
     })
 }
 
-/// Whether every partition has a replica on each node, and will go on to; where not, a move there begins.
+/// Whether every partition has all its replicas and none is moving; where not, a move begins.
 pub async fn restore(hosts: &Hosts) -> Result<(), ClientError> {
     let (mut connection, all) = (hosts.cluster.connect(1).await, hosts.ids());
-    let mut is_restored = !is_moving(&mut connection).await?;
+    let is_still = !is_moving(&mut connection).await?;
+    let mut is_restored = is_still;
     // A node that was cut off can have missed a complete move, so every node is asked.
     for id in &all {
         let topics = topics(&mut hosts.cluster.connect(*id).await).await?;
         let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
-        is_restored &= partitions.all(|partition| replicas(partition).len() == all.len());
+        is_restored &= partitions.all(|partition| replicas(partition).len() == hosts.replicas);
     }
     if is_restored {
         return Ok(());
     }
-    reassign(&mut connection, None, |now| first_of(&all, now[0])).await?;
+    // A reassigned group is no longer split or balanced, so the balancer's own moves must not be replaced.
+    let plan = |now: &[i32]| {
+        let is_due = hosts.replicas == all.len() || (is_still && now.len() != hosts.replicas);
+        is_due.then(|| first_of(&all, now[0])[..hosts.replicas].to_vec())
+    };
+    reassign(&mut connection, None, plan).await?;
     let again = code::REASSIGNMENT_IN_PROGRESS;
     checked("it has only begun", again, ())
 }

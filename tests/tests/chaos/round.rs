@@ -16,8 +16,8 @@ use super::faults::{Fault, hold, one, torn};
 use super::hosts::Hosts;
 use super::java::Java;
 use super::real::{self, Real};
-use super::tiers::{self, Tiers};
-use super::{SHAPE, TOPIC, replicas};
+use super::tiers::{self, TIERED_SHAPE, Tiers};
+use super::{SHAPE, TOPIC, replicas, splits};
 
 pub const BATCHES_PER_SECOND: usize = 160;
 /// Acknowledged after everything is well again.
@@ -89,8 +89,14 @@ pub async fn run(mut hosts: Hosts, mut random: Random, is_tiered: bool, is_s3: b
         false => None,
     };
     let plan = plan(&mut random, &mut hosts);
-    hosts.start().await;
-    let mut load = Load::start(hosts.places(), TOPIC, SHAPE, &mut random).await;
+    let shape = if is_tiered {
+        splits::start_paused(&mut hosts).await;
+        TIERED_SHAPE
+    } else {
+        hosts.start().await;
+        SHAPE
+    };
+    let mut load = Load::start(hosts.places(), TOPIC, shape, &mut random).await;
     let real = Real::start(hosts.places(), &mut random).await;
     let java = Java::start(hosts.places()).await;
     let pace = load.pace(BATCHES_PER_SECOND);
@@ -101,7 +107,9 @@ pub async fn run(mut hosts: Hosts, mut random: Random, is_tiered: bool, is_s3: b
     let (mut workload, mut share_group) = start_workload(&places, &recorder, random.number()).await;
     if let Some(bucket) = &bucket {
         tiers::enable(&hosts, &[TOPIC, TRANSACTIONAL_TOPIC]).await;
+        tiers::wait_for_local_deletion(&hosts, TOPIC).await;
         bucket.begin_faults(Random::new(hosts.random.number()));
+        splits::begin(&hosts).await;
     }
     let began = Instant::now();
     progress(&mut load).await;
@@ -112,6 +120,10 @@ pub async fn run(mut hosts: Hosts, mut random: Random, is_tiered: bool, is_s3: b
     }
     bucket.iter().for_each(Tiers::end_faults);
     say(began, "all is well again");
+    if is_tiered {
+        splits::report(&hosts);
+        splits::end(&hosts).await;
+    }
     hosts.make_whole().await;
     say(began, "every replica is in sync");
     progress(&mut load).await;
@@ -126,7 +138,7 @@ pub async fn run(mut hosts: Hosts, mut random: Random, is_tiered: bool, is_s3: b
     workload.take_over_group().await;
     let keyed = [compacted.stop().await, expiring.stop().await];
     hosts.make_whole().await;
-    if bucket.is_some() {
+    if is_tiered {
         tiers::wait_for_local_deletion(&hosts, TOPIC).await;
     }
     judge(

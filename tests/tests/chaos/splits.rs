@@ -1,11 +1,14 @@
-//! Splits in a storage round with more brokers than replicas: a Raft group is split whenever it has grown a little.
+//! Splits in rounds with more brokers than replicas: a Raft group is split whenever it has grown a little.
 
-use ottla_tests::client::Topic;
+use ottla_tests::cluster::wait_for;
+use ottla_tests::places::settled;
 
+use super::disks::create;
 use super::hosts::Hosts;
 
 /// Per broker, so that a group can be split several times.
 const IDLE_PARTITIONS: i32 = 16;
+const BALANCER: &str = "ottla.rebalance.enable";
 
 /// Starts the hosts.
 pub async fn start(hosts: &mut Hosts) {
@@ -13,25 +16,47 @@ pub async fn start(hosts: &mut Hosts) {
     if brokers <= 3 {
         return hosts.start().await;
     }
-    for id in hosts.ids() {
-        for process in hosts.cluster.on_host(id) {
-            process.set("ottla.rebalance.split.bytes", "50000");
-        }
-    }
+    hosts.set_all(&[("ottla.rebalance.split.bytes", "50000")]);
     hosts.start().await;
-    let topic = Topic {
-        name: "idle",
-        partitions: IDLE_PARTITIONS * brokers,
-        configs: &[],
-    };
-    let mut connection = hosts.places().any().await.expect("a broker is up");
-    connection.create_topic(topic).await.expect("a topic");
+    create(hosts, "idle", IDLE_PARTITIONS * brokers).await;
+}
+
+/// Starts hosts that split nothing before [`begin`], and then often: a split takes several heartbeats.
+pub async fn start_paused(hosts: &mut Hosts) {
+    hosts.set_all(&[(BALANCER, "false"), ("broker.heartbeat.interval.ms", "500")]);
+    start(hosts).await;
+}
+
+/// Returns after the first split, because a fault can reassign every group, which prevents splits.
+pub async fn begin(hosts: &Hosts) {
+    assert_eq!(count(hosts), 0);
+    set_balancer(hosts, "true").await;
+    wait_for("a Raft group is split", async || match count(hosts) {
+        0 => Err("no node has logged a split".to_owned()),
+        _ => Ok(()),
+    })
+    .await;
+}
+
+/// Ends splits and automatic moves, so that the final reads find every replica complete.
+pub async fn end(hosts: &Hosts) {
+    set_balancer(hosts, "false").await;
+}
+
+async fn set_balancer(hosts: &Hosts, enabled: &str) {
+    settled("the balancer is configured", async || {
+        let mut connection = hosts.places().any().await?;
+        connection.alter_brokers(BALANCER, enabled).await
+    })
+    .await;
+}
+
+fn count(hosts: &Hosts) -> usize {
+    let logs = hosts.ids().into_iter().map(|id| hosts.cluster.log(id));
+    logs.map(|log| log.matches("split a Raft group").count())
+        .sum()
 }
 
 pub fn report(hosts: &Hosts) {
-    let logs = hosts.ids().into_iter().map(|id| hosts.cluster.log(id));
-    let splits: usize = logs
-        .map(|log| log.matches("split a Raft group").count())
-        .sum();
-    println!("{splits} replicas were split");
+    println!("{} replicas were split", count(hosts));
 }

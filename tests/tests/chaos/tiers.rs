@@ -3,12 +3,19 @@
 use std::time::Duration;
 
 use ottla_tests::cluster::wait_for;
+use ottla_tests::load::Shape;
 use ottla_tests::proxy::Proxy;
 use ottla_tests::random::Random;
 
+use super::SHAPE;
 use super::hosts::Hosts;
 use crate::tiering::bucket::{Bucket, ENDPOINT};
 
+/// More partitions than five brokers have Raft groups, so that every group has tiered records.
+pub const TIERED_SHAPE: Shape = Shape {
+    partitions: 12,
+    ..SHAPE
+};
 const STALL: Duration = Duration::from_secs(5);
 const LIST_OFFSETS: i16 = 8;
 const EARLIEST_LOCAL: i64 = -4;
@@ -80,19 +87,21 @@ pub async fn enable(hosts: &Hosts, topics: &[&str]) {
     }
 }
 
-/// Fails if the round has tested only the local tier.
+/// Waits until every partition of a topic of [`TIERED_SHAPE`] has records that are only in the bucket.
 pub async fn wait_for_local_deletion(hosts: &Hosts, topic: &str) {
-    wait_for("records have left the local disks", async || {
-        let local_start = async {
-            let mut leader = hosts.places().leader(topic, 0).await?;
-            leader
-                .list_offset_at(LIST_OFFSETS, topic, 0, EARLIEST_LOCAL)
-                .await
-        };
-        match local_start.await.map(|found| found.offset) {
-            Ok(1..) => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    })
-    .await;
+    for partition in 0..TIERED_SHAPE.partitions {
+        wait_for("records have left the local disks", async || {
+            let local_start = async {
+                let mut leader = hosts.places().leader(topic, partition).await?;
+                leader
+                    .list_offset_at(LIST_OFFSETS, topic, partition, EARLIEST_LOCAL)
+                    .await
+            };
+            match local_start.await.map(|found| found.offset) {
+                Ok(1..) => Ok(()),
+                other => Err(format!("partition {partition}: {other:?}")),
+            }
+        })
+        .await;
+    }
 }

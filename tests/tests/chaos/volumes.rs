@@ -79,11 +79,10 @@ impl Volume {
 }
 
 fn clone_of(hosts: &mut Hosts, id: i32) -> Broker {
-    let is_controller = !hosts.have_controllers();
     let mut clone = hosts.node(id).twin();
     let host = clone.address.ip();
     let mut listeners = clone.listener().replace(":9092", ":19092");
-    if is_controller {
+    if hosts.is_combined(id) {
         listeners += &format!(",CONTROLLER://{host}:19093");
     }
     clone.set("listeners", &listeners);

@@ -47,6 +47,7 @@ const DELETE_TOPICS: i16 = 6;
 const ALTER_CONFIGS: i16 = 1;
 /// A topic among the kinds of resources that are configured.
 const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
 const INIT_PRODUCER_ID: i16 = 4;
 const OFFSET_COMMIT: i16 = 8;
 pub const OFFSET_FETCH: i16 = 8;
@@ -265,13 +266,28 @@ impl Connection {
         key: &str,
         value: &str,
     ) -> Result<(), ClientError> {
+        self.alter(TOPIC_RESOURCE, topic, key, value).await
+    }
+
+    /// Sets a dynamic default of all brokers.
+    pub async fn alter_brokers(&mut self, key: &str, value: &str) -> Result<(), ClientError> {
+        self.alter(BROKER_RESOURCE, "", key, value).await
+    }
+
+    async fn alter(
+        &mut self,
+        resource_type: i8,
+        name: &str,
+        key: &str,
+        value: &str,
+    ) -> Result<(), ClientError> {
         let text = |s: &str| StrBytes::from_string(s.to_owned());
         let config = AlterableConfig::default()
             .with_name(text(key))
             .with_value(Some(text(value)));
         let resource = AlterConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(text(topic))
+            .with_resource_type(resource_type)
+            .with_resource_name(text(name))
             .with_configs(vec![config]);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let altered = only(
