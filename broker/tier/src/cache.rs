@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_proto::limits::REMOTE_READ_AHEAD_CHUNKS;
 use tokio::time::Instant;
 
 use crate::{Chunk, Home};
@@ -12,8 +13,6 @@ use crate::{Chunk, Home};
 /// A chunk that is not read to its end stays this long after its last use. Otherwise many readers would evict each other's
 /// chunks before they have read them.
 pub(crate) const GRACE: Duration = Duration::from_secs(3);
-/// How much longer it is safe from read-ahead. Otherwise slow readers would download their windows again and again.
-const READ_AHEAD_GRACE: Duration = Duration::from_secs(30);
 /// The lookup of aborted transactions follows the read of their batches.
 const LOOKUP_GRACE: Duration = Duration::from_millis(20);
 /// The least that a chunk is charged, which limits their number.
@@ -30,6 +29,9 @@ pub(crate) struct Slot {
     pub chunk: Option<Arc<Chunk>>,
     bytes: u64,
     kept_until: Instant,
+    /// While a reader approaches the chunk, no read-ahead evicts it. Otherwise slow readers would download their windows
+    /// again and again.
+    awaited_until: Instant,
     /// How many chunks its reader has finished in a row. `None` once this one is finished.
     streak: Option<u32>,
 }
@@ -69,8 +71,8 @@ impl Cache {
         let (bytes, now) = (bytes.max(CHUNK_BYTES_MIN), Instant::now());
         let fits = |used: u64| used == 0 || used.saturating_add(bytes) <= limit_bytes;
         let is_unused = |slot: &Slot| {
-            let grace = READ_AHEAD_GRACE * u32::from(streak > 0 && slot.streak.is_some());
-            slot.chunk.is_some() && slot.kept_until + grace <= now
+            let is_awaited = streak > 0 && slot.streak.is_some() && now < slot.awaited_until;
+            slot.chunk.is_some() && slot.kept_until <= now && !is_awaited
         };
         while !fits(self.used_bytes) {
             let unused = self.slots.iter().filter(|(_, slot)| is_unused(slot));
@@ -85,6 +87,7 @@ impl Cache {
             chunk: None,
             bytes,
             kept_until: now,
+            awaited_until: now,
             streak: Some(streak),
         };
         self.slots.insert((home, offsets.end), slot);
@@ -102,6 +105,7 @@ impl Cache {
 
     /// Notes a read of the chunk. The first read that reaches its end returns its streak.
     pub fn note_read(&mut self, home: Home, chunk: &Chunk, reached_end: bool) -> Option<u32> {
+        self.renew_window(home, chunk.end_offset());
         let slot = self.slots.get_mut(&(home, chunk.end_offset()))?;
         let grace = match reached_end {
             true => LOOKUP_GRACE * u32::from(chunk.has_transactions()),
@@ -109,6 +113,17 @@ impl Cache {
         };
         slot.kept_until = Instant::now() + grace;
         slot.streak.take_if(|_| reached_end)
+    }
+
+    /// Marks the consecutive chunks from `offset` on as awaited.
+    fn renew_window(&mut self, home: Home, mut offset: i64) {
+        let until = Instant::now() + GRACE;
+        for _ in 0..REMOTE_READ_AHEAD_CHUNKS {
+            let Some((end, slot)) = self.find(home, offset) else {
+                return;
+            };
+            (offset, slot.awaited_until) = (end, until);
+        }
     }
 
     /// Evicts what has been unused for `idle`, and returns the size of the rest.

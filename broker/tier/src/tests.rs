@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
+use crate::cache::{Cache, GRACE};
 use crate::footer::Footer;
 use crate::*;
 
@@ -310,5 +311,31 @@ fn a_sequential_reader_finds_its_next_chunks_in_the_cache() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(read, batches);
+    });
+}
+
+#[test]
+fn a_window_is_safe_from_read_ahead_only_while_its_reader_reads() {
+    const CHUNK_BYTES: u64 = 1 << 20;
+    let chunk = |at: i64| Chunk::new(batch(at * BATCH_OFFSETS, 1)).unwrap();
+    let load = |cache: &mut Cache, at: i64, streak| {
+        let offsets = at * BATCH_OFFSETS..(at + 1) * BATCH_OFFSETS;
+        let is_admitted = cache.admit(HOME, offsets.clone(), CHUNK_BYTES, streak, 4 * CHUNK_BYTES);
+        if is_admitted {
+            cache.fill((HOME, offsets.end), chunk(at));
+        }
+        is_admitted
+    };
+    run(async {
+        let mut cache = Cache::default();
+        assert!((0..4).all(|at| load(&mut cache, at, 1)));
+        for _ in 0..50 {
+            cache.note_read(HOME, &chunk(0), false);
+            tokio::time::sleep(GRACE / 2).await;
+            assert!(!load(&mut cache, 100, 1));
+        }
+        assert!(load(&mut cache, 50, 0), "a waiting reader comes first");
+        tokio::time::sleep(GRACE).await;
+        assert!((100..104).all(|at| load(&mut cache, at, 1)));
     });
 }

@@ -198,3 +198,19 @@ async fn a_fetch_that_asks_for_no_wait_gets_remote_records() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_load_ends_the_wait_for_remote_records() {
+    within(TEST_SECONDS, "a fetch", async {
+        let bucket = Bucket::directory();
+        let (mut broker, log) = tiered(&bucket).await;
+        let object = bucket.wait_for_exactly(&log, 0).await.remove(0);
+        broker.terminate().await;
+        bucket.remove(&object.key);
+        // Longer than the test may take.
+        broker.set("remote.fetch.max.wait.ms", "3600000");
+        broker.restart().await;
+        assert_eq!(log.fetch_error(0).await, code::KAFKA_STORAGE_ERROR);
+    })
+    .await;
+}

@@ -20,9 +20,11 @@ const REMOTE_WAIT: &str = "remote.fetch.max.wait.ms";
 
 impl Fetch<'_> {
     /// Returns when `min_bytes` can be read, a partition has an error, or the deadline has passed. False if that is
-    /// at once. As in Kafka, a fetch that would return nothing waits for remote records until their own deadline.
+    /// at once. As in Kafka, a fetch that would return nothing waits for remote records until their own deadline,
+    /// or until their load fails.
     pub(super) async fn wait_for_bytes(&self, min_bytes: usize, began: Instant) -> bool {
-        let has_waited = self.wait_until(min_bytes, self.deadline).await;
+        let is_done = || min_bytes == 0 || self.has_bytes(min_bytes);
+        let has_waited = self.wait_until(is_done, self.deadline).await;
         let has_enough = min_bytes > 0 && Instant::now() < self.deadline;
         if has_enough || self.remote_reader().is_none() {
             return has_waited;
@@ -33,7 +35,21 @@ impl Fetch<'_> {
             .get(REMOTE_WAIT)
             .and_then(|ms| ms.parse().ok());
         let deadline = began + Duration::from_millis(wait_ms.unwrap_or(0));
-        self.wait_until(1, deadline).await || has_waited
+        let is_done = || self.has_bytes(1) || self.has_failed_load();
+        self.wait_until(is_done, deadline).await || has_waited
+    }
+
+    /// Whether the response would have an error of the bucket.
+    fn has_failed_load(&self) -> bool {
+        let mut roles = self.roles();
+        self.set.partitions().any(|(at, index, wanted)| {
+            self.replica(at.topic, index).is_ok_and(|replica| {
+                let bounds = replica.partition.visible_bounds();
+                let role = roles.of(replica, index, wanted.leader_epoch);
+                role.is_ok_and(|role| offset_error(role, replica, wanted.offset, bounds).is_none())
+                    && replica.is_readable(wanted.offset).is_err()
+            })
+        })
     }
 
     /// Set if the fetch asks for records that only the bucket has.
@@ -46,8 +62,8 @@ impl Fetch<'_> {
         })
     }
 
-    async fn wait_until(&self, min_bytes: usize, deadline: Instant) -> bool {
-        if min_bytes == 0 || self.set.is_empty() || self.has_bytes(min_bytes) {
+    async fn wait_until(&self, is_done: impl Fn() -> bool, deadline: Instant) -> bool {
+        if self.set.is_empty() || is_done() {
             return false;
         }
         let (watching, remote_reader) = (Watching::new(self), self.remote_reader());
@@ -57,7 +73,7 @@ impl Fetch<'_> {
         // Check again before the first wait: data may have arrived before the watch began.
         loop {
             let remote = remote_reader.map(|reader| reader.progress());
-            if self.has_bytes(min_bytes) {
+            if is_done() {
                 break;
             }
             tokio::select! {
@@ -107,7 +123,7 @@ impl Fetch<'_> {
             None if offset >= bounds.high_watermark => return Some(0),
             None => {}
         }
-        // An error waits too, or the client would retry without a pause.
+        // An error waits for the fetch's own deadline, or the client would retry without a pause.
         if partition.is_remote(offset) && !replica.is_readable(offset).unwrap_or(false) {
             return Some(0);
         }
