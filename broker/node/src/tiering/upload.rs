@@ -94,10 +94,13 @@ impl Job {
         }
         let replica = self.replica.clone();
         let read = move || {
-            Ok(replica
-                .group
-                .read(&replica.partition, offset, limit, max_bytes as usize)?
-                .concat())
+            let (group, partition) = (&replica.group, &replica.partition);
+            let parts = group.read(partition, offset, limit, max_bytes as usize)?;
+            Ok(match &parts[..] {
+                // A large batch fills a chunk alone, and needs no copy.
+                [batch] => batch.clone(),
+                _ => parts.concat().into(),
+            })
         };
         let batches = off_reactor(read).await?;
         if batches.is_empty() {
@@ -107,7 +110,7 @@ impl Job {
             what: format!("the log at offset {offset}"),
             detail: "its batches are malformed".to_owned(),
         };
-        let chunk = Chunk::new(batches.into()).filter(|chunk| chunk.end_offset() > offset);
+        let chunk = Chunk::new(batches).filter(|chunk| chunk.end_offset() > offset);
         let mut chunk = chunk.ok_or_else(malformed)?;
         let (group, partition) = (&self.replica.group, &self.replica.partition);
         let aborted = group
