@@ -400,4 +400,34 @@ mod tests {
         }
         assert_eq!(began.elapsed().as_secs(), 6);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quota_serves_transfers_in_order() {
+        let (quota, mut transfers) = (Arc::new(Quota::new()), tokio::task::JoinSet::new());
+        quota.set(1 << 20);
+        for number in 0..8 {
+            let quota = quota.clone();
+            transfers.spawn(async move {
+                quota.take(2 << 20).await;
+                number
+            });
+            tokio::time::sleep(Duration::from_millis(130)).await;
+        }
+        assert_eq!(transfers.join_all().await, Vec::from_iter(0..8));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pace_delays_only_new_objects_and_follows_the_backlog() {
+        let store = Arc::new(object_store::memory::InMemory::new());
+        let bucket = Bucket::new(store, "test".into(), "".into());
+        bucket.set_pace(1 << 20);
+        bucket.pace(60 << 20).await;
+        let mut next = std::pin::pin!(bucket.pace(1 << 20));
+        let wait = Duration::from_secs(10);
+        assert!(timeout(wait, &mut next).await.is_err());
+        let put = bucket.put("prepared", vec![vec![0; 1 << 20].into()]);
+        assert_eq!(timeout(wait, put).await, Ok(Ok(())));
+        bucket.set_pace(64 << 20);
+        assert!(timeout(wait, next).await.is_ok());
+    }
 }

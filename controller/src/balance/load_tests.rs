@@ -173,6 +173,24 @@ fn the_sources_of_a_rebuild_finish_together() {
 }
 
 #[test]
+fn a_rebuild_changes_preferred_leaders_only_with_balancing_on() {
+    const LOST: NodeId = 1;
+    for is_on in [true, false] {
+        let mut world = filled(9, 3, 1000 * GB);
+        world.converge(STEP * 5);
+        world.server = server(&[&format!("ottla.rebalance.enable={is_on}")]);
+        let before = world.cluster.image();
+        world.rebuild(LOST, STEP);
+        let after = world.cluster.image();
+        let has_changed = data_groups(&before).any(|old| {
+            let new = after.group(old.id);
+            old.members[0] != LOST && new.is_some_and(|new| new.members[0] != old.members[0])
+        });
+        assert_eq!(has_changed, is_on);
+    }
+}
+
+#[test]
 fn the_plan_lists_what_then_happens_and_changes_nothing() {
     let mut world = filled(6, 3, 300 * GB);
     world.converge(STEP);

@@ -12,13 +12,13 @@ use tokio::sync::watch;
 pub struct Holds(watch::Sender<Vec<GroupId>>);
 
 /// Releases its groups when it is dropped.
-pub(crate) struct Hold {
+pub struct Hold {
     holds: Holds,
     groups: Vec<GroupId>,
 }
 
 impl Holds {
-    pub(crate) fn hold(&self, groups: Vec<GroupId>) -> Hold {
+    pub fn hold(&self, groups: Vec<GroupId>) -> Hold {
         self.0.send_modify(|held| held.extend(&groups));
         let holds = self.clone();
         Hold { holds, groups }

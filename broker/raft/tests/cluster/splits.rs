@@ -1,11 +1,14 @@
 //! A group is split in two while its replicas are at different points of the log.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
-use ottla_proto::limits::{PRODUCER_PAGE_ROWS, SPLIT_KEPT_ENTRIES};
+use ottla_proto::limits::{GROUP_WATCH_MS, PRODUCER_PAGE_ROWS, SPLIT_KEPT_ENTRIES};
 use ottla_proto::metadata::Split;
-use ottla_raft::{AppendError, Command, Group, Groups, Outcome, Role};
+use ottla_raft::{AppendError, Command, Faults, Group, Groups, Outcome, Role};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 use crate::harness::{Cluster, GROUP, WAIT, batch, producers, read, replica, sequenced, values};
 
@@ -194,5 +197,54 @@ async fn a_write_in_flight_has_an_unknown_outcome() {
     start_children(&cluster.groups(leader), leader).await;
     for ticket in [in_flight, write()] {
         assert_eq!(ticket.outcome().await, Err(AppendError::Unknown));
+    }
+}
+
+/// Counts the warnings that a leader has lost its majority.
+struct Losses(Arc<AtomicUsize>);
+
+impl<S: tracing::Subscriber> Layer<S> for Losses {
+    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+        let (target, level) = (event.metadata().target(), *event.metadata().level());
+        if target.ends_with("failure_detector") && level == tracing::Level::WARN {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_gives_its_followers_time_to_answer() {
+    const DELAY_MS: u64 = 25;
+    let losses = Arc::new(AtomicUsize::new(0));
+    let logger = tracing_subscriber::registry().with(Losses(losses.clone()));
+    let _logger = tracing::subscriber::set_default(logger);
+    // In some of these splits, the leader checks its followers between its election and their first answer.
+    for phase_ms in (0..GROUP_WATCH_MS).step_by(DELAY_MS as usize) {
+        let mut cluster = Cluster::start(7, 3).await;
+        write(&cluster, 0..1).await;
+        let leader = cluster.leader().await;
+        cluster.network.set_faults(Faults {
+            min_delay: Duration::from_millis(DELAY_MS),
+            max_delay: Duration::from_millis(DELAY_MS + 1),
+            ..Faults::default()
+        });
+        tokio::time::sleep(Duration::from_millis(phase_ms)).await;
+        let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+        for node in followers {
+            start_children(&cluster.groups(node), node).await;
+        }
+        let (_, children) = start_children(&cluster.groups(leader), leader).await;
+        for (partition, child) in (1..).zip(&children) {
+            append(child, batch(partition, 1, 1, None)).await;
+        }
+        assert_eq!(losses.load(Ordering::Relaxed), 0);
+
+        for node in followers {
+            cluster.crash(node).await;
+        }
+        let is_reported = || losses.load(Ordering::Relaxed) == children.len();
+        cluster.until("a real loss is reported", is_reported).await;
+        cluster.crash(leader).await;
+        losses.store(0, Ordering::Relaxed);
     }
 }

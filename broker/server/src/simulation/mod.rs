@@ -34,6 +34,7 @@ mod connection;
 mod costs;
 mod disks;
 mod faults;
+mod holds;
 mod journal;
 mod judge;
 mod process;

@@ -41,7 +41,7 @@ pub const TRANSACTIONAL_TOPIC: &str = "transactional";
 pub const STATE_TOPIC: &str = "__transaction_state";
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 pub const PARTITIONS: i32 = 3;
-const METADATA: i16 = 12;
+pub const METADATA: i16 = 12;
 const FIND_COORDINATOR: i16 = 3;
 /// How long an answer is waited for.
 const PATIENCE: Duration = Duration::from_millis(1500);
