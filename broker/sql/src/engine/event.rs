@@ -8,8 +8,8 @@ use crate::value::binary::{put_bytes, put_signed, take_bytes, take_signed};
 use crate::value::{Datum, Row};
 
 const VERSION: u8 = 1;
-/// Most rows have no more values, including the results of OVER.
-const USUAL_VALUES: usize = 12;
+/// Most rows have no more values, including the results of OVER, or both rows of a self join.
+pub(super) const USUAL_VALUES: usize = 20;
 
 /// The position of an input record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

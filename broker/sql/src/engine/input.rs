@@ -1,5 +1,6 @@
 //! The stateless steps and the watermark of one input partition.
 
+use super::flow::Out;
 use super::packed::Packed;
 use super::{Event, Format, Lookups, Origin, Rule};
 use crate::plan::Stage;
@@ -32,6 +33,7 @@ pub struct Input {
     /// The clock at the last call of `available`.
     last_available: Option<i64>,
     key: Vec<u8>,
+    rows: Out,
 }
 
 impl Input {
@@ -43,6 +45,7 @@ impl Input {
             active: None,
             last_available: None,
             key: Vec::new(),
+            rows: Out::default(),
         }
     }
 
@@ -163,7 +166,7 @@ impl Input {
         if let Some(flow) = self.rule.flow() {
             let input = self.rule.locate(origin.partition).0;
             let route = flow.routes[input].as_ref().map(|route| route.eval(&row));
-            row = super::flow::read(flow, input, row, origin, lookups)?;
+            row = super::flow::read(flow, input, row, origin, lookups, &mut self.rows)?;
             if row.is_empty() {
                 return Ok(None);
             }

@@ -84,6 +84,23 @@ impl Restore {
         self.entries.len() + self.rows.len()
     }
 
+    /// Whether the header is missing, or counts other records than there are.
+    pub fn is_partial(&self) -> bool {
+        let header = self.header.as_deref().map(Header::decode);
+        !matches!(header, Some(Ok(header)) if header.records == self.count() as u64)
+    }
+
+    /// An empty state, whose next `take_changes` deletes the records.
+    pub fn discard(self) -> State {
+        let mut state = State::new(&self.rule, &self.upstreams);
+        for (series, records) in [(Series::Entries, self.entries), (Series::Rows, self.rows)] {
+            for (id, part) in records.into_keys() {
+                state.delete_record(series, id, part);
+            }
+        }
+        state
+    }
+
     /// Like `finish`, but a stored state keeps its own upstream partitions.
     pub fn finish_with_stored_upstreams(mut self) -> Result<(State, Restored), StateError> {
         if let Some(header) = &self.header {
@@ -107,7 +124,7 @@ impl Restore {
                 state.load_foreign_rows(self.row_segments()?, horizon)?;
             }
             for (id, part) in self.entries.into_keys() {
-                state.delete_record(id, part);
+                state.delete_record(Series::Entries, id, part);
             }
             return Ok((state, Restored::OtherRule));
         }

@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use super::windows::Shape;
 use super::{Event, Origin, Output, StateError};
-use crate::plan::flow::Flow;
+use crate::plan::flow::{Flow, Operator, Target};
 use crate::plan::program::Derived;
 use crate::plan::{InputTable, Plan, Program, Stage, Step};
 use crate::value::{DataError, Datum, Row, Type};
@@ -90,6 +90,9 @@ struct Shared {
     event_width: usize,
     added_values: usize,
 }
+
+/// See [`Rule::chain_limit_ms`].
+const CHAIN_HISTORIES: i64 = 8;
 
 /// The years 0 to 9999.
 pub(super) const TIMES: std::ops::Range<i64> = -62_167_219_200_000..253_402_300_800_000;
@@ -291,6 +294,29 @@ impl Rule {
             0 => history.millis,
             _ if self.flow().is_some() => i64::MAX,
             _ => history.millis.max(self.settings().ttl_ms),
+        }
+    }
+
+    /// For how long a replay must still cover a session or a chain that has ended, because a later stage has its rows.
+    pub fn session_memory_ms(&self) -> i64 {
+        let mut operators = self.flow().into_iter().flat_map(|flow| &flow.operators);
+        let feeds =
+            |it: &Operator| it.kind.has_chains() && matches!(it.pipe.target, Target::Operator(..));
+        if operators.any(feeds) {
+            self.history_ms()
+        } else {
+            0
+        }
+    }
+
+    /// How far a replay goes back for [`super::State::sessions_since`]. A key that never stops repeating must not make
+    /// it read all retained input, so only sessions have no limit.
+    pub fn chain_limit_ms(&self) -> i64 {
+        match self.flow() {
+            Some(flow) if !flow.operators.iter().any(|it| it.kind.is_session()) => {
+                self.history_ms().saturating_mul(CHAIN_HISTORIES)
+            }
+            _ => i64::MAX,
         }
     }
 

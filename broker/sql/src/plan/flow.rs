@@ -37,6 +37,13 @@ impl Flow {
         let delays = self.operators.iter().map(|operator| operator.delay);
         delays.max().unwrap_or(0)
     }
+
+    pub fn has_remote_model(&self) -> bool {
+        let scans = self.scans.iter().map(|scan| &scan.pipe);
+        let pipes = scans.chain(self.operators.iter().map(|operator| &operator.pipe));
+        let mut steps = pipes.flat_map(|pipe| &pipe.steps);
+        steps.any(|step| matches!(step, Step::Predict(_)))
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -162,6 +169,21 @@ pub(crate) enum Kind {
     Pattern(Pattern),
 }
 
+impl Kind {
+    pub fn is_session(&self) -> bool {
+        matches!(self, Kind::Window(window) if matches!(window.span, Span::Window(WindowKind::Session { .. })))
+    }
+
+    /// Whether its rows can depend on a session, or on a chain of repeats or matches, of any length.
+    pub fn has_chains(&self) -> bool {
+        match self {
+            Kind::Count { .. } => true,
+            Kind::Pattern(pattern) => pattern.has_chains(),
+            other => other.is_session(),
+        }
+    }
+}
+
 /// Takes the stored values, then others. Appends the results of `over`, then those of `gathers`.
 #[derive(Clone, Debug)]
 pub(crate) struct Frames {
@@ -219,6 +241,13 @@ pub(crate) struct Pattern {
     pub within: i64,
     /// The number of values that it takes.
     pub width: usize,
+}
+
+impl Pattern {
+    /// Whether a match can depend on earlier ones, further back than WITHIN.
+    pub fn has_chains(&self) -> bool {
+        self.within != i64::MAX && !matches!(self.skip, Skip::ToNextRow)
+    }
 }
 
 #[derive(Clone, Debug)]

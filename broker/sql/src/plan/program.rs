@@ -44,6 +44,13 @@ impl Program {
         self.flow.is_some()
     }
 
+    /// Whether it calls a model at an endpoint.
+    pub fn has_remote_model(&self) -> bool {
+        self.flow
+            .as_ref()
+            .is_some_and(|flow| flow.has_remote_model())
+    }
+
     /// Whether it keeps state.
     pub fn is_stateful(&self) -> bool {
         self.plan.stage.is_some() || self.flow.as_ref().is_some_and(|flow| flow.is_stateful)

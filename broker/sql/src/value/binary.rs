@@ -156,6 +156,18 @@ impl Datum {
         }
     }
 
+    /// Advances `input` past one value.
+    #[inline]
+    pub(crate) fn skip(input: &mut &[u8]) -> Result<(), DataError> {
+        match input.split_first() {
+            Some((&(TEXT | JSON), rest)) => {
+                *input = rest;
+                take_bytes(input).map(drop)
+            }
+            _ => Datum::decode(input).map(drop),
+        }
+    }
+
     /// Reads one value and advances `input` past it.
     pub fn decode(input: &mut &[u8]) -> Result<Datum, DataError> {
         Ok(match take_byte(input)? {

@@ -1,5 +1,7 @@
 //! Rules with several stages, inputs and outputs. The cases are in `flows.txt`.
 
+mod rebuilds;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -283,39 +285,6 @@ fn rows_do_not_depend_on_order_partitioning_or_restores() {
 }
 
 #[test]
-fn a_rebuild_continues_with_the_rows_that_were_not_written() {
-    for (name, rule) in flows() {
-        let records = traffic(&mut Random(7), 400);
-        let (before, after) = records.split_at(200);
-        let written = before
-            .iter()
-            .flat_map(|record| record.timestamp)
-            .max()
-            .unwrap()
-            - LATENESS_MS;
-        let mut task = Task::new(&rule);
-        before
-            .iter()
-            .for_each(|record| assert!(task.offer(record, Timing::Queued)));
-        task.advance(written);
-        task.commit();
-        task.state.discard();
-        task.state.set_written(written);
-        before
-            .iter()
-            .for_each(|record| assert!(task.offer(record, Timing::Replayed)));
-        after
-            .iter()
-            .for_each(|record| assert!(task.offer(record, Timing::Queued)));
-        task.advance(written + 1000);
-        task.commit();
-        task.restore();
-        task.advance(i64::MAX);
-        assert_eq!(texts(&task.rows), texts(&sorted(&rule, &records)), "{name}");
-    }
-}
-
-#[test]
 fn the_changelog_is_proportional_to_the_state_and_expires_with_it() {
     let rule = rule(
         "SELECT a.v, b.v AS w FROM a JOIN b ON a.k = b.k AND b.ts BETWEEN a.ts AND a.ts + INTERVAL '20' SECOND",
@@ -415,6 +384,27 @@ fn a_record_behind_the_watermark_counts_only_in_an_open_window() {
             (accepted, vec![expected.to_owned()])
         );
     }
+}
+
+#[test]
+fn a_late_version_does_not_undo_a_newer_deletion() {
+    let sql = "SELECT a.k, u.v FROM a LEFT JOIN u FOR SYSTEM_TIME AS OF a.ts ON a.k = u.k";
+    let mut task = Task::new(&rule(sql));
+    for (offset, key) in (0..).zip(["x", "y"]) {
+        task.offer(&record("u", offset, 5_000, key, None), Timing::Queued);
+    }
+    task.advance(10_000);
+    task.commit();
+    task.restore();
+    for (offset, time, key) in [(2, 4_000, "x"), (3, 6_000, "y")] {
+        assert!(!task.offer(&record("u", offset, time, key, Some(7)), Timing::Queued));
+        task.offer(&record("a", offset, 11_000, key, Some(1)), Timing::Queued);
+    }
+    task.advance(i64::MAX);
+    assert_eq!(
+        Vec::from_iter(task.rows.iter().map(values)),
+        ["x null", "y 7"]
+    );
 }
 
 /// Doubles its input, refuses 13, and fails while it is down.

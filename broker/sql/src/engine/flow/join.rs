@@ -1,102 +1,90 @@
 //! Interval joins, and joins with a table's version at a row's time.
 
-use std::collections::VecDeque;
-
-use super::item::{Item, Out, Tag, take_count, take_row};
+use super::item::{Item, Out, Tag};
+use super::kept::{CHECKED, Kept, KeptRows};
 use super::keyed::{Logic, lazy_timer};
 use crate::engine::StateError;
-use crate::engine::keys::{make_room, release_room};
-use crate::engine::packed::{Packed, allocation};
+use crate::engine::packed::Packed;
 use crate::expr::Expr;
 use crate::plan::flow::{IntervalJoin, VersionedJoin};
-use crate::value::binary::{
-    put_bytes, put_signed, put_unsigned, take_byte, take_bytes, take_signed,
-};
 use crate::value::{Datum, Row};
 
-/// A row that waits for those of the other side.
+/// Writes the rows of a join.
 #[derive(Debug)]
-pub(super) struct Kept {
-    time: i64,
-    is_matched: bool,
-    /// The tag, then the values.
-    bytes: Packed,
+struct Pairs {
+    widths: [usize; 2],
+    condition: Option<Expr>,
+    /// For each side, whether the condition reads each value, up to the last one that it reads.
+    tested: [Vec<bool>; 2],
+    /// Has the values of the new row.
+    row: Row,
 }
 
-impl Kept {
-    fn new(item: &Item, values: &[Datum], scratch: &mut Vec<u8>) -> Kept {
-        scratch.clear();
-        item.tag.encode(scratch);
-        values.iter().for_each(|value| value.encode(scratch));
-        Kept {
-            time: item.time,
-            is_matched: false,
-            bytes: Packed::new(scratch),
+impl Pairs {
+    fn new(widths: [usize; 2], condition: Option<&Expr>) -> Pairs {
+        let mut tested = [Vec::new(), Vec::new()];
+        if let Some(condition) = condition {
+            condition.for_each_column(&mut |column| {
+                let side = usize::from(column >= widths[0]);
+                let (tested, index) = (&mut tested[side], column - side * widths[0]);
+                tested.resize(tested.len().max(index + 1), false);
+                tested[index] = true;
+            });
+        }
+        Pairs {
+            widths,
+            condition: condition.cloned(),
+            tested,
+            row: vec![Datum::Null; widths[0] + widths[1]],
         }
     }
 
-    /// Appends the values to a row.
-    fn read(&self, row: &mut Row) -> Tag {
-        let input = &mut &self.bytes[..];
-        let tag = Tag::decode(input).expect("the row was encoded or checked");
-        while !input.is_empty() {
-            row.push(Datum::decode(input).expect("the row was encoded or checked"));
+    fn columns(&self, side: usize) -> std::ops::Range<usize> {
+        let start = side * self.widths[0];
+        start..start + self.widths[side]
+    }
+
+    /// Takes the values of a new row. It precedes the calls of `pair` for that row.
+    fn begin(&mut self, side: usize, values: &[Datum]) {
+        let columns = self.columns(side);
+        self.row[columns].clone_from_slice(values);
+    }
+
+    /// Writes the pair of the new row and a kept one, if it satisfies the condition. Returns whether it counts as a match.
+    fn pair(&mut self, item: &Item, other: Kept, out: &mut Out) -> bool {
+        let side = 1 - usize::from(item.side);
+        let (columns, input) = (self.columns(side), &mut &*other.bytes);
+        for (is_tested, value) in self.tested[side].iter().zip(&mut self.row[columns.clone()]) {
+            match is_tested {
+                true => *value = Datum::decode(input).expect(CHECKED),
+                false => Datum::skip(input).expect(CHECKED),
+            }
         }
-        tag
-    }
-
-    fn encode(&self, out: &mut Vec<u8>) {
-        put_signed(out, self.time);
-        out.push(self.is_matched.into());
-        put_bytes(out, &self.bytes);
-    }
-
-    fn decode(input: &mut &[u8], width: usize) -> Result<Kept, StateError> {
-        let (time, is_matched, bytes) = (
-            take_signed(input)?,
-            take_byte(input)? != 0,
-            take_bytes(input)?,
-        );
-        let rest = &mut &*bytes;
-        Tag::decode(rest)?;
-        take_row(rest, width)?;
-        match rest.is_empty() {
-            true => Ok(Kept {
-                time,
-                is_matched,
-                bytes: Packed::new(bytes),
-            }),
-            false => Err(StateError::damaged("a row has too many values")),
+        let condition = self.condition.as_ref();
+        let holds = condition.map_or(Ok(true), |condition| condition.test(&self.row));
+        if matches!(holds, Ok(false)) {
+            return false;
         }
+        let mut row = self.row.clone();
+        let earlier = other.read(&mut row[columns]);
+        let tag = item.tag.numbered(item.side.into()).with(earlier);
+        out.push(tag, item.time, holds.map(|_| row));
+        true
     }
-}
 
-/// Writes the pair of a new row's values and a kept row, if it satisfies the condition. Returns whether it counts as a match.
-fn pair(
-    item: &Item,
-    values: &[Datum],
-    other: &Kept,
-    condition: Option<&Expr>,
-    row: &mut Row,
-    out: &mut Out,
-) -> bool {
-    row.clear();
-    row.extend_from_slice(if item.side == 0 { values } else { &[] });
-    let tag = item.tag.numbered(item.side.into()).with(other.read(row));
-    row.extend_from_slice(if item.side == 0 { &[] } else { values });
-    match condition.map_or(Ok(true), |condition| condition.test(row)) {
-        Ok(false) => return false,
-        Ok(true) => out.push(tag, item.time, Ok(row.clone())),
-        Err(error) => out.fail(tag, error),
+    /// Writes a row without a match, with NULLs for the other side. `fill` sets its values and returns its tag.
+    fn pad(&self, side: usize, time: i64, out: &mut Out, fill: impl FnOnce(&mut [Datum]) -> Tag) {
+        let mut row = vec![Datum::Null; self.row.len()];
+        let tag = fill(&mut row[self.columns(side)]);
+        out.push(tag.numbered(side as u64), time, Ok(row));
     }
-    true
-}
 
-/// Writes a row without a match, with NULLs for the other side.
-fn pad(tag: Tag, time: i64, mut row: Row, side: usize, widths: [usize; 2], out: &mut Out) {
-    row.resize(widths[0] + widths[1], Datum::Null);
-    row.rotate_right(side * widths[0]);
-    out.push(tag.numbered(side as u64), time, Ok(row));
+    fn pad_new(&self, item: &Item, values: &[Datum], out: &mut Out) {
+        self.pad(item.side.into(), item.time, out, |row| {
+            row.clone_from_slice(values);
+            item.tag
+        });
+    }
 }
 
 fn has_null_key(item: &Item, keys: usize) -> bool {
@@ -105,221 +93,167 @@ fn has_null_key(item: &Item, keys: usize) -> bool {
 
 #[derive(Debug)]
 pub(super) struct Interval {
-    plan: IntervalJoin,
+    pairs: Pairs,
+    outer: [bool; 2],
     keys: usize,
-    /// For each side, the least and the greatest difference of a matching row's time minus its own.
-    reach: [(i64, i64); 2],
-    scratch: (Vec<u8>, Row),
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Sides {
-    rows: [VecDeque<Kept>; 2],
-    heap: usize,
+    /// For each side, the greatest difference of a matching row's time minus its own.
+    reach: [i64; 2],
+    scratch: Vec<u8>,
 }
 
 impl Interval {
     pub fn new(plan: &IntervalJoin, keys: usize) -> Interval {
-        let (least, greatest) = plan.bounds;
         Interval {
-            plan: plan.clone(),
+            pairs: Pairs::new(plan.widths, plan.condition.as_ref()),
+            outer: plan.outer,
             keys,
-            reach: [(least, greatest), (-greatest, -least)],
-            scratch: Default::default(),
+            reach: [plan.bounds.1, -plan.bounds.0],
+            scratch: Vec::new(),
         }
     }
 
     /// The clock at which no further row can match.
     fn expires(&self, side: usize, time: i64) -> i64 {
-        time.saturating_add(self.reach[side].1 + 1)
-    }
-}
-
-impl Sides {
-    fn push(&mut self, side: usize, kept: Kept) {
-        self.heap += kept.bytes.heap_size();
-        make_room(&mut self.rows[side]);
-        self.rows[side].push_back(kept);
+        time.saturating_add(self.reach[side] + 1)
     }
 }
 
 impl Logic for Interval {
-    type Value = Sides;
+    type Value = [KeptRows; 2];
 
-    fn add(&mut self, sides: &mut Sides, items: &mut [Item], clock: i64, out: &mut Out) -> bool {
+    fn add(
+        &mut self,
+        sides: &mut [KeptRows; 2],
+        items: &mut [Item],
+        clock: i64,
+        out: &mut Out,
+    ) -> bool {
         for item in &*items {
             let (side, values) = (usize::from(item.side), &item.row[1 + self.keys..]);
-            let (first, last) = (
-                item.time.saturating_add(self.reach[side].0),
-                item.time.saturating_add(self.reach[side].1),
-            );
-            let (others, mut is_matched) = (&mut sides.rows[1 - side], false);
-            let start = others.partition_point(|other| other.time < first);
-            let end = others
-                .partition_point(|other| other.time <= last)
-                .max(start);
-            // Each row is a cache miss. These loads do not depend on each other, so their misses overlap.
-            let firsts = others.range(start..end).map(|other| other.bytes[0]);
-            std::hint::black_box(firsts.fold(0, u8::wrapping_add));
-            for other in others.range_mut(start..end) {
-                if pair(
-                    item,
-                    values,
-                    other,
-                    self.plan.condition.as_ref(),
-                    &mut self.scratch.1,
-                    out,
-                ) {
-                    (is_matched, other.is_matched) = (true, true);
-                }
+            let (others, mut is_matched) = (&mut sides[1 - side], false);
+            if others.count > 0 {
+                self.pairs.begin(side, values);
+                // The rows that are too early have expired.
+                others.mark(item.time.saturating_add(self.reach[side]), |other| {
+                    let is_match = self.pairs.pair(item, other, out);
+                    is_matched |= is_match;
+                    is_match
+                });
             }
             if self.expires(side, item.time) > clock && !has_null_key(item, self.keys) {
-                let kept = Kept::new(item, values, &mut self.scratch.0);
-                sides.push(side, Kept { is_matched, ..kept });
-            } else if self.plan.outer[side] && !is_matched {
-                pad(
-                    item.tag,
-                    item.time,
-                    values.to_vec(),
-                    side,
-                    self.plan.widths,
-                    out,
-                );
+                sides[side].push(Kept::of(item, values, is_matched, &mut self.scratch));
+            } else if self.outer[side] && !is_matched {
+                self.pairs.pad_new(item, values, out);
             }
         }
         true
     }
 
-    fn expire(&mut self, sides: &mut Sides, clock: i64, out: &mut Out) {
-        for (side, rows) in sides.rows.iter_mut().enumerate() {
-            while rows
-                .front()
-                .is_some_and(|kept| self.expires(side, kept.time) <= clock)
-            {
-                let kept = rows.pop_front().expect("a first row");
-                sides.heap -= kept.bytes.heap_size();
-                if self.plan.outer[side] && !kept.is_matched {
-                    let mut row = Row::new();
-                    let tag = kept.read(&mut row);
-                    pad(
-                        tag,
-                        self.expires(side, kept.time) - 1,
-                        row,
-                        side,
-                        self.plan.widths,
-                        out,
-                    );
+    fn expire(&mut self, sides: &mut [KeptRows; 2], clock: i64, out: &mut Out) {
+        for (side, rows) in sides.iter_mut().enumerate() {
+            rows.remove_while(|kept| {
+                let expires = self.expires(side, kept.time);
+                if expires <= clock && self.outer[side] && !kept.is_marked {
+                    self.pairs.pad(side, expires - 1, out, |row| kept.read(row));
                 }
-            }
-            release_room(rows);
+                expires <= clock
+            });
         }
     }
 
-    fn timer(&self, sides: &Sides) -> Option<i64> {
-        let timers = sides.rows.iter().enumerate().filter_map(|(side, rows)| {
-            let time = self.expires(side, rows.front()?.time);
-            lazy_timer(
-                time,
-                if self.plan.outer[side] {
-                    0
-                } else {
-                    self.reach[side].1
-                },
-            )
+    fn timer(&self, sides: &[KeptRows; 2]) -> Option<i64> {
+        let timers = sides.iter().enumerate().filter_map(|(side, rows)| {
+            let (first, reach) = (rows.front()?.time, self.reach[side]);
+            // An active key drops its expired rows when the next one arrives, so its timer can wait.
+            let (time, retention) = match self.outer[side] {
+                true => (first, 0),
+                false => (rows.last.min(first.saturating_add(reach / 2)), reach),
+            };
+            lazy_timer(self.expires(side, time.max(first)), retention)
         });
         timers.min()
     }
 
-    fn is_pending(&self, sides: &Sides) -> bool {
-        sides
-            .rows
-            .iter()
-            .zip(self.plan.outer)
-            .any(|(rows, is_outer)| is_outer && !rows.is_empty())
+    fn is_pending(&self, sides: &[KeptRows; 2]) -> bool {
+        (0..2).any(|side| self.outer[side] && sides[side].count > 0)
     }
 
-    fn is_empty(sides: &Sides) -> bool {
-        sides.rows.iter().all(VecDeque::is_empty)
+    fn is_empty(sides: &[KeptRows; 2]) -> bool {
+        sides.iter().all(|rows| rows.count == 0)
     }
 
-    fn heap_size(sides: &Sides) -> usize {
-        sides.heap
-            + sides
-                .rows
-                .iter()
-                .map(|rows| allocation::<Kept>(rows.capacity()))
-                .sum::<usize>()
+    fn heap_size(sides: &[KeptRows; 2]) -> usize {
+        sides.iter().map(KeptRows::heap_size).sum()
     }
 
-    fn encode(&self, sides: &Sides, out: &mut Vec<u8>) {
-        for rows in &sides.rows {
-            put_unsigned(out, rows.len() as u64);
-            rows.iter().for_each(|kept| kept.encode(out));
-        }
+    fn encode(&self, sides: &[KeptRows; 2], out: &mut Vec<u8>) {
+        sides.iter().for_each(|rows| rows.encode(out));
     }
 
-    fn decode(&mut self, input: &mut &[u8]) -> Result<Sides, StateError> {
-        let mut sides = Sides::default();
-        for (side, width) in self.plan.widths.into_iter().enumerate() {
-            for _ in 0..take_count(input)? {
-                sides.push(side, Kept::decode(input, width)?);
-            }
-        }
-        Ok(sides)
+    fn decode(&mut self, input: &mut &[u8]) -> Result<[KeptRows; 2], StateError> {
+        let [left, right] = self.pairs.widths;
+        Ok([
+            KeptRows::decode(input, left)?,
+            KeptRows::decode(input, right)?,
+        ])
     }
 }
 
-/// Rows arrive in time order, so only a key's latest version is needed.
+/// Rows arrive in time order, so only a key's latest version is needed. A deletion is kept too, which prevents a late
+/// version from resurrecting the key.
 #[derive(Debug)]
 pub(super) struct Versioned {
-    plan: VersionedJoin,
+    pairs: Pairs,
+    is_outer: bool,
     keys: usize,
-    scratch: (Vec<u8>, Row),
+    scratch: [Vec<u8>; 2],
 }
 
 impl Versioned {
     pub fn new(plan: &VersionedJoin, keys: usize) -> Versioned {
         Versioned {
-            plan: plan.clone(),
+            pairs: Pairs::new(plan.widths, plan.condition.as_ref()),
+            is_outer: plan.is_outer,
             keys,
             scratch: Default::default(),
         }
     }
 }
 
+fn pack(kept: Kept, buffer: &mut Vec<u8>) -> Option<Packed> {
+    buffer.clear();
+    kept.encode(buffer);
+    Some(Packed::new(buffer))
+}
+
 impl Logic for Versioned {
-    type Value = Option<Kept>;
+    /// An encoded [`Kept`].
+    type Value = Option<Packed>;
 
     fn add(
         &mut self,
-        version: &mut Option<Kept>,
+        version: &mut Option<Packed>,
         items: &mut [Item],
         clock: i64,
         out: &mut Out,
     ) -> bool {
         for item in &*items {
             let values = &item.row[1 + self.keys..];
+            let kept = (version.as_deref()).map(|mut bytes| Kept::take(&mut bytes).expect(CHECKED));
             if item.side == 0 {
-                let condition = self.plan.condition.as_ref();
-                let is_matched = version.as_ref().is_some_and(|kept| {
-                    pair(item, values, kept, condition, &mut self.scratch.1, out)
-                });
-                if self.plan.is_outer && !is_matched {
-                    pad(
-                        item.tag,
-                        item.time,
-                        values.to_vec(),
-                        0,
-                        self.plan.widths,
-                        out,
-                    );
+                self.pairs.begin(0, values);
+                let is_matched =
+                    kept.is_some_and(|kept| !kept.is_marked && self.pairs.pair(item, kept, out));
+                if self.is_outer && !is_matched {
+                    self.pairs.pad_new(item, values, out);
                 }
             } else if let [values @ .., is_deleted] = values
-                && version.as_ref().is_none_or(|kept| kept.time <= item.time)
+                && kept.is_none_or(|kept| kept.time <= item.time)
                 && !has_null_key(item, self.keys)
             {
-                *version = (*is_deleted != Datum::Boolean(true))
-                    .then(|| Kept::new(item, values, &mut self.scratch.0));
+                let ([row, packed], is_deleted) =
+                    (&mut self.scratch, *is_deleted == Datum::Boolean(true));
+                *version = pack(Kept::of(item, values, is_deleted, row), packed);
             }
         }
         items[0].time >= clock
@@ -330,19 +264,20 @@ impl Logic for Versioned {
         item.side == 1
     }
 
-    fn is_empty(version: &Option<Kept>) -> bool {
+    fn is_empty(version: &Option<Packed>) -> bool {
         version.is_none()
     }
 
-    fn heap_size(version: &Option<Kept>) -> usize {
-        version.as_ref().map_or(0, |kept| kept.bytes.heap_size())
+    fn heap_size(version: &Option<Packed>) -> usize {
+        version.as_ref().map_or(0, Packed::heap_size)
     }
 
-    fn encode(&self, version: &Option<Kept>, out: &mut Vec<u8>) {
-        version.iter().for_each(|kept| kept.encode(out));
+    fn encode(&self, version: &Option<Packed>, out: &mut Vec<u8>) {
+        out.extend_from_slice(version.as_deref().unwrap_or_default());
     }
 
-    fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Kept>, StateError> {
-        Kept::decode(input, self.plan.widths[1]).map(Some)
+    fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Packed>, StateError> {
+        let kept = Kept::decode(input, self.pairs.widths[1])?;
+        Ok(pack(kept, &mut self.scratch[0]))
     }
 }

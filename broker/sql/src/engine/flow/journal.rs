@@ -4,8 +4,6 @@
 //! are copied, the segments from before that pass are deleted. The rows that wait for the watermark have segments of
 //! their own, which are deleted when it has passed them.
 
-use std::ops::Range;
-
 use super::Stage;
 use super::item::{Item, take_count};
 use crate::engine::changelog::{Changelog, Place, Store, StoredSegment};
@@ -43,9 +41,6 @@ pub(super) struct Journal {
     /// Until the first commit nothing is recorded: a backtest never needs it.
     is_recording: bool,
     entries: Vec<u8>,
-    /// The rows that were queued since the last commit: each one's operator, time and place in `queued_bytes`.
-    queued: Vec<(usize, i64, Range<usize>)>,
-    queued_bytes: Vec<u8>,
     /// The locations of the segments before the current pass, and of those in it.
     older: Vec<u32>,
     current: Vec<u32>,
@@ -62,23 +57,13 @@ impl Journal {
         self.is_recording.then_some(&mut self.entries)
     }
 
-    pub fn queue(&mut self, operator: usize, item: &Item) {
-        if self.is_recording {
-            let start = self.queued_bytes.len();
-            put_unsigned(&mut self.queued_bytes, operator as u64);
-            item.encode(&mut self.queued_bytes);
-            self.queued
-                .push((operator, item.time, start..self.queued_bytes.len()));
-        }
-    }
-
     pub fn bytes(&self) -> usize {
         let segments = self.older.len() + self.current.len() + 4 * self.waiting.len();
         self.unsaved_bytes() + 4 * segments
     }
 
     pub fn unsaved_bytes(&self) -> usize {
-        self.entries.capacity() + self.queued_bytes.capacity() + 32 * self.queued.capacity()
+        self.entries.capacity()
     }
 
     pub fn take_changes(
@@ -88,13 +73,6 @@ impl Journal {
         log: &mut Changelog,
     ) -> Vec<Change> {
         let is_first = !std::mem::replace(&mut self.is_recording, true);
-        for (index, stage) in stages.iter().enumerate().filter(|_| is_first) {
-            stage
-                .queue
-                .values()
-                .flatten()
-                .for_each(|item| self.queue(index, item));
-        }
         self.write_waiting(stages, watermark, log);
         let mut entries = std::mem::take(&mut self.entries);
         self.credit += (entries.len() + MIN_COPY_BYTES) as isize;
@@ -134,23 +112,22 @@ impl Journal {
         log.take(&mut Unmoved)
     }
 
-    fn write_waiting(&mut self, stages: &[Stage], watermark: i64, log: &mut Changelog) {
+    fn write_waiting(&mut self, stages: &mut [Stage], watermark: i64, log: &mut Changelog) {
         for (location, _) in self
             .waiting
             .extract_if(.., |(_, passed)| *passed <= watermark)
         {
             log.release(location);
         }
-        let (bytes, mut segment, mut passed) = (
-            std::mem::take(&mut self.queued_bytes),
-            vec![WAITING],
-            i64::MIN,
-        );
-        for (operator, time, range) in std::mem::take(&mut self.queued) {
-            if time >= stages[operator].clock {
-                segment.extend_from_slice(&bytes[range]);
-                passed = passed.max(stages[operator].passes(time));
-            }
+        let (mut segment, mut passed) = (vec![WAITING], i64::MIN);
+        for (index, stage) in stages.iter_mut().enumerate() {
+            let mut latest = None;
+            stage.queue.save(|item| {
+                put_unsigned(&mut segment, index as u64);
+                item.encode(&mut segment);
+                latest = latest.max(Some(item.time));
+            });
+            passed = latest.map_or(passed, |time| passed.max(stage.passes(time)));
         }
         if segment.len() > 1 {
             self.waiting
@@ -183,7 +160,7 @@ impl Journal {
             let item = Item::decode(input, &stage.widths)?;
             passed = passed.max(stage.passes(item.time));
             if item.time >= stage.clock {
-                stage.enqueue(item);
+                stage.queue.push(item);
             }
         }
         match kind {

@@ -61,7 +61,7 @@ pub(super) trait Logic: Debug + Send + Sync {
         false
     }
 
-    /// The start of an open session.
+    /// The start of an open session, or of a chain of repeats or matches. The value depends on the rows since then.
     fn session_start(&self, _: &Self::Value) -> Option<i64> {
         None
     }
@@ -300,12 +300,14 @@ impl<L: Logic> Operator for Keyed<L> {
     }
 
     fn sessions_since(&mut self) -> i64 {
-        if self.oldest != i64::MAX && self.updates >= self.keys.len() {
+        // This includes the sessions that have closed since the last call.
+        let oldest = self.oldest;
+        if oldest != i64::MAX && self.updates >= self.keys.len() {
             let slots = self.keys.slots();
             let starts = slots.filter_map(|slot| self.logic.session_start(self.keys.get(slot).1));
             (self.oldest, self.updates) = (starts.fold(i64::MAX, i64::min), 0);
         }
-        self.oldest
+        oldest
     }
 
     fn keys(&self) -> usize {

@@ -6,31 +6,34 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `item`, `steps` | rows, and the stateless steps |
-//! | `keyed` | what all operators share |
-//! | `over`, `window`, `rank`, `join`, `pattern` | the operators |
+//! | `queue`, `keyed` | what all operators share |
+//! | `over`, `window`, `rank`, `join`, `kept`, `pattern` | the operators |
 //! | `journal` | the changelog |
 
 mod item;
 mod join;
 mod journal;
+mod kept;
 mod keyed;
 mod over;
 mod pattern;
+mod queue;
 mod rank;
 mod steps;
 mod window;
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) use self::item::Item;
-use self::item::{Out, Tag};
+use self::item::Tag;
+pub(super) use self::item::{Item, Out};
 use self::journal::Journal;
 use self::keyed::{Keyed, Operator};
+use self::queue::Queue;
 use self::steps::Steps;
 use self::window::Grid;
 use super::changelog::{Changelog, StoredSegment};
+use super::event::USUAL_VALUES;
 use super::output::Emitter;
 use super::{Change, Event, Failure, Lookups, Origin, StateError};
 use crate::plan::flow::{self, Flow, Kind, Pipe, Step, Target, Wait};
@@ -49,15 +52,16 @@ pub(super) fn completion(flow: &Flow, time: i64) -> i64 {
 }
 
 /// Runs the first steps of each scan of an input on a record. Returns the values of an event: for each resulting row
-/// its scan, its salt, its width and its values.
+/// its scan, its salt, its width and its values. `out` is a buffer.
 pub(super) fn read(
     flow: &Flow,
     input: usize,
     row: Row,
     origin: Origin,
     lookups: &Lookups,
+    out: &mut Out,
 ) -> Result<Row, DataError> {
-    let (mut values, mut out, mut row) = (Row::new(), Out::default(), row);
+    let (mut values, mut row) = (Row::with_capacity(USUAL_VALUES), row);
     let mut steps = Steps {
         lookups,
         watermark: i64::MIN,
@@ -76,8 +80,9 @@ pub(super) fn read(
             std::mem::take(&mut row)
         };
         out.items.push(Item::new(Tag { origin, salt: 0 }, 0, own));
-        steps.apply(&scan.pipe.steps[..scan.pipe.immediate()], &mut out);
+        steps.apply(&scan.pipe.steps[..scan.pipe.immediate()], out);
         if let Some(failure) = out.failures.pop() {
+            *out = Out::default();
             return Err(failure.error);
         }
         for Item { tag, row, .. } in out.items.drain(..) {
@@ -88,6 +93,7 @@ pub(super) fn read(
             values.extend(row);
         }
     }
+    out.items.shrink_to(USUAL_VALUES);
     Ok(values)
 }
 
@@ -121,9 +127,7 @@ fn operator(plan: &flow::Operator, index: usize) -> Box<dyn Operator> {
 #[derive(Debug)]
 struct Stage {
     operator: Box<dyn Operator>,
-    queue: BTreeMap<i64, Vec<Item>>,
-    /// The number of queued rows, and their memory.
-    queued: (usize, usize),
+    queue: Queue,
     /// The operator has had all rows before this time.
     clock: i64,
     delay: i64,
@@ -143,40 +147,22 @@ impl Stage {
     fn passes(&self, time: i64) -> i64 {
         time.saturating_add(self.delay).saturating_add(1)
     }
+}
 
-    fn enqueue(&mut self, item: Item) {
-        self.queued = (self.queued.0 + 1, self.queued.1 + item.bytes());
-        self.queue
-            .entry(item.time)
-            .or_insert_with(|| Vec::with_capacity(1))
-            .push(item);
-    }
-
-    /// The rows with the earliest time, if that is before `clock`, in the order in which the operator takes them.
-    fn next_rows(&mut self, clock: i64, order: &[(usize, bool)]) -> Option<(i64, Vec<Item>)> {
-        let (time, mut items) = self
-            .queue
-            .first_entry()
-            .filter(|first| *first.key() < clock)?
-            .remove_entry();
-        self.queued = (
-            self.queued.0 - items.len(),
-            self.queued.1 - items.iter().map(Item::bytes).sum::<usize>(),
-        );
-        items.sort_unstable_by(|a, b| {
-            let columns = order.iter().map(|&(column, is_descending)| {
-                let (a, b) = if is_descending { (b, a) } else { (a, b) };
-                let (a, b) = (&a.row[column], &b.row[column]);
-                b.is_null().cmp(&a.is_null()).then_with(|| a.total_cmp(b))
-            });
-            let identity = |item: &Item| (item.tag.origin.order(), item.tag.salt);
-            // A version applies to the rows with its own time.
-            columns
-                .fold(b.side.cmp(&a.side), Ordering::then)
-                .then_with(|| identity(a).cmp(&identity(b)))
+/// Puts rows with one time in the order in which an operator takes them.
+fn sort_ties(items: &mut [Item], order: &[(usize, bool)]) {
+    items.sort_unstable_by(|a, b| {
+        let columns = order.iter().map(|&(column, is_descending)| {
+            let (a, b) = if is_descending { (b, a) } else { (a, b) };
+            let (a, b) = (&a.row[column], &b.row[column]);
+            b.is_null().cmp(&a.is_null()).then_with(|| a.total_cmp(b))
         });
-        Some((time, items))
-    }
+        let identity = |item: &Item| (item.tag.origin.order(), item.tag.salt);
+        // A version applies to the rows with its own time.
+        columns
+            .fold(b.side.cmp(&a.side), Ordering::then)
+            .then_with(|| identity(a).cmp(&identity(b)))
+    });
 }
 
 #[derive(Debug)]
@@ -201,8 +187,7 @@ impl Runner {
             .enumerate()
             .map(|(index, plan)| Stage {
                 operator: operator(plan, index),
-                queue: BTreeMap::new(),
-                queued: (0, 0),
+                queue: Queue::default(),
                 clock: i64::MIN,
                 delay: plan.delay,
                 widths: Vec::new(),
@@ -286,10 +271,7 @@ impl Runner {
                 self.journal.entries(),
             ));
         }
-        if item.time >= stage.clock_at(self.watermark) {
-            self.journal.queue(index, &item);
-        }
-        stage.enqueue(item);
+        stage.queue.push(item);
         Ok(true)
     }
 
@@ -352,12 +334,15 @@ impl Runner {
         let out = &mut Out::default();
         for (index, plan) in flow.operators.iter().enumerate().rev() {
             let clock = self.stages[index].clock_at(watermark);
-            while let Some((time, mut items)) = self.stages[index].next_rows(clock, &plan.order) {
-                let operator = &mut self.stages[index].operator;
-                operator.fire(time, out);
-                operator.run(&mut items, time, out, self.journal.entries());
-                if out.items.len() >= BATCH_ROWS {
-                    self.send(&plan.pipe, 0, out, is_silent, emitter);
+            while let Some(mut due) = self.stages[index].queue.pop(clock) {
+                for items in due.chunk_by_mut(|a, b| a.time == b.time) {
+                    sort_ties(items, &plan.order);
+                    let (operator, time) = (&mut self.stages[index].operator, items[0].time);
+                    operator.fire(time, out);
+                    operator.run(items, time, out, self.journal.entries());
+                    if out.items.len() >= BATCH_ROWS {
+                        self.send(&plan.pipe, 0, out, is_silent, emitter);
+                    }
                 }
             }
             self.stages[index].operator.fire(clock, out);
@@ -386,22 +371,23 @@ impl Runner {
         for segment in segments {
             self.journal.load(segment?, &mut self.stages, log)?;
         }
-        self.stages
-            .iter_mut()
-            .for_each(|stage| stage.operator.loaded(stage.clock));
+        for stage in &mut self.stages {
+            stage.queue.save(|_| {});
+            stage.operator.loaded(stage.clock);
+        }
         Ok(())
     }
 
     /// The number of rows that wait for the watermark.
     pub fn waiting(&self) -> usize {
-        self.stages.iter().map(|stage| stage.queued.0).sum()
+        self.stages.iter().map(|stage| stage.queue.rows()).sum()
     }
 
     /// Whether a later watermark can give rows without further events.
     pub fn is_pending(&self) -> bool {
         self.stages
             .iter()
-            .any(|stage| stage.queued.0 > 0 || stage.operator.is_pending())
+            .any(|stage| stage.queue.rows() > 0 || stage.operator.is_pending())
     }
 
     pub fn sessions_since(&mut self) -> i64 {
@@ -421,12 +407,10 @@ impl Runner {
     }
 
     pub fn bytes(&self) -> usize {
-        // The nodes of a B-tree that grows at one end are about half full.
-        let tree = |stage: &Stage| stage.queue.len() * 2 * size_of::<(i64, Vec<Item>)>();
         let stages = self
             .stages
             .iter()
-            .map(|stage| stage.operator.bytes() + stage.queued.1 + tree(stage));
+            .map(|stage| stage.operator.bytes() + stage.queue.bytes());
         stages.sum::<usize>() + self.journal.bytes()
     }
 }

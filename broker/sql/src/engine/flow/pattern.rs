@@ -13,7 +13,7 @@ use crate::engine::keys::{make_room, release_room};
 use crate::engine::packed::allocation;
 use crate::plan::flow::{Pattern, Reads, Skip};
 use crate::plan::limits::MAX_PARTIAL_MATCHES;
-use crate::value::binary::{put_signed, put_unsigned, take_signed};
+use crate::value::binary::{put_signed, put_unsigned, take_byte, take_signed};
 use crate::value::{DataError, Datum, Row};
 
 #[derive(Debug)]
@@ -55,6 +55,9 @@ pub(super) struct Matches {
     /// The memory of the events' values and of the runs' counts.
     heap: (usize, usize),
     has_complete: bool,
+    /// The first and the last time of the latest matches, each of which begins within WITHIN of the previous one's end.
+    /// A replay that starts between them could skip other rows.
+    chain: Option<(i64, i64)>,
 }
 
 #[derive(Debug)]
@@ -229,6 +232,13 @@ impl Matcher {
             let (start, end) = (run.start, run.rows(None).end);
             let tag = state.events[end - 1].tag.with(state.events[start].tag);
             out.push(tag, time, self.measures(run, &state.events));
+            if self.plan.has_chains() {
+                let (first, last) = (state.events[start].time, state.events[end - 1].time);
+                let chain =
+                    (state.chain).filter(|(_, end)| first < end.saturating_add(self.plan.within));
+                state.chain =
+                    Some(chain.map_or((first, last), |(since, end)| (since, end.max(last))));
+            }
             let resume = match self.plan.skip {
                 Skip::PastLastRow => Some(end),
                 Skip::ToNextRow => Some(start),
@@ -277,6 +287,16 @@ impl Matcher {
         let time = state.events.front()?.time.checked_add(self.plan.within);
         time.filter(|_| self.plan.within != i64::MAX)
     }
+
+    /// The clock at which every match that can continue the chain is written.
+    fn chain_ends(&self, state: &Matches) -> Option<i64> {
+        Some(
+            state
+                .chain?
+                .1
+                .saturating_add(self.plan.within.saturating_mul(2)),
+        )
+    }
 }
 
 impl Logic for Matcher {
@@ -301,11 +321,15 @@ impl Logic for Matcher {
                 .retain(|run| run.is_complete || state.events[run.start].time > time);
             self.release(state, deadline - 1, out);
         }
+        if self.chain_ends(state).is_some_and(|end| end <= clock) {
+            state.chain = None;
+        }
     }
 
     fn timer(&self, state: &Matches) -> Option<i64> {
+        let time = self.times_out(state).or(self.chain_ends(state))?;
         lazy_timer(
-            self.times_out(state)?,
+            time,
             if state.has_complete {
                 0
             } else {
@@ -314,12 +338,16 @@ impl Logic for Matcher {
         )
     }
 
+    fn session_start(&self, state: &Matches) -> Option<i64> {
+        Some(state.chain?.0)
+    }
+
     fn is_pending(&self, state: &Matches) -> bool {
         state.has_complete && self.plan.within != i64::MAX
     }
 
     fn is_empty(state: &Matches) -> bool {
-        state.runs.is_empty()
+        state.runs.is_empty() && state.chain.is_none()
     }
 
     fn heap_size(state: &Matches) -> usize {
@@ -329,6 +357,11 @@ impl Logic for Matcher {
     }
 
     fn encode(&self, state: &Matches, out: &mut Vec<u8>) {
+        out.push(state.chain.is_some().into());
+        if let Some((first, last)) = state.chain {
+            put_signed(out, first);
+            put_signed(out, last);
+        }
         put_unsigned(out, state.events.len() as u64);
         for event in &state.events {
             put_signed(out, event.time);
@@ -339,6 +372,9 @@ impl Logic for Matcher {
 
     fn decode(&mut self, input: &mut &[u8]) -> Result<Matches, StateError> {
         let mut state = Matches::default();
+        if take_byte(input)? != 0 {
+            state.chain = Some((take_signed(input)?, take_signed(input)?));
+        }
         for _ in 0..take_count(input)? {
             let event = Event {
                 time: take_signed(input)?,

@@ -69,53 +69,77 @@ pub(super) struct Count {
     pub ttl: i64,
 }
 
-#[derive(Debug, Default)]
+/// It stays until a time to live after its last row. Where a period begins depends on the rows since such a gap.
+#[derive(Debug)]
 pub(super) struct Counted {
     rows: i64,
-    expires: i64,
+    /// The time of the first row after that gap, of the period's first row, and of the last row.
+    since: i64,
+    first: i64,
+    last: i64,
 }
 
 impl Logic for Count {
-    type Value = Counted;
+    type Value = Option<Counted>;
 
-    fn add(&mut self, counted: &mut Counted, items: &mut [Item], _: i64, out: &mut Out) -> bool {
+    fn add(
+        &mut self,
+        counted: &mut Option<Counted>,
+        items: &mut [Item],
+        _: i64,
+        out: &mut Out,
+    ) -> bool {
+        let time = items[0].time;
+        let counted = counted.get_or_insert(Counted {
+            rows: 0,
+            since: time,
+            first: time,
+            last: time,
+        });
+        if counted.first.saturating_add(self.ttl) <= time {
+            (counted.rows, counted.first) = (0, time);
+        }
+        counted.last = time;
         for item in items {
-            if counted.rows == 0 {
-                counted.expires = item.time.saturating_add(self.ttl);
-            }
             counted.rows = counted.rows.saturating_add(1);
             append(item, counted.rows, out);
         }
         true
     }
 
-    fn expire(&mut self, counted: &mut Counted, clock: i64, _: &mut Out) {
-        if counted.expires <= clock {
-            counted.rows = 0;
-        }
+    fn expire(&mut self, counted: &mut Option<Counted>, clock: i64, _: &mut Out) {
+        counted.take_if(|counted| counted.last.saturating_add(self.ttl) <= clock);
     }
 
-    fn timer(&self, counted: &Counted) -> Option<i64> {
-        lazy_timer(counted.expires, self.ttl)
+    fn timer(&self, counted: &Option<Counted>) -> Option<i64> {
+        lazy_timer(counted.as_ref()?.last.saturating_add(self.ttl), self.ttl)
     }
 
-    fn is_empty(counted: &Counted) -> bool {
-        counted.rows == 0
+    fn session_start(&self, counted: &Option<Counted>) -> Option<i64> {
+        Some(counted.as_ref()?.since)
     }
 
-    fn heap_size(_: &Counted) -> usize {
+    fn is_empty(counted: &Option<Counted>) -> bool {
+        counted.is_none()
+    }
+
+    fn heap_size(_: &Option<Counted>) -> usize {
         0
     }
 
-    fn encode(&self, counted: &Counted, out: &mut Vec<u8>) {
-        put_signed(out, counted.rows);
-        put_signed(out, counted.expires);
+    fn encode(&self, counted: &Option<Counted>, out: &mut Vec<u8>) {
+        let numbers = counted
+            .iter()
+            .flat_map(|it| [it.rows, it.since, it.first, it.last]);
+        numbers.for_each(|number| put_signed(out, number));
     }
 
-    fn decode(&mut self, input: &mut &[u8]) -> Result<Counted, StateError> {
-        Ok(Counted {
+    fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Counted>, StateError> {
+        Ok(Some(Counted {
             rows: take_signed(input)?,
-            expires: take_signed(input)?,
-        })
+            since: take_signed(input)?,
+            first: take_signed(input)?,
+            last: take_signed(input)?,
+        }))
     }
 }

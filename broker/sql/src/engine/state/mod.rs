@@ -392,7 +392,7 @@ impl State {
         self.rows.next_time(Status::Waiting).unwrap_or(i64::MAX)
     }
 
-    /// A time before which no open session starts, or `i64::MAX`.
+    /// A time before which no open session starts, nor a flow's chain of repeats or matches, or `i64::MAX`.
     pub fn sessions_since(&mut self) -> i64 {
         match &mut self.content {
             Content::Windows(windows) => windows.sessions_since(),

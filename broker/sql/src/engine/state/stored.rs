@@ -2,7 +2,7 @@
 
 use super::{Content, State};
 use crate::engine::changelog::StoredSegment;
-use crate::engine::header::{Header, RecordKey, Retention};
+use crate::engine::header::{Header, RecordKey, Retention, Series};
 use crate::engine::over::Stores;
 use crate::engine::{Change, Format, StateError};
 
@@ -42,8 +42,11 @@ impl State {
     }
 
     /// Schedules the deletion of a record that is of no use to this rule.
-    pub(in crate::engine) fn delete_record(&mut self, id: u64, part: u32) {
-        self.log.delete_record(id, part);
+    pub(in crate::engine) fn delete_record(&mut self, series: Series, id: u64, part: u32) {
+        match series {
+            Series::Entries => self.log.delete_record(id, part),
+            Series::Rows => self.rows.log.delete_record(id, part),
+        }
     }
 
     /// Takes over from the rows of another statement, as `reset` does for a replay.

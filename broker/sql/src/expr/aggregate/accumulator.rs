@@ -1,7 +1,7 @@
 //! The state of an aggregate over a set of rows.
 
 use super::exact::Exact;
-use super::multiset::{Multiset, Ranked};
+use super::multiset::{Multiset, Ranked, compare};
 use super::{Aggregate, Kind};
 use crate::expr::arithmetic::{double, overflow, quotient_scale};
 use crate::value::binary::{corrupt, put_unsigned, take_byte, take_unsigned};
@@ -44,6 +44,21 @@ impl Sum {
     fn add(&mut self, count: u64, total: &Exact) {
         self.count = self.count.saturating_add(count);
         self.total = self.total.plus(total);
+    }
+
+    #[inline]
+    fn add_value(&mut self, value: &Datum) {
+        // Most columns have one scale.
+        if let (Exact::Small(total), Some(value)) = (&mut self.total, value.as_decimal())
+            && (total.scale() == value.scale()
+                || total.unscaled() == 0 && total.scale() < value.scale())
+            && let Some(sum) = total.unscaled().checked_add(value.unscaled())
+            && let Some(sum) = Decimal::new(sum, value.scale())
+        {
+            (self.count, *total) = (self.count.saturating_add(1), sum);
+        } else if let Some(value) = Exact::of(value) {
+            self.add(1, &value);
+        }
     }
 
     fn remove(&mut self, value: &Exact) {
@@ -114,11 +129,7 @@ impl Accumulator {
         match &mut self.0 {
             _ if value.is_null() => {}
             State::Count(count) => *count = count.saturating_add(1),
-            State::Sum(sum) => {
-                if let Some(value) = Exact::of(value) {
-                    sum.add(1, &value);
-                }
-            }
+            State::Sum(sum) => sum.add_value(value),
             State::Moments(sums) => {
                 if let Some(value) = Exact::of(value) {
                     sums.0.add(1, &value);
@@ -130,9 +141,7 @@ impl Accumulator {
                 is_max,
                 is_undeclared,
             } => {
-                if best.is_null()
-                    || (ranked(value, *is_undeclared) > ranked(best, *is_undeclared)) == *is_max
-                {
+                if best.is_null() || compare(value, best, *is_undeclared).is_gt() == *is_max {
                     *best = value.clone();
                 }
             }

@@ -17,34 +17,36 @@ pub(super) struct Ranked {
     pub(super) is_undeclared: bool,
 }
 
-impl Ranked {
-    /// The state of earlier releases has Debezium's dates and times as their counts.
-    fn number(&self) -> Option<Datum> {
-        match self.value {
-            _ if !self.is_undeclared => None,
-            Datum::Text(_) => self.value.number(),
-            Datum::Date(days) => Some(Datum::Integer(days.into())),
-            Datum::Timestamp(millis) | Datum::Interval(millis) => Some(Datum::Integer(millis)),
-            _ => None,
+/// The order of [`Ranked`].
+#[inline]
+pub(super) fn compare(a: &Datum, b: &Datum, is_undeclared: bool) -> Ordering {
+    // The state of earlier releases has Debezium's dates and times as their counts.
+    let number = |value: &Datum| match *value {
+        Datum::Text(_) => value.number(),
+        Datum::Date(days) => Some(Datum::Integer(days.into())),
+        Datum::Timestamp(millis) | Datum::Interval(millis) => Some(Datum::Integer(millis)),
+        _ => None,
+    };
+    let form = |value: &Datum| match value {
+        Datum::Decimal(value) => 1 + value.scale(),
+        Datum::Double(value) => 100 + u8::from(value.is_sign_positive()),
+        _ => 0,
+    };
+    let order = match (a, b) {
+        (Datum::Decimal(a), Datum::Decimal(b)) if a.scale() == b.scale() => {
+            a.unscaled().cmp(&b.unscaled())
         }
-    }
+        _ if !is_undeclared || (a.is_number() && b.is_number()) => a.total_cmp(b),
+        _ => (number(a).as_ref().unwrap_or(a))
+            .total_cmp(number(b).as_ref().unwrap_or(b))
+            .then_with(|| a.total_cmp(b)),
+    };
+    order.then_with(|| form(a).cmp(&form(b)))
 }
 
 impl Ord for Ranked {
     fn cmp(&self, other: &Ranked) -> Ordering {
-        let (a, b) = (self.number(), other.number());
-        let form = |value: &Datum| match value {
-            Datum::Decimal(value) => 1 + value.scale(),
-            Datum::Double(value) => 100 + u8::from(value.is_sign_positive()),
-            _ => 0,
-        };
-        let order = a
-            .as_ref()
-            .unwrap_or(&self.value)
-            .total_cmp(b.as_ref().unwrap_or(&other.value));
-        order
-            .then_with(|| self.value.total_cmp(&other.value))
-            .then_with(|| form(&self.value).cmp(&form(&other.value)))
+        compare(&self.value, &other.value, self.is_undeclared)
     }
 }
 

@@ -429,7 +429,7 @@ impl<'a> Builder<'a> {
                 Kind::Rank(*ranking)
             }
             DraftStage::Count(ttl) => {
-                description.push(format!("count {ttl}"));
+                description.push(format!("repeats {ttl}"));
                 row.row.extend(results(1));
                 Kind::Count { ttl: *ttl }
             }
@@ -438,7 +438,7 @@ impl<'a> Builder<'a> {
                 outer,
                 condition,
             } => {
-                description.push(format!("interval {bounds:?} {outer:?}"));
+                description.push(format!("between {bounds:?} {outer:?}"));
                 Kind::Interval(IntervalJoin {
                     bounds: *bounds,
                     outer: *outer,
@@ -451,7 +451,7 @@ impl<'a> Builder<'a> {
                 is_deleted,
                 condition,
             } => {
-                description.push(format!("versioned {is_outer}"));
+                description.push(format!("versions {is_outer}"));
                 taken[1].push(is_deleted.clone());
                 Kind::Versioned(VersionedJoin {
                     is_outer: *is_outer,
@@ -465,7 +465,7 @@ impl<'a> Builder<'a> {
                 skip,
                 within,
             } => {
-                description.push(format!("pattern {skip:?} {within}"));
+                description.push(format!("matches {skip:?} {within}"));
                 for Variable {
                     quantifier,
                     condition,

@@ -99,10 +99,7 @@ impl DraftStage {
             | Self::Pattern {
                 within: i64::MAX, ..
             } => history.rows = 1,
-            // Which rows begin a match or a key depends on earlier ones, so a replay starts further back.
-            Self::Count(millis) | Self::Pattern { within: millis, .. } => {
-                history.millis = millis.saturating_mul(2)
-            }
+            Self::Count(millis) | Self::Pattern { within: millis, .. } => history.millis = *millis,
         }
         history
     }

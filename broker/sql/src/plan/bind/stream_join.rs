@@ -3,6 +3,7 @@
 use sqlparser::ast::{self, BinaryOperator};
 use sqlparser::tokenizer::Location;
 
+use super::bounds::Limit;
 use super::scalar::{combine, operands};
 use super::scope::Scope;
 use super::stream::{DraftSource, DraftStage, DraftStep, Node, Port, Stream};
@@ -257,6 +258,19 @@ impl Binder<'_> {
                 "no two times satisfy the conditions of this join",
             )
             .hint("put the earlier bound first"));
+        }
+        // The operator enforces its bounds, so a condition that says no more need not be evaluated for each pair.
+        let is_bound = |limit: &Limit| {
+            let ends = [&limit.earlier, &limit.later];
+            limit.is_exact && times.iter().all(|(time, _)| ends.contains(&time))
+        };
+        for source in sources {
+            let limits = self.limits(source, scope);
+            let count = 1 + usize::from(matches!(source, ast::Expr::Between { .. }));
+            if limits.len() == count && limits.iter().all(is_bound) {
+                let implied = self.condition(source, Env::scalar(scope, "ON"))?;
+                sides.conditions.retain(|condition| *condition != implied);
+            }
         }
         let stage = DraftStage::Interval {
             bounds,
