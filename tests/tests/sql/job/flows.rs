@@ -9,7 +9,7 @@ use rdkafka::message::{Header, Headers, OwnedHeaders, OwnedMessage};
 use rdkafka::producer::FutureRecord;
 use serde_json::{Value, json};
 
-use super::scene::{Kafka, Keys, START_MS, Scene, config, payment, velocity};
+use super::scene::{CHANGELOG, Kafka, Keys, START_MS, Scene, config, payment, velocity};
 
 const SCRIPT: &str = "
 SET 'table.exec.source.idle-timeout' = '500 ms';
@@ -288,4 +288,40 @@ async fn edits_of_the_stages_and_inputs_lose_no_row() {
     assert_eq!(next(), "e 4");
     let status = api.call("GET", "status", Value::Null).await;
     assert_eq!(status["tasks"][0].get("warnings"), None, "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_follows_a_chain_of_repeats_or_says_that_it_is_too_long() {
+    let Scene {
+        alerts, kafka, api, ..
+    } = &Scene::start(1).await;
+    let sql = "INSERT INTO alerts SELECT id, 1 AS n FROM payments
+      QUALIFY ROW_NUMBER() OVER (PARTITION BY card ORDER BY ts) = 1";
+    let keys = [
+        ("sql.state.ttl.ms", "10000"),
+        ("sql.lateness.ms", "0"),
+        ("sql.idle.timeout.ms", "0"),
+    ];
+    let send = async |seconds: std::ops::Range<i64>| {
+        for second in seconds {
+            put(kafka, ("payments", 0), &second.to_string(), second).await;
+        }
+    };
+    let rebuild = async || {
+        api.catch_up().await;
+        api.command("stop").await;
+        kafka.delete(CHANGELOG).await;
+        api.command("resume").await;
+    };
+    send(0..46).await;
+    api.run(sql, &keys).await;
+    alerts.expect(&["0", "10", "20", "30", "40"].map(|id| (id, 1)));
+    rebuild().await;
+    send(46..126).await;
+    let ids = ["50", "60", "70", "80", "90", "100", "110", "120"];
+    alerts.expect(&ids.map(|id| (id, 1)));
+    let status = api.call("GET", "status", Value::Null).await;
+    assert!(!status.to_string().contains("long chain"), "{status}");
+    rebuild().await;
+    api.warns("from within a long chain").await;
 }

@@ -1,9 +1,11 @@
 //! The internal topics, and input topics that change under a job.
 
+use rdkafka::Message;
 use rdkafka::admin::{AdminOptions, ResourceSpecifier};
 use rdkafka::consumer::Consumer;
+use rdkafka::producer::FutureRecord;
 
-use super::scene::{CHANGELOG, Kafka, Keys, REPARTITION, Scene, WAIT, payment, velocity};
+use super::scene::{CHANGELOG, Kafka, Keys, REPARTITION, Scene, WAIT, payment, text, velocity};
 
 async fn setting(kafka: &Kafka, topic: &str, key: &str) -> String {
     let resource = ResourceSpecifier::Topic(topic);
@@ -37,6 +39,44 @@ async fn internal_topics_are_checked() {
     alerts.expect(&[("a", 1)]);
     assert_eq!(setting(kafka, CHANGELOG, "cleanup.policy").await, "compact");
     assert_eq!(setting(kafka, REPARTITION, "retention.ms").await, "-1");
+}
+
+/// A task that has not noticed the deletion of its changelog writes only its latest changes to the new topic.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rest_of_a_deleted_changelog_is_replaced_by_a_rebuild() {
+    let scene = Scene::start(1).await;
+    let Scene {
+        alerts, kafka, api, ..
+    } = &scene;
+    api.run(&velocity(60, 1), &[]).await;
+    for (id, count) in [("a", 1), ("b", 2)] {
+        kafka.pay(&[(id, "c1", count)]).await;
+        alerts.expect(&[(id, count)]);
+    }
+    api.command("stop").await;
+    let (changelog, mut records) = (kafka.tail(CHANGELOG), Vec::new());
+    let ends_at_b = |record: &rdkafka::message::OwnedMessage| text(record).contains("\"next\":2,");
+    while !records.last().is_some_and(ends_at_b) {
+        records.extend(changelog.records(1));
+    }
+    drop(changelog);
+    kafka.delete(CHANGELOG).await;
+    kafka
+        .create(CHANGELOG, 1, &[("cleanup.policy", "compact")])
+        .await;
+    // The last commit ends with a segment, the header and the checkpoint.
+    for record in &records[records.len() - 3..] {
+        let mut copy = FutureRecord::<[u8], [u8]>::to(CHANGELOG);
+        (copy.key, copy.payload) = (record.key(), record.payload());
+        kafka.producer.send(copy, WAIT).await.unwrap();
+    }
+    api.command("resume").await;
+    for (id, count) in [("c", 3), ("d", 4)] {
+        kafka.pay(&[(id, "c1", count)]).await;
+        alerts.expect(&[(id, count)]);
+        api.restart().await;
+    }
+    assert_eq!(scene.rebuilds(), 1);
 }
 
 /// The input is deleted before it grows, so only the state knows the first payments.

@@ -15,7 +15,7 @@ TYPES |= {"card": "VARCHAR", "note": "VARCHAR"}
 # A row of these kinds reads the events of other cards.
 ACROSS_CARDS = ("several keys", "window Top-N")
 # A row of these kinds can depend on an event of any age.
-UNBOUNDED = ("pattern", "deduplication", "versioned join", "SESSION over OVER")
+UNBOUNDED = ("pattern", "deduplication", "versioned join", "SESSION over OVER", "TUMBLE over SESSION")
 
 
 def identity(row: Json) -> Identity:
@@ -144,6 +144,6 @@ class FlowCheck:
             for row in reversed(self.inputs):
                 if row["card"] == card and start - self.millis < row["ts"] < start:
                     start = row["ts"]
-            if start + 2 * self.millis < min(ts + 2 * self.millis, self.rule.rebuilds[-1] + notice_ms(self.scenario)):
-                return "a rebuild divides a long chain of matches or repeats differently"
+            if start < ts and start + 8 * self.millis < self.rule.rebuilds[-1] + notice_ms(self.scenario):
+                return "a rebuild follows a chain of matches or repeats for eight of its periods"
         return None

@@ -9,6 +9,7 @@ ONE_INPUT = (
     "several keys",
     "TUMBLE over OVER",
     "SESSION over OVER",
+    "TUMBLE over SESSION",
     "CUMULATE over UNNEST",
     "self join",
     "window Top-N",
@@ -86,7 +87,7 @@ class Flow(Statement):
             return f"""SELECT MAX(id) AS id, -2 AS other, card, MAX(shop) AS shop, MIN(amount) AS amount,
                 window_end AS ts, COUNT(*) AS n, SUM(arg) AS x FROM {source} GROUP BY card, window_start, window_end"""
 
-        first = ""
+        summed = first = ""
         match self.kind:
             case "several keys":
                 calls = f"COUNT(*) {over('card')} AS n, SUM(arg) {over('shop')} AS x"
@@ -94,6 +95,10 @@ class Flow(Statement):
             case "TUMBLE over OVER" | "SESSION over OVER":
                 first = f"SELECT {own}, ts, SUM(arg) {over('card')} AS arg FROM l"
                 last = grouped((self.tumble if self.kind.startswith("TUMBLE") else self.session)("stage", is_ottla))
+            case "TUMBLE over SESSION":
+                summed = f"summed AS (SELECT {own}, ts, SUM(arg) {over('card')} AS arg FROM l), "
+                first = grouped(self.session("summed", is_ottla)).replace(" AS x ", " AS arg ")
+                last = grouped(self.tumble("stage", is_ottla))
             case "CUMULATE over UNNEST":
                 first = f"SELECT {own}, ts, e AS arg FROM l CROSS JOIN UNNEST(ARRAY[arg, shop]) AS t(e)"
                 last = grouped(self.cumulate("stage", is_ottla))
@@ -147,7 +152,7 @@ class Flow(Statement):
                 first = " UNION ALL ".join(f"SELECT id, card, shop, amount, ts, arg FROM {part}" for part in parts)
                 calls = f"COUNT(*) {over('card')} AS n, SUM(arg) {over('card')} AS x"
                 last = f"SELECT {own}, ts, -1 AS other, {calls} FROM stage AS l"
-        return f"stage AS ({first}), " * bool(first) + f"result AS ({last})"
+        return summed + f"stage AS ({first}), " * bool(first) + f"result AS ({last})"
 
     def view(self, table: str) -> str:
         return f"{'lr'['ab'.index(table)]} AS (SELECT *, {self.argument} AS arg FROM {table})"

@@ -132,8 +132,11 @@ pub struct Checkpoint {
     pub knows_rows: bool,
     /// The `answer_from` of the next epoch: the time of the first row that has not been evaluated.
     pub unanswered: i64,
-    /// No open session starts before this time. `i64::MAX` means none.
+    /// No session or chain that the state depends on starts before this time. `i64::MAX` means none.
     pub sessions_since: i64,
+    /// If a later stage has their rows: the watermark at which `sessions_since` is next raised, and its next value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_sessions: Option<(i64, i64)>,
     /// Windows that this watermark closes hold only the history of a new rule.
     pub history_end: i64,
     /// The latest plausible event time in that history.
@@ -142,6 +145,9 @@ pub struct Checkpoint {
     pub future_horizon: i64,
     /// When the state was built from less history than the statement reads.
     pub incomplete_at: i64,
+    /// When a replay began within a chain, because of [`Rule::chain_limit_ms`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chain_cut_at: Option<i64>,
     /// A time that the `floor` of every partition has reached. Only a flow, or a job that was one, keeps it.
     pub job_floor: Option<i64>,
     /// The highest `floor` of the job when the epoch began. An added input, or one whose checkpoint was lost, can be behind it.
@@ -205,10 +211,12 @@ impl Checkpoint {
             knows_rows: false,
             unanswered: i64::MAX,
             sessions_since: i64::MAX,
+            next_sessions: None,
             history_end: i64::MIN,
             history_newest: i64::MIN,
             future_horizon: i64::MIN,
             incomplete_at: i64::MIN,
+            chain_cut_at: None,
             job_floor: None,
             highest_floor: i64::MIN,
             is_reshaping: false,
@@ -236,6 +244,18 @@ impl Checkpoint {
         *horizon = rule.completion(event.time()).1.max(*horizon);
     }
 
+    /// Takes the state's [`State::sessions_since`](ottla_sql::engine::State::sessions_since), and remembers it for at
+    /// least `memory_ms`. `watermark` is `None` while a rebuilt state does not have all its sessions yet.
+    pub fn observe_sessions(&mut self, since: i64, watermark: Option<i64>, memory_ms: i64) {
+        let (due, next) = self.next_sessions.unwrap_or((i64::MIN, i64::MAX));
+        let mut next = (due, next.min(since));
+        if let Some(watermark) = watermark.filter(|watermark| *watermark >= due) {
+            (self.sessions_since, next) = (next.1, (watermark.saturating_add(memory_ms), since));
+        }
+        self.sessions_since = self.sessions_since.min(since);
+        self.next_sessions = (memory_ms > 0).then_some(next);
+    }
+
     pub fn is_replaying(&self) -> bool {
         self.next < self.replay_until
     }
@@ -243,5 +263,28 @@ impl Checkpoint {
     /// The offset that the group has. A replay does not move it back.
     pub fn committed(&self) -> i64 {
         self.next.max(self.replay_until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_session_is_remembered_while_a_later_stage_can_have_its_row() {
+        for (memory_ms, forgotten_at) in [(0, 105), (10, 120)] {
+            let mut progress = Checkpoint::default();
+            for watermark in 100..140 {
+                let since = if watermark < 105 { 7 } else { i64::MAX };
+                progress.observe_sessions(since, Some(watermark), memory_ms);
+                progress = serde_json::from_slice(&serde_json::to_vec(&progress).unwrap()).unwrap();
+                let is_known = progress.sessions_since == 7;
+                assert_eq!(
+                    is_known,
+                    watermark < forgotten_at,
+                    "{memory_ms} {watermark}"
+                );
+            }
+        }
     }
 }

@@ -81,7 +81,7 @@ impl Queue {
 pub struct Feed {
     pub source: Box<dyn Source>,
     /// Records of the repartition topic.
-    pub repartitioned: Vec<RawRecord>,
+    pub repartitioned: VecDeque<RawRecord>,
     bytes: usize,
     /// [`BUFFER_BYTES`], or less while the buffers of all tasks are full.
     bytes_max: usize,
@@ -112,7 +112,7 @@ impl Feed {
         }
         Ok(Feed {
             source: setup.cluster.read(&starts)?,
-            repartitioned: Vec::new(),
+            repartitioned: VecDeque::new(),
             bytes: 0,
             bytes_max: BUFFER_BYTES,
             memory: ottla_budget::BUFFERS.lease(),
@@ -140,7 +140,7 @@ impl Feed {
             let size = cost(&record);
             (records, bytes) = (records + 1, bytes + size);
             let Some(index) = setup.index_of(&record.topic, record.partition) else {
-                self.repartitioned.push(record);
+                self.repartitioned.push_back(record);
                 continue;
             };
             if let Some(Partition { queue, .. }) = partitions.get_mut(&index) {

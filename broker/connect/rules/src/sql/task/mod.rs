@@ -70,6 +70,8 @@ const SETTLE_EVENTS: usize = 16_384;
 const BACKLOG_RECORDS: u64 = 20_000;
 /// After an assignment, rows wait for this long for another task's first record, since it may have a backlog.
 const FIRST_RECORD_MS: i64 = 30_000;
+/// A round takes no further repartitioned records after this long, so that a slow model does not delay the commit.
+const RECEIVE_MS: i64 = 1_000;
 /// The grace that remains while the state is above half of its limit.
 const SHORT_GRACE_MS: i64 = 30_000;
 
@@ -304,6 +306,10 @@ impl Task {
             self.restart_waits(setup);
             return Ok(false);
         }
+        if !self.feed.repartitioned.is_empty() {
+            self.restart_waits(setup);
+            return Ok(false);
+        }
         let mut wait = if self.feed.held_by.is_some() {
             ROUND / 5
         } else {
@@ -366,7 +372,10 @@ impl Task {
             }
             return Ok(());
         }
-        for record in std::mem::take(&mut self.feed.repartitioned) {
+        let cluster = &processor.setup.cluster;
+        while cluster.now() - processor.now < RECEIVE_MS
+            && let Some(record) = self.feed.repartitioned.pop_front()
+        {
             if let Some(partition) = self.partitions.get_mut(&record.partition) {
                 processor.repartitioned(partition, &record)?;
                 // A record has thousands of events, each of which can open a window.

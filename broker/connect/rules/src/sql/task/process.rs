@@ -349,11 +349,9 @@ impl Processor<'_> {
                 self.reject_derived(&mut progress.skipped, failure.origin, failure.error)?;
             }
         }
-        // A state that is being rebuilt does not have all its sessions yet.
-        if !is_loading && state.watermark() >= progress.emitted {
-            progress.sessions_since = i64::MAX;
-        }
-        progress.sessions_since = progress.sessions_since.min(state.sessions_since());
+        let watermark = Some(state.watermark()).filter(|at| !is_loading && *at >= progress.emitted);
+        let memory_ms = self.setup.config.rule.session_memory_ms();
+        progress.observe_sessions(state.sessions_since(), watermark, memory_ms);
         progress.completed = progress.completed.max(state.completed());
         self.emit(partition)
     }

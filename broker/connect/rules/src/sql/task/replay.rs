@@ -17,7 +17,9 @@ const ROWS_REQUIRED_MS: i64 = 86_400_000;
 
 /// How far the events that a state reads go back before its watermark.
 fn history_ms(rule: &Rule, floor: i64, sessions_since: i64) -> i64 {
-    let sessions = floor.saturating_sub(sessions_since).max(0);
+    let sessions = floor
+        .saturating_sub(sessions_since)
+        .clamp(0, rule.chain_limit_ms());
     match rule.program().is_flow() {
         // The first row of a session can come from stages that read earlier events.
         true => rule.history_ms().saturating_add(sessions),
@@ -110,6 +112,11 @@ impl Log<'_> {
                 self.low
             );
             progress.incomplete_at = setup.cluster.now();
+        }
+        if floor.saturating_sub(progress.sessions_since) > rule.chain_limit_ms()
+            && start > progress.first
+        {
+            progress.chain_cut_at = Some(setup.cluster.now());
         }
         tracing::info!("{group}: rebuilding the state from offsets {start} to {until} of {name}");
         progress.replay_watermark = progress.replay_watermark.max(progress.watermark);

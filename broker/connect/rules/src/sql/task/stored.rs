@@ -36,6 +36,7 @@ pub struct Loader {
     restore: Restore,
     /// Only the last one is parsed.
     checkpoint: Option<Vec<u8>>,
+    lineage: u64,
 }
 
 impl Loader {
@@ -43,6 +44,7 @@ impl Loader {
         Loader {
             restore: Restore::new(&setup.config.rule, &setup.upstreams(index)),
             checkpoint: None,
+            lineage: setup.lineage(),
         }
     }
 
@@ -63,15 +65,30 @@ impl Loader {
     }
 
     pub fn finish(self) -> Result<Stored, String> {
+        let checkpoint = self.checkpoint.as_deref().map(serde_json::from_slice);
+        let mut checkpoint: Option<Checkpoint> =
+            checkpoint.transpose().map_err(|error| error.to_string())?;
+        // After the topic was deleted, a running task has written further changes to its replacement.
+        if let Some(stray) = checkpoint
+            .as_mut()
+            .filter(|it| it.epoch.lineage != self.lineage)
+            && self.restore.is_partial()
+        {
+            stray.knows_rows = false;
+            return Ok(Stored {
+                state: self.restore.discard(),
+                is_complete: false,
+                checkpoint,
+            });
+        }
         let (state, restored) = self
             .restore
             .finish_with_stored_upstreams()
             .map_err(|error| error.to_string())?;
-        let checkpoint = self.checkpoint.as_deref().map(serde_json::from_slice);
         Ok(Stored {
             state,
             is_complete: matches!(restored, Restored::Complete | Restored::Empty),
-            checkpoint: checkpoint.transpose().map_err(|error| error.to_string())?,
+            checkpoint,
         })
     }
 }

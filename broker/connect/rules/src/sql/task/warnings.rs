@@ -82,6 +82,11 @@ impl Task {
             "no longer had all the history that the statement reads when the state was built",
         );
         first(
+            &|partition| (partition.progress.chain_cut_at).is_some_and(|at| now - at < SHOWN_MS),
+            "was replayed from within a long chain of one key's repeats or matches. That key's rows can be divided \
+             differently than before the rebuild",
+        );
+        first(
             &|partition| partition.queue.stalled_ms > WAIT_MS,
             "has unread offsets but delivers no record, so its watermark waits. Look for an open transaction or an \
              unavailable broker",
