@@ -22,8 +22,9 @@ const KSERVE: &[&str] = &[
     "input-format",
     "input-name",
     "datatype",
+    "batch-size",
 ];
-const SAGEMAKER: &[&str] = &["endpoint-name", "region", "endpoint"];
+const SAGEMAKER: &[&str] = &["endpoint-name", "region", "endpoint", "batch-size"];
 
 /// Has only options that its provider knows.
 pub struct Options<'a> {

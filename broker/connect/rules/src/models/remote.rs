@@ -18,8 +18,10 @@ use sha2::{Digest, Sha256};
 use super::options::{Options, column_name};
 use super::{Access, network};
 
-/// For one batch with all its requests. A task's transactions time out after 30 s.
+/// For one batch with all its requests.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default and the greatest `batch-size`.
+const BATCH_ROWS: usize = 256;
 /// No retry of a request starts later than this.
 const RETRY_TIME: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
@@ -57,6 +59,7 @@ struct Caller {
 struct Remote {
     caller: Arc<Caller>,
     hash: String,
+    batch_rows: usize,
 }
 
 enum Failure {
@@ -73,7 +76,14 @@ pub fn load(
     options: &Options,
     access: &Access,
 ) -> Result<Arc<dyn Model>, String> {
+    let batch_rows = options
+        .get("batch-size")
+        .map_or(Some(BATCH_ROWS), |text| text.parse().ok());
+    let batch_rows = batch_rows.filter(|rows| (1..=BATCH_ROWS).contains(rows));
     Ok(Arc::new(Remote {
+        batch_rows: batch_rows.ok_or(format!(
+            "'batch-size' must be a number from 1 to {BATCH_ROWS}"
+        ))?,
         hash: format!("{:x}", Sha256::digest(endpoint.url.as_str())),
         caller: Arc::new(Caller {
             client: network::client(access)?,
@@ -241,6 +251,33 @@ impl Caller {
     }
 }
 
+impl Remote {
+    fn score(&self, rows: &[Row]) -> Result<Vec<Row>, PredictError> {
+        let (caller, count, rows) = (self.caller.clone(), rows.len(), rows.to_vec());
+        let scored = network::wait(BATCH_TIMEOUT, async move { caller.score(&rows).await });
+        let scored = scored.map_err(|why| match count {
+            1 => why,
+            _ => {
+                format!("{why} for {count} rows. If the model is that slow, lower its 'batch-size'")
+            }
+        });
+        match scored.flatten() {
+            Ok(Ok(results)) => Ok(results),
+            Ok(Err(why)) => Err(bad_row(format!("the endpoint rejects the row: {why}"))),
+            Err(why) => {
+                let server = self.caller.endpoint.url.origin().ascii_serialization();
+                Err(PredictError::Unavailable(format!(
+                    "the endpoint at {server} is not usable: {why}"
+                )))
+            }
+        }
+    }
+}
+
+fn bad_row(why: String) -> PredictError {
+    PredictError::Data(DataError::new(why))
+}
+
 impl Model for Remote {
     fn hash(&self) -> &str {
         &self.hash
@@ -251,28 +288,17 @@ impl Model for Remote {
     }
 
     fn predict(&self, rows: &[Row]) -> Result<Vec<Row>, PredictError> {
-        let data = |why: String| PredictError::Data(DataError::new(why));
-        if rows.is_empty() {
-            return Ok(Vec::new());
-        }
         let mut values = rows.iter().flatten();
         if values.any(|datum| matches!(datum, Datum::Double(number) if number.is_infinite())) {
-            return Err(data(
+            return Err(bad_row(
                 "an infinite number cannot be sent to an endpoint".into(),
             ));
         }
-        let (caller, rows) = (self.caller.clone(), rows.to_vec());
-        let scored = network::wait(BATCH_TIMEOUT, async move { caller.score(&rows).await });
-        match scored.flatten() {
-            Ok(Ok(results)) => Ok(results),
-            Ok(Err(why)) => Err(data(format!("the endpoint rejects the row: {why}"))),
-            Err(why) => {
-                let server = self.caller.endpoint.url.origin().ascii_serialization();
-                Err(PredictError::Unavailable(format!(
-                    "the endpoint at {server} is not usable: {why}"
-                )))
-            }
+        let mut results = Vec::with_capacity(rows.len());
+        for batch in rows.chunks(self.batch_rows) {
+            results.append(&mut self.score(batch)?);
         }
+        Ok(results)
     }
 }
 

@@ -412,7 +412,13 @@ impl Session {
         let mut partitions = indexes.collect::<Result<Vec<_>, _>>()?;
         partitions.sort_unstable();
         let id = transactional_id(&setup.group, partitions[0]);
-        let writer = Writer::start(&self.context.kafka.producer, &id, generation)?;
+        let has_remote_model = setup.config.rule.program().has_remote_model();
+        let writer = Writer::start(
+            &self.context.kafka.producer,
+            &id,
+            generation,
+            has_remote_model,
+        )?;
         // This only saves time: a transaction that stays open is aborted by its timeout, and its generation is stale.
         for index in partitions[1..]
             .iter()

@@ -19,6 +19,8 @@ use super::topics::RECORD_BYTES_MAX;
 
 /// How long the transaction of a dead task can block readers if no other task takes over.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// A transaction stays open while an endpoint scores rows. This is the default of `max.poll.interval.ms`.
+const SCORING_TIMEOUT: Duration = Duration::from_secs(300);
 const ABORT_WAIT: Duration = Duration::from_secs(2);
 /// Unflushed records count against the service budget in these steps.
 const REPORT_BYTES: usize = 1 << 20;
@@ -104,6 +106,7 @@ impl Writer {
         given: &KafkaConfig,
         id: &str,
         generation: ConsumerGroupMetadata,
+        has_remote_model: bool,
     ) -> Result<Writer, Fault> {
         let mut config = given.clone();
         let defaults = DEFAULTS.iter().filter(|(key, _)| given.get(key).is_none());
@@ -112,10 +115,12 @@ impl Writer {
         }
         REMOVED.iter().for_each(|key| config.remove(key));
         config.set("transactional.id", id);
-        config.set(
-            "transaction.timeout.ms",
-            TRANSACTION_TIMEOUT.as_millis().to_string(),
-        );
+        let timeout = if has_remote_model {
+            SCORING_TIMEOUT
+        } else {
+            TRANSACTION_TIMEOUT
+        };
+        config.set("transaction.timeout.ms", timeout.as_millis().to_string());
         let producer: Client<ThreadedProducer<Context>> = config
             .create(Context {
                 reporter: config.reporter(),

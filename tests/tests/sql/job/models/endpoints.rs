@@ -2,6 +2,7 @@
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use ottla_tests::broker::free_address;
 use ottla_tests::cluster::wait_for;
@@ -49,6 +50,8 @@ struct Server {
     /// Replaces every response. The inner `None` closes the connection.
     fault: Option<Option<(u16, String)>>,
     batches: Vec<usize>,
+    /// For each row.
+    delay: Duration,
 }
 
 impl Server {
@@ -63,6 +66,7 @@ impl Server {
         let amounts: Vec<f64> =
             serde_json::from_value(request["inputs"][0]["data"].clone()).unwrap();
         self.batches.push(amounts.len());
+        std::thread::sleep(self.delay * amounts.len() as u32);
         if amounts.iter().any(|amount| *amount < 0.0) {
             return Some((400, json!({"error": "a negative amount"}).to_string()));
         }
@@ -75,14 +79,15 @@ impl Server {
     }
 }
 
-async fn start(amounts: &[i64]) -> (Scene, Arc<Mutex<Server>>) {
-    let (scene, server) = (scene(&[]).await, Arc::new(Mutex::new(Server::default())));
+async fn start(amounts: &[i64], server: Server, options: &str) -> (Scene, Arc<Mutex<Server>>) {
+    let (scene, server) = (scene(&[]).await, Arc::new(Mutex::new(server)));
     let shared = server.clone();
     let address = serve(move |request| shared.lock().unwrap().respond(request));
     scene.kafka.create("dead", 1, &[]).await;
     pay(&scene, amounts).await;
-    let options =
-        format!("'provider' = 'kserve', 'endpoint' = 'http://{address}', 'model-name' = 'half'");
+    let options = format!(
+        "'provider' = 'kserve', 'endpoint' = 'http://{address}', 'model-name' = 'half'{options}"
+    );
     scene.api.run(&halving(&options), &KEYS).await;
     (scene, server)
 }
@@ -93,7 +98,7 @@ fn scores(alerts: &[Value]) -> Vec<f64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endpoint_that_fails_loses_and_repeats_nothing() {
-    let (scene, server) = start(&Vec::from_iter(1..=300)).await;
+    let (scene, server) = start(&Vec::from_iter(1..=300), Server::default(), "").await;
     let mut alerts = scene.alerts.values(300);
     let largest = server.lock().unwrap().batches.iter().copied().max();
     assert!((2..=256).contains(&largest.unwrap()), "{largest:?}");
@@ -131,13 +136,30 @@ async fn an_endpoint_that_fails_loses_and_repeats_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_that_the_endpoint_rejects_is_a_bad_record() {
-    let (scene, _) = start(&[-1, 2, 3, -4, 5, 400]).await;
+    let amounts = [-1, 2, 3, -4, 5, 400];
+    let (scene, server) = start(&amounts, Server::default(), ", 'batch-size' = '2'").await;
     assert_eq!(scores(&scene.alerts.values(3)), [1.0, 1.5, 2.5]);
+    assert_eq!(server.lock().unwrap().batches.iter().max(), Some(&2));
     let causes = [(0, "a negative"), (3, "a negative"), (5, "NULL or NaN")];
     for (letter, (offset, cause)) in scene.kafka.tail("dead").values(3).iter().zip(causes) {
         let has_cause = letter["error"].as_str().unwrap().contains(cause);
         assert!(letter["offset"] == offset && has_cause, "{letter}");
     }
+}
+
+/// Scoring the backlog takes longer than the transactions of other rules may.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_endpoint_gets_each_row_of_a_backlog_once() {
+    let slow = Server {
+        delay: Duration::from_millis(5),
+        ..Server::default()
+    };
+    let (scene, server) = start(&Vec::from_iter(1001..=11_000), slow, "").await;
+    for first in (1001..11_000).step_by(1000) {
+        let expected = (first..first + 1000).map(|n| f64::from(n) / 2.0);
+        assert_eq!(scores(&scene.alerts.values(1000)), Vec::from_iter(expected));
+    }
+    assert_eq!(server.lock().unwrap().batches.iter().sum::<usize>(), 10_000);
 }
 
 #[test]

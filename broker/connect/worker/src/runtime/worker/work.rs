@@ -25,7 +25,10 @@ pub fn work(class: Class, job: JobContext, around: Surroundings, loader: Loader)
             let context = converter_context(&job.connector, &around);
             let pipeline = pipeline(&sql::default_converters(), &job.props, &context)?;
             let models = loader.load(&job.props, around.shows_records);
-            let models = models.map_err(|e| ConnectError::new(ErrorKind::Connect, e.message))?;
+            let models = models.map_err(|error| match error.is_transient {
+                true => ConnectError::retriable(error.message),
+                false => ConnectError::new(ErrorKind::Connect, error.message),
+            })?;
             sql::start(job.clone(), models, pipeline, context)
         })),
         Class::HttpSource => Work::Job(Box::new(move || {
