@@ -56,6 +56,26 @@ impl Folder {
 }
 
 #[test]
+fn features_that_depend_on_the_order_of_equal_times_are_pointed_out() {
+    let tied = PAYMENTS.replace("10:04", "10:03");
+    let apart = PAYMENTS.replace("10:02", "10:03");
+    let folder = Folder::with(&[("rule.sql", FEATURES), ("tied", &tied), ("apart", &apart)]);
+    for (input, counts, is_noted) in [
+        ("tied", "1; 2; 1; 3; 4", true),
+        ("tied --emit in-order", "1; 2; 1; 4; 4", false),
+        ("apart", "1; 2; 1; 3; 4", false),
+    ] {
+        let run = folder.run(&format!("rule.sql --output f.parquet --input {input}"));
+        assert_eq!(
+            run.stderr.contains("add --emit in-order"),
+            is_noted,
+            "{input}"
+        );
+        assert_eq!(folder.values("f.parquet", "recent"), counts, "{input}");
+    }
+}
+
+#[test]
 fn features_and_their_label_are_typed_parquet_columns() {
     let folder = Folder::with(&[("rule.sql", FEATURES), ("data", PAYMENTS)]);
     for emit in ["on-arrival", "in-order"] {

@@ -1,10 +1,10 @@
 //! Drives the engine, writes its rows and counts.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_connect_sdk::base::system::now_ms;
-use ottla_sql::engine::{Accepted, Failure, Input, Lookups, Origin, Output, State};
+use ottla_sql::engine::{Accepted, Event, Failure, Input, Lookups, Origin, Output, State};
 use ottla_sql::plan::Stage;
 use ottla_sql::value::{Column, DataError, Decoder, Row, Type};
 use serde::Serialize;
@@ -210,6 +210,8 @@ pub struct Run<'a> {
     state: State,
     outputs: Vec<Output>,
     score: Score,
+    /// The latest time and its keys, while features that depend on the order of such records may be written.
+    ties: Option<(i64, BTreeSet<Vec<u8>>)>,
     total: u64,
     now: i64,
     /// Whether times after the present are accepted.
@@ -230,7 +232,11 @@ impl<'a> Run<'a> {
     ) -> Run<'a> {
         let upstreams: Vec<i32> = partitions.keys().copied().collect();
         let input = |(id, count)| (id, (Input::new(&setup.rule), count));
+        let plan = setup.rule.plan();
+        let has_range = matches!(plan.stage, Some(Stage::Over(_))) && plan.history.millis > 0;
+        let checks_ties = has_range && setup.output.is_some() && !setup.rule.waits_for_watermark();
         Run {
+            ties: checks_ties.then(Default::default),
             setup,
             records,
             bad,
@@ -342,6 +348,7 @@ impl<'a> Run<'a> {
                 let has_windows = matches!(self.setup.rule.plan().stage, Some(Stage::Window(_)));
                 let key = (has_windows && self.setup.label.is_some()).then(|| event.key().to_vec());
                 let (time, origin) = (event.time(), event.origin());
+                self.check_tie(&event);
                 self.state
                     .process(event, &self.lookups, &mut self.outputs)?;
                 match key {
@@ -354,6 +361,22 @@ impl<'a> Run<'a> {
         }
         self.score.count(label);
         Ok(())
+    }
+
+    fn check_tie(&mut self, event: &Event) {
+        let Some((time, keys)) = &mut self.ties else {
+            return;
+        };
+        if std::mem::replace(time, event.time()) != event.time() {
+            keys.clear();
+        }
+        if !keys.insert(event.key().to_vec()) {
+            self.ties = None;
+            self.host.note(
+                "a key has several records with one time. A RANGE frame here ends at its own record. If the rule that \
+                 scores these features is a flow or has sql.emit=in-order, add --emit in-order",
+            );
+        }
     }
 
     fn write(&mut self, failures: Vec<Failure>) -> Result<(), Stop> {
