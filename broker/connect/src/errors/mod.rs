@@ -12,7 +12,7 @@ pub use dead_letter::{DeadLetter, HEADER_PREFIX};
 pub use pipeline::Pipeline;
 pub use retry::Attempts;
 
-use crate::config::Settings;
+use crate::config::{Props, Settings};
 use crate::data::RawRecord;
 use crate::error::{ConnectError, ErrorKind};
 
@@ -66,6 +66,12 @@ impl Failure {
         self.error.kind == ErrorKind::Retriable
             && matches!(self.stage, Stage::KeyConverter | Stage::ValueConverter)
     }
+}
+
+/// Whether a connector has `errors.tolerance=all`, in any case.
+pub fn tolerates_errors(props: &Props) -> bool {
+    let tolerance = props.get("errors.tolerance");
+    tolerance.is_some_and(|value| value.trim().eq_ignore_ascii_case("all"))
 }
 
 /// The `errors.*` keys of a connector.

@@ -7,6 +7,7 @@ use ottla_connect::config::tables::connector::CONVERTER;
 use ottla_connect::config::validate::Validation;
 use ottla_connect::config::{self, Check, Definition, Kind, Problem, Props};
 use ottla_connect::converter::check_class;
+use ottla_connect::errors::tolerates_errors;
 use ottla_connect_sdk::clients::converters::{self, Context};
 use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
 use ottla_sql::engine::{Format, Rule, Settings};
@@ -151,8 +152,7 @@ pub fn settings(props: &Props) -> Result<Settings, Problem> {
         max_future_ms: values.long("sql.future.max.ms"),
         idle_timeout_ms: Some(values.long("sql.idle.timeout.ms")).filter(|ms| *ms > 0),
         epoch_seconds: values.required_text("sql.time.unit") == "seconds",
-        skips_bad_records: trimmed(props, "errors.tolerance")
-            .is_some_and(|value| value.eq_ignore_ascii_case("all")),
+        skips_bad_records: tolerates_errors(props),
     })
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::data::Unit;
 use ottla_connect::error::ConnectError;
+use ottla_connect::errors::tolerates_errors;
 use ottla_connect::time::Zone;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::Retries;
@@ -355,9 +356,7 @@ impl Config {
                 ..retries.clone()
             },
             retries,
-            tolerates_errors: props
-                .get("errors.tolerance")
-                .is_some_and(|value| value.trim().eq_ignore_ascii_case("all")),
+            tolerates_errors: tolerates_errors(props),
             hides_row_errors: settings.boolean("trim.sensitive.log"),
         };
         config

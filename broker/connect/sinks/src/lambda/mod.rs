@@ -20,6 +20,7 @@ use std::time::Duration;
 use ottla_connect::config::classes::Vendor;
 use ottla_connect::config::{Definition, Props, Settings};
 use ottla_connect::error::ConnectError;
+use ottla_connect::errors::tolerates_errors;
 use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::clients::aws;
 use ottla_connect_sdk::clients::egress_policy::{Guard, trace};
@@ -135,7 +136,6 @@ fn invoker(
         "arn:aws:kafka:{region}:000000000000:cluster/ottla/00000000-0000-0000-0000-000000000000-1"
     );
     let source_arn = settings.text("ottla.lambda.event.source.arn");
-    let tolerance = props.get("errors.tolerance");
     Ok(Invoker {
         endpoint: Cluster::new(Connection {
             client: client.map_err(|e| ConnectError::config(trace(&e)))?,
@@ -151,7 +151,7 @@ fn invoker(
         }),
         function,
         envelope: Envelope::new(source_arn.unwrap_or(&placeholder), bootstrap_servers),
-        skips_bad_records: tolerance.is_some_and(|value| value.trim().eq_ignore_ascii_case("all")),
+        skips_bad_records: tolerates_errors(props),
         shows_records: false,
         record_retries: settings.long("ottla.lambda.record.retries") as u32,
         streak: AtomicUsize::new(0),

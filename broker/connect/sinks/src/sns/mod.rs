@@ -17,6 +17,7 @@ mod topic;
 use std::time::Duration;
 
 use ottla_connect::config::classes::Vendor;
+use ottla_connect::errors::tolerates_errors;
 use ottla_connect_sdk::sinks::Descriptor;
 
 use keys::tables;
@@ -51,7 +52,6 @@ fn publisher(props: &Props, settings: &Settings, guard: &Guard) -> Result<Publis
     let url = guard.check(&address);
     let url = url.map_err(|e| ConnectError::config(format!("sns.endpoint: {e}")))?;
     let client = guard.builder().connect_timeout(CONNECT_TIMEOUT).build();
-    let tolerance = props.get("errors.tolerance");
     Ok(Publisher {
         endpoint: Cluster::new(Connection {
             client: client.map_err(|e| ConnectError::config(trace(&e)))?,
@@ -69,7 +69,7 @@ fn publisher(props: &Props, settings: &Settings, guard: &Guard) -> Result<Publis
         topic,
         batch_max: settings.long("batch.max.size") as usize,
         requests_max: settings.long("max.in.flight.requests") as usize,
-        skips_bad_records: tolerance.is_some_and(|value| value.trim().eq_ignore_ascii_case("all")),
+        skips_bad_records: tolerates_errors(props),
         retries: Retries::of(settings),
         connector: props.get("name").cloned().unwrap_or_default(),
     })

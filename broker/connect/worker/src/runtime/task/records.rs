@@ -8,7 +8,9 @@ use std::time::Duration;
 use ottla_connect::data::{RawRecord, SinkRecord};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::errors::replay::Replayed;
-use ottla_connect::errors::{Attempts, Decision, Failure, Pipeline, SINK_TASK_CLASS, Stage};
+use ottla_connect::errors::{
+    Attempts, Decision, Failure, Pipeline, SINK_TASK_CLASS, Stage, tolerates_errors,
+};
 use ottla_connect::sink::{Passed, Report, TopicPartition};
 use ottla_connect_sdk::base::problems::{RECORDS_DEAD_LETTERED, RECORDS_DROPPED};
 use ottla_connect_sdk::base::record_errors::conceal;
@@ -151,9 +153,7 @@ impl Running<'_> {
         self.counts.last_error_ms = now as u64;
         let planned = self.sink.planned_config(&failure.record).map(|props| {
             let mut handler = self.handler.clone();
-            let tolerance = props.get("errors.tolerance");
-            handler.policy.tolerate =
-                tolerance.is_some_and(|t| t.trim().eq_ignore_ascii_case("all"));
+            handler.policy.tolerate = tolerates_errors(props);
             handler
         });
         let handler = planned.as_ref().unwrap_or(&self.handler);
