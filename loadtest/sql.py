@@ -19,7 +19,6 @@ import functools
 import random
 import re
 import signal
-import statistics
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -41,11 +40,11 @@ from sql_harness import (  # noqa: E402
     Flow,
     Topic,
     Usage,
-    now_ms,
     run_backlog,
     run_export,
     run_flink,
     run_flow,
+    run_live,
     run_ottla,
     start_worker,
     stop_worker,
@@ -163,35 +162,8 @@ def compare(servers: Pipeline, options: argparse.Namespace, runs: Runs, events: 
 
 
 def latency(servers: Pipeline, options: argparse.Namespace) -> None:
-    for route in ROUTES:
-        route_latency(servers, route, rate=max(200, round(10_000 * options.scale)), seconds=20)
-
-
-def route_latency(servers: Pipeline, route: str, rate: int, seconds: int) -> None:
-    topic, alerts = Topic(servers, f"payments_{route}"), Alerts(servers, route)
-    meter = start_worker(servers, route, topic, RULE, {"sql.lateness.ms": "60000"} | REPLAY | ROUTES[route])
-    topic.load([])
-    alerts.wait_for_end(topic)
-    # Every twentieth payment belongs to a card that has just made four others, and so raises an alert.
-    due_at: dict[str, float] = {}
-    delays_ms: list[float] = []
-    total, n, began = rate * seconds, 0, time.monotonic()
-    while len(delays_ms) < total // 20:
-        elapsed = time.monotonic() - began
-        if elapsed > seconds + 120:
-            raise Failed(f"{len(delays_ms)} of {total // 20} alerts have arrived")
-        while n < min(total, elapsed * rate):
-            payment = topic.send(f"busy-{n // 20}" if n % 20 >= 15 else f"card-{n}", now_ms())
-            # The delay counts from when the payment was due, so it includes any time that this client was behind.
-            if n % 20 == 19:
-                due_at[payment] = began + n / rate
-            n += 1
-        topic.producer.poll(0)
-        delays_ms += [1000 * (time.monotonic() - due_at.pop(alert["payment"])) for alert in alerts.poll(0.001)]
-    servers.stop(meter.process)
-    percentiles = statistics.quantiles(delays_ms, n=100)
-    print(f"  {route}, {rate:,} payments a second for {seconds} s, {len(delays_ms):,} alerts:", end=" ")
-    print(f"p50 {percentiles[49]:.0f} ms, p99 {percentiles[98]:.0f} ms, maximum {max(delays_ms):.0f} ms")
+    for route, keys in ROUTES.items():
+        run_live(servers, route, RULE, keys, options.scale)
 
 
 def active_cards(servers: Pipeline, options: argparse.Namespace) -> None:

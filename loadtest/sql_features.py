@@ -7,13 +7,11 @@ model       CPU per event of a model with 200 trees, and the latency of its aler
 import argparse
 import random
 import resource
-import statistics
 import subprocess
-import time
 
 from local import Failed
 from pipeline import Pipeline
-from sql_harness import KEYED, REPLAY, Alerts, Topic, now_ms, run_backlog, start_worker
+from sql_harness import KEYED, Topic, run_backlog, run_live
 
 import servers as installs
 
@@ -116,30 +114,7 @@ def model(servers: Pipeline, options: argparse.Namespace) -> None:
     plain, scored = (run_backlog(servers, topic, rule, KEYED, events // 6).cpu_us_per_event for rule in rules)
     print(f"  CPU per event: {plain:.2f} µs for the features, {scored:.2f} µs with 200 trees of depth 6,", end=" ")
     print(f"{scored - plain:.2f} µs for the model")
-    latency(servers, rate=max(200, round(10_000 * options.scale)), seconds=20)
-
-
-def latency(servers: Pipeline, rate: int, seconds: int) -> None:
-    topic, alerts = Topic(servers, "live"), Alerts(servers, "scored")
-    start_worker(servers, "scored", topic, ALERTING, {"sql.lateness.ms": "60000"} | REPLAY | KEYED)
-    topic.load([])
-    alerts.wait_for_end(topic)
-    delays_ms: list[float] = []
-    total, skipped, began = rate * seconds, topic.sent, time.monotonic()
-    while len(delays_ms) < total // 20:
-        elapsed = time.monotonic() - began
-        if elapsed > seconds + 120:
-            raise Failed(f"{len(delays_ms)} of {total // 20} scored alerts have arrived")
-        # Every twentieth payment is its card's fifth.
-        for n in range(topic.sent - skipped, min(total, int(elapsed * rate) + 1)):
-            topic.send(f"busy-{n // 20}" if n % 20 >= 15 else f"card-{n}", now_ms())
-        topic.producer.poll(0)
-        for alert in alerts.poll(0.001):
-            due = began + (int(alert["payment"][1:]) - skipped - 1) / rate
-            delays_ms.append(1000 * (time.monotonic() - due))
-    p50, p99 = statistics.quantiles(delays_ms, n=100)[49::49]
-    print(f"  {rate:,} scored payments a second for {seconds} s, {len(delays_ms):,} alerts:", end=" ")
-    print(f"p50 {p50:.0f} ms, p99 {p99:.0f} ms, maximum {max(delays_ms):.0f} ms")
+    run_live(servers, "scored", ALERTING, KEYED, options.scale)
 
 
 PARTS = {"backtest": backtest, "model": model}

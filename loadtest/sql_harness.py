@@ -7,6 +7,7 @@ import os
 import random
 import re
 import resource
+import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterable
@@ -287,3 +288,32 @@ def run_backlog(servers: Pipeline, topic: Topic, rule: str, keys: dict[str, str]
     alerts.consumer.close()
     events = topic.sent - skipped
     return Speed(events / wall_s, 1e6 * max(cpu_s, TICK_S) / events)
+
+
+def run_live(servers: Pipeline, name: str, rule: str, keys: dict[str, str], scale: float) -> None:
+    """Prints the delays from payments to their alerts."""
+    rate, seconds = max(200, round(10_000 * scale)), 20
+    topic, alerts = Topic(servers, f"payments_{name}"), Alerts(servers, name)
+    meter = start_worker(servers, name, topic, rule, {"sql.lateness.ms": "60000"} | REPLAY | keys)
+    topic.load([])
+    alerts.wait_for_end(topic)
+    # Every twentieth payment belongs to a card that has just made four others, and so raises an alert.
+    due_at: dict[str, float] = {}
+    delays_ms: list[float] = []
+    total, n, began = rate * seconds, 0, time.monotonic()
+    while len(delays_ms) < total // 20:
+        elapsed = time.monotonic() - began
+        if elapsed > seconds + 120:
+            raise Failed(f"{len(delays_ms)} of {total // 20} alerts have arrived")
+        while n < min(total, elapsed * rate):
+            payment = topic.send(f"busy-{n // 20}" if n % 20 >= 15 else f"card-{n}", now_ms())
+            # The delay counts from when the payment was due, so it includes any time that this client was behind.
+            if n % 20 == 19:
+                due_at[payment] = began + n / rate
+            n += 1
+        topic.producer.poll(0)
+        delays_ms += [1000 * (time.monotonic() - due_at.pop(alert["payment"])) for alert in alerts.poll(0.001)]
+    servers.stop(meter.process)
+    percentiles = statistics.quantiles(delays_ms, n=100)
+    print(f"  {name}, {rate:,} payments a second for {seconds} s, {len(delays_ms):,} alerts:", end=" ")
+    print(f"p50 {percentiles[49]:.0f} ms, p99 {percentiles[98]:.0f} ms, maximum {max(delays_ms):.0f} ms")
