@@ -225,6 +225,8 @@ pub(crate) struct IntervalJoin {
 #[derive(Clone, Debug)]
 pub(crate) struct VersionedJoin {
     pub is_outer: bool,
+    /// How long a deletion is remembered.
+    pub tombstone_ms: i64,
     pub widths: [usize; 2],
     pub condition: Option<Expr>,
 }

@@ -332,6 +332,27 @@ fn the_changelog_is_proportional_to_the_state_and_expires_with_it() {
 }
 
 #[test]
+fn a_row_that_waits_long_keeps_no_others_in_the_changelog() {
+    let sql = "SELECT * FROM a MATCH_RECOGNIZE (ORDER BY ts MEASURES A.k AS k PATTERN (A) DEFINE A AS v > 1)";
+    let mut task = Task::new(&rule(sql));
+    for offset in 0..10_000 {
+        let is_ahead = offset % 50 == 0;
+        let time = offset * 10 + i64::from(is_ahead) * 1_800_000;
+        task.offer(&record("a", offset, time, "x", Some(1)), Timing::Queued);
+        if offset % 50 == 49 {
+            task.advance(offset * 10 - LATENESS_MS);
+            task.commit();
+        }
+    }
+    let values = task.topic.0.iter().flat_map(|change| &change.value);
+    let stored: usize = values.map(Vec::len).sum();
+    assert!(stored < task.state.bytes(), "{stored}");
+    let waiting = task.state.waiting();
+    task.restore();
+    assert_eq!(task.state.waiting(), waiting);
+}
+
+#[test]
 fn a_corrupt_changelog_is_read_without_a_panic() {
     let random = &mut Random(3);
     for (_, rule) in flows() {
@@ -400,11 +421,15 @@ fn a_late_version_does_not_undo_a_newer_deletion() {
         assert!(!task.offer(&record("u", offset, time, key, Some(7)), Timing::Queued));
         task.offer(&record("a", offset, 11_000, key, Some(1)), Timing::Queued);
     }
-    task.advance(i64::MAX);
+    task.advance(2 * 86_400_000);
     assert_eq!(
         Vec::from_iter(task.rows.iter().map(values)),
         ["x null", "y 7"]
     );
+    assert_eq!(task.state.keys(), 1, "the tombstone expires");
+    let notes = |sql: &str| rule(sql).program().notes.join("; ");
+    assert_eq!(notes(sql), "");
+    assert!(notes(&format!("SET 'table.exec.state.ttl' = '1 s'; {sql}")).contains("do not expire"));
 }
 
 /// Doubles its input, refuses 13, and fails while it is down.

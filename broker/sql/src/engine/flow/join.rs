@@ -199,12 +199,13 @@ impl Logic for Interval {
     }
 }
 
-/// Rows arrive in time order, so only a key's latest version is needed. A deletion is kept too, which prevents a late
-/// version from resurrecting the key.
+/// Rows arrive in time order, so only a key's latest version is needed. A deletion is kept for a while, which prevents
+/// a late version from resurrecting the key.
 #[derive(Debug)]
 pub(super) struct Versioned {
     pairs: Pairs,
     is_outer: bool,
+    tombstone_ms: i64,
     keys: usize,
     scratch: [Vec<u8>; 2],
 }
@@ -214,10 +215,20 @@ impl Versioned {
         Versioned {
             pairs: Pairs::new(plan.widths, plan.condition.as_ref()),
             is_outer: plan.is_outer,
+            tombstone_ms: plan.tombstone_ms,
             keys,
             scratch: Default::default(),
         }
     }
+
+    fn expires(&self, version: &Option<Packed>) -> Option<i64> {
+        let tombstone = unpack(version).filter(|kept| kept.is_marked)?;
+        Some(tombstone.time.saturating_add(self.tombstone_ms))
+    }
+}
+
+fn unpack(version: &Option<Packed>) -> Option<Kept<'_>> {
+    Some(Kept::take(&mut version.as_deref()?).expect(CHECKED))
 }
 
 fn pack(kept: Kept, buffer: &mut Vec<u8>) -> Option<Packed> {
@@ -239,7 +250,7 @@ impl Logic for Versioned {
     ) -> bool {
         for item in &*items {
             let values = &item.row[1 + self.keys..];
-            let kept = (version.as_deref()).map(|mut bytes| Kept::take(&mut bytes).expect(CHECKED));
+            let kept = unpack(version);
             if item.side == 0 {
                 self.pairs.begin(0, values);
                 let is_matched =
@@ -257,6 +268,16 @@ impl Logic for Versioned {
             }
         }
         items[0].time >= clock
+    }
+
+    fn expire(&mut self, version: &mut Option<Packed>, clock: i64, _: &mut Out) {
+        if self.expires(version).is_some_and(|time| time <= clock) {
+            *version = None;
+        }
+    }
+
+    fn timer(&self, version: &Option<Packed>) -> Option<i64> {
+        lazy_timer(self.expires(version)?, self.tombstone_ms)
     }
 
     /// A late version still applies to later rows.

@@ -4,6 +4,8 @@
 //! are copied, the segments from before that pass are deleted. The rows that wait for the watermark have segments of
 //! their own, which are deleted when it has passed them.
 
+use std::collections::BTreeMap;
+
 use super::Stage;
 use super::item::{Item, take_count};
 use crate::engine::changelog::{Changelog, Place, Store, StoredSegment};
@@ -18,6 +20,9 @@ const WAITING: u8 = 1;
 const MIN_COPY_BYTES: usize = 1 << 10;
 /// And at most this much beyond the size of its new entries.
 const MAX_EXTRA_BYTES: usize = 4 << 20;
+
+/// Rows that wait for up to about this long share a segment.
+const SHORT_WAIT_MS: i64 = 1_000;
 
 const WHOLE: Place = Place {
     slot: 0,
@@ -119,17 +124,22 @@ impl Journal {
         {
             log.release(location);
         }
-        let (mut segment, mut passed) = (vec![WAITING], i64::MIN);
+        // A segment stays until its last row is due, so it has only rows that wait about equally long.
+        let mut segments = BTreeMap::new();
         for (index, stage) in stages.iter_mut().enumerate() {
-            let mut latest = None;
+            let delay = stage.passes(0);
             stage.queue.save(|item| {
-                put_unsigned(&mut segment, index as u64);
-                item.encode(&mut segment);
-                latest = latest.max(Some(item.time));
+                let passes = item.time.saturating_add(delay);
+                let class = passes.saturating_sub(watermark).max(SHORT_WAIT_MS).ilog2();
+                let (segment, passed) = segments
+                    .entry(class)
+                    .or_insert_with(|| (vec![WAITING], passes));
+                put_unsigned(segment, index as u64);
+                item.encode(segment);
+                *passed = passes.max(*passed);
             });
-            passed = latest.map_or(passed, |time| passed.max(stage.passes(time)));
         }
-        if segment.len() > 1 {
+        for (segment, passed) in segments.into_values() {
             self.waiting
                 .push((log.append_separately(WHOLE, &segment), passed));
         }

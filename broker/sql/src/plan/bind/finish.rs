@@ -8,6 +8,7 @@ use super::stream::{DraftSource, Stream};
 use super::{Binder, Origin, Slot, Time};
 use crate::expr::Expr;
 use crate::plan::error::{Result, SqlError};
+use crate::plan::flow::Kind;
 use crate::plan::identity::Digest;
 use crate::plan::limits::MAX_COLUMNS;
 use crate::plan::program::Derived;
@@ -96,13 +97,26 @@ impl Binder<'_> {
             table: root.target.clone(),
             key,
         });
+        let kinds = || {
+            flow.iter()
+                .flat_map(|flow| &flow.operators)
+                .map(|it| &it.kind)
+        };
+        let is_ttl_unused = self.ttl().is_some()
+            && kinds().any(|kind| matches!(kind, Kind::Versioned(_)))
+            && !kinds()
+                .any(|kind| matches!(kind, Kind::Over(_) | Kind::Count { .. } | Kind::Pattern(_)));
+        let mut notes = self.options.notes;
+        if is_ttl_unused {
+            notes.push("the time to live applies only to the tombstones of a versioned table. Its rows do not expire".to_owned());
+        }
         Ok(Program {
             plan,
             inputs,
             sinks: sinks.collect(),
             topics: self.options.topics,
             keys: self.options.keys,
-            notes: self.options.notes,
+            notes,
             flow,
         })
     }

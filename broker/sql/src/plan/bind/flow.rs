@@ -15,6 +15,9 @@ use crate::plan::identity::Digest;
 use crate::plan::program::RecordKey;
 use crate::plan::{self, History, InputTable, Over, Plan};
 
+/// The default of Kafka's `delete.retention.ms`.
+const TOMBSTONE_MS: i64 = 86_400_000;
+
 struct Builder<'a> {
     binder: &'a Binder<'a>,
     inputs: &'a [InputTable],
@@ -455,6 +458,7 @@ impl<'a> Builder<'a> {
                 taken[1].push(is_deleted.clone());
                 Kind::Versioned(VersionedJoin {
                     is_outer: *is_outer,
+                    tombstone_ms: binder.ttl().unwrap_or(TOMBSTONE_MS),
                     widths,
                     condition: condition.as_ref().map(|condition| row.expr(condition)),
                 })
