@@ -236,7 +236,7 @@ impl<'a> Run<'a> {
         let has_range = matches!(plan.stage, Some(Stage::Over(_))) && plan.history.millis > 0;
         let checks_ties = has_range && setup.output.is_some() && !setup.rule.waits_for_watermark();
         Run {
-            ties: checks_ties.then(Default::default),
+            ties: checks_ties.then_some((i64::MIN, BTreeSet::new())),
             setup,
             records,
             bad,
@@ -367,14 +367,15 @@ impl<'a> Run<'a> {
         let Some((time, keys)) = &mut self.ties else {
             return;
         };
-        if std::mem::replace(time, event.time()) != event.time() {
+        let before = std::mem::replace(time, event.time());
+        if before != event.time() {
             keys.clear();
         }
-        if !keys.insert(event.key().to_vec()) {
+        if before > event.time() || !keys.insert(event.key().to_vec()) {
             self.ties = None;
             self.host.note(
-                "a key has several records with one time. A RANGE frame here ends at its own record. If the rule that \
-                 scores these features is a flow or has sql.emit=in-order, add --emit in-order",
+                "records are out of order, or share a key and a time. A RANGE frame here ends at its own record. If the \
+                 rule that scores these features is a flow or has sql.emit=in-order, add --emit in-order",
             );
         }
     }

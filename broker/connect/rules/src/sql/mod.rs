@@ -175,8 +175,20 @@ impl Job for SqlJob {
         counts.sql.get_or_insert_default().state_max_bytes =
             self.config.state_max_bytes.min(ottla_budget::STATE.limit()) as u64;
         counts.retries = self.converters.retries.load(Ordering::Relaxed);
+        let began = Instant::now();
         match self.metered(|job| job.work(paused, counts)) {
             Ok(()) => Ok(()),
+            Err(Fault::Retry(cause))
+                if began.elapsed() > BLOCKED_MAX
+                    && self.config.rule.program().has_remote_model() =>
+            {
+                let advice =
+                    "Use a faster endpoint, or raise consumer.override.max.poll.interval.ms";
+                self.retry_later(
+                    format!("{cause}, after minutes of scoring without a commit. {advice}"),
+                    counts,
+                )
+            }
             Err(Fault::Retry(cause)) => self.retry_later(cause, counts),
             Err(Fault::Repartition(cause)) => {
                 self.must_repartition = true;

@@ -38,6 +38,10 @@ const PURGE_EVERY: Duration = Duration::from_secs(5);
 /// The status shows an assignment that has been loading for this long.
 const SLOW_LOAD: Duration = Duration::from_secs(15);
 
+const POLL_INTERVAL: &str = "max.poll.interval.ms";
+/// Its default with a remote model. All rows of a window are scored between two commits.
+const SCORING_MAX: Duration = Duration::from_secs(3600);
+
 /// An assignment whose state is not ready.
 struct Loading {
     writer: Writer,
@@ -123,7 +127,10 @@ impl Session {
         let group = given
             .get("group.id")
             .map_or_else(default_group, str::to_owned);
-        let consumer = consumers::config(given, &group);
+        let mut consumer = consumers::config(given, &group);
+        if config.rule.program().has_remote_model() && given.get(POLL_INTERVAL).is_none() {
+            consumer.set(POLL_INTERVAL, SCORING_MAX.as_millis().to_string());
+        }
         let mut brokers = Brokers::new(&consumer, context.runtime.clone()).map_err(Fault::fail)?;
         let inputs = config
             .rule

@@ -19,8 +19,8 @@ use super::topics::RECORD_BYTES_MAX;
 
 /// How long the transaction of a dead task can block readers if no other task takes over.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
-/// A transaction stays open while an endpoint scores rows. This is the default of `max.poll.interval.ms`.
-const SCORING_TIMEOUT: Duration = Duration::from_secs(300);
+/// See [`Writer::held`].
+const HELD_BYTES_MAX: usize = 32 << 20;
 const ABORT_WAIT: Duration = Duration::from_secs(2);
 /// Unflushed records count against the service budget in these steps.
 const REPORT_BYTES: usize = 1 << 20;
@@ -90,11 +90,26 @@ impl ProducerContext for Context {
     }
 }
 
+/// An [`Outgoing`] that owns its data.
+struct Held {
+    topic: String,
+    partition: Option<i32>,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    headers: Vec<RawHeader>,
+}
+
+fn size(outgoing: &Outgoing<'_>) -> usize {
+    outgoing.key.map_or(0, <[u8]>::len) + outgoing.value.map_or(0, <[u8]>::len)
+}
+
 /// Dropping it aborts the open transaction.
 pub struct Writer {
     producer: Client<ThreadedProducer<Context>>,
     generation: ConsumerGroupMetadata,
     is_open: bool,
+    /// With a remote model, records wait here for the commit, so that no transaction times out while rows are scored.
+    held: Option<Vec<Held>>,
     /// The bytes sent since the last flush, which the producer may still hold.
     unflushed: usize,
     memory: ottla_budget::Lease,
@@ -115,12 +130,10 @@ impl Writer {
         }
         REMOVED.iter().for_each(|key| config.remove(key));
         config.set("transactional.id", id);
-        let timeout = if has_remote_model {
-            SCORING_TIMEOUT
-        } else {
-            TRANSACTION_TIMEOUT
-        };
-        config.set("transaction.timeout.ms", timeout.as_millis().to_string());
+        config.set(
+            "transaction.timeout.ms",
+            TRANSACTION_TIMEOUT.as_millis().to_string(),
+        );
         let producer: Client<ThreadedProducer<Context>> = config
             .create(Context {
                 reporter: config.reporter(),
@@ -141,6 +154,7 @@ impl Writer {
             producer,
             generation,
             is_open: false,
+            held: has_remote_model.then(Vec::new),
             unflushed: 0,
             memory: ottla_budget::BUFFERS.lease(),
         })
@@ -158,7 +172,16 @@ impl Writer {
         if !self.is_open {
             let begun = self.producer.begin_transaction();
             begun.map_err(|error| self.failed("begin a transaction", &error))?;
-            self.is_open = true;
+            (self.is_open, self.unflushed) = (true, 0);
+            for held in self.held.as_mut().map(std::mem::take).unwrap_or_default() {
+                self.send(Outgoing {
+                    topic: &held.topic,
+                    partition: held.partition,
+                    key: held.key.as_deref(),
+                    value: held.value.as_deref(),
+                    headers: &held.headers,
+                })?;
+            }
         }
         Ok(())
     }
@@ -176,6 +199,19 @@ impl Writer {
 
 impl Sink for Writer {
     fn send(&mut self, outgoing: Outgoing<'_>) -> Result<(), Fault> {
+        if let Some(held) = self.held.as_mut().filter(|_| !self.is_open) {
+            self.unflushed += 2 * size_of::<Held>() + size(&outgoing);
+            if self.unflushed <= HELD_BYTES_MAX && self.memory.report(self.unflushed) {
+                held.push(Held {
+                    topic: outgoing.topic.to_owned(),
+                    partition: outgoing.partition,
+                    key: outgoing.key.map(<[u8]>::to_vec),
+                    value: outgoing.value.map(<[u8]>::to_vec),
+                    headers: outgoing.headers.to_vec(),
+                });
+                return Ok(());
+            }
+        }
         let mut record = BaseRecord::<[u8], [u8]>::to(outgoing.topic);
         (record.partition, record.key, record.payload) =
             (outgoing.partition, outgoing.key, outgoing.value);
@@ -186,8 +222,7 @@ impl Sink for Writer {
         {
             self.flush()?;
         }
-        self.unflushed +=
-            outgoing.key.map_or(0, <[u8]>::len) + outgoing.value.map_or(0, <[u8]>::len);
+        self.unflushed += size(&outgoing);
         let sent = match self.producer.send(record) {
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), record)) => {
                 self.flush()?;

@@ -147,7 +147,7 @@ async fn a_row_that_the_endpoint_rejects_is_a_bad_record() {
     }
 }
 
-/// Scoring the backlog takes longer than the transactions of other rules may.
+/// Scoring the backlog takes longer than a transaction may.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_endpoint_gets_each_row_of_a_backlog_once() {
     let slow = Server {

@@ -249,7 +249,10 @@ impl Checkpoint {
     pub fn observe_sessions(&mut self, since: i64, watermark: Option<i64>, memory_ms: i64) {
         let (due, next) = self.next_sessions.unwrap_or((i64::MIN, i64::MAX));
         let mut next = (due, next.min(since));
-        if let Some(watermark) = watermark.filter(|watermark| *watermark >= due) {
+        if let Some(watermark) = watermark
+            // An edit can shorten the memory.
+            && !(1..=memory_ms).contains(&due.saturating_sub(watermark))
+        {
             (self.sessions_since, next) = (next.1, (watermark.saturating_add(memory_ms), since));
         }
         self.sessions_since = self.sessions_since.min(since);
@@ -269,6 +272,14 @@ impl Checkpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shorter_memory_applies_at_once() {
+        let mut progress = Checkpoint::default();
+        progress.observe_sessions(7, Some(100), i64::MAX);
+        (101..120).for_each(|watermark| progress.observe_sessions(i64::MAX, Some(watermark), 10));
+        assert_eq!(progress.sessions_since, i64::MAX);
+    }
 
     #[test]
     fn a_closed_session_is_remembered_while_a_later_stage_can_have_its_row() {

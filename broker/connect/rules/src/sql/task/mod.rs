@@ -66,6 +66,8 @@ pub use super::topics::{Topic, Topics};
 
 /// The states are settled after this many events, or fewer with a low state limit, and before each commit.
 const SETTLE_EVENTS: usize = 16_384;
+/// The same with a remote model, which can take long for each.
+const SCORED_EVENTS: usize = 1024;
 /// A task with a greater lag has a backlog, in which throughput matters more than latency.
 const BACKLOG_RECORDS: u64 = 20_000;
 /// After an assignment, rows wait for this long for another task's first record, since it may have a backlog.
@@ -149,6 +151,14 @@ fn progress_of(setup: &Setup, partitions: &Partitions) -> Progress {
             .values()
             .any(|partition| partition.progress.is_replaying()),
     }
+}
+
+fn settle_events(setup: &Setup) -> usize {
+    let most = match setup.config.rule.program().has_remote_model() {
+        true => SCORED_EVENTS,
+        false => SETTLE_EVENTS,
+    };
+    most.min(setup.config.state_max_bytes >> 14)
 }
 
 /// Whether rows that are answered on arrival wait for earlier records in the backlog of other partitions.
@@ -356,7 +366,7 @@ impl Task {
             || self.uncommitted_bytes() > setup.config.state_max_bytes / 8
         {
             self.commit(work)?;
-        } else if self.shared.unsettled >= SETTLE_EVENTS.min(setup.config.state_max_bytes >> 14)
+        } else if self.shared.unsettled >= settle_events(setup)
             || self.state_bytes() > setup.config.state_max_bytes
         {
             self.settle(work)?;
@@ -515,7 +525,7 @@ pub(super) fn check_limit(setup: &Setup, bytes: usize, counts: &mut Counts) -> R
     if bytes <= limit {
         return Ok(());
     }
-    let ttl = if rule.history_ms() == i64::MAX {
+    let ttl = if rule.history_ms() == i64::MAX && rule.settings().ttl_ms == i64::MAX {
         ", or set sql.state.ttl.ms"
     } else {
         ""

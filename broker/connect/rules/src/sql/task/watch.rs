@@ -208,6 +208,12 @@ impl Task {
         positions
             .filter(|(index, position)| *position < source.fetched_end(&topic.name, *index))
             .map(|(index, _)| index)
+            .chain(
+                self.feed
+                    .repartitioned
+                    .iter()
+                    .map(|record| record.partition),
+            )
             .collect()
     }
 
