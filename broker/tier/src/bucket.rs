@@ -411,7 +411,8 @@ mod tests {
                 quota.take(2 << 20).await;
                 number
             });
-            tokio::time::sleep(Duration::from_millis(130)).await;
+            // With these arrivals, the order of the timers differs from that of the transfers.
+            tokio::time::sleep(Duration::from_millis(700)).await;
         }
         assert_eq!(transfers.join_all().await, Vec::from_iter(0..8));
     }
