@@ -44,8 +44,7 @@ pub const SHAPE: Shape = Shape {
     fat_bytes: 150_000,
 };
 pub const TOPIC: &str = "chaos";
-/// Catches a hang. On a busy machine, a long round takes five minutes.
-const SECONDS_PER_ROUND: u64 = 900;
+const SECONDS_PER_ROUND: u64 = 400;
 
 /// One cluster at a time under `cargo test`. nextest limits them by a test group instead.
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());

@@ -182,12 +182,9 @@ impl Job for SqlJob {
                 if began.elapsed() > BLOCKED_MAX
                     && self.config.rule.program().has_remote_model() =>
             {
-                let advice =
-                    "Use a faster endpoint, or raise consumer.override.max.poll.interval.ms";
-                self.retry_later(
-                    format!("{cause}, after minutes of scoring without a commit. {advice}"),
-                    counts,
-                )
+                let advice = "If the model's endpoint needs longer than max.poll.interval.ms (one hour by default) for \
+                    the rows of one commit, use a faster one or raise consumer.override.max.poll.interval.ms";
+                self.retry_later(format!("{cause}. {advice}"), counts)
             }
             Err(Fault::Retry(cause)) => self.retry_later(cause, counts),
             Err(Fault::Repartition(cause)) => {

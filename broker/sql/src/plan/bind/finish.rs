@@ -108,7 +108,7 @@ impl Binder<'_> {
                 .any(|kind| matches!(kind, Kind::Over(_) | Kind::Count { .. } | Kind::Pattern(_)));
         let mut notes = self.options.notes;
         if is_ttl_unused {
-            notes.push("the time to live applies only to the tombstones of a versioned table. Its rows do not expire".to_owned());
+            notes.push("in a versioned join, sql.state.ttl.ms only sets how long tombstones are kept. The table's rows do not expire".to_owned());
         }
         Ok(Program {
             plan,

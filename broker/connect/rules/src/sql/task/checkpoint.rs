@@ -250,7 +250,7 @@ impl Checkpoint {
         let (due, next) = self.next_sessions.unwrap_or((i64::MIN, i64::MAX));
         let mut next = (due, next.min(since));
         if let Some(watermark) = watermark
-            // An edit can shorten the memory.
+            // It is due, or an edit has made `memory_ms` shorter than the remaining wait.
             && !(1..=memory_ms).contains(&due.saturating_sub(watermark))
         {
             (self.sessions_since, next) = (next.1, (watermark.saturating_add(memory_ms), since));
