@@ -14,6 +14,9 @@ fn main() -> Result<(), Box<dyn Error>> {
             ".ottla.metadata.v1.ScramDecoyKey",
         ])
         .enum_attribute("Extension.kind", "#[non_exhaustive]")
+        .message_attribute(".ottla.peer.v1.RenewSession", "#[non_exhaustive]")
+        .message_attribute(".ottla.peer.v1.SessionRenewed", "#[non_exhaustive]")
+        .message_attribute(".ottla.peer.v1.CallerState", "#[non_exhaustive]")
         .compile_fds(files)?;
     Ok(())
 }

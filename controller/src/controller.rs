@@ -547,5 +547,6 @@ fn new_topic_id(image: &Image) -> Uuid {
     }
 }
 
+mod liveness;
 #[cfg(test)]
 mod tests;

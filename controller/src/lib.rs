@@ -36,6 +36,7 @@ pub mod leaders;
 mod load;
 mod log;
 mod memory_log;
+mod metadata_progress;
 mod partition_moves;
 mod placement;
 pub mod producer_ids;

@@ -8,6 +8,8 @@ use ottla_proto::limits::FULL_DISK_REST_MS;
 use ottla_proto::metadata::Image;
 use tokio::time::Instant;
 
+use crate::metadata_progress::MetadataProgress;
+
 pub struct Sessions {
     timeout: Duration,
     /// The leader epoch of this controller that they are of.
@@ -18,6 +20,7 @@ pub struct Sessions {
     gone: BTreeMap<NodeId, Instant>,
     /// When this controller last saw each broker's disk full.
     full: BTreeMap<NodeId, Instant>,
+    pub progress: MetadataProgress,
 }
 
 impl Sessions {
@@ -29,6 +32,7 @@ impl Sessions {
             last: BTreeMap::new(),
             gone: BTreeMap::new(),
             full: BTreeMap::new(),
+            progress: MetadataProgress::new(timeout),
         }
     }
 

@@ -19,14 +19,19 @@ mod generated {
 pub use generated::peer::v1::*;
 
 /// Oldest and newest version of the service that this build speaks.
-pub const VERSIONS: std::ops::RangeInclusive<u32> = 1..=3;
+pub const VERSIONS: std::ops::RangeInclusive<u32> = 1..=4;
 
 impl control_request::Kind {
     /// The peer version that introduced this request. It is not sent on a connection that negotiated a lower one.
     pub fn since_version(&self) -> u32 {
         use control_request::Kind::*;
         match self {
-            Forwarded(request) if request.listener.is_empty() => 3,
+            Forwarded(request) if request.listener.is_empty() => {
+                match self.extension().and_then(|extension| extension.kind) {
+                    Some(extension::Kind::RenewSession(_) | extension::Kind::CallerState(_)) => 4,
+                    _ => 3,
+                }
+            }
             Register(_) | Heartbeat(_) | Leaders(_) | ProducerIds(_) | Forwarded(_)
             | CreateTopics(_) | HandOvers(_) | Pull(_) | Copied(_) | Voters(_) => 1,
             Features(_) | VerifyTransaction(_) | WriteMarkers(_) | MetadataOffset(_) | Share(_)
@@ -169,7 +174,7 @@ mod tests {
         let reply = answer_hello(&b, &a.hello()).unwrap();
         assert_eq!(
             (reply.node_id, reply.broker_epoch, reply.version),
-            (2, 7, 3)
+            (2, 7, 4)
         );
         check_reply(&a, 2, &reply).unwrap();
         assert_eq!(
@@ -182,7 +187,7 @@ mod tests {
     fn a_newer_peer_falls_back_to_our_version() {
         let mut hello = node("c", 1).hello();
         hello.max_version = 9;
-        assert_eq!(answer_hello(&node("c", 2), &hello).unwrap().version, 3);
+        assert_eq!(answer_hello(&node("c", 2), &hello).unwrap().version, 4);
     }
 
     #[test]
@@ -195,12 +200,20 @@ mod tests {
     }
 
     #[test]
+    fn extensions_have_their_own_versions() {
+        let since = |kind: extension::Kind| control_request::Kind::from(kind).since_version();
+        assert_eq!(since(extension::Kind::Probe(Probe::default())), 3);
+        assert_eq!(since(extension::Kind::CallerState(Done {})), 4);
+        assert_eq!(since(extension::Kind::RenewSession(Default::default())), 4);
+    }
+
+    #[test]
     fn refuses_strangers() {
         let me = node("c", 2);
         let other = answer_hello(&me, &node("d", 1).hello()).unwrap_err();
         assert_eq!(other.code(), Code::FailedPrecondition);
         let mut newer = node("c", 1).hello();
-        (newer.min_version, newer.max_version) = (4, 5);
+        (newer.min_version, newer.max_version) = (5, 6);
         assert_eq!(
             answer_hello(&me, &newer).unwrap_err().code(),
             Code::FailedPrecondition

@@ -157,7 +157,7 @@ async fn a_peer_is_answered_beside_kafka_clients() {
             max_version: 9,
             ..hello(&cluster_id)
         };
-        assert_eq!(call(&channel, HELLO, newer).await.unwrap().version, 3);
+        assert_eq!(call(&channel, HELLO, newer).await.unwrap().version, 4);
         producing.finish().await;
     })
     .await;
@@ -186,12 +186,12 @@ async fn strangers_are_told_why() {
         let long = refused(hello(&"x".repeat(1 << 20))).await;
         assert!(long.len() < 1000, "{} bytes", long.len());
         let too_new = HelloRequest {
-            min_version: 4,
-            max_version: 5,
+            min_version: 5,
+            max_version: 6,
             ..hello(&cluster_id)
         };
         let why = refused(too_new).await;
-        assert!(why.contains("4 to 5") && why.contains("1 to 3"), "{why}");
+        assert!(why.contains("5 to 6") && why.contains("1 to 4"), "{why}");
         let backwards = HelloRequest {
             min_version: 5,
             max_version: 0,

@@ -1,13 +1,13 @@
 //! Dials peers.
 
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::FuturesUnordered;
 use hyper_util::rt::TokioIo;
 use ottla_proto::config::HostPort;
@@ -28,6 +28,8 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel as TonicChannel, Endpoint};
 use tonic::{Request, Status};
 
+use crate::fallback::Fallback;
+use crate::offers::Kind;
 use crate::{CHANNEL, CLUSTER, DEPTH, NODE, PeerServer, Stream, offers, pump, resolver};
 
 /// Where a node may listen for its peers, as far as it is known now, the likeliest first. A node that has
@@ -64,6 +66,7 @@ pub struct GrpcTransport {
     dialer: Arc<dyn Dial>,
     /// The server whose offers are preferred to dialling.
     offers: Option<PeerServer>,
+    fallback: Option<Arc<Fallback>>,
 }
 
 impl GrpcTransport {
@@ -79,6 +82,7 @@ impl GrpcTransport {
             addresses,
             dialer,
             offers: None,
+            fallback: None,
         }
     }
 
@@ -86,6 +90,13 @@ impl GrpcTransport {
     pub fn accepting_offers(self, server: PeerServer) -> GrpcTransport {
         let offers = Some(server);
         GrpcTransport { offers, ..self }
+    }
+
+    /// Reaches a node that accepts no TCP connection through the connections that it offers to `server` with
+    /// [`GrpcTransport::offer_fallback`].
+    pub fn with_fallback(self, server: PeerServer) -> GrpcTransport {
+        let fallback = Some(Arc::new(Fallback::new(server, self.addresses.clone())));
+        GrpcTransport { fallback, ..self }
     }
 
     pub fn dialer(&self) -> &dyn Dial {
@@ -121,14 +132,36 @@ impl GrpcTransport {
         let addresses = (self.addresses)(node);
         // A node without an address must not be contacted.
         if let Some(server) = self.offers.as_ref().filter(|_| !addresses.is_empty())
-            && let Some(stream) = server.offers().accept(node).await
+            && let Some(stream) = server.offers(Kind::Preferred).accept(node).await
         {
-            let mut client = client(http2(endpoint(), stream).await?);
-            let reply = client.hello(self.me.hello()).await.map_err(unreachable)?;
-            peer::check_reply(&self.me, node, reply.get_ref()).map_err(unreachable)?;
-            return Ok((client, reply.get_ref().version));
+            return self.greet_on(stream, node).await;
         }
-        greet(self.dialer(), &self.me, node, addresses).await
+        let fallback = self.fallback.as_ref();
+        let fallback = fallback.filter(|f| !addresses.is_empty() && f.is_offered_by(node));
+        let dialled = greet(self.dialer(), &self.me, node, addresses);
+        let Some(fallback) = fallback else {
+            return dialled.await;
+        };
+        let offered = async {
+            let stream = fallback.connect(node).await?;
+            self.greet_on(stream, node).await.ok()
+        };
+        match select(pin!(dialled), pin!(offered)).await {
+            Either::Left((Ok(client), _)) | Either::Right((Some(client), _)) => Ok(client),
+            Either::Left((Err(error), offered)) => offered.await.ok_or(error),
+            Either::Right((None, dialled)) => dialled.await,
+        }
+    }
+
+    async fn greet_on(
+        &self,
+        stream: Box<dyn Stream>,
+        node: NodeId,
+    ) -> Result<(PeerClient<TonicChannel>, u32), ConnectError> {
+        let mut client = client(http2(endpoint(), stream).await?);
+        let reply = client.hello(self.me.hello()).await.map_err(unreachable)?;
+        peer::check_reply(&self.me, node, reply.get_ref()).map_err(unreachable)?;
+        Ok((client, reply.get_ref().version))
     }
 
     /// Connects to `node` at `address` and offers it connections to `server`, until that connection fails. `Ok` if the
@@ -139,6 +172,43 @@ impl GrpcTransport {
         address: &HostPort,
         server: &PeerServer,
         stopped: &watch::Receiver<bool>,
+    ) -> Result<(), ConnectError> {
+        let offer = (Kind::Preferred, server, stopped);
+        self.keep_offering(node, address, offer, &|| ()).await
+    }
+
+    /// As [`GrpcTransport::offer`], to a node that cannot connect to this one. Calls `accepted` for each connection that
+    /// the node takes. It ends once the node can connect again, or changes its address.
+    pub async fn offer_fallback(
+        &self,
+        node: NodeId,
+        accepted: &(dyn Fn() + Sync),
+    ) -> Result<(), ConnectError> {
+        // A broker's first address is its inter-broker listener, which is the one for records.
+        let address = || (self.addresses)(node).into_iter().next();
+        let (Some(fallback), Some(first)) = (&self.fallback, address()) else {
+            return Err(unreachable(format!("node {node} has no known address")));
+        };
+        let moved = async {
+            while address().as_ref() == Some(&first) {
+                tokio::time::sleep(Duration::from_millis(PEER_LINK_PING_MS)).await;
+            }
+        };
+        // Dropping the sender ends the links on the offered connections.
+        let (_running, stopped) = watch::channel(false);
+        let offer = (Kind::Fallback, &fallback.server, &stopped);
+        tokio::select! {
+            ended = self.keep_offering(node, &first, offer, accepted) => ended,
+            () = moved => Err(unreachable(format!("node {node} has a new address"))),
+        }
+    }
+
+    async fn keep_offering(
+        &self,
+        node: NodeId,
+        address: &HostPort,
+        (kind, server, stopped): (Kind, &PeerServer, &watch::Receiver<bool>),
+        accepted: &(dyn Fn() + Sync),
     ) -> Result<(), ConnectError> {
         let connect = async {
             // Without pings, this side would not notice that the node's host has restarted.
@@ -155,13 +225,14 @@ impl GrpcTransport {
         };
         let connected = tokio::time::timeout(Duration::from_millis(PEER_DIAL_MS), connect).await;
         let (mut channel, version) = connected.map_err(unreachable)??;
-        if version < offers::SINCE_VERSION {
+        if version < kind.since_version() {
             return Ok(());
         }
         // Dropping the set closes the connections.
         let mut served = JoinSet::new();
         loop {
-            let stream = offers::offer(&mut channel).await?;
+            let stream = offers::offer(&mut channel, kind).await?;
+            accepted();
             served.spawn(
                 server
                     .clone()

@@ -5,6 +5,7 @@
 //! raft crate's business; here are only sockets.
 
 mod client;
+mod fallback;
 mod offers;
 mod resolver;
 mod server;

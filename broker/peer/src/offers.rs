@@ -1,8 +1,8 @@
-//! Connections that a broker offers to a controller, so that the controller needs no login at the broker.
+//! Connections that one node offers to another, which then need not dial.
 //!
-//! The broker connects to the controller as for any call, and sends an HTTP/2 CONNECT request. The controller responds
-//! when it needs a connection. The request's stream then carries the peer protocol in the opposite direction, and the
-//! broker sends its next request. No port is opened, and only the node that the broker has dialled can use an offer.
+//! The offering node connects as for any call, and sends an HTTP/2 CONNECT request. The other node responds when it
+//! needs a connection. The request's stream then carries the peer protocol in the opposite direction, and the offering
+//! node sends its next request. No port is opened, and only the node that was dialled can use an offer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -15,19 +15,43 @@ use ottla_raft::ConnectError;
 use tokio::sync::{Notify, oneshot, watch};
 use tonic::body::Body;
 use tonic::codegen::Service;
-use tonic::codegen::http::{Method, Request, Response, StatusCode};
+use tonic::codegen::http::{HeaderValue, Method, Request, Response, StatusCode};
 use tonic::transport::Channel;
 
 use crate::Stream;
 use crate::client::unreachable;
 
-/// The peer version that introduced offers.
-pub(crate) const SINCE_VERSION: u32 = 3;
+const FALLBACK_HEADER: &str = "ottla-fallback";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// From a broker to a dedicated controller, which then needs no login at the broker.
+    Preferred,
+    /// To a node that cannot connect; see `fallback.rs`.
+    Fallback,
+}
+
+impl Kind {
+    pub fn of<B>(request: &Request<B>) -> Kind {
+        match request.headers().contains_key(FALLBACK_HEADER) {
+            true => Kind::Fallback,
+            false => Kind::Preferred,
+        }
+    }
+
+    /// The peer version that introduced it.
+    pub fn since_version(self) -> u32 {
+        match self {
+            Kind::Preferred => 3,
+            Kind::Fallback => 4,
+        }
+    }
+}
 
 /// Who said hello on a connection. It is dropped when the connection ends.
 pub(crate) type Caller = Arc<OnceLock<NodeId>>;
 
-/// The offers that this node has received.
+/// The offers of one kind that this node has received.
 #[derive(Default)]
 pub(crate) struct Offers {
     nodes: Mutex<BTreeMap<NodeId, Offering>>,
@@ -82,6 +106,21 @@ impl Offers {
         self.changed.notify_waiters();
     }
 
+    pub fn has(&self, node: NodeId) -> bool {
+        self.nodes().contains_key(&node)
+    }
+
+    /// Declines the open offer of `node`, which then closes the connections that were accepted earlier. False if no
+    /// offer is open at this moment.
+    pub fn decline(&self, node: NodeId) -> bool {
+        let mut nodes = self.nodes();
+        let is_open = nodes.get(&node).is_some_and(|o| o.offer.is_some());
+        if is_open {
+            nodes.remove(&node);
+        }
+        is_open
+    }
+
     /// A connection to `node`, or `None` if it offers none.
     pub async fn accept(&self, node: NodeId) -> Option<Box<dyn Stream>> {
         loop {
@@ -99,9 +138,16 @@ impl Offers {
 }
 
 /// Offers one connection, and waits until the other node accepts it.
-pub(crate) async fn offer(channel: &mut Channel) -> Result<impl Stream + use<>, ConnectError> {
+pub(crate) async fn offer(
+    channel: &mut Channel,
+    kind: Kind,
+) -> Result<impl Stream + use<>, ConnectError> {
     let mut request = Request::new(Body::empty());
     *request.method_mut() = Method::CONNECT;
+    if kind == Kind::Fallback {
+        let value = HeaderValue::from_static("true");
+        request.headers_mut().insert(FALLBACK_HEADER, value);
+    }
     let ready = std::future::poll_fn(|cx| channel.poll_ready(cx)).await;
     ready.map_err(unreachable)?;
     let response = channel.call(request).await.map_err(unreachable)?;

@@ -32,7 +32,7 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::offers::{Caller, Offers};
+use crate::offers::{Caller, Kind, Offers};
 use crate::{CHANNEL, CLUSTER, DEPTH, NODE, Stream, pump};
 
 const HTTP2_DEFAULT_WINDOW_BYTES: u32 = 65_535;
@@ -52,7 +52,8 @@ struct Stages {
     peer_check: OnceLock<PeerCheck>,
     process_id: u64,
     first_broker_epoch: AtomicI64,
-    offers: Offers,
+    preferred_offers: Offers,
+    fallback_offers: Offers,
 }
 
 /// Looks up a node's latest registration in the metadata.
@@ -114,7 +115,8 @@ impl PeerServer {
             peer_check: OnceLock::new(),
             process_id: RandomState::new().build_hasher().finish(),
             first_broker_epoch: AtomicI64::new(i64::MAX),
-            offers: Offers::default(),
+            preferred_offers: Offers::default(),
+            fallback_offers: Offers::default(),
         }))
     }
 
@@ -177,8 +179,11 @@ impl PeerServer {
         assert!(first.is_ok(), "a node controls once");
     }
 
-    pub(crate) fn offers(&self) -> &Offers {
-        &self.0.offers
+    pub(crate) fn offers(&self, kind: Kind) -> &Offers {
+        match kind {
+            Kind::Preferred => &self.0.preferred_offers,
+            Kind::Fallback => &self.0.fallback_offers,
+        }
     }
 
     fn member(&self) -> Result<&Member, Status> {
@@ -254,7 +259,8 @@ struct Ended(PeerServer);
 
 impl Drop for Ended {
     fn drop(&mut self) {
-        self.0.offers().connection_ended();
+        self.0.offers(Kind::Preferred).connection_ended();
+        self.0.offers(Kind::Fallback).connection_ended();
     }
 }
 
@@ -298,7 +304,8 @@ impl Service<http::Request<Incoming>> for Gate {
             ..
         } = &self.calls;
         if request.method() == http::Method::CONNECT {
-            let response = server.offers().hold(caller, request, stopped.clone());
+            let offers = server.offers(Kind::of(&request));
+            let response = offers.hold(caller, request, stopped.clone());
             return Box::pin(async move { Ok(response.await) });
         }
         let path = request.uri().path();
@@ -333,6 +340,16 @@ impl Calls {
         let channel =
             channel.ok_or_else(|| Status::invalid_argument("a link must name its channel"));
         Ok((node, channel?))
+    }
+}
+
+fn heartbeat_in(request: &control_request::Kind) -> Option<peer::BrokerHeartbeat> {
+    if let control_request::Kind::Heartbeat(heartbeat) = request {
+        return Some(*heartbeat);
+    }
+    match request.extension()?.kind? {
+        peer::extension::Kind::RenewSession(renewal) => renewal.heartbeat,
+        _ => None,
     }
 }
 
@@ -388,7 +405,7 @@ impl Peer for Calls {
             return Err(Status::unavailable("this node is starting"));
         };
         let request = request.into_inner();
-        if let Some(control_request::Kind::Heartbeat(heartbeat)) = &request.kind {
+        if let Some(heartbeat) = request.kind.as_ref().and_then(heartbeat_in) {
             self.server.note_broker_epoch(heartbeat.broker_epoch);
         }
         let Ok(reply) = control.clone().control(caller, request).await;

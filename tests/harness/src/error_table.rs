@@ -139,6 +139,7 @@ const RESULTS: &[(ApiKey, &[ResponseError])] = &[
     (ApiKey::Heartbeat, &[UnknownMemberId, IllegalGeneration, RebalanceInProgress]),
     (ApiKey::OffsetCommit, &[UnknownMemberId, IllegalGeneration, RebalanceInProgress]),
     (ApiKey::CreateTopics, &[TopicAlreadyExists, InvalidReplicationFactor]),
+    (ApiKey::DeleteTopics, &[UnknownTopicOrPartition]),
 ];
 
 /// Further transient errors, which the clients in `workload` retry. No test gives these to real clients.

@@ -8,17 +8,16 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use ottla_controller::brokers::{Heartbeat, RegisterBroker, supported_features};
+use ottla_controller::brokers::{RegisterBroker, supported_features};
 use ottla_controller::create_topics::{CreateTopicError, CreateTopics, NewTopic, auto_topic};
 use ottla_controller::leaders::LeaderReport;
 use ottla_controller::{AppendError, Controller, ControllerError};
 use ottla_proto::ids::{GroupId, LogPosition, NodeId, PartitionId};
 use ottla_proto::metadata::records;
 use ottla_proto::peer::{
-    self, BrokerHeartbeatReply, ControlReply, ControlRequest, CreatedTopic, CreatedTopics, Done,
-    ForwardedReply, ForwardedRequest, HandOverResult, HandOvers, HandedOver, LeaderReports,
-    ProducerIdBlock, Registered, Registration, TopicsToCreate, Voters, control_reply,
-    control_request,
+    self, ControlReply, ControlRequest, CreatedTopic, CreatedTopics, Done, ForwardedReply,
+    ForwardedRequest, HandOverResult, HandOvers, HandedOver, LeaderReports, ProducerIdBlock,
+    Registered, Registration, TopicsToCreate, Voters, control_reply, control_request,
 };
 use ottla_raft::Groups;
 use ottla_security::Principal;
@@ -27,6 +26,7 @@ use tokio::time::Instant;
 
 use crate::cluster::partition_migration;
 use crate::cluster::preferred_leader;
+use crate::cluster::session_service::Sessions;
 use crate::controller_client::{
     ForwardedClient, LocalController, features_from_wire, features_to_wire,
 };
@@ -235,23 +235,9 @@ impl ControlService {
         match request.kind {
             Some(Kind::Register(registration)) => self.register(caller, registration).await,
             Some(Kind::Heartbeat(beat)) => {
-                let heartbeat = Heartbeat {
-                    broker_id: caller,
-                    broker_epoch: beat.broker_epoch,
-                    want_fence: beat.want_fence,
-                    want_shut_down: beat.want_shut_down,
-                    disk_full: beat.disk_full,
-                };
-                let reply = self
-                    .controller
-                    .heartbeat(&heartbeat, Instant::now())
-                    .await?;
-                let reply = reply.map_err(refused)?;
-                Ok(control_reply::Kind::Heartbeat(BrokerHeartbeatReply {
-                    is_fenced: reply.is_fenced,
-                    should_shut_down: reply.should_shut_down,
-                    now_ms: self.metadata.now_ms(),
-                }))
+                let renewed = self.sessions().renew(caller, beat, None).await?;
+                let reply = renewed.map_err(refused)?.reply;
+                Ok(control_reply::Kind::Heartbeat(reply.unwrap_or_default()))
             }
             Some(Kind::Leaders(reports)) => self.leaders(caller, reports).await,
             Some(Kind::ProducerIds(asked)) => {
@@ -292,6 +278,13 @@ impl ControlService {
         }
     }
 
+    fn sessions(&self) -> Sessions<'_> {
+        Sessions {
+            controller: &self.controller,
+            metadata: &self.metadata,
+        }
+    }
+
     fn share_groups(&self) -> Result<Arc<ShareGroups>, Refused> {
         let share_groups = self.share_groups.get().and_then(Weak::upgrade);
         share_groups.ok_or_else(|| refused("the broker is starting or stopping"))
@@ -313,8 +306,18 @@ impl ControlService {
             let health = health.ok_or_else(|| refused("the node is starting or stopping"))?;
             return Ok(control_reply::Kind::carrying(&health.answer(probe).await));
         }
+        if let Some(Kind::CallerState(_)) = request.kind {
+            return Ok(control_reply::Kind::carrying(
+                &self.sessions().state(caller),
+            ));
+        }
         self.require_active()?;
         match request.kind {
+            Some(Kind::RenewSession(asked)) => {
+                let (beat, offset) = (asked.heartbeat.unwrap_or_default(), asked.metadata_offset);
+                let renewed = self.sessions().renew(caller, beat, offset).await?;
+                Ok(control_reply::Kind::carrying(&renewed.map_err(refused)?))
+            }
             Some(Kind::CreateDeadLetterTopic(name)) => {
                 self.create(vec![dead_letters::new_topic(name)]).await
             }

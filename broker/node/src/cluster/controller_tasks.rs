@@ -10,6 +10,7 @@ use ottla_controller::{AppendError, Controller, ControllerError};
 use tokio::time::Instant;
 
 use crate::cluster::blocked_repairs::BlockedRepairs;
+use crate::cluster::controller_reachability::Reachability;
 use crate::metadata::Metadata;
 use crate::metadata::snapshot;
 use crate::security::credentials::InitialUsers;
@@ -22,6 +23,7 @@ pub async fn run(
     controller: Arc<Controller<Metadata>>,
     metadata: Arc<Metadata>,
     cluster_id: String,
+    mut reachability: Reachability,
 ) {
     let session = Duration::from_millis(metadata.config().lifecycle.session_timeout_ms);
     let mut blocked = BlockedRepairs::default();
@@ -41,6 +43,7 @@ pub async fn run(
             if let Err(error) = users.store(&controller).await {
                 told(&error);
             }
+            reachability.check(&controller, &metadata).await;
             if let Err(error) = controller.fence_expired(Instant::now()).await {
                 told(&error);
             }

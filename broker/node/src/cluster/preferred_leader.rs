@@ -1,7 +1,8 @@
 //! Hands groups to their preferred replicas: on request (`ElectLeaders`), and by itself where
 //! `auto.leader.rebalance.enable` says so, once the preferred replica has been in sync for a while. A
 //! group's partitions have one leader, and move together. A broker that is drained leads nothing that another
-//! can lead, nor does one whose disk is full or very slow, where another one's is not.
+//! can lead, nor does one whose disk is full or very slow, where another one's is not, nor one that is
+//! out of service.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +19,13 @@ use ottla_raft::{DiskState, Group, Groups, MemberProgress, MembershipError, Shor
 use tokio::time::Instant;
 
 use crate::cluster::leader_monitor;
+use crate::controller_client::session::Session;
 use crate::metadata::Metadata;
 
 pub struct Preferred {
     pub metadata: Arc<Metadata>,
     pub groups: Arc<Groups>,
+    pub session: Arc<Session>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,6 +83,18 @@ impl Preferred {
             let image = self.metadata.current();
             let now = Instant::now();
             note(&mut since, self.close(&image), now);
+            if self.session.standing().is_out_of_service() {
+                let wanted = |member: &MemberProgress| {
+                    image
+                        .broker(member.node)
+                        .is_none_or(|other| other.is_active())
+                };
+                let mut groups = self.groups.all();
+                groups.sort_by_key(|group| group.id);
+                let max_lag = Duration::from_millis(PREFERRED_LAG_MS);
+                leader_monitor::hand_over(groups, max_lag, &wanted).await;
+                continue;
+            }
             if self.groups.disk().state() == DiskState::Degraded {
                 self.leave_slow_disk().await;
                 continue;

@@ -3,19 +3,21 @@
 
 pub(crate) mod clock_skew;
 mod failure_backoff;
+mod heartbeat;
 pub mod producer_ids;
 pub mod registration;
 pub mod rpc;
+pub mod session;
 mod shared_connection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use ottla_controller::brokers::{Heartbeat, HeartbeatReply, RegisterBroker};
+use ottla_controller::brokers::RegisterBroker;
 use ottla_controller::elect_leaders::HandOver;
 use ottla_controller::features::NodeFeatures;
 use ottla_controller::leaders::LeaderReport;
@@ -27,8 +29,8 @@ use ottla_proto::limits::{
 };
 use ottla_proto::metadata::records;
 use ottla_proto::peer::{
-    self, BrokerHeartbeat, ControlReply, ControlRequest, CopiedPartition, ForwardedRequest,
-    HandOvers, LeaderReports, PartitionPiece, PartitionPull, ProducerIdBlock, ProducerIdsRequest,
+    self, ControlReply, ControlRequest, CopiedPartition, ForwardedRequest, HandOvers,
+    LeaderReports, PartitionPiece, PartitionPull, ProducerIdBlock, ProducerIdsRequest,
     Registration, TopicsToCreate, Voter, VotersRequest, control_reply, control_request,
 };
 use ottla_security::Principal;
@@ -74,6 +76,8 @@ pub struct Controllers {
     calls: Option<Arc<dyn Calls>>,
     registrations: FailureBackoff,
     leader_reports: FailureBackoff,
+    /// When the active controller was last found to run a release before peer version 4.
+    older_controller_at: Mutex<Option<Instant>>,
 }
 
 impl Controllers {
@@ -91,6 +95,7 @@ impl Controllers {
             calls,
             registrations: FailureBackoff::default(),
             leader_reports: FailureBackoff::default(),
+            older_controller_at: Mutex::default(),
         }
     }
 
@@ -100,30 +105,6 @@ impl Controllers {
         let asked = self.ask(kind, CONTROL_CALL_WAIT_MS);
         match self.registrations.call(asked).await? {
             control_reply::Kind::Registered(registered) => Ok(registered.broker_epoch),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    pub async fn heartbeat(
-        &self,
-        beat: &Heartbeat,
-        wait: Duration,
-    ) -> Result<HeartbeatReply, ControlError> {
-        let kind = control_request::Kind::Heartbeat(BrokerHeartbeat {
-            broker_epoch: beat.broker_epoch,
-            want_fence: beat.want_fence,
-            want_shut_down: beat.want_shut_down,
-            disk_full: beat.disk_full,
-        });
-        let asked = Instant::now();
-        match self.ask(kind, wait.as_millis() as u64).await? {
-            control_reply::Kind::Heartbeat(reply) => {
-                clock_skew::note(self.metadata.now_ms(), reply.now_ms, asked.elapsed());
-                Ok(HeartbeatReply {
-                    is_fenced: reply.is_fenced,
-                    should_shut_down: reply.should_shut_down,
-                })
-            }
             other => Err(unexpected(&other)),
         }
     }

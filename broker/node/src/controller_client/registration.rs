@@ -5,16 +5,17 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use ottla_client::Backoff;
-use ottla_controller::brokers::{self, Heartbeat, HeartbeatReply, RegisterBroker};
+use ottla_controller::brokers::{self, Heartbeat, RegisterBroker};
 use ottla_log::Trouble;
 use ottla_proto::config::{SecurityProtocol, ServerConfig};
 use ottla_proto::limits::{CONTROL_CALL_WAIT_MS, CONTROL_PAUSE_MS};
 use ottla_proto::metadata::{Listener, records};
 use ottla_raft::{DiskState, Groups};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use crate::base::identity::Identity;
+use crate::controller_client::session::{Renewal, Session, Standing};
 use crate::controller_client::{ControlError, Controllers};
 
 /// How long an offline broker stays in the metadata. librdkafka keeps a cached group coordinator that leaves the
@@ -29,6 +30,7 @@ pub struct Registration {
     /// As the controller answered last.
     is_fenced: AtomicBool,
     groups: Arc<Groups>,
+    session: Arc<Session>,
     request: RegisterBroker,
     interval: Duration,
     timeout: Duration,
@@ -40,6 +42,7 @@ impl Registration {
         incarnation_id: Uuid,
         config: &ServerConfig,
         groups: Arc<Groups>,
+        session: Arc<Session>,
     ) -> Registration {
         // The inter-broker listener comes first, for dedicated controllers that are not told its name.
         let mut advertised: Vec<_> = config.listeners.advertised.iter().collect();
@@ -73,6 +76,7 @@ impl Registration {
             ready: AtomicBool::new(false),
             is_fenced: AtomicBool::new(true),
             groups,
+            session,
             request,
             interval,
             timeout: Duration::from_millis(config.lifecycle.registration_timeout_ms),
@@ -140,8 +144,15 @@ impl Registration {
         {
             return;
         }
-        match self.heartbeat(controllers, false, self.interval * 2).await {
-            Ok(reply) => self.is_fenced.store(reply.is_fenced, Ordering::Release),
+        match self.renew(controllers).await {
+            Ok(renewal) => {
+                self.is_fenced.store(renewal.is_fenced, Ordering::Release);
+                // If the controller cannot connect, this link shows it, and a connection is offered.
+                if let Some(node) = renewal.controller.filter(|node| *node != self.node_id) {
+                    self.groups.connect_to(node);
+                }
+                self.session.renew(renewal);
+            }
             Err(ControlError::Refused(why)) => {
                 tracing::error!(
                     why,
@@ -152,6 +163,22 @@ impl Registration {
                 }
             }
             Err(error) => tracing::warn!(%error, "failed to send a heartbeat to the controller"),
+        }
+    }
+
+    /// A broker that is only just behind, as after a start, heartbeats again as soon as it has caught up.
+    async fn renew(&self, controllers: &Controllers) -> Result<Renewal, ControlError> {
+        let heartbeat = || self.heartbeat(controllers, false, self.interval * 2);
+        let renewal = heartbeat().await?;
+        let Some(required) = renewal.required_offset else {
+            return Ok(renewal);
+        };
+        let mut images = controllers.metadata.watch();
+        let reached = images.wait_for(|image| image.applied_offset() >= required);
+        let has_caught_up = timeout(self.interval / 2, reached).await.is_ok();
+        match has_caught_up {
+            true => heartbeat().await,
+            false => Ok(renewal),
         }
     }
 
@@ -186,9 +213,11 @@ impl Registration {
         controllers: &Controllers,
         want_shut_down: bool,
         wait: Duration,
-    ) -> Result<HeartbeatReply, ControlError> {
+    ) -> Result<Renewal, ControlError> {
         let disk = self.groups.disk();
-        let want_fence = !self.ready.load(Ordering::Acquire) || disk.offline_for() >= FENCING_DELAY;
+        let want_fence = !self.ready.load(Ordering::Acquire)
+            || disk.offline_for() >= FENCING_DELAY
+            || self.session.standing() == Standing::Unreachable;
         let heartbeat = Heartbeat {
             broker_id: self.node_id,
             broker_epoch: self.epoch(),
@@ -199,6 +228,9 @@ impl Registration {
                 || disk.state() == DiskState::Degraded
                 || (disk.is_offline() && !want_fence),
         };
-        controllers.heartbeat(&heartbeat, wait).await
+        // A slow disk delays the metadata too. Whether that takes the broker out of service depends on the other disks.
+        let offset = (disk.state() == DiskState::Healthy)
+            .then(|| controllers.metadata.current().applied_offset());
+        controllers.heartbeat(&heartbeat, offset, wait).await
     }
 }

@@ -39,6 +39,10 @@ pub trait Calls: Send + Sync + 'static {
 
     /// Who a voter of the metadata quorum says it is.
     fn introduce(&self, voter: &QuorumVoter) -> BoxFuture<'_, Option<IntroduceReply>>;
+
+    /// Lets `node` reach this one over a connection that this one opens, until that fails or is no longer needed. Calls
+    /// `accepted` whenever the node uses it.
+    fn offer<'a>(&'a self, node: NodeId, accepted: &'a (dyn Fn() + Sync)) -> BoxFuture<'a, ()>;
 }
 
 /// A connection and its negotiated peer version.
@@ -126,6 +130,14 @@ impl Calls for GrpcCalls {
         Box::pin(async move {
             let asked = ottla_peer::introduce_via(self.transport.dialer(), &address, request);
             asked.await.ok()
+        })
+    }
+
+    fn offer<'a>(&'a self, node: NodeId, accepted: &'a (dyn Fn() + Sync)) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.transport.offer_fallback(node, accepted).await {
+                tracing::debug!(node, %error, "stopped offering connections to a node");
+            }
         })
     }
 }

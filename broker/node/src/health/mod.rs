@@ -35,6 +35,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use crate::controller_client::Controllers;
+use crate::controller_client::session::Session;
 use crate::coordinator::Coordinators;
 use crate::metadata::Metadata;
 use crate::partitions::topics::Topics;
@@ -54,6 +55,7 @@ pub struct Sources {
     pub metadata: Arc<Metadata>,
     pub controller: Arc<Controller<Metadata>>,
     pub controllers: Arc<Controllers>,
+    pub session: Arc<Session>,
     pub coordinators: Arc<Coordinators>,
     pub transactions: Arc<Transactions>,
     pub share_groups: Arc<ShareGroups>,

@@ -1,4 +1,4 @@
-//! The problems that only this node can see: its disk, its replicas and, on the active controller, voters and moves.
+//! The problems that only this node can see: its disk, its replicas, its connections and, on the active controller, voters and moves.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +15,7 @@ impl Health {
         let found = self
             .storage_problems()
             .into_iter()
+            .chain(self.blocked_connections())
             .chain(self.corrupt_topics())
             .chain(self.tiering_problems.list());
         self.node_problems
@@ -59,6 +60,19 @@ impl Health {
             ));
         }
         found
+    }
+
+    fn blocked_connections(&self) -> Option<Problem> {
+        let blocked = Vec::from_iter(self.sources.session.blocked_nodes());
+        (!blocked.is_empty()).then(|| {
+            Problem::new(
+                "connection_blocked",
+                SubjectType::Broker,
+                self.sources.metadata.node_id().to_string(),
+                format!("{} cannot connect to it", named("node", &blocked)),
+                "Check the firewall and its advertised address. Meanwhile those nodes use connections that it opens.",
+            )
+        })
     }
 
     fn corrupt_topics(&self) -> Vec<Problem> {

@@ -118,6 +118,12 @@ impl Group {
         self.log.partition_ids()
     }
 
+    /// Whether the metadata of this node, or of a follower that has received records for the partition, has deleted it.
+    /// Call it after an append has committed, before acknowledging it.
+    pub fn is_deleted(&self, partition: PartitionId) -> bool {
+        self.peers.deletions.contains(partition)
+    }
+
     /// The leader epoch in which this replica serves: it leads, has applied an entry of that term, and
     /// a majority has answered it within the lease. A reader that must not see an old leader's answer
     /// asks once more after it has read: a process that was paused in between finds its lease over.

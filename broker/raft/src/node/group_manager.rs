@@ -11,7 +11,7 @@ use ottla_log::{StateKey, Store, StoreError, Tag, Trouble};
 use ottla_proto::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId};
 use ottla_proto::limits::GROUP_ENTRY_BYTES;
 use ottla_proto::memory::MemoryShares;
-use ottla_proto::metadata::Split;
+use ottla_proto::metadata::{Image, Split};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
@@ -138,6 +138,11 @@ impl Groups {
     /// follows commit latency, and first copies for learners stay within [`ottla_proto::limits::FIRST_COPY_BYTES_PER_S`].
     pub fn set_old_records_rate(&self, bytes_per_second: Option<u64>) {
         self.peers.throttle.set(bytes_per_second);
+    }
+
+    /// Gives [`Group::is_deleted`] this node's metadata. Only the first call has an effect.
+    pub fn follow_deletions(&self, images: watch::Receiver<Arc<Image>>) {
+        self.peers.deletions.follow(images);
     }
 
     /// Why the store does not take every write now.

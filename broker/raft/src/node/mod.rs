@@ -1,5 +1,6 @@
 //! All Raft groups of one node, and its side of the peer protocol.
 
+mod connectivity;
 mod disk_monitor;
 pub mod group_manager;
 mod heartbeat;

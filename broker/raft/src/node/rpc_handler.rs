@@ -205,6 +205,9 @@ impl Server {
         if let Some(acknowledged) = acknowledged {
             check_reversion(&group, &request, acknowledged);
         }
+        for report in self.peers.deletions.reports(&request.entries) {
+            let _ = self.answers.send(Answer::Append(report));
+        }
         let lacks = lacking(&group, &request);
         if let Some(index) = lacks {
             if follows_on(&group, &request) {

@@ -14,6 +14,7 @@ use ottla_proto::peer::{Append, AppendReply, Call, CallReply, Frame};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::transport::Connection;
+use crate::transport::deletions::Deletions;
 
 enum Item {
     Append(Append, usize),
@@ -36,6 +37,7 @@ pub(crate) struct Link {
     /// Something was asked since the reader last looked, even if whoever did has given up.
     asked: AtomicBool,
     closed: watch::Sender<bool>,
+    deletions: Arc<Deletions>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +45,7 @@ pub(crate) struct Link {
 pub(crate) struct Ended;
 
 impl Link {
-    pub fn start(connection: Connection) -> Arc<Link> {
+    pub fn start(connection: Connection, deletions: Arc<Deletions>) -> Arc<Link> {
         let (queue, items) = mpsc::unbounded_channel();
         let link = Arc::new(Link {
             queue,
@@ -51,6 +53,7 @@ impl Link {
             next_id: AtomicU64::new(1),
             asked: AtomicBool::new(false),
             closed: watch::Sender::new(false),
+            deletions,
         });
         let Connection { sender, receiver } = connection;
         let weak = Arc::downgrade(&link);
@@ -152,6 +155,8 @@ impl Link {
         for reply in frame.append_replies {
             if let Some(session) = waiting.sessions.get(&reply.session) {
                 let _ = session.send(reply);
+            } else {
+                self.deletions.receive(&reply);
             }
         }
         for reply in frame.call_replies {
@@ -255,7 +260,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_link_ends_although_nobody_waits_for_long() {
         let ((sender, mut taken), (_answers, receiver)) = (mpsc::channel(16), mpsc::channel(1));
-        let link = Link::start(Connection { sender, receiver });
+        let link = Link::start(Connection { sender, receiver }, Arc::default());
         tokio::spawn(async move { while taken.recv().await.is_some() {} });
         tokio::time::sleep(Duration::from_millis(100)).await;
         for _ in 0..2 * PEER_SILENCE_MS / PEER_LINK_PING_MS {
@@ -270,7 +275,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_idle_link_stays() {
         let ((sender, _taken), (_answers, receiver)) = (mpsc::channel(16), mpsc::channel(1));
-        let link = Link::start(Connection { sender, receiver });
+        let link = Link::start(Connection { sender, receiver }, Arc::default());
         tokio::time::sleep(Duration::from_millis(10 * PEER_SILENCE_MS)).await;
         assert!(!link.is_closed());
     }

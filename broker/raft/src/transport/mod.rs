@@ -1,6 +1,7 @@
 //! The door to other nodes: ordered, two-way connections that carry [`Frame`]s. What they run on (sockets,
 //! or memory in tests) is the owner's business; this crate decides what is said on them.
 
+pub mod deletions;
 pub mod link;
 pub mod pacer;
 pub mod peers;

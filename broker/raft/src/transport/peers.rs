@@ -8,7 +8,7 @@
 //! attempts does not depend on the number of Raft groups.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -20,11 +20,15 @@ use tokio::time::{Instant, timeout};
 
 use crate::disk::DiskHealth;
 use crate::disk::report::{DiskState, Report};
+use crate::transport::deletions::Deletions;
 use crate::transport::link::Link;
 use crate::transport::reconnect::Reconnect;
 use crate::transport::shortage::Shortage;
 use crate::transport::throttle::Throttle;
 use crate::transport::{Channel, ConnectError, Connection, Transport};
+
+/// A peer reports its disk twice a second, on the control link that it has opened.
+const UNHEARD_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
@@ -40,6 +44,7 @@ pub(crate) struct Peers {
     pub disk: Arc<DiskHealth>,
     /// Of snapshots that leave this node.
     pub throttle: Arc<Throttle>,
+    pub deletions: Arc<Deletions>,
     /// Bytes of appends on their way to or from one node.
     pub in_flight_bytes: usize,
     seed: u64,
@@ -61,6 +66,7 @@ impl Peers {
             transport,
             disk,
             throttle: Arc::default(),
+            deletions: Arc::default(),
             in_flight_bytes,
             seed,
             nodes: Mutex::default(),
@@ -96,6 +102,8 @@ impl Peers {
             shortage: AtomicU32::new(0),
             own_disk: self.disk.clone(),
             report: Mutex::new((None, Instant::now())),
+            sends_reports: AtomicBool::new(false),
+            deletions: self.deletions.clone(),
             changes: self.changes.clone(),
         });
         nodes.insert(node, peer.clone());
@@ -129,7 +137,17 @@ impl Peers {
     pub fn note_disk(&self, node: NodeId, report: Report) {
         if let Some(peer) = self.nodes().get(&node) {
             peer.set_report(Some(report));
+            peer.sends_reports.store(true, Ordering::Release);
         }
+    }
+
+    /// The peers to which this node has an open link, each with whether that peer's own link to this node works.
+    pub fn connected(&self) -> BTreeMap<NodeId, bool> {
+        let nodes = self.nodes();
+        let connected = nodes
+            .values()
+            .filter(|p| p.presence() == Presence::Connected);
+        connected.map(|peer| (peer.node, peer.is_heard())).collect()
     }
 
     /// The current reports of the connected peers. One that sends none runs an older release, and counts as healthy.
@@ -175,7 +193,10 @@ impl Peers {
     /// Counts a connection that `node` has opened, until the guard is dropped.
     pub fn inbound(&self, node: NodeId) -> Inbound {
         let peer = self.get(node);
-        peer.inbound.fetch_add(1, Ordering::AcqRel);
+        if peer.inbound.fetch_add(1, Ordering::AcqRel) == 0 {
+            // It may have been restarted with an older release.
+            peer.sends_reports.store(false, Ordering::Release);
+        }
         peer.reconnect.reset();
         Inbound(peer)
     }
@@ -239,6 +260,8 @@ pub(crate) struct Peer {
     own_disk: Arc<DiskHealth>,
     /// The peer's last report on its disk and when it came; without one, when its presence changed.
     report: Mutex<(Option<Report>, Instant)>,
+    sends_reports: AtomicBool,
+    deletions: Arc<Deletions>,
     changes: watch::Sender<u64>,
 }
 
@@ -260,6 +283,13 @@ impl Peer {
     fn disk_state(&self) -> DiskState {
         let (report, _) = *self.report.lock().expect("never poisoned");
         report.unwrap_or_default().state
+    }
+
+    /// A connection whose packets are dropped stays open for long, so reports are the better evidence.
+    fn is_heard(&self) -> bool {
+        let (_, at) = *self.report.lock().expect("never poisoned");
+        let is_open = self.inbound.load(Ordering::Acquire) > 0;
+        at.elapsed() < UNHEARD_AFTER || (is_open && !self.sends_reports.load(Ordering::Acquire))
     }
 
     fn set_report(&self, report: Option<Report>) {
@@ -356,7 +386,7 @@ impl Peer {
             let Ok(connection) = self.dial(channel).await else {
                 continue;
             };
-            let link = Link::start(connection);
+            let link = Link::start(connection, self.deletions.clone());
             slot.link.send_replace(Some(link.clone()));
             if is_control {
                 self.set_presence(Presence::Connected);

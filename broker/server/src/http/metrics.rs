@@ -11,6 +11,7 @@ use ottla_base::metric_text::begin;
 use ottla_node::base::counters::{RequestCounts, TopicCounts};
 use ottla_node::base::identity::list;
 use ottla_node::cluster::quorum_readiness::Voting;
+use ottla_node::controller_client::session::Session;
 use ottla_node::health::Health;
 use ottla_node::metadata::Metadata;
 use ottla_node::metadata::replicas::{awaits_leader, is_behind};
@@ -40,6 +41,7 @@ pub struct Board {
     pub health: Arc<Health>,
     pub groups: Arc<Groups>,
     pub voting: Arc<Voting>,
+    pub session: Arc<Session>,
     pub started: Instant,
 }
 
@@ -61,6 +63,9 @@ impl Board {
         if !stopped.is_empty() {
             let stopped = list(&stopped);
             return Some(format!("Raft groups have stopped ({stopped}); see the log"));
+        }
+        if let Some(problem) = self.session.standing().problem() {
+            return Some(problem.to_owned());
         }
         if self.voting.is_behind() {
             return Some(

@@ -6,6 +6,7 @@ use ottla_controller::Controller;
 use ottla_node::base::memory_quota::{FetchRoom, RequestRoom};
 use ottla_node::cluster::voter_changes::VoterChanges;
 use ottla_node::controller_client::Controllers;
+use ottla_node::controller_client::session::Session;
 use ottla_node::coordinator::Coordinators;
 use ottla_node::health::Health;
 use ottla_node::metadata::Metadata;
@@ -39,6 +40,8 @@ pub struct Services {
     pub controller: Arc<Controller<Metadata>>,
     /// The way to the active controller.
     pub controllers: Arc<Controllers>,
+    /// Whether this broker may serve clients.
+    pub session: Arc<Session>,
     pub voter_changes: VoterChanges,
     /// Topics and partitions served here: append, read.
     pub topics: Arc<Topics>,

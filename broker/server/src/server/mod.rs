@@ -143,6 +143,7 @@ impl Server {
         let transport = is_clustered(&config).then(|| {
             let addresses = gate.guard(addresses.clone());
             let transport = GrpcTransport::via(security.dialer.clone(), me.clone(), addresses);
+            let transport = transport.with_fallback(peers.clone());
             // A broker sends records, which must stay on the inter-broker listener.
             Arc::new(match config.roles.broker {
                 true => transport,
@@ -258,6 +259,7 @@ impl Server {
             health: services.health.clone(),
             groups: groups.clone(),
             voting: node.voting.clone(),
+            session: services.session.clone(),
             started: std::time::Instant::now(),
         });
         let tiering = Tiering {

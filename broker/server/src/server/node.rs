@@ -7,8 +7,10 @@ use std::time::Duration;
 use ottla_controller::Controller;
 use ottla_node::base::identity::Identity;
 use ottla_node::base::memory_quota::{FetchRoom, RequestRoom};
+use ottla_node::cluster::connection_offers::ConnectionOffers;
 use ottla_node::cluster::control_service::ControlService;
 use ottla_node::cluster::controlled_shutdown;
+use ottla_node::cluster::controller_reachability::Reachability;
 use ottla_node::cluster::controller_tasks;
 use ottla_node::cluster::disk_usage::{ReservedSpace, UsageReporter};
 use ottla_node::cluster::fenced_takeover::Fenced;
@@ -20,11 +22,13 @@ use ottla_node::cluster::preferred_leader::Preferred;
 use ottla_node::cluster::quorum_members::QuorumMembers;
 use ottla_node::cluster::quorum_readiness::Voting;
 use ottla_node::cluster::reconcile::Reconciler;
+use ottla_node::cluster::session_monitor::SessionMonitor;
 use ottla_node::cluster::storage_failure;
 use ottla_node::cluster::voter_changes::VoterChanges;
 use ottla_node::controller_client::producer_ids::ProducerIds;
 use ottla_node::controller_client::registration::Registration;
 use ottla_node::controller_client::rpc::Calls;
+use ottla_node::controller_client::session::Session;
 use ottla_node::controller_client::{ControlError, Controllers};
 use ottla_node::coordinator::Coordinators;
 use ottla_node::health::{Health, Sources};
@@ -84,6 +88,7 @@ impl Quorum {
         let mut tasks = JoinSet::new();
         let metadata =
             start_metadata(config.clone(), groups, identity, clock.clone(), &mut tasks).await?;
+        groups.follow_deletions(metadata.watch());
         if monitors_disk {
             tasks.spawn(storage_failure::monitor(groups.clone(), metadata.clone()));
         }
@@ -153,6 +158,15 @@ impl Node {
             metadata.clone(),
             calls.clone(),
         ));
+        let session = Arc::new(Session::default());
+        if let Some(calls) = calls.clone() {
+            let offers = ConnectionOffers {
+                groups: groups.clone(),
+                session: session.clone(),
+                calls,
+            };
+            tasks.spawn(offers.run());
+        }
         let voting = Voting::new(
             controllers.clone(),
             control.clone(),
@@ -165,6 +179,7 @@ impl Node {
             controller.clone(),
             metadata.clone(),
             identity.cluster_id.clone(),
+            Reachability::new(groups.clone(), session.clone()),
         ));
         let steps = Arc::new(Steps::default());
         let reserved = Arc::new(ReservedSpace::default());
@@ -185,6 +200,7 @@ impl Node {
             let preferred = Preferred {
                 metadata: metadata.clone(),
                 groups: groups.clone(),
+                session: session.clone(),
             };
             tasks.spawn(preferred.run());
         }
@@ -193,6 +209,7 @@ impl Node {
             incarnation_id,
             &config,
             groups.clone(),
+            session.clone(),
         ));
         let is_broker = config.roles.broker;
         if is_broker {
@@ -324,6 +341,15 @@ impl Node {
             tasks.spawn(fenced.run());
             registration.ready(&controllers).await;
             tasks.spawn(registration.clone().keep_alive(controllers.clone()));
+            if groups.is_clustered() {
+                let monitor = SessionMonitor {
+                    metadata: metadata.clone(),
+                    groups: groups.clone(),
+                    controllers: controllers.clone(),
+                    session: session.clone(),
+                };
+                tasks.spawn(monitor.run());
+            }
         }
 
         let health = Health::new(Sources {
@@ -331,6 +357,7 @@ impl Node {
             metadata: metadata.clone(),
             controller: controller.clone(),
             controllers: controllers.clone(),
+            session: session.clone(),
             coordinators: coordinators.clone(),
             transactions: transactions.clone(),
             share_groups: share_groups.clone(),
@@ -348,6 +375,7 @@ impl Node {
             controller,
             voter_changes: VoterChanges::new(members, controllers.clone()),
             controllers,
+            session,
             topics,
             coordinators,
             transactions,

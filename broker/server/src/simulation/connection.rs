@@ -34,6 +34,7 @@ pub struct Connection {
 impl Connection {
     /// `None`: refused, or broken on the way.
     pub async fn open(world: &Arc<World>, client: NodeId, broker: NodeId) -> Option<Connection> {
+        world.firewall.pass(client, broker).await;
         world.network.carry(client, broker).await.ok()?;
         let process = world.process(broker)?;
         let services = process.services()?;
@@ -101,6 +102,7 @@ impl Server {
         );
         let peer = Arc::new(Peer::new(address, "PLAINTEXT".into(), principal, is_gone));
         while let Some((frame, reply)) = incoming.recv().await {
+            self.world.firewall.pass(self.client, self.broker).await;
             let carried = self.world.network.carry(self.client, self.broker).await;
             if carried.is_err() {
                 break;

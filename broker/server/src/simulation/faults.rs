@@ -10,6 +10,7 @@ use ottla_tests::random::Random;
 use tokio::time::Instant;
 
 use super::clients::STATE_TOPIC;
+use super::firewall::CLIENTS;
 use super::world::World;
 
 /// How far wall clocks go wrong.
@@ -59,6 +60,9 @@ impl Misfortune {
         let (node, other) = (self.node(), self.node());
         let (world, is_up) = (self.world.clone(), self.world.process(node).is_some());
         let note = |what: String| world.journal.note(what);
+        if world.options.has_firewall && self.random.one_in(5) {
+            return self.block(node, other);
+        }
         let has_transactions = world.journal.commits_sent() > 0;
         match self.random.below(if has_transactions { 25 } else { 23 }) {
             0..=2 if is_up => self.crash(node).await,
@@ -148,11 +152,28 @@ impl Misfortune {
             _ => {
                 note("heal".to_owned());
                 world.network.heal();
+                world.firewall.open();
                 for node in world.nodes() {
                     world.disk(node).heal();
                     world.slow_disk(node, Duration::from_micros(300 + self.random.below(3000)));
                 }
             }
+        }
+    }
+
+    /// Blocks the connections from one node to another, or all from or to a node.
+    fn block(&mut self, node: NodeId, other: NodeId) {
+        let others = self.world.nodes().filter(|other| *other != node);
+        let pairs: Vec<_> = match self.random.below(5) {
+            0 => others.map(|to| (node, to)).collect(),
+            1 => others.map(|from| (from, node)).collect(),
+            2 => others.chain([CLIENTS]).map(|from| (from, node)).collect(),
+            _ if node == other => vec![(CLIENTS, node)],
+            _ => vec![(node, other)],
+        };
+        self.world.journal.note(format_args!("block {pairs:?}"));
+        for (from, to) in pairs {
+            self.world.firewall.block(from, to);
         }
     }
 

@@ -24,7 +24,8 @@
 //! | Stuck | when all is well again, everything that was asked for happens, and all nodes come to the same |
 //!
 //! Every third seed has tiered storage, and the rules of `bucket.rs`. Most seeds with spare brokers have `splits.rs`.
-//! `volumes.rs`, `disks.rs` and `restores.rs` have further kinds of history, with their own rules.
+//! Every other seed blocks connections by who opens them (`firewall.rs`).
+//! `volumes.rs`, `disks.rs`, `restores.rs` and `sessions.rs` have further kinds of history, with their own rules.
 //!
 //! `make sim SEEDS=N` runs N seeds, `make sim SEED=S` one, and shows where its history is.
 
@@ -34,11 +35,14 @@ mod connection;
 mod costs;
 mod disks;
 mod faults;
+mod firewall;
 mod holds;
 mod journal;
 mod judge;
+mod leaders;
 mod process;
 mod restores;
+mod sessions;
 mod splits;
 mod tests;
 mod volumes;
@@ -89,6 +93,8 @@ pub struct Broken {
     pub refuses_for_ever: bool,
     /// A node stays in service after a storage failure, and queues writes beyond its memory budget.
     pub ignores_disks: bool,
+    /// Nodes get none of the messages of peer version 4: metadata offsets, deletion reports and fallback offers.
+    pub speaks_version_3: bool,
     pub bucket: bucket::Bug,
 }
 
@@ -101,6 +107,7 @@ pub const WHOLE: Broken = Broken {
     resets_consumers: false,
     refuses_for_ever: false,
     ignores_disks: false,
+    speaks_version_3: false,
     bucket: bucket::Bug::None,
 };
 
@@ -149,6 +156,8 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         },
         bucket: is_tiered.then(|| FaultyStore::new(seed, broken.bucket)),
         splits: has_splits(seed, broken),
+        has_firewall: broken == WHOLE && (seed + seed / 10) % 2 == 1,
+        has_offers: seed % 7 != 0,
         ..Options::default()
     };
     let world = World::with(seed, voters, size, broken, options);

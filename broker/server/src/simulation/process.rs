@@ -2,6 +2,7 @@
 //! simulation. It ends as kill -9 ends one.
 
 use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ottla_log::Store;
@@ -11,6 +12,7 @@ use ottla_node::controller_client::rpc::{CallError, Calls};
 use ottla_node::tiering::Tiering;
 use ottla_proto::config::{QuorumVoter, ServerConfig};
 use ottla_proto::ids::NodeId;
+use ottla_proto::limits::PEER_DIAL_MS;
 use ottla_proto::memory::{MIN_MEMORY_BYTES, MemoryShares};
 use ottla_proto::peer::{ControlReply, ControlRequest, IntroduceReply};
 use ottla_raft::{Clock, Groups};
@@ -22,7 +24,9 @@ use uuid::Uuid;
 
 use super::bucket;
 use super::costs::Cost;
+use super::firewall;
 use super::world::World;
+use crate::http::metrics::Board;
 use crate::kafka::services::Services;
 use crate::server::node::{Node, Quorum};
 
@@ -164,6 +168,24 @@ impl Process {
         node.as_ref().map(|node| node.services.clone())
     }
 
+    /// As `/health/ready` reports it on a node with a healthy disk.
+    pub fn is_ready(&self) -> bool {
+        let node = self.node.lock().expect("no holder panics");
+        node.as_ref().is_some_and(|node| {
+            let services = &node.services;
+            let board = Board {
+                topics: services.topics.clone(),
+                metadata: services.metadata.clone(),
+                health: services.health.clone(),
+                groups: self.groups.clone(),
+                voting: node.voting.clone(),
+                session: services.session.clone(),
+                started: std::time::Instant::now(),
+            };
+            board.behind().is_none()
+        })
+    }
+
     /// Why it did not start.
     pub fn failed(&self) -> Option<&str> {
         self.failed.get().map(String::as_str)
@@ -213,10 +235,22 @@ impl Calls for MemoryCalls {
         let (world, from, to) = (self.world.upgrade(), self.node, voter.id);
         Box::pin(async move {
             let world = world?;
+            world.firewall.pass(from, to).await;
             world.network.carry(from, to).await.ok()?;
             let told = world.introduction(to)?;
             world.network.carry(to, from).await.ok()?;
             Some(told)
+        })
+    }
+
+    fn offer<'a>(&'a self, to: NodeId, accepted: &'a (dyn Fn() + Sync)) -> BoxFuture<'a, ()> {
+        let world = self.world.upgrade();
+        let world = world.filter(|w| w.options.has_offers && !w.broken.speaks_version_3);
+        Box::pin(async move {
+            if let Some(world) = world {
+                Cost::ConnectionAttempts(self.node, to).count();
+                firewall::offer(&world, self.node, to, accepted).await;
+            }
         })
     }
 }
@@ -227,6 +261,14 @@ async fn exchange(
     to: NodeId,
     request: ControlRequest,
 ) -> Result<ControlReply, CallError> {
+    if world.firewall.route(from, to).is_none() {
+        tokio::time::sleep(Duration::from_millis(PEER_DIAL_MS)).await;
+        return Err(CallError::NotTaken("timed out connecting".into()));
+    }
+    let needed = request.kind.as_ref().map_or(0, |kind| kind.since_version());
+    if world.broken.speaks_version_3 && needed > 3 {
+        return Err(CallError::Unsupported { version: 3, needed });
+    }
     let broke = |_| CallError::Unknown("the connection broke".into());
     world.network.carry(from, to).await.map_err(broke)?;
     let refused = || CallError::NotTaken("connection refused".into());

@@ -24,6 +24,7 @@ use uuid::Uuid;
 use super::Broken;
 use super::bucket::FaultyStore;
 use super::costs::CountedTransport;
+use super::firewall::{FilteredTransport, Firewall};
 use super::journal::Journal;
 use super::process::Process;
 
@@ -53,6 +54,9 @@ pub struct Options {
     pub settings: &'static [&'static str],
     pub bucket: Option<FaultyStore>,
     pub splits: bool,
+    /// Whether links between nodes pass through [`World::firewall`].
+    pub has_firewall: bool,
+    pub has_offers: bool,
 }
 
 pub struct World {
@@ -67,6 +71,7 @@ pub struct World {
     pub size: NodeId,
     pub options: Options,
     pub network: MemoryNetwork,
+    pub firewall: Firewall,
     pub journal: Journal,
     began: Instant,
     hosts: Mutex<BTreeMap<NodeId, Host>>,
@@ -145,6 +150,7 @@ impl World {
             size,
             options,
             network,
+            firewall: Firewall::default(),
             journal: Journal::new(),
             began: Instant::now(),
             hosts: Mutex::new(hosts.collect()),
@@ -221,14 +227,16 @@ impl World {
             producer_bytes: cached_producers * PRODUCER_MEMORY_BYTES,
             ..MemoryShares::of(self.options.budget_bytes.unwrap_or(MIN_MEMORY_BYTES))
         };
+        let mut inner = self.network.transport(node);
+        if self.options.has_firewall {
+            let world = Arc::downgrade(self);
+            inner = Arc::new(FilteredTransport { world, node, inner });
+        }
         let groups = Groups::clustered(
             store.clone(),
             clock.clone(),
             &memory,
-            Arc::new(CountedTransport {
-                node,
-                inner: self.network.transport(node),
-            }),
+            Arc::new(CountedTransport { node, inner }),
             tuning,
         );
         let groups = Arc::new(match self.broken.trusts_leaders {
@@ -335,6 +343,7 @@ impl World {
     /// Ends all that is wrong, but for what wall clocks say.
     pub async fn heal(self: &Arc<World>) {
         self.network.heal();
+        self.firewall.open();
         self.network.set_faults(GENTLE);
         for node in self.nodes() {
             self.slow_disk(node, SYNC_DELAY);

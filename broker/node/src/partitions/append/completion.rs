@@ -7,9 +7,11 @@ use std::time::Duration;
 use ottla_proto::ids::GroupId;
 use ottla_raft::{AppendError, Group, Outcome, Partition, Ticket};
 use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
 
-use super::Error;
+use super::{Error, NOT_LEADER};
 use crate::base::counters::TopicCounts;
+use crate::metadata::Metadata;
 
 /// The round in which commands were proposed, and their group.
 type ProposalKey = (usize, GroupId);
@@ -19,6 +21,7 @@ pub struct Enqueued {
     pub(super) proposal: ProposalKey,
     /// The index of its command in the proposal.
     pub(super) position: usize,
+    pub(super) topic_id: Uuid,
     pub(super) partition: Arc<Partition>,
     pub(super) counts: Arc<TopicCounts>,
     pub(super) bytes: usize,
@@ -37,6 +40,7 @@ pub(super) struct Proposal {
 }
 
 struct Outcomes {
+    group: Arc<Group>,
     list: Vec<Outcome>,
     /// Whether as many replicas have the commands as were asked for.
     has_copies: bool,
@@ -49,34 +53,45 @@ impl Proposal {
             0 => true,
             copies => self.group.wait_for_copies(copies, max_lag).await,
         };
-        Ok(Outcomes { list, has_copies })
+        Ok(Outcomes {
+            group: self.group,
+            list,
+            has_copies,
+        })
     }
 }
 
 pub struct Submitted {
     pub(super) proposals: Vec<Proposal>,
-    pub(super) max_lag: Duration,
+    pub(super) metadata: Metadata,
 }
 
 impl Submitted {
     /// Waits until the batches are durable and visible, or until the deadline.
     pub async fn wait(self, deadline: Option<Instant>) -> Completed {
         let mut completed = HashMap::with_capacity(self.proposals.len());
+        let max_lag = self.metadata.max_lag();
         for proposal in self.proposals {
             let key = proposal.key;
-            let outcomes = proposal.outcomes(self.max_lag);
+            let outcomes = proposal.outcomes(max_lag);
             let outcomes = match deadline {
                 None => Some(outcomes.await),
                 Some(deadline) => timeout_at(deadline, outcomes).await.ok(),
             };
             completed.extend(outcomes.map(|outcomes| (key, outcomes)));
         }
-        Completed(completed)
+        Completed {
+            proposals: completed,
+            metadata: self.metadata,
+        }
     }
 }
 
 /// The proposals that completed before the deadline.
-pub struct Completed(HashMap<ProposalKey, Result<Outcomes, AppendError>>);
+pub struct Completed {
+    proposals: HashMap<ProposalKey, Result<Outcomes, AppendError>>,
+    metadata: Metadata,
+}
 
 /// What the log decided about a batch.
 pub struct Applied<'a> {
@@ -90,10 +105,13 @@ pub struct Applied<'a> {
 impl Completed {
     /// Also counts an appended batch, for its topic and in `totals`.
     pub fn result(&self, batch: Enqueued, totals: &TopicCounts) -> Result<Applied<'_>, Error> {
-        let outcomes = self.0.get(&batch.proposal).ok_or(Error::TimedOut)?;
+        let outcomes = self.proposals.get(&batch.proposal).ok_or(Error::TimedOut)?;
         let outcomes = outcomes
             .as_ref()
             .map_err(|error| Error::Append(error.clone()))?;
+        if outcomes.group.is_deleted(batch.partition.id) && !self.has_moved(&batch) {
+            return Err(NOT_LEADER);
+        }
         let outcome = &outcomes.list[batch.position];
         if matches!(outcome, Outcome::Appended { .. }) {
             batch.counts.add_in(batch.bytes, batch.records);
@@ -105,5 +123,11 @@ impl Completed {
             log_append_time_ms: batch.log_append_time_ms,
             log_start_offset: batch.partition.visible_bounds().log_start_offset,
         })
+    }
+
+    /// A partition that moves to another group is deleted here too, but its copy has every committed batch.
+    fn has_moved(&self, batch: &Enqueued) -> bool {
+        let image = self.metadata.current();
+        batch.partition.epoch_base().is_none() && image.topic_by_id(batch.topic_id).is_some()
     }
 }

@@ -195,6 +195,7 @@ impl<'a> Appender<'a> {
         Ok(Enqueued {
             proposal: (self.round, group.id),
             position: append.commands.len() - 1,
+            topic_id: topic.topic.id,
             partition: partition.clone(),
             counts: topic.counts.clone(),
             bytes: checked.bytes,
@@ -209,7 +210,7 @@ impl<'a> Appender<'a> {
         self.propose().await;
         Submitted {
             proposals: self.proposals,
-            max_lag: self.metadata.max_lag(),
+            metadata: self.metadata.clone(),
         }
     }
 
@@ -225,6 +226,9 @@ impl<'a> Appender<'a> {
             group, partition, ..
         } = replica;
         let (current, _) = replica.terms().map_err(Error::Unavailable)?;
+        if group.is_deleted(partition.id) {
+            return Err(NOT_LEADER);
+        }
         // The partition was moved or recreated during the verification.
         if matches!(batch.transaction, Some((id, _)) if id != partition.id) {
             return Err(NOT_LEADER);

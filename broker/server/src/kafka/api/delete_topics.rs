@@ -1,6 +1,6 @@
 //! DeleteTopics v1 to v6 (KIP-4, KIP-322, KIP-516), by name, and from v6 by id.
 //!
-//! Answers once this broker serves the topics no more. Their data goes afterwards.
+//! Answers once this broker serves the topics no more, and no other can acknowledge their records. Their data goes afterwards.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -8,6 +8,7 @@ use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::delete_topics::{DeleteTopicError, DeletedTopic, Reply, TopicKey};
+use ottla_node::cluster::deletion_wait::DeletionWait;
 use ottla_node::share::SHARE_STATE_TOPIC;
 use ottla_proto::metadata::{AUDIT_TOPIC, SHARE_VERSION};
 use tokio::time::{Instant, timeout_at};
@@ -68,14 +69,21 @@ pub(super) async fn apply(
                 tracing::info!(topic = %topic.name, "deleted a topic");
                 topic.topic_id
             });
-            let late = wait_until_gone(services, deleted.collect(), deadline).await;
+            let deleted: Vec<_> = deleted.collect();
+            let replicas = DeletionWait {
+                metadata: &services.metadata,
+                controllers: &services.controllers,
+                groups: services.topics.groups(),
+            };
+            let mut late = replicas.run(&image, deleted.clone(), deadline).await;
+            late.extend(wait_until_gone(services, deleted, deadline).await);
             results.extend(answers(context.version, reply, &late));
         }
     }
     DeleteTopicsResponse::default().with_responses(results)
 }
 
-/// `late` are the topics that are deleted and still served here.
+/// `late` are the topics that are deleted and still served.
 fn answers(
     version: i16,
     reply: Reply,

@@ -308,6 +308,13 @@ pub async fn start(
     if services.topics.groups().disk().is_offline() {
         return Err(Malformed::Offline);
     }
+    if !services.session.standing().serves(peer.connected_at) {
+        let config = services.metadata.config();
+        let mut for_controllers = config.listeners.controller.iter();
+        if !for_controllers.any(|listener| listener.name == *peer.listener) {
+            return Err(Malformed::NoSession);
+        }
+    }
     // Before the whole header is read: its shape is unknown at a version that is not served.
     let api = served_api(peer, &frame)?;
     let header = guard::header(&frame).map_err(Malformed::guard)?;

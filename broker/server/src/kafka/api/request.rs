@@ -32,6 +32,7 @@ pub struct Peer {
     pub sequence_gaps: SequenceGaps,
     pub share_sessions: Opened,
     pub(super) fetched: Fetched,
+    pub(super) connected_at: tokio::time::Instant,
 }
 
 impl Peer {
@@ -51,6 +52,7 @@ impl Peer {
             sequence_gaps: Default::default(),
             share_sessions: Default::default(),
             fetched: Default::default(),
+            connected_at: tokio::time::Instant::now(),
         }
     }
 }
@@ -104,6 +106,8 @@ pub enum Malformed {
     Guard(#[from] ottla_wire::guard::GuardError),
     #[error("this node is offline because of its disk")]
     Offline,
+    #[error("this broker has no current session with the controller")]
+    NoSession,
     #[error("api key {0} is not served")]
     NotServed(i16),
     #[error("api key {0} requires a SASL login first; check the client's security.protocol")]
