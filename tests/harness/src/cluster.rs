@@ -20,8 +20,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 const DESCRIBE_CLUSTER: i16 = 1;
 const METADATA: i16 = 12;
 /// On a host of its own every port is free.
-const BROKER_PORT: u16 = 9092;
-const CONTROLLER_PORT: u16 = 9093;
+pub(crate) const BROKER_PORT: u16 = 9092;
+pub(crate) const CONTROLLER_PORT: u16 = 9093;
 
 /// Replicas that are gone leave the in-sync replicas soon, so that one which comes back is seen to do so.
 const SETTINGS: &[(&str, &str)] = &[

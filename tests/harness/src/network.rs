@@ -11,6 +11,8 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 
+use crate::cluster::{BROKER_PORT, CONTROLLER_PORT};
+
 /// One end of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
@@ -24,6 +26,8 @@ pub struct Trouble {
     pub from: End,
     pub to: End,
     pub lost_percent: u32,
+    /// Affects only the connections that `from` opens, as a firewall rule does.
+    pub only_outgoing: bool,
 }
 
 /// 100 of 100 packets.
@@ -198,12 +202,17 @@ fn rule(trouble: &Trouble) -> String {
         from,
         to,
         lost_percent,
+        only_outgoing,
     } = trouble;
     let some = match *lost_percent {
         CUT.. => String::new(),
         some => format!("numgen random mod 100 < {some} "),
     };
-    format!("ether type ip iifname \"{from}\" oifname \"{to}\" {some}drop\n")
+    let ports = match only_outgoing {
+        true => format!("tcp dport {BROKER_PORT}-{CONTROLLER_PORT} "),
+        false => String::new(),
+    };
+    format!("ether type ip iifname \"{from}\" oifname \"{to}\" {ports}{some}drop\n")
 }
 
 /// Namespaces of processes that are gone: `ottla<number>-<process>-<node>`.

@@ -52,6 +52,12 @@ pub enum Fault {
     Mute(i32),
     /// What the others send to the node is lost.
     Deaf(i32),
+    /// The first node cannot connect to the second. Connections in the other direction work.
+    Blocked(i32, i32),
+    /// The node cannot connect to any other.
+    BlockedOutbound(i32),
+    /// No other node can connect to the node; with `true`, no client either.
+    BlockedInbound(i32, bool),
     /// So many percent of all packets are lost, between the nodes and to and from clients.
     Loss(u32),
     /// What the node is sent goes through a narrow pipe.
@@ -77,7 +83,7 @@ impl Fault {
         let node = one(brokers, random);
         let others: Vec<i32> = brokers.iter().copied().filter(|id| *id != node).collect();
         let other = one(&others, random);
-        match random.below(28) {
+        match random.below(31) {
             0 | 1 => Fault::Kill(node),
             2 => Fault::KillAll,
             3 => Fault::PowerLoss(node, torn(random)),
@@ -111,6 +117,9 @@ impl Fault {
             22 => Fault::Split(others[..brokers.len() / 2].to_vec()),
             23 => Fault::RollingRestart,
             24..=26 => Fault::Volume(node, Volume::draw(random, other)),
+            27 => Fault::Blocked(node, other),
+            28 => Fault::BlockedOutbound(node),
+            29 => Fault::BlockedInbound(node, random.one_in(2)),
             _ => {
                 let off = random.below(2 * CLOCK_OFF_MS) as i64 - CLOCK_OFF_MS as i64;
                 Fault::ClockJump(node, off)
@@ -232,6 +241,11 @@ impl Fault {
             from,
             to,
             lost_percent: CUT,
+            only_outgoing: false,
+        };
+        let blocked = |from, to| Trouble {
+            only_outgoing: true,
+            ..one_way(from, to)
         };
         let both = |a, b| [one_way(a, b), one_way(b, a)];
         let node = End::Node;
@@ -258,6 +272,12 @@ impl Fault {
             }
             Fault::Mute(id) => peers(id).map(|peer| one_way(node(id), peer)).collect(),
             Fault::Deaf(id) => peers(id).map(|peer| one_way(peer, node(id))).collect(),
+            Fault::Blocked(from, to) => vec![blocked(node(from), node(to))],
+            Fault::BlockedOutbound(id) => peers(id).map(|peer| blocked(node(id), peer)).collect(),
+            Fault::BlockedInbound(id, with_clients) => {
+                let others = peers(id).chain(with_clients.then_some(End::Clients));
+                others.map(|other| blocked(other, node(id))).collect()
+            }
             Fault::Loss(lost_percent) => {
                 let ends = || all().map(node).chain([End::Clients]);
                 let pairs = ends().flat_map(|from| ends().map(move |to| (from, to)));
@@ -266,6 +286,7 @@ impl Fault {
                     from,
                     to,
                     lost_percent,
+                    only_outgoing: false,
                 };
                 pairs.map(lossy).collect()
             }

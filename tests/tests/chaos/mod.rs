@@ -13,6 +13,7 @@
 mod broken;
 mod disks;
 mod faults;
+mod firewall;
 mod hosts;
 mod java;
 mod liar;
