@@ -25,8 +25,8 @@
 //! 3. *Failure*: if an append fails, the state in memory is ahead of the log. The shell drops the
 //!    shard, answers every token that waits with a retriable error, and loads again from the log.
 //!
-//! Every token is answered exactly once. JoinGroup and SyncGroup may wait for other members, and ListGroups and
-//! ScanOffsets for later ticks; all else is answered in the decision of its own command.
+//! Every token is answered exactly once. JoinGroup, SyncGroup and a ConsumerGroupHeartbeat that joins may wait for other
+//! members, and ListGroups and ScanOffsets for later ticks; all else is answered in the decision of its own command.
 //!
 //! # Cold groups
 //!

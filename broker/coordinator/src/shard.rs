@@ -225,8 +225,10 @@ impl Shard {
                 out.reply(token, written.map(|()| Response::MarkerWritten));
             }
             Command::ConsumerHeartbeat(request) => {
-                let outcome = self.consumer_heartbeat(now, request, out);
-                out.reply(token, outcome.map(Response::ConsumerHeartbeat));
+                let outcome = self.consumer_heartbeat(now, token, request, out);
+                if let Some(outcome) = outcome.transpose() {
+                    out.reply(token, outcome.map(Response::ConsumerHeartbeat));
+                }
             }
             Command::ShareHeartbeat(request) => {
                 let outcome = self.share_heartbeat(now, request, out);
@@ -336,6 +338,7 @@ impl Shard {
                     member,
                     deadline,
                 } => self.on_streams_deadline(now, out, &group, &member, deadline),
+                Timer::HeldJoin { group, member } => self.on_held_join(now, out, &group, &member),
             }
             self.settle(now, out);
         }

@@ -36,6 +36,8 @@ pub(crate) enum Timer {
         member: Arc<str>,
         deadline: Deadline,
     },
+    /// A join of the consumer protocol whose response is held may get partitions.
+    HeldJoin { group: Arc<str>, member: Arc<str> },
 }
 
 #[derive(Debug, Default)]

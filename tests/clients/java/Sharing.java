@@ -28,6 +28,28 @@ final class Sharing {
         return consumer;
     }
 
+    public static void membersThatStartTogetherShareTheWork() throws Exception {
+        String topic = Clients.topic("share-together", 4);
+        try (KafkaProducer<String, String> producer = Clients.producer()) {
+            for (int partition = 0; partition < 4; partition++) {
+                Clients.fill(producer, topic, partition, 100);
+            }
+        }
+        // Long enough for both to join on a busy machine.
+        AlterConfigOp interval = new AlterConfigOp(new ConfigEntry("share.assignment.interval.ms", "4000"), AlterConfigOp.OpType.SET);
+        Clients.ADMIN.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, topic), List.of(interval))).all().get();
+        int[] counts = new int[2];
+        try (KafkaShareConsumer<String, String> first = member(topic, "read_uncommitted");
+                KafkaShareConsumer<String, String> second = member(topic, "read_uncommitted")) {
+            Suite.waitFor("400 records", () -> {
+                counts[0] += first.poll(Duration.ofMillis(50)).count();
+                counts[1] += second.poll(Duration.ofMillis(50)).count();
+                return counts[0] + counts[1] >= 400;
+            });
+        }
+        Suite.equal(List.of(200, 200), List.of(counts[0], counts[1]));
+    }
+
     public static void recordsAreAcceptedReleasedRejectedAndRenewed() throws Exception {
         String topic = Clients.topic("share", 1);
         Clients.fill(topic, 0, 4);

@@ -8,18 +8,20 @@ use super::{
     Heartbeated, LEAVE_EPOCH, Matched, STATIC_LEAVE_EPOCH, Subscription, pattern,
 };
 use crate::shard::storable;
-use crate::{Cause, Decision, GroupError, Now, Refusal, Rejected, Shard, re2};
+use crate::{Cause, Decision, GroupError, Now, Refusal, Rejected, Shard, Token, re2};
 
 impl Shard {
+    /// `None` if the response is held.
     pub(crate) fn consumer_heartbeat(
         &mut self,
         now: Now,
+        token: Token,
         mut request: ConsumerHeartbeat,
         decision: &mut Decision,
-    ) -> Result<Heartbeated, Rejected> {
+    ) -> Result<Option<Heartbeated>, Rejected> {
         request.validate(&self.config.consumer)?;
         if request.member_epoch < 0 {
-            return self.consumer_leave(now, request, decision);
+            return self.consumer_leave(now, request, decision).map(Some);
         }
         if request.member_id.is_empty() {
             request.member_id = (self.ids)().to_string();
@@ -49,15 +51,8 @@ impl Shard {
             edit.assign();
             let is_changed = edit.reconcile(member_id, request.owned.as_ref(), resubscribed);
             edit.renew_session(member_id);
-            let current = edit.group().current(member_id);
-            Heartbeated {
-                member_id: member_id.clone(),
-                member_epoch: current.epoch,
-                // Never shorter, even while the member waits for partitions: librdkafka uses it as the request timeout.
-                heartbeat_interval_ms: edit.timing().heartbeat_interval_ms,
-                assignment: (is_changed || request.is_full())
-                    .then(|| current.assigned.keys().copied().collect()),
-            }
+            let is_held = joins && edit.hold_join(member_id, token);
+            (!is_held).then(|| edit.answer(member_id, is_changed || request.is_full()))
         }))
     }
 
@@ -141,6 +136,7 @@ impl Shard {
                 ..*current
             };
             edit.cancel_deadline(&id, Deadline::Revoke);
+            edit.forget_pace(&id);
             edit.write(ConsumerChange::Current(id.clone(), Some(away)));
         });
         Ok(Heartbeated {

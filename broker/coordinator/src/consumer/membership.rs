@@ -109,6 +109,7 @@ impl Edit<'_> {
     /// Stores the update and raises the group epoch if necessary. Returns whether the member's topics changed.
     pub(super) fn update(&mut self, update: Update) -> bool {
         let id = update.member_id;
+        self.abandon_join(&id);
         if let Some(old_id) = update.replaced {
             self.replace(&old_id, &id);
         }
@@ -162,6 +163,7 @@ impl Edit<'_> {
     pub(super) fn remove(&mut self, id: &Arc<str>, reason: &str) {
         self.cancel_deadlines(id);
         self.remove_viewer(id);
+        self.forget_pace(id);
         self.write(ConsumerChange::Current(id.clone(), None));
         self.write(ConsumerChange::Target(id.clone(), None));
         self.write(ConsumerChange::Member(id.clone(), None));

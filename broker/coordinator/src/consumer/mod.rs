@@ -4,7 +4,7 @@
 //! assignment* for that epoch. Each member moves its *current assignment* towards its target with its heartbeats, and
 //! gets a partition only after the previous owner has revoked it.
 //!
-//! Unlike a classic group, such a group is durable state alone, apart from its timers.
+//! Unlike a classic group, such a group is durable state alone, apart from its timers and the pace of its members.
 //!
 //! | File | Contents |
 //! | --- | --- |
@@ -15,6 +15,7 @@
 //! | `viewer.rs` | Restricts regular expressions to the topics that the members may describe |
 //! | `reconcile.rs` | From the target to a member's current assignment |
 //! | `heartbeat.rs`, `queries.rs` | ConsumerGroupHeartbeat; ConsumerGroupDescribe and the checks of offset requests |
+//! | `pace.rs` | The heartbeat interval in a response, and joins whose response is held |
 //! | `classic.rs`, `migrate.rs` | Members that use the classic protocol; conversion of a group |
 //! | `share.rs` | Members of share groups |
 
@@ -26,6 +27,7 @@ mod heartbeat;
 mod member;
 mod membership;
 mod migrate;
+mod pace;
 mod pattern;
 mod queries;
 mod reconcile;
@@ -43,6 +45,7 @@ pub(crate) use catalog::NoTopics;
 pub use catalog::{Catalog, Timing, TopicInfo};
 pub(crate) use member::{Classic, Current, Epochs, Progress, Subscription};
 pub(crate) use membership::Deadline;
+pub(crate) use pace::next_check_ms;
 pub use pattern::without_quotes;
 pub(crate) use state::{
     ConsumerChange, ConsumerGroup, FIRST_EPOCH, GroupEpoch, Matched, Tally, TargetEpoch, add,
@@ -53,7 +56,8 @@ pub use viewer::Viewer;
 
 use crate::{Decision, Now, Shard};
 
-/// The [catalog versions](Catalog::version) against which a group with members was last checked.
+/// The state of a group with members that is lost in a failover, such as the [catalog versions](Catalog::version) against
+/// which it was last checked.
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
     topics: Option<i64>,
@@ -62,6 +66,9 @@ pub(crate) struct Checked {
     viewers: HashMap<Arc<str>, (Viewer, Option<i64>)>,
     /// The memory of its partitions, including those that have lost their owner since the last target.
     partition_bytes: usize,
+    /// The end of a share group's initial delay.
+    delayed_until_ms: Option<i64>,
+    paces: pace::Paces,
 }
 
 /// An operation on one group. Its records are replayed as it writes them, so it must not fail after the first.

@@ -2,6 +2,9 @@
 //!
 //! A share group is a [`ConsumerGroup`] with other record types. Its members may have the same partitions, so each takes
 //! its target at once and nothing is revoked. It has no committed offsets and does not expire.
+//!
+//! A member locks many records with its first fetch. So an empty group waits one assignment interval for more members
+//! before it gives the first one all partitions.
 
 use super::membership::Update;
 use super::{
@@ -160,13 +163,17 @@ impl Shard {
         self.check_room(id, group, &update, decision)?;
         self.edit(now, decision, id, |edit| {
             edit.is_share = true;
+            if !edit.group().has_members() {
+                let delay_ms = i64::from(edit.timing().assignment_interval_ms);
+                edit.checked.delayed_until_ms = Some(now.steady_ms + delay_ms);
+            }
             let resubscribed = edit.update(update);
             edit.assign();
             let is_changed = edit.take_target(member_id, resubscribed);
             edit.renew_session(member_id);
             let current = edit.group().current(member_id);
             reply.member_epoch = current.epoch;
-            reply.heartbeat_interval_ms = edit.timing().heartbeat_interval_ms;
+            reply.heartbeat_interval_ms = edit.next_check_ms(member_id);
             reply.assignment = (is_changed || needs_assignment)
                 .then(|| current.assigned.keys().copied().collect());
         });

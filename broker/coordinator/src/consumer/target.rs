@@ -135,11 +135,11 @@ impl Edit<'_> {
         }
     }
 
-    /// Computes the target assignment of the group epoch, unless the last one is too recent.
+    /// Computes the target assignment of the group epoch, unless it is delayed.
     pub(super) fn assign(&mut self) {
         let group = self.group();
         let epoch = group.group_epoch();
-        if epoch <= group.assignment_epoch() || self.is_target_recent() {
+        if epoch <= group.assignment_epoch() || self.is_target_delayed() {
             return;
         }
         let (names, topics): (Vec<&String>, Vec<TopicInfo>) = self.existing_topics().unzip();
@@ -168,9 +168,13 @@ impl Edit<'_> {
         })));
     }
 
-    fn is_target_recent(&self) -> bool {
-        let last = self.group().target_epoch;
-        last.is_some_and(|last| last.is_recent(self.now, self.timing()))
+    /// Whether the group needs a new target and must wait for it.
+    pub(super) fn is_target_delayed(&self) -> bool {
+        let (group, now) = (self.group(), self.now);
+        let is_starting = (self.checked.delayed_until_ms).is_some_and(|ms| now.steady_ms < ms);
+        let is_recent = |last: TargetEpoch| last.is_recent(now, self.timing());
+        group.group_epoch() > group.assignment_epoch()
+            && (is_starting || group.target_epoch.is_some_and(is_recent))
     }
 
     fn existing_topics(&self) -> impl Iterator<Item = (&String, TopicInfo)> {
@@ -193,10 +197,21 @@ impl Edit<'_> {
 }
 
 impl TargetEpoch {
-    /// Whether the next target must wait. A clock that was set back does not delay it.
+    /// Whether the next target must wait.
     pub(crate) fn is_recent(self, now: Now, timing: Timing) -> bool {
+        self.interval_left_ms(now, timing).is_some()
+    }
+
+    /// `None` if the next target need not wait.
+    pub(super) fn interval_left_ms(self, now: Now, timing: Timing) -> Option<i64> {
+        let left_ms = i64::from(timing.assignment_interval_ms) - self.age_ms(now)?;
+        (left_ms > 0).then_some(left_ms)
+    }
+
+    /// `None` if it is unknown, as after the clock was set back.
+    pub(super) fn age_ms(self, now: Now) -> Option<i64> {
         let age_ms = now.wall_ms.saturating_sub(self.timestamp_ms);
-        self.timestamp_ms != 0 && (0..i64::from(timing.assignment_interval_ms)).contains(&age_ms)
+        (self.timestamp_ms != 0 && age_ms >= 0).then_some(age_ms)
     }
 }
 

@@ -13,7 +13,7 @@ use super::{
     ChangelogOffsets, Current, Edit, Heartbeat, Heartbeated, InternalTopic, Member, Reply, Role,
     Settings, Status, StatusCode, StreamsChange, Tasks,
 };
-use crate::consumer::{Deadline, Progress};
+use crate::consumer::{Deadline, Progress, next_check_ms};
 use crate::group::Group;
 use crate::memory::{OWNED_TASK_BYTES, TASK_BYTES};
 use crate::timers::Timer;
@@ -131,7 +131,7 @@ impl Edit<'_> {
         Ok(Heartbeated {
             member_id: request.member_id,
             member_epoch: current.epoch,
-            heartbeat_interval_ms: settings.timing.heartbeat_interval_ms,
+            heartbeat_interval_ms: self.heartbeat_interval_ms(current.progress, &settings),
             statuses: self.statuses(&self.group().members[&id], &settings, delay),
             assignment: (joins || is_changed || is_behind).then(|| current.assigned.clone()),
             endpoints_epoch,
@@ -139,6 +139,15 @@ impl Edit<'_> {
                 .then(|| self.shard.endpoints(self.group())),
             create,
         })
+    }
+
+    fn heartbeat_interval_ms(&self, progress: Progress, settings: &Settings) -> i32 {
+        // Kafka Streams fails if source topics are missing for two of the intervals that it was given.
+        if let Some((StatusCode::MissingSourceTopics, _)) = self.live.layout.obstacle {
+            return settings.timing.heartbeat_interval_ms;
+        }
+        let (until_ms, target) = (self.live.delayed_until_ms, self.group().target_epoch);
+        next_check_ms(self.now, settings.timing, until_ms, target, progress)
     }
 
     fn leave(&mut self, request: Heartbeat) -> Result<Heartbeated, Rejected> {

@@ -197,11 +197,17 @@ impl Bench {
     }
 
     pub fn heartbeat(&mut self, request: ConsumerHeartbeat) -> Result<Heartbeated, Cause> {
-        match self.ask(Command::ConsumerHeartbeat(request)) {
+        let token = self.send(Command::ConsumerHeartbeat(request));
+        self.heartbeated(token).expect("an immediate reply")
+    }
+
+    /// `None` while the reply is held.
+    pub fn heartbeated(&mut self, token: Token) -> Option<Result<Heartbeated, Cause>> {
+        Some(match self.replies.remove(&token)? {
             Response::ConsumerHeartbeat(reply) => Ok(reply),
             Response::Rejected(rejected) => Err(rejected.cause),
             other => panic!("{other:?}"),
-        }
+        })
     }
 
     /// The epoch and the partition indexes of a successful heartbeat.

@@ -61,11 +61,7 @@ impl Client {
         (self.owned, self.next) = (Assignment::new(), None);
     }
 
-    /// `is_lost`: the response does not arrive. `is_slow`: the client heartbeats before it has revoked.
-    pub fn heartbeat(&mut self, bench: &mut Bench, is_lost: bool, is_slow: bool) {
-        if !is_slow {
-            self.is_settled();
-        }
+    fn request(&self) -> ConsumerHeartbeat {
         let mut request = beat(&self.id, self.epoch);
         if self.is_stale {
             let by_pattern = self.subscription % 4 == 2;
@@ -83,8 +79,25 @@ impl Client {
         }
         request.instance_id = self.instance_id.clone();
         request.owned = (self.is_stale || self.next.is_none()).then(|| self.owned.clone());
-        let outcome = bench.heartbeat(request);
-        self.is_stale = is_lost || outcome.is_err();
+        request
+    }
+
+    /// `is_lost`: the response does not arrive. `is_slow`: the client heartbeats before it has revoked.
+    pub fn heartbeat(&mut self, bench: &mut Bench, is_lost: bool, is_slow: bool) {
+        if !is_slow {
+            self.is_settled();
+        }
+        let token = self.waits.take().unwrap_or_else(|| {
+            let request = self.request();
+            self.is_stale = false;
+            bench.send(Command::ConsumerHeartbeat(request))
+        });
+        self.is_stale |= is_lost;
+        let Some(outcome) = bench.heartbeated(token) else {
+            self.waits = (!is_lost).then_some(token);
+            return;
+        };
+        self.is_stale |= outcome.is_err();
         match outcome {
             _ if is_lost => {}
             Ok(reply) => {

@@ -212,7 +212,7 @@ fn assignments_wait_for_their_interval_but_revocations_do_not() {
     let mut bench = Bench::new();
     bench.cluster.lock().unwrap().assignment_interval_ms = 1_000;
     bench.told(join("x"));
-    assert_eq!(bench.told(join("y")), (2, Some(vec![])));
+    let held = bench.send(Command::ConsumerHeartbeat(join("y")));
     let topics = Some(names(&[]));
     assert_eq!(
         bench.told(ConsumerHeartbeat {
@@ -223,8 +223,11 @@ fn assignments_wait_for_their_interval_but_revocations_do_not() {
     );
     assert_eq!(bench.owning("x", 2, &[]), (2, None));
     assert_eq!(bench.describe().unwrap().state, GroupState::Assigning);
+    assert_eq!(bench.heartbeated(held), None);
     bench.advance(1_000);
-    assert_eq!(bench.told(beat("y", 2)), (4, Some(vec![0, 1, 2, 3])));
+    let joined = bench.heartbeated(held).unwrap().unwrap();
+    assert_eq!(joined.member_epoch, 4);
+    assert_eq!(joined.assignment, Some(bench.partitions("a", 0..4)));
 }
 
 #[test]
@@ -260,7 +263,8 @@ fn a_thousand_members_of_ten_thousand_partitions_are_stable_after_two_rounds() {
     };
     let mut clients: Vec<_> = (0..1_000).map(client).collect();
     // The first round joins. The first member then needs one to learn what to revoke, and one to confirm it.
-    for _ in 0..3 {
+    // In the last, the others read the responses to their joins.
+    for _ in 0..4 {
         clients
             .iter_mut()
             .for_each(|client| client.heartbeat(&mut bench, false, false));

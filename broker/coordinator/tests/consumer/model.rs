@@ -120,7 +120,7 @@ impl World {
                 // Classic members know topics by name, so they cannot tell a recreated one from its predecessor.
                 if partitions > 0 || (classic.next().is_none() && self.bench.describe().is_ok()) {
                     self.bench.set_topic(name, partitions);
-                    self.refresh_classic(|_| true);
+                    self.refresh_classic();
                 }
             }
             Action::Advance(by_ms) => self.bench.advance(by_ms),
@@ -129,16 +129,18 @@ impl World {
                     .compact(self.bench.log.len() * compacted_percent / 100);
                 self.bench.reload();
                 self.bench.replies.clear();
-                self.refresh_classic(|client| client.waits.take().is_some());
+                for client in self.clients.iter_mut().flatten() {
+                    client.is_stale |= client.waits.take().is_some();
+                }
             }
             Action::Evict => self.bench.paged.evict_all(),
         }
         self.check_ownership();
     }
 
-    fn refresh_classic(&mut self, must_join: impl Fn(&mut Client) -> bool) {
+    fn refresh_classic(&mut self) {
         for client in self.clients.iter_mut().flatten() {
-            client.is_stale |= client.kind != Kind::Consumer && must_join(client);
+            client.is_stale |= client.kind != Kind::Consumer;
         }
     }
 

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use ottla_coordinator::{
-    Command, CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, FetchGroup, FetchOffsets,
-    GroupConfig, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, Producer, Protocol, Record,
-    SyncGroup, TopicPartitions,
+    Command, CommitOffsets, CommitPartition, CommitTopic, ConsumerHeartbeat, DeleteOffsets,
+    FetchGroup, FetchOffsets, GroupConfig, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
+    Producer, Protocol, Record, SyncGroup, TopicPartitions,
 };
 use uuid::Uuid;
+
+use super::streams::{split, topic_id};
 
 pub struct Words<'a> {
     line: &'a str,
@@ -117,6 +119,8 @@ pub fn command(words: &mut Words<'_>) -> Command {
             group_instance_id: words.named("instance"),
         }),
         "leave" => leave(words),
+        "consumer" => Command::ConsumerHeartbeat(member_heartbeat(words)),
+        "share" => Command::ShareHeartbeat(member_heartbeat(words)),
         "commit" => Command::CommitOffsets(commit(words)),
         "commit-v9" => Command::CommitWithEpoch(commit(words)),
         "fetch-v9" => Command::FetchWithEpoch {
@@ -142,6 +146,25 @@ pub fn command(words: &mut Words<'_>) -> Command {
         },
         "topics-deleted" => Command::TopicsDeleted(words.plain_words()),
         verb => panic!("no such command: {verb}"),
+    }
+}
+
+/// `GROUP MEMBER EPOCH owns=0,1 instance=ID`. Every member subscribes to the topic `t`.
+fn member_heartbeat(words: &mut Words<'_>) -> ConsumerHeartbeat {
+    let (group_id, member_id) = (words.plain(), words.plain());
+    let member_epoch = words.number() as i32;
+    let joins = member_epoch == 0;
+    let partition = |index: &String| (topic_id("t"), index.parse().expect("a number"));
+    let owns = words.named("owns").or(joins.then(String::new));
+    ConsumerHeartbeat {
+        group_id,
+        member_id,
+        member_epoch,
+        instance_id: words.named("instance"),
+        rebalance_timeout_ms: joins.then_some(60_000),
+        topics: joins.then(|| ["t".to_owned()].into()),
+        owned: owns.map(|text| split(&text, ',').iter().map(partition).collect()),
+        ..ConsumerHeartbeat::default()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use ottla_coordinator::{
-    Decision, DescribedGroup, Event, GroupError, Joined, Record, Response, TopicResult,
+    Assignment, Decision, DescribedGroup, Event, GroupError, Joined, Record, Response, TopicResult,
 };
 
 pub fn decision(decision: &Decision) -> String {
@@ -120,8 +120,24 @@ fn response(response: &Response) -> String {
                 g.state_name()
             )
         }),
+        Response::ConsumerHeartbeat(beat) => {
+            let indexes =
+                |all: &Assignment| format!("{:?}", Vec::from_iter(all.iter().map(|p| p.1)));
+            let assignment = beat.assignment.as_ref().map_or(String::new(), indexes);
+            let (id, epoch) = (&beat.member_id, beat.member_epoch);
+            let next = next(beat.heartbeat_interval_ms);
+            format!("{id}: epoch={epoch}{next} {assignment}\n")
+        }
         Response::TopicsDeleted => "topics-deleted\n".to_owned(),
         other => format!("{other:?}\n"),
+    }
+}
+
+/// Shows a heartbeat interval, unless it is the configured one or the member has left.
+pub fn next(interval_ms: i32) -> String {
+    match interval_ms {
+        0 | 5_000 => String::new(),
+        _ => format!(" next={interval_ms}"),
     }
 }
 
@@ -203,7 +219,8 @@ pub fn record(record: &Record) -> String {
         (2, Some(value)) => format!("> group {group} {}\n", generation(value)),
         // The client suite `streams-groups` reads their values.
         (17 | 20 | 23, None) => format!("> streams {group} type {kind} tombstone\n"),
-        (17 | 19..=23, _) => String::new(),
+        // Consumer groups and share groups have the types up to 16.
+        (3..=17 | 19..=23, _) => String::new(),
         (other, _) => panic!("key type {other}"),
     }
 }

@@ -1,4 +1,4 @@
-//! The lines of a script that are about streams groups, and the topics and settings that those groups see.
+//! The lines of a script that are about streams groups, and the topics and settings that all groups see.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -50,12 +50,13 @@ impl Catalog for Shared {
 
     fn topic(&self, name: &str) -> Option<TopicInfo> {
         let partitions = *self.0.lock().unwrap().topics.get(name)?;
-        let id = Uuid::from_u128(name.bytes().map(u128::from).sum());
+        let id = topic_id(name);
         (partitions > 0).then_some(TopicInfo { id, partitions })
     }
 
-    fn topic_name(&self, _: Uuid) -> Option<String> {
-        None
+    fn topic_name(&self, id: Uuid) -> Option<String> {
+        let topics = &self.0.lock().unwrap().topics;
+        topics.keys().find(|name| topic_id(name) == id).cloned()
     }
 
     fn topics_matching(&self, _: &dyn Fn(&str) -> bool) -> BTreeSet<String> {
@@ -71,7 +72,11 @@ impl Catalog for Shared {
     }
 }
 
-fn split(text: &str, by: char) -> Vec<String> {
+pub fn topic_id(name: &str) -> Uuid {
+    Uuid::from_u128(name.bytes().map(u128::from).sum())
+}
+
+pub fn split(text: &str, by: char) -> Vec<String> {
     text.split(by)
         .filter(|part| !part.is_empty())
         .map(str::to_owned)
@@ -173,7 +178,11 @@ pub fn reply(reply: Reply) -> String {
     match reply {
         Reply::Heartbeated(beat) => {
             let assignment = beat.assignment.as_ref().map_or(String::new(), tasks);
-            lines.push(format!("beat: epoch={} {assignment}", beat.member_epoch));
+            let next = super::render::next(beat.heartbeat_interval_ms);
+            lines.push(format!(
+                "beat: epoch={}{next} {assignment}",
+                beat.member_epoch
+            ));
             lines.extend(
                 beat.statuses
                     .iter()
