@@ -40,7 +40,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("broker/schema", "budget"),
     (
         "broker/registry",
-        "budget client proto schema security wire",
+        "base budget client proto schema security wire",
     ),
     ("broker/connect", "base budget schema"),
     ("broker/sql", "base budget connect"),

@@ -15,6 +15,7 @@ pub mod problems;
 pub mod progress;
 pub mod properties;
 pub mod stages;
+pub mod supervisor;
 pub mod text;
 pub mod time;
 

@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use bytes::Bytes;
+use ottla_base::supervisor;
 use ottla_proto::ids::{GroupId, PartitionId};
 use rocksdb::{
     BoundColumnFamily, DBWithThreadMode, Direction, FlushOptions, IteratorMode, LiveFile,
@@ -354,7 +355,7 @@ impl Drop for RocksStore {
 fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StoreError> {
     std::thread::Builder::new()
         .name(name.into())
-        .spawn(work)
+        .spawn(supervisor::thread(work))
         .map_err(|e| StoreError::Io(e.to_string().into()))
 }
 
