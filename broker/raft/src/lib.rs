@@ -61,7 +61,7 @@ pub use node::memory_network::{Faults, MemoryNetwork};
 pub use node::telemetry::FollowerLag;
 pub use partition::sizes::{Measure, Sizes};
 pub use partition::{Bounds, Partition, Waiter};
-pub use replication::sequencer::AppendError;
+pub use replication::sequencer::{AppendError, AppendOrder};
 pub use transport::shortage::Shortage;
 pub use transport::{Channel, ConnectError, Connection, Transport, node_of, replica_id};
 

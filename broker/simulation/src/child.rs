@@ -30,7 +30,7 @@ pub fn answer(text: &str) {
 /// Has `test` of this program, which looks at [`asked`] first, simulate what `asked` says.
 ///
 /// # Errors
-/// What the process printed, if it ends without an answer.
+/// What the process printed, if it ends without an answer or anything in it has panicked.
 pub fn run(test: &str, asked: &str) -> Result<String, String> {
     let this = std::env::current_exe().expect("a test knows its program");
     let tools = tools();
@@ -43,11 +43,11 @@ pub fn run(test: &str, asked: &str) -> Result<String, String> {
         .output()
         .expect("the test's program runs");
     let text = fs::read_to_string(answer.path()).expect("the answer is text");
-    match done.status.success() && !text.is_empty() {
+    let errors = String::from_utf8_lossy(&done.stderr);
+    match done.status.success() && !text.is_empty() && !errors.contains("panicked at") {
         true => Ok(text),
         false => {
             let said = String::from_utf8_lossy(&done.stdout);
-            let errors = String::from_utf8_lossy(&done.stderr);
             Err(format!("{}\n{said}{errors}", done.status))
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, RwLock};
 
+use ottla_base::supervisor;
 use ottla_proto::ids::{GroupId, NodeId};
 use tokio::sync::watch;
 
@@ -38,7 +39,10 @@ impl Directory {
                  restored from an old copy of its volume. This node's data directory may hold the only copy of \
                  acknowledged records: keep it, and see docs/operate/recover.md"
             );
-            tokio::spawn(self.clone().retire(group.clone()));
+            tokio::spawn(supervisor::task(
+                "raft-retirement",
+                self.clone().retire(group.clone()),
+            ));
         }
         diverged(group.id)
     }

@@ -41,8 +41,7 @@ use crate::replication::Raft;
 use crate::replication::catch_up::GroupThrottle;
 use crate::replication::disk_state::Room;
 use crate::replication::lease::Lease;
-use crate::replication::sequencer::AppendError;
-use crate::replication::sequencer::Request;
+use crate::replication::sequencer::{AppendError, AppendOrder, Request};
 use crate::transport::node_of;
 use crate::transport::peers::Peers;
 
@@ -70,6 +69,8 @@ pub struct Group {
     pub(crate) log: Arc<GroupLog>,
     pub(crate) raft: Raft,
     pub(crate) requests: mpsc::UnboundedSender<Request>,
+    /// See [`AppendOrder`]. The sequencer counts them.
+    pub(crate) append_failures: Arc<AtomicU64>,
     pub(crate) peers: Arc<Peers>,
     /// Of the old records that it sends to others.
     pub(crate) throttle: Arc<GroupThrottle>,
@@ -192,10 +193,27 @@ impl Group {
         bytes: usize,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Ticket {
+        self.append_in_order(self.append_order(epoch), commands, bytes, permit)
+    }
+
+    /// The order for appends that depend on no earlier one whose outcome is still unknown.
+    pub fn append_order(&self, epoch: i32) -> AppendOrder {
+        let failures = self.append_failures.load(Ordering::Acquire);
+        AppendOrder { epoch, failures }
+    }
+
+    /// As [`Group::append_in_epoch`], for a caller that does not wait for one outcome before its next append.
+    pub fn append_in_order(
+        &self,
+        order: AppendOrder,
+        commands: Vec<Command>,
+        bytes: usize,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Ticket {
         let (reply, receiver) = oneshot::channel();
         // A refused send drops `reply`, and the ticket says that the group has stopped.
         let _ = self.requests.send(Request {
-            epoch,
+            order,
             commands,
             bytes,
             reply,

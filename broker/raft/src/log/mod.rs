@@ -44,7 +44,9 @@ use crate::log::snapshot_install::Staging;
 use crate::model::command::{Command, GroupEntry, Outcome};
 use crate::model::id_set::IdSet;
 use crate::model::state::PartitionState;
-use crate::model::step::{aborted_by, advance, context, decide, partition_of, put_head};
+use crate::model::step::{
+    aborted_by, advance, advance_committed, context, decide, partition_of, put_head,
+};
 use crate::model::types::{Entry, EntryPayload, LogId, Membership, StoredMembership, Vote};
 use crate::partition::producer_memory::{ProducerAccount, ProducerMemory};
 use crate::partition::{CachedAt, Partition, TailCache};
@@ -312,6 +314,8 @@ impl GroupLog {
         let mut cached = Vec::new();
         let mut tail = lock(&self.tail);
         for entry in entries {
+            let is_new = tail.last.is_none_or(|last| last.index < entry.log_id.index);
+            debug_assert!(is_new, "an entry is replaced only after a truncation");
             self.note_members(&entry);
             if let EntryPayload::Normal(payload) = &entry.payload {
                 self.decide(&entry, &payload.0, &mut ops, &mut cached)?;
@@ -418,6 +422,11 @@ impl GroupLog {
     pub(crate) fn apply(&self, entry: &Entry) -> Vec<Outcome> {
         let (mut outcomes, mut touched) = (Vec::new(), Vec::new());
         let mut applied = lock(&self.applied);
+        let before = applied.checkpoint.applied.map(|id| id.index);
+        assert!(
+            before < Some(entry.log_id.index),
+            "an entry is applied once"
+        );
         match &entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(membership) => {
@@ -427,13 +436,15 @@ impl GroupLog {
             EntryPayload::Normal(payload) => {
                 let context = context(entry, &payload.0);
                 outcomes = payload.0.outcomes().to_vec();
-                for (command, outcome) in payload.0.commands.iter().zip(&outcomes) {
+                let commands = &payload.0.commands;
+                assert_eq!(outcomes.len(), commands.len(), "each has an outcome");
+                for (command, outcome) in commands.iter().zip(&outcomes) {
                     let partition = self.partition(partition_of(command));
                     let removed = *outcome == Outcome::Removed;
                     let bytes = removed.then(|| partition.with_state(|s| s.size_bytes()));
                     partition.commit((command, entry.log_id.index), |state| {
                         let aborted = aborted_by(state, command, outcome);
-                        advance(state, command, outcome, &context);
+                        advance_committed(state, command, outcome, &context);
                         aborted
                     });
                     // Only now: whoever writes later can see that the partition is gone.

@@ -6,6 +6,7 @@ pub mod max_timestamps;
 pub mod migration_state;
 pub mod producers;
 pub mod remote;
+pub mod runtime;
 pub mod state;
 pub mod step;
 pub mod transactions;

@@ -148,6 +148,32 @@ pub(crate) fn advance(
     None
 }
 
+/// [`advance`] for the state that clients see. A peer or a recovery can supply that state, so only tests check it.
+pub(crate) fn advance_committed(
+    state: &mut PartitionState,
+    command: &Command,
+    outcome: &Outcome,
+    context: &EntryContext,
+) {
+    let was_ordered = cfg!(debug_assertions) && has_ordered_offsets(state);
+    let (start, end) = (state.first_offset(), state.log_end_offset);
+    advance(state, command, outcome, context);
+    debug_assert!(
+        state.removed || (state.first_offset() >= start && state.log_end_offset >= end),
+        "the log start offset and the high watermark never fall"
+    );
+    debug_assert!(
+        !was_ordered || has_ordered_offsets(state),
+        "no offset exceeds the high watermark, and only uploaded records leave the local tier early"
+    );
+}
+
+fn has_ordered_offsets(state: &PartitionState) -> bool {
+    let (start, end) = (state.log_start_offset, state.log_end_offset);
+    let uploaded = state.remote().map_or(start, |remote| remote.end_offset);
+    [state.first_offset(), start, uploaded, end].is_sorted() && state.last_stable_offset() <= end
+}
+
 pub(crate) fn put_head(
     heads: &mut BytesMut,
     base_offset: i64,

@@ -6,10 +6,11 @@ use openraft::EmptyNode;
 use openraft::rt::deterministic_rng::DeterministicRng;
 
 use crate::model::command::{Outcome, Payload};
+use crate::model::runtime::Supervised;
 
 /// Tokio, with random numbers (election timers) that come from a seed: a simulation's, or one that the
 /// system draws. Everything that makes openraft start a task runs in [`seeded`].
-pub(crate) type Runtime = DeterministicRng<openraft::impls::TokioRuntime>;
+pub(crate) type Runtime = DeterministicRng<Supervised>;
 
 pub(crate) fn seeded<F: Future>(seed: u64, work: F) -> impl Future<Output = F::Output> {
     Runtime::scope(seed, work)

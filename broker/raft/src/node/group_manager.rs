@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, EmptyNode, SnapshotPolicy};
+use ottla_base::supervisor;
 use ottla_log::{StateKey, Store, StoreError, Tag, Trouble};
 use ottla_proto::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId};
 use ottla_proto::limits::GROUP_ENTRY_BYTES;
@@ -354,9 +355,15 @@ impl Groups {
             .first()
             .filter(|first| **first != replica && id != METADATA_GROUP);
         if known && !group.is_alone() {
-            tokio::spawn(failure_detector::elect_later(weak));
+            tokio::spawn(supervisor::task(
+                "raft-election",
+                failure_detector::elect_later(weak),
+            ));
         } else if let Some(preferred) = other_preferred.filter(|_| !known) {
-            tokio::spawn(failure_detector::elect_after_preferred(weak, *preferred));
+            tokio::spawn(supervisor::task(
+                "raft-election",
+                failure_detector::elect_after_preferred(weak, *preferred),
+            ));
         } else {
             raft.runtime_config().elect(true);
         }
@@ -383,22 +390,25 @@ impl Groups {
         let (requests, receiver) = mpsc::unbounded_channel();
         let lost = watch::Sender::new(0);
         let (clock, expiration) = (self.clock.clone(), self.producer_expiration_ms.clone());
-        let proposer = sequencer::run(
-            raft.clone(),
-            receiver,
-            clock.clone(),
-            expiration.clone(),
-            lost.subscribe(),
-            (id != METADATA_GROUP).then(|| throttle.node.clone()),
-            self.disk().clone(),
-        );
-        tokio::spawn(proposer);
+        let sequencer = sequencer::Sequencer {
+            raft: raft.clone(),
+            clock: clock.clone(),
+            producer_expiration_ms: expiration.clone(),
+            lost: lost.subscribe(),
+            failures: Arc::default(),
+            throttle: (id != METADATA_GROUP).then(|| throttle.node.clone()),
+            disk: self.disk().clone(),
+        };
+        let append_failures = sequencer.failures.clone();
+        let proposer = sequencer::run(sequencer, receiver);
+        tokio::spawn(supervisor::task("raft-sequencer", proposer));
         let group = Arc::new(Group {
             id,
             replica: lease.replica,
             log,
             raft,
             requests,
+            append_failures,
             peers: self.peers.clone(),
             throttle,
             tuning: self.tuning,
@@ -421,12 +431,24 @@ impl Groups {
             is_split: Arc::default(),
         });
         let (swept, memory) = (Arc::downgrade(&group), self.producers.clone());
-        tokio::spawn(producer_eviction::run(swept.clone(), memory.clone()));
-        tokio::spawn(producer_expiry::run(swept, memory, clock, expiration));
+        tokio::spawn(supervisor::task(
+            "producer-eviction",
+            producer_eviction::run(swept.clone(), memory.clone()),
+        ));
+        tokio::spawn(supervisor::task(
+            "producer-expiry",
+            producer_expiry::run(swept, memory, clock, expiration),
+        ));
         if self.clustered {
-            tokio::spawn(failure_detector::run(Arc::downgrade(&group), self.started));
+            tokio::spawn(supervisor::task(
+                "raft-failure-detector",
+                failure_detector::run(Arc::downgrade(&group), self.started),
+            ));
         }
-        tokio::spawn(repair::run(Arc::downgrade(&group), self.started));
+        tokio::spawn(supervisor::task(
+            "raft-repair",
+            repair::run(Arc::downgrade(&group), self.started),
+        ));
         let mut groups = self.directory.running.write().expect("never poisoned");
         groups.insert(id, group.clone());
         group

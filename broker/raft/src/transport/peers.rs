@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{DISK_RECENT_MS, PEER_DIAL_MS, SNAPSHOT_TRANSFERS};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -109,7 +110,10 @@ impl Peers {
         nodes.insert(node, peer.clone());
         let mut tasks = self.tasks.lock().expect("never poisoned");
         for channel in [Channel::Control, Channel::Replication] {
-            tasks.spawn(peer.clone().maintain(channel));
+            tasks.spawn(supervisor::forever(
+                "peer-connection",
+                peer.clone().maintain(channel),
+            ));
         }
         peer
     }
