@@ -20,7 +20,7 @@ use ottla_proto::limits::{
     COORDINATOR_APPENDS_IN_FLIGHT, COORDINATOR_BATCH_BYTES, COORDINATOR_COMMANDS_PER_BATCH,
     COORDINATOR_QUEUE, COORDINATOR_RELOAD_WAIT_MS, GROUP_WATCH_MS,
 };
-use ottla_raft::{AppendError, Outcome};
+use ottla_raft::{AppendError, AppendOrder, Outcome};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -99,6 +99,9 @@ impl<S: Shard> Task<S> {
 
     /// The loaded shard and the commands that waited for it. Others are refused meanwhile.
     async fn load(&mut self, epoch: i32) -> Result<(Cached<S>, Vec<Request<S>>), End> {
+        if self.has_undecided_records() {
+            return Err(End::Later);
+        }
         let started = Instant::now();
         let mut deferred = Vec::new();
         let shard = S::new(self.name.clone(), epoch, self.config.clone());
@@ -145,6 +148,16 @@ impl<S: Shard> Task<S> {
         }
     }
 
+    /// Records whose outcome was unknown can still be committed in the same leader epoch, and a load would miss them.
+    /// A sole replica has such records only after a storage failure, and must still serve what is committed.
+    fn has_undecided_records(&self) -> bool {
+        let Replica {
+            group, partition, ..
+        } = &self.replica;
+        partition.log_end_offset() > partition.bounds().high_watermark
+            && group.members().0.len() > 1
+    }
+
     /// Refuses commands for a while.
     async fn pause(&mut self, delay: Duration) -> End {
         let until = Instant::now() + delay;
@@ -165,9 +178,10 @@ struct Serving<S: Shard> {
     name: String,
     replica: Replica,
     clocks: Clocks,
-    /// The partition's leader epoch, and the group's term in it.
+    /// The partition's leader epoch.
     epoch: i32,
-    term: i32,
+    /// Of the appends in flight, each of which builds on those before it. It has the group's term in `epoch`.
+    order: AppendOrder,
     cached: Cached<S>,
     eviction: Option<Eviction>,
     next_token: Token,
@@ -183,13 +197,14 @@ struct Serving<S: Shard> {
 
 impl<S: Shard> Serving<S> {
     fn new(task: &Task<S>, epoch: i32, cached: Cached<S>) -> Self {
+        // Under a term that it is not, nothing is appended.
+        let term = epoch - task.replica.epoch_base().unwrap_or(0);
         Serving {
             name: task.name.clone(),
             replica: task.replica.clone(),
             clocks: task.clocks.clone(),
             epoch,
-            // Under a term that it is not, nothing is appended.
-            term: epoch - task.replica.epoch_base().unwrap_or(0),
+            order: task.replica.group.append_order(term),
             cached,
             eviction: None,
             next_token: 0,
@@ -337,7 +352,10 @@ impl<S: Shard> Serving<S> {
     fn commit(&mut self, batches: Batches, replies: Vec<(Token, S::Response)>) {
         for Append { commands, bytes } in batches.finish() {
             let group = &self.replica.group;
-            let ticket = group.append_in_epoch(self.term, commands, bytes, None);
+            if self.appends.is_empty() {
+                self.order = group.append_order(self.order.epoch);
+            }
+            let ticket = group.append_in_order(self.order, commands, bytes, None);
             self.appends.push_back(Box::pin(ticket.outcome()));
             self.replies.appended();
         }
@@ -401,7 +419,7 @@ impl<S: Shard> Serving<S> {
         End::Later
     }
 
-    /// The state here is not what the log says. Returns once it is certain what the log says.
+    /// The state here is not what the log says. Returns once its appends have ended.
     async fn fail(mut self, error: CoordinatorError) -> End {
         for (_, sender) in self.senders.drain() {
             let _ = sender.send(Err(error));

@@ -4,8 +4,9 @@
 //! clients send up to five batches before the first answer. So a second batch could come first, and the first one would be out
 //! of order for as long as its producer tries, in two ways:
 //!
-//! - The first one came a moment before the broker led the partition, and the second one a moment after. So what is behind it
-//!   is written in the same leader epoch, or once the partition knows the producer, and is refused until then.
+//! - The first one came a moment before the broker led the partition, and the second one a moment after. Or Raft refused the first
+//!   one. So what is behind it is written in the same [`AppendOrder`], or once the partition knows the producer, and is refused
+//!   until then.
 //! - The first one is still on its way to the former leader. So a producer that is not known and does not begin at 0 is refused
 //!   once: clients send again in order, so that the same number comes again only if nothing is missing before it.
 
@@ -16,6 +17,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_proto::limits::FIRST_BATCHES;
+use ottla_raft::AppendOrder;
 use ottla_wire::batch::BatchHeader;
 
 /// From a producer in one of its epochs to a partition, and a batch's first sequence number.
@@ -36,8 +38,8 @@ impl BatchIdentity {
 /// No state refuses a producer for long: the batch that it waits for may have been written by another leader.
 #[derive(Clone, Copy, Debug)]
 enum First {
-    /// This batch is in the log order of this leader epoch, and is not answered yet.
-    Placed { epoch: i32, sequence: i32 },
+    /// This batch was appended in this order, and is not answered yet.
+    Placed { order: AppendOrder, sequence: i32 },
     /// The batches from `lowest` to `last` were refused in this leader epoch, because earlier ones might be missing.
     Skipped { epoch: i32, lowest: i32, last: i32 },
 }
@@ -71,11 +73,11 @@ impl FirstBatches {
         })
     }
 
-    /// Whether nothing that has to come first would be overtaken in this leader epoch of the partition's group.
+    /// Whether nothing that has to come first would be overtaken in this order of the partition's group.
     pub fn admit(
         &self,
         identity: BatchIdentity,
-        epoch: i32,
+        order: AppendOrder,
         knows_producer: impl FnOnce() -> bool,
     ) -> bool {
         if identity.is_first() {
@@ -87,17 +89,17 @@ impl FirstBatches {
             pending.remove(&identity.hash);
             return true;
         }
-        let sequence = identity.sequence;
+        let (epoch, sequence) = (order.epoch, identity.sequence);
         let lowest = match pending.get(&identity.hash).copied() {
             None if pending.len() >= FIRST_BATCHES => return true,
-            Some(First::Placed { epoch: placed, .. }) => return placed == epoch,
+            Some(First::Placed { order: placed, .. }) => return placed == order,
             Some(First::Skipped {
                 epoch: skipped,
                 lowest,
                 last,
             }) if skipped == epoch => {
                 if (lowest..=last).contains(&sequence) {
-                    pending.insert(identity.hash, First::Placed { epoch, sequence });
+                    pending.insert(identity.hash, First::Placed { order, sequence });
                     return true;
                 }
                 lowest.min(sequence)
@@ -114,10 +116,10 @@ impl FirstBatches {
     }
 
     /// A first batch has its place, and is not written yet.
-    pub fn place(&self, identity: BatchIdentity, epoch: i32) {
+    pub fn place(&self, identity: BatchIdentity, order: AppendOrder) {
         let (mut pending, sequence) = (self.pending(), identity.sequence);
         if pending.len() < FIRST_BATCHES || pending.contains_key(&identity.hash) {
-            pending.insert(identity.hash, First::Placed { epoch, sequence });
+            pending.insert(identity.hash, First::Placed { order, sequence });
         }
     }
 
@@ -148,12 +150,16 @@ mod tests {
         }
     }
 
+    fn order(epoch: i32) -> AppendOrder {
+        AppendOrder { epoch, failures: 0 }
+    }
+
     impl FirstBatches {
         /// As Produce handles a batch of an unknown producer.
         fn send(&self, sequence: i32, epoch: i32) -> bool {
-            let is_admitted = self.admit(identity(sequence), epoch, || false);
+            let is_admitted = self.admit(identity(sequence), order(epoch), || false);
             match is_admitted {
-                true if sequence == 0 => self.place(identity(0), epoch),
+                true if sequence == 0 => self.place(identity(0), order(epoch)),
                 true => {}
                 false => self.answer(identity(sequence)),
             }
@@ -174,6 +180,21 @@ mod tests {
         assert!(batches.send(0, 3) && batches.send(5, 3));
         batches.answer(identity(0));
         assert!(batches.pending().is_empty());
+    }
+
+    #[test]
+    fn a_first_batch_that_raft_refused_is_not_overtaken_before_it_is_answered() {
+        let batches = FirstBatches::default();
+        assert!(batches.send(0, 1));
+        let after_refusal = AppendOrder {
+            epoch: 1,
+            failures: 1,
+        };
+        assert!(!batches.admit(identity(5), after_refusal, || false));
+        batches.answer(identity(0));
+        batches.answer(identity(5));
+        batches.place(identity(0), after_refusal);
+        assert!(batches.admit(identity(5), after_refusal, || false));
     }
 
     #[test]
@@ -205,7 +226,7 @@ mod tests {
     fn a_known_producer_is_not_held_back() {
         let batches = FirstBatches::default();
         assert!(!batches.send(5, 1));
-        assert!(batches.admit(identity(10), 1, || true) && batches.pending().is_empty());
+        assert!(batches.admit(identity(10), order(1), || true) && batches.pending().is_empty());
     }
 
     /// For every history of its earlier batches on this connection, with and without a leader change.
@@ -242,7 +263,7 @@ mod tests {
                     hash,
                     ..identity(5)
                 },
-                1,
+                order(1),
                 || false,
             );
             batches.place(
@@ -250,7 +271,7 @@ mod tests {
                     hash,
                     ..identity(0)
                 },
-                1,
+                order(1),
             );
         }
         assert_eq!(batches.pending().len(), FIRST_BATCHES);

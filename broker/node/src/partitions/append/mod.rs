@@ -17,7 +17,7 @@ use ottla_log::StoreError;
 use ottla_proto::ids::{GroupId, PartitionId};
 use ottla_proto::limits::BATCH_OVERHEAD_BYTES;
 use ottla_proto::metadata::OTTLA_VERSION;
-use ottla_raft::{AppendError, Command, Group, Partition};
+use ottla_raft::{AppendError, AppendOrder, Command, Group, Partition};
 use ottla_wire::batch::{BatchError, Rejection};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -78,7 +78,7 @@ const NOT_LEADER: Error = Error::Unavailable(Unavailable::NotLeader);
 struct GroupAppend {
     group: Arc<Group>,
     /// In which all of them are to be written.
-    epoch: i32,
+    order: AppendOrder,
     commands: Vec<Command>,
     bytes: usize,
     /// Replicas that have to have them, where that is more than a majority; else 0.
@@ -158,8 +158,8 @@ impl<'a> Appender<'a> {
                 .map_err(Error::Store)?,
             false => None,
         };
-        let epoch = self
-            .leader_epoch(replica, &batch, forget_producer.is_some())
+        let order = self
+            .append_order(replica, &batch, forget_producer.is_some())
             .await?;
         let min_insync = topic.config.min_insync_replicas;
         let copies = match self.options.acks_all && min_insync > 1 {
@@ -179,7 +179,7 @@ impl<'a> Appender<'a> {
 
         let append = self.open.entry(group.id).or_insert_with(|| GroupAppend {
             group: group.clone(),
-            epoch,
+            order,
             commands: Vec::new(),
             bytes: 0,
             copies: 0,
@@ -190,7 +190,7 @@ impl<'a> Appender<'a> {
         append.bytes += checked.bytes;
         append.copies = append.copies.max(copies);
         if let Some(identity) = batch.identity.filter(BatchIdentity::is_first) {
-            self.first_batches.place(identity, epoch);
+            self.first_batches.place(identity, append.order);
         }
         Ok(Enqueued {
             proposal: (self.round, group.id),
@@ -214,14 +214,14 @@ impl<'a> Appender<'a> {
         }
     }
 
-    /// The group's leader epoch in which the batch must be written. A producer that the partition is about to forget
+    /// The group's order in which the batch must be written. A producer that the partition is about to forget
     /// counts as unknown, so that the batch overtakes no earlier one.
-    async fn leader_epoch(
+    async fn append_order(
         &self,
         replica: &Replica,
         batch: &Batch,
         forgets_producer: bool,
-    ) -> Result<i32, Error> {
+    ) -> Result<AppendOrder, Error> {
         let Replica {
             group, partition, ..
         } = replica;
@@ -233,7 +233,8 @@ impl<'a> Appender<'a> {
         if matches!(batch.transaction, Some((id, _)) if id != partition.id) {
             return Err(NOT_LEADER);
         }
-        let epoch = self.open.get(&group.id).map_or(current, |open| open.epoch);
+        let open = self.open.get(&group.id);
+        let order = open.map_or_else(|| group.append_order(current), |open| open.order);
         if let Some(identity) = batch.identity.filter(|identity| !identity.is_first()) {
             let is_known = group.knows_producer(partition, identity.producer_id);
             let is_known = is_known.await.map_err(Error::Store)?;
@@ -241,11 +242,11 @@ impl<'a> Appender<'a> {
             let knows = || {
                 !forgets_producer && (is_known || partition.knows_producer(identity.producer_id))
             };
-            if !self.first_batches.admit(identity, epoch, knows) {
+            if !self.first_batches.admit(identity, order, knows) {
                 return Err(NOT_LEADER);
             }
         }
-        Ok(epoch)
+        Ok(order)
     }
 
     async fn validate(&mut self, topic: &ServedTopic, records: Bytes) -> Result<Accepted, Error> {
@@ -306,7 +307,7 @@ impl<'a> Appender<'a> {
             let permit = self.topics.groups().reserve(append.held_bytes()).await;
             let (group, copies) = (append.group, append.copies);
             let ticket =
-                group.append_in_epoch(append.epoch, append.commands, append.bytes, Some(permit));
+                group.append_in_order(append.order, append.commands, append.bytes, Some(permit));
             self.proposals.push(Proposal {
                 key: (self.round, id),
                 group,
