@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_proto::limits::HTTP_CONNECTIONS;
 use ottla_security::http::{Bounds, Listener, Policy};
@@ -53,20 +54,21 @@ impl Registry {
             ..bounds
         };
         let service = http::service(store.clone(), policy);
-        runtime.spawn(async move {
+        runtime.spawn(supervisor::task("registry-follower", async move {
             for (address, tls) in listeners {
                 let socket = bind(&address).await;
-                tokio::spawn(
+                tokio::spawn(supervisor::forever(
+                    "registry-listener",
                     Listener {
                         socket,
                         tls,
                         bounds,
                     }
                     .serve(service.clone()),
-                );
+                ));
             }
             store.follow().await;
-        });
+        }));
         Ok(Registry(runtime))
     }
 

@@ -4,7 +4,7 @@ mod names;
 
 use std::io::{self, IsTerminal};
 
-use ottla_base::loggers;
+use ottla_base::{loggers, supervisor};
 use ottla_connect_worker::secrets::Hiding;
 use ottla_connect_worker::terminal::Escaping;
 use ottla_proto::config::LogFormat;
@@ -31,6 +31,8 @@ pub fn start_logs(format: LogFormat) {
     };
     let logs = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(module_filter(&levels)))
+        // A failed write would be reported to standard error again, which panics: a full log disk would stop the process.
+        .log_internal_errors(false)
         .with_writer(|| Hiding(Escaping(io::stderr())));
     if human {
         let logs = logs
@@ -49,6 +51,7 @@ pub fn start_logs(format: LogFormat) {
         loggers::install(&levels, Box::new(move |levels| change(&handle, levels)));
         logs.init();
     }
+    supervisor::log_panics();
     if let Some(what) = malformed {
         tracing::warn!("RUST_LOG is not understood ({what}): the level is info");
     }

@@ -57,6 +57,14 @@ impl Host {
         Scrape::parse(&http::get(self.metrics, "/metrics").await.unwrap().body).unwrap()
     }
 
+    pub async fn is_live(&self) -> bool {
+        http::get(self.metrics, "/health/live")
+            .await
+            .unwrap()
+            .status
+            == 200
+    }
+
     async fn reports_failure(&self) -> bool {
         let ready = http::get(self.metrics, "/health/ready").await.unwrap();
         ready.status == 503 && ready.body.contains("Input/output error")
@@ -69,6 +77,7 @@ impl Host {
         })
         .await;
         assert!(self.reports_failure().await);
+        assert!(!self.is_live().await, "it needs a restart");
         let scrape = self.scrape().await;
         let failed = scrape.value("kafka_log_logmanager_offlinelogdirectorycount", &[]);
         assert_eq!(failed, 1.0);
@@ -141,6 +150,7 @@ async fn check_and_repair(cluster: &mut Cluster, victim: i32, host: &Host) {
         (ready.status == 200).then_some(()).ok_or(ready.body)
     })
     .await;
+    assert!(host.is_live().await);
     wait_for_problem(host.metrics, "disk_failed", false).await;
 }
 
@@ -274,6 +284,7 @@ async fn a_dedicated_controller_goes_offline_but_the_only_broker_serves_reads() 
         // Keeps the fault in place for longer than a node needs to go offline.
         tokio::time::sleep(Duration::from_millis(500)).await;
         assert!(broker.reports_failure().await);
+        assert!(broker.is_live().await, "a restart could end its reads");
         let read = connection.fetch(FetchAsk::of(TOPIC, 0, 0)).await.unwrap();
         assert_eq!((read.error_code, read.high_watermark), (0, 1));
         assert!(!read.records.unwrap().is_empty());
@@ -296,6 +307,7 @@ async fn an_error_during_startup_ends_the_process() {
             log.contains("failed to register").then_some(()).ok_or(log)
         })
         .await;
+        assert!(hosts[0].is_live().await, "a restart brings no quorum");
         hosts[0].fail_syncs();
         cluster.node(3).spawn();
         assert_eq!(cluster.node(1).ended().await.code(), Some(1));

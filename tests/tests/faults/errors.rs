@@ -47,6 +47,8 @@ async fn assert_offline(broker: &Broker, metrics: &str, kind: &str, acknowledged
     let ready = get(metrics, "/health/ready").await;
     assert!(ready.starts_with("HTTP/1.1 503"), "{ready}");
     assert!(ready.contains("Input/output error"), "{ready}");
+    let live = get(metrics, "/health/live").await;
+    assert!(live.starts_with("HTTP/1.1 200"), "{live}");
     let all = get(metrics, "/metrics").await;
     assert!(all.contains("kafka_log_logmanager_offlinelogdirectorycount 1"));
     let counted = format!("ottla_storage_failures_total{{kind=\"{kind}\"}} 1");

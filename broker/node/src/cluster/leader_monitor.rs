@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_base::supervisor;
 use ottla_controller::leaders::LeaderReport;
 use ottla_proto::ids::{GroupId, LogPosition, NodeId};
 use ottla_proto::limits::{IN_SYNC_LOOK_MS, LEADER_HANDOVER_WAIT_MS, LEADERSHIP_LOOK_MS};
@@ -101,12 +102,12 @@ impl Leaderships {
         }
         let (controllers, reporting) = (self.controllers.clone(), self.reporting.clone());
         let epoch = self.registration.epoch();
-        tokio::spawn(async move {
+        tokio::spawn(supervisor::task("leader-report", async move {
             if let Err(error) = controllers.report_leaders(epoch, &reports).await {
                 tracing::warn!(%error, "failed to report partition leaders to the controller");
             }
             reporting.store(false, Ordering::Release);
-        });
+        }));
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_controller::space::Reservation;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId};
@@ -242,7 +243,7 @@ impl Membership {
             return;
         }
         let (steps, images) = (self.steps.clone(), self.metadata.watch());
-        tokio::spawn(async move {
+        tokio::spawn(supervisor::task("membership-change", async move {
             let id = group.id;
             match make(&group, &step, images, wanted).await {
                 Ok(()) => tracing::info!(group = %id, ?step, "changed the Raft group's membership"),
@@ -253,7 +254,7 @@ impl Membership {
                 }
             }
             steps.end(id, false);
-        });
+        }));
     }
 
     /// Every broker that does not vote follows, and so does a controller that is being added.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_controller::space::Reservation;
 use ottla_log::StoreError;
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
@@ -151,13 +152,13 @@ impl Moves {
                 continue;
             }
             let (moves, from, to) = (self.clone(), *from, *to);
-            tokio::spawn(async move {
+            tokio::spawn(supervisor::task("partition-copy", async move {
                 if let Err(error) = moves.bring(from, to).await {
                     tracing::debug!(partition = %from, copy = %to.id, %error, "a partition's copy waits");
                 }
                 let mut copying = moves.copying.lock().expect("never poisoned");
                 copying.remove(&to.id);
-            });
+            }));
         }
     }
 

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use metrics::{counter, gauge};
+use ottla_base::supervisor;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::limits::{QUOTA_BUCKETS, QUOTA_BUCKETS_LIMIT, THROTTLE_MS_MAX};
 use ottla_proto::metadata::{ClientQuotas, Image, QuotaName};
@@ -91,7 +92,10 @@ impl Quotas {
         }
         gauge!(BUCKETS).set(0);
         quotas.refresh();
-        tokio::spawn(follow(Arc::downgrade(&quotas), images));
+        tokio::spawn(supervisor::task(
+            "quotas",
+            follow(Arc::downgrade(&quotas), images),
+        ));
         quotas
     }
 

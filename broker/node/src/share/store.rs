@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_coordinator::share::{Call, Failure, Operation, Outcome};
 use ottla_coordinator::{Partition, Recoveries};
@@ -247,10 +248,13 @@ impl StateStore {
         let start = || {
             let (outbox, queued) = mpsc::channel(SHARE_CALL_QUEUE);
             let controllers = self.controllers.clone();
-            tokio::spawn(deliver(queued, move |calls| {
-                let controllers = controllers.clone();
-                async move { controllers.share_calls(node, calls).await.ok() }
-            }));
+            tokio::spawn(supervisor::task(
+                "share-calls",
+                deliver(queued, move |calls| {
+                    let controllers = controllers.clone();
+                    async move { controllers.share_calls(node, calls).await.ok() }
+                }),
+            ));
             outbox
         };
         let outbox = self

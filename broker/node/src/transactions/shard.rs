@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use metrics::{Counter, counter, gauge};
+use ottla_base::supervisor;
 use ottla_coordinator::transactions::{self, Command, Config, Event, Markers, Response, Usage};
 use ottla_coordinator::{Memory, Now, Record, ReplayError, Token};
 use ottla_proto::limits::{
@@ -54,7 +55,7 @@ impl TransactionShard {
                 load: self.load,
                 shard: self.alive.subscribe(),
             };
-            tokio::spawn(completion.run());
+            tokio::spawn(supervisor::task("transaction-completion", completion.run()));
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use metrics::gauge;
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::x509::X509;
+use ottla_base::supervisor;
 use tracing::{error, info, warn};
 
 use super::context::{Context, subject};
@@ -262,7 +263,7 @@ fn watch(reloading: Weak<Reloading>) {
     lock(&WATCHED).push(reloading);
     THREAD.call_once(|| {
         let thread = std::thread::Builder::new().name("tls-reload".into());
-        let spawned = thread.spawn(|| {
+        let spawned = thread.spawn(supervisor::thread(|| {
             loop {
                 std::thread::sleep(POLL_INTERVAL);
                 let mut watched = lock(&WATCHED);
@@ -271,7 +272,7 @@ fn watch(reloading: Weak<Reloading>) {
                 drop(watched);
                 alive.iter().for_each(|reloading| reloading.poll());
             }
-        });
+        }));
         if let Err(error) = spawned {
             error!("changed TLS certificates will not be reloaded: cannot start a thread: {error}");
         }

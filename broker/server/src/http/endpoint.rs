@@ -53,7 +53,7 @@ impl Endpoint {
         let routes = Routes::default()
             .get("/metrics", Read, metrics)
             .get("/recoveries", Read, recoveries)
-            .get("/health/live", Open, async || "live\n")
+            .get("/health/live", Open, live)
             .get("/health/ready", Open, ready);
         let not_found = async || {
             (
@@ -102,6 +102,10 @@ async fn recoveries(State((telemetry, _)): Shared) -> impl IntoResponse {
     telemetry
         .recovery_report()
         .ok_or((StatusCode::SERVICE_UNAVAILABLE, "starting\n"))
+}
+
+async fn live(State((telemetry, _)): Shared) -> impl IntoResponse {
+    telemetry.liveness()
 }
 
 async fn ready(State((telemetry, sources)): Shared) -> impl IntoResponse {

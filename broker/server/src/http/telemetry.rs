@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use ottla_base::supervisor;
 use ottla_log::{RocksStore, Store, Trouble};
 use ottla_node::cleanup::cleaner;
 use ottla_proto::limits::LIMIT_REACHED_METRIC;
@@ -157,6 +158,18 @@ impl Telemetry {
         self.offline.store(true, Ordering::Release);
     }
 
+    /// The answer of `/health/live`. It fails only if the node serves nothing and only a restart can change that. A
+    /// restart does not help against a full or hung disk, or without a quorum.
+    pub(super) fn liveness(&self) -> (StatusCode, &'static str) {
+        match self.offline.load(Ordering::Acquire) {
+            true => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "offline after a storage failure: restart this node\n",
+            ),
+            false => (StatusCode::OK, "live\n"),
+        }
+    }
+
     /// The answer of `/health/ready`.
     pub(super) fn readiness(&self, sources: &Sources) -> (StatusCode, String) {
         match self.ready.load(Ordering::Acquire) {
@@ -180,6 +193,7 @@ impl Telemetry {
         let failed = matches!(sources.store.trouble(), Some(Trouble::Failed(_)));
         metrics::gauge!("kafka_log_logmanager_offlinelogdirectorycount")
             .set(f64::from(u8::from(failed)));
+        metrics::counter!(supervisor::PANICS_METRIC).absolute(supervisor::panics());
         cleaner::refresh_metrics();
         let state = match self.offline.load(Ordering::Acquire) {
             true => DiskState::Offline,

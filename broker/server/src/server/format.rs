@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_base::Backoff;
+use ottla_base::supervisor;
 use ottla_node::base::identity::{Identity, format_at};
 use ottla_node::bootstrap::learned_voters;
 use ottla_node::metadata::Metadata;
@@ -23,7 +24,7 @@ impl IdentityFile {
     pub fn start(identity: Identity, metadata: Arc<Metadata>) -> Arc<IdentityFile> {
         let stored = Mutex::new(identity);
         let file = Arc::new(IdentityFile { stored, metadata });
-        tokio::spawn(file.clone().follow());
+        tokio::spawn(supervisor::forever("identity-file", file.clone().follow()));
         file
     }
 

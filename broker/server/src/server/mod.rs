@@ -6,6 +6,7 @@ pub mod node;
 mod peering;
 mod security;
 mod storage;
+mod tasks;
 mod tiering;
 mod watchdog;
 
@@ -13,6 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_base::time::now_ms;
 use ottla_log::{RocksStore, Store};
 use ottla_node::base::identity::{Folder, cluster_name};
@@ -113,7 +115,10 @@ impl Server {
                 groups: late_groups.clone(),
                 memory,
             });
-            tokio::spawn(endpoint.serve(listener, telemetry.clone(), sources));
+            tokio::spawn(supervisor::forever(
+                "metrics-listener",
+                endpoint.serve(listener, telemetry.clone(), sources),
+            ));
         }
         // Other nodes are answered from here on; clients wait.
         let peers = PeerServer::new(peering::first_introduction(&folder, &config));
@@ -168,11 +173,14 @@ impl Server {
         let _ = created.send(groups.clone());
 
         let voters = Voters::new(&identity, late_metadata.clone(), addresses, ask.clone());
-        tokio::spawn(diagnosis::run(
-            identity.clone(),
-            groups.clone(),
-            voters.clone(),
-            ask.clone(),
+        tokio::spawn(supervisor::forever(
+            "quorum-diagnosis",
+            diagnosis::run(
+                identity.clone(),
+                groups.clone(),
+                voters.clone(),
+                ask.clone(),
+            ),
         ));
 
         let is_only_voter = || {
@@ -185,17 +193,26 @@ impl Server {
             if !config.roles.controller && is_only_voter() {
                 return Err(StartError::OnlyVoter(identity.node_id));
             }
-            tokio::spawn(exit_on_divergence(groups.diverged()));
+            tokio::spawn(supervisor::task(
+                "divergence",
+                exit_on_divergence(groups.diverged()),
+            ));
             let first = late_metadata.set(quorum.metadata.clone());
             assert!(first.is_ok(), "metadata starts once");
-            tokio::spawn(peering::follow_voters(
-                identity.clone(),
-                quorum.metadata.clone(),
-                peers.clone(),
-                security.peer_access.clone(),
+            tokio::spawn(supervisor::forever(
+                "voter-list",
+                peering::follow_voters(
+                    identity.clone(),
+                    quorum.metadata.clone(),
+                    peers.clone(),
+                    security.peer_access.clone(),
+                ),
             ));
             if transport.is_some() {
-                tokio::spawn(voters.clone().search(quorum.metadata.clone()));
+                tokio::spawn(supervisor::forever(
+                    "voter-search",
+                    voters.clone().search(quorum.metadata.clone()),
+                ));
             }
             security.attach(&quorum.metadata, &peers);
             peers.know_registrations(peering::registrations(quorum.metadata.clone()));
@@ -214,18 +231,19 @@ impl Server {
         let (quorum, ()) = tokio::try_join!(load, admit)?;
         if let Some(transport) = transport {
             let (server, metadata) = (peers.clone(), quorum.metadata.clone());
-            tokio::spawn(offer_connections(
-                transport,
-                server,
-                metadata,
-                network.stopped(),
+            tokio::spawn(supervisor::task(
+                "connection-offers",
+                offer_connections(transport, server, metadata, network.stopped()),
             ));
         }
-        tokio::spawn(trust.clone().run(quorum.metadata.clone(), voters.clone()));
+        tokio::spawn(supervisor::forever(
+            "relocation",
+            trust.clone().run(quorum.metadata.clone(), voters.clone()),
+        ));
         let identity_file = IdentityFile::start(identity.clone(), quorum.metadata.clone());
-        tokio::spawn(diagnosis::watch_majorities(
-            groups.clone(),
-            quorum.metadata.clone(),
+        tokio::spawn(supervisor::forever(
+            "majorities",
+            diagnosis::watch_majorities(groups.clone(), quorum.metadata.clone()),
         ));
         peers.answer_with(quorum.control.clone());
         let refused_others = quorum.control.refused_others();
@@ -273,13 +291,18 @@ impl Server {
         };
         let tiering = tiering::Running::start(tiering, &config, node.stopping.subscribe());
         let retention = Retention::new(store.clone(), topics.clone(), metadata);
-        tokio::spawn(retention.run(node.stopping.subscribe()));
-        tokio::spawn(scrub::run(
-            groups.clone(),
-            store.clone(),
-            node.stopping.subscribe(),
+        tokio::spawn(supervisor::task(
+            "retention",
+            retention.run(node.stopping.subscribe()),
         ));
-        tokio::spawn(services.health.clone().run(node.stopping.subscribe()));
+        tokio::spawn(supervisor::task(
+            "scrubber",
+            scrub::run(groups.clone(), store.clone(), node.stopping.subscribe()),
+        ));
+        tokio::spawn(supervisor::task(
+            "health",
+            services.health.clone().run(node.stopping.subscribe()),
+        ));
         let cleaner = Cleaner::start(
             store.clone(),
             topics,
@@ -408,7 +431,7 @@ async fn exit_on_divergence(mut diverged: watch::Receiver<BTreeSet<GroupId>>) {
             "stopping: this node's metadata has diverged from the active controller's. Keep its data directory, and \
              see docs/operate/recover.md"
         );
-        std::process::exit(1);
+        supervisor::exit_immediately();
     }
 }
 

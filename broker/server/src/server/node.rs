@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_controller::Controller;
 use ottla_node::base::identity::Identity;
 use ottla_node::base::memory_quota::{FetchRoom, RequestRoom};
@@ -50,12 +51,12 @@ use ottla_proto::memory::MemoryShares;
 use ottla_raft::{Clock, Groups};
 use ottla_wire::guard::GuardLimits;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use crate::kafka::api::{FetchSessions, create_topic_error_code};
 use crate::kafka::services::{Security, Services};
 use crate::server::error::StartError;
+use crate::server::tasks::Tasks;
 
 /// Whether there may be other nodes: voters, or the brokers of a controller that is none.
 pub fn is_clustered(config: &ServerConfig) -> bool {
@@ -73,7 +74,7 @@ pub struct Quorum {
     groups: Arc<Groups>,
     controller: Arc<Controller<Metadata>>,
     clock: Clock,
-    tasks: JoinSet<()>,
+    tasks: Tasks,
 }
 
 impl Quorum {
@@ -85,12 +86,15 @@ impl Quorum {
         clock: Clock,
         monitors_disk: bool,
     ) -> Result<Quorum, StartError> {
-        let mut tasks = JoinSet::new();
+        let mut tasks = Tasks::default();
         let metadata =
             start_metadata(config.clone(), groups, identity, clock.clone(), &mut tasks).await?;
         groups.follow_deletions(metadata.watch());
         if monitors_disk {
-            tasks.spawn(storage_failure::monitor(groups.clone(), metadata.clone()));
+            tasks.forever(
+                "disk-monitor",
+                storage_failure::monitor(groups.clone(), metadata.clone()),
+            );
         }
         let controller = Arc::new(Controller::new((*metadata).clone(), (*config).clone()));
         let control = Arc::new(ControlService::new(
@@ -129,7 +133,7 @@ pub struct Node {
     pub audit_log: Arc<AuditLog>,
     registration: Arc<Registration>,
     groups: Arc<Groups>,
-    tasks: JoinSet<()>,
+    tasks: Tasks,
 }
 
 impl Node {
@@ -165,7 +169,7 @@ impl Node {
                 session: session.clone(),
                 calls,
             };
-            tasks.spawn(offers.run());
+            tasks.forever("connection-offers", offers.run());
         }
         let voting = Voting::new(
             controllers.clone(),
@@ -174,13 +178,16 @@ impl Node {
             metadata.clone(),
         );
         let voting = Arc::new(voting);
-        tasks.spawn(voting.clone().run());
-        tasks.spawn(controller_tasks::run(
-            controller.clone(),
-            metadata.clone(),
-            identity.cluster_id.clone(),
-            Reachability::new(groups.clone(), session.clone()),
-        ));
+        tasks.spawn("quorum-readiness", voting.clone().run());
+        tasks.forever(
+            "controller",
+            controller_tasks::run(
+                controller.clone(),
+                metadata.clone(),
+                identity.cluster_id.clone(),
+                Reachability::new(groups.clone(), session.clone()),
+            ),
+        );
         let steps = Arc::new(Steps::default());
         let reserved = Arc::new(ReservedSpace::default());
         let members = Arc::new(QuorumMembers {
@@ -196,13 +203,13 @@ impl Node {
                 steps: steps.clone(),
                 reserved: reserved.clone(),
             };
-            tasks.spawn(membership.run());
+            tasks.forever("membership", membership.run());
             let preferred = Preferred {
                 metadata: metadata.clone(),
                 groups: groups.clone(),
                 session: session.clone(),
             };
-            tasks.spawn(preferred.run());
+            tasks.forever("preferred-leader", preferred.run());
         }
         let registration = Arc::new(Registration::new(
             identity,
@@ -231,7 +238,10 @@ impl Node {
         } = security;
         authorizer.load(metadata.watch());
         let freshness = Freshness::new(&config);
-        tasks.spawn(freshness.clone().run(controllers.clone(), metadata.clone()));
+        tasks.spawn(
+            "acl-freshness",
+            freshness.clone().run(controllers.clone(), metadata.clone()),
+        );
         let acls = metadata.current().acls().len();
         if acls > 0 && !config.has_authorizer() {
             tracing::warn!(
@@ -254,7 +264,7 @@ impl Node {
             controller.clone(),
         );
         control.serve_audit(Arc::downgrade(&audit_log));
-        tasks.spawn(audit_log.clone().run());
+        tasks.spawn("security-audit", audit_log.clone().run());
         let coordinators = Coordinators::new(
             topics.clone(),
             metadata.clone(),
@@ -290,7 +300,7 @@ impl Node {
                 groups: groups.clone(),
                 replica: identity.replica_id(),
             };
-            tasks.spawn(removal.run(images));
+            tasks.spawn("group-removal", removal.run(images));
             let reconciler = Reconciler {
                 reconciled,
                 controllers: controllers.clone(),
@@ -301,7 +311,7 @@ impl Node {
                 replica: identity.replica_id(),
             };
             let (first, served) = oneshot::channel();
-            tasks.spawn(reconciler.run(first));
+            tasks.forever("reconciler", reconciler.run(first));
             served.await.map_err(|_| StartError::Metadata)?;
             let leaderships = Leaderships {
                 metadata: metadata.clone(),
@@ -312,10 +322,16 @@ impl Node {
                 steps,
                 reporting: Default::default(),
             };
-            tasks.spawn(leaderships.run());
-            tasks.spawn(share_groups.clone().resume_dead_letters());
-            tasks.spawn(transactions.clone().run());
-            tasks.spawn(transactions.clone().abort_orphans());
+            tasks.forever("leader-monitor", leaderships.run());
+            tasks.forever(
+                "share-dead-letters",
+                share_groups.clone().resume_dead_letters(),
+            );
+            tasks.forever("transactions", transactions.clone().run());
+            tasks.forever(
+                "orphaned-transactions",
+                transactions.clone().abort_orphans(),
+            );
             let moves = Arc::new(Moves {
                 metadata: metadata.clone(),
                 groups: groups.clone(),
@@ -325,22 +341,25 @@ impl Node {
                 copying: Default::default(),
                 waiting: Default::default(),
             });
-            tasks.spawn(moves.run());
+            tasks.forever("partition-migration", moves.run());
             let reporter = UsageReporter {
                 metadata: metadata.clone(),
                 groups: groups.clone(),
                 controllers: controllers.clone(),
                 reserved,
             };
-            tasks.spawn(reporter.run());
+            tasks.forever("disk-usage", reporter.run());
             let fenced = Fenced {
                 metadata: metadata.clone(),
                 groups: groups.clone(),
                 controllers: controllers.clone(),
             };
-            tasks.spawn(fenced.run());
+            tasks.forever("fenced-takeover", fenced.run());
             registration.ready(&controllers).await;
-            tasks.spawn(registration.clone().keep_alive(controllers.clone()));
+            tasks.forever(
+                "heartbeats",
+                registration.clone().keep_alive(controllers.clone()),
+            );
             if groups.is_clustered() {
                 let monitor = SessionMonitor {
                     metadata: metadata.clone(),
@@ -348,7 +367,7 @@ impl Node {
                     controllers: controllers.clone(),
                     session: session.clone(),
                 };
-                tasks.spawn(monitor.run());
+                tasks.forever("session-monitor", monitor.run());
             }
         }
 
@@ -453,7 +472,7 @@ async fn start_metadata(
     groups: &Groups,
     identity: &Identity,
     clock: Clock,
-    tasks: &mut JoinSet<()>,
+    tasks: &mut Tasks,
 ) -> Result<Arc<Metadata>, StartError> {
     let alone = !is_clustered(&config);
     let replica = identity.replica_id();
@@ -475,12 +494,12 @@ async fn start_metadata(
     let metadata = Arc::new(metadata);
     let (caught_up, reached) = oneshot::channel();
     let follower = metadata.clone();
-    tasks.spawn(async move {
+    tasks.forever("metadata-follower", async move {
         if let Err(error) = follower.follow(caught_up).await {
             // Going on with metadata that can't be read would be guessing.
             tracing::error!(%error, "stopping: failed to read the metadata log. If a file is corrupt or missing, check the \
                 data directory with `ottla doctor`");
-            std::process::exit(1);
+            supervisor::exit_immediately();
         }
     });
     reached.await.map_err(|_| StartError::Metadata)?;

@@ -1,5 +1,6 @@
 //! Runs tiered storage on threads of its own, because hashing an upload would delay requests.
 
+use ottla_base::supervisor;
 use ottla_node::tiering::Tiering;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::limits::REMOTE_MEMORY_DIVISOR;
@@ -61,15 +62,16 @@ impl Running {
         let handle = runtime
             .as_ref()
             .map_or_else(Handle::current, |runtime| runtime.handle().clone());
-        let task = handle.spawn(tiering.start(bucket, handle.clone(), stopping));
+        let task = handle.spawn(supervisor::task(
+            "tiering",
+            tiering.start(bucket, handle.clone(), stopping),
+        ));
         Running { task, runtime }
     }
 
     /// Waits for the end that `stopping` has requested.
     pub async fn stopped(&mut self) {
-        if (&mut self.task).await.is_err() {
-            tracing::error!("tiered storage did not stop cleanly");
-        }
+        let _ = (&mut self.task).await;
     }
 }
 

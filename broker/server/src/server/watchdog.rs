@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_proto::limits::DISK_SHUTDOWN_MS;
 use ottla_raft::DiskHealth;
 
@@ -14,19 +15,10 @@ pub fn start(disk: Arc<DiskHealth>) {
             "exiting without a clean shutdown because the disk does not respond; the next start recovers as after a \
              crash"
         );
-        exit_immediately();
+        supervisor::exit_immediately();
     };
     let thread = std::thread::Builder::new().name("disk-watchdog".into());
     if let Err(error) = thread.spawn(watch) {
         tracing::warn!(%error, "failed to start the shutdown watchdog");
     }
-}
-
-#[allow(
-    unsafe_code,
-    reason = "RocksDB's exit handler joins its blocked threads"
-)]
-fn exit_immediately() {
-    // SAFETY: `_exit` has no preconditions.
-    unsafe { nix::libc::_exit(1) }
 }

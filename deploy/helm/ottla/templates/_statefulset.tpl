@@ -113,6 +113,7 @@ spec:
         periodSeconds: 5
         timeoutSeconds: 3
         failureThreshold: {{ div (add (int .Values.startup.limitSeconds) 4) 5 }}
+      # Also fails once a member is offline after a storage failure. The minute until the restart lets a scrape see why.
       livenessProbe:
         httpGet: { path: /health/live, port: metrics }
         periodSeconds: 10

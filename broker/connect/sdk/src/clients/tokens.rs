@@ -7,6 +7,7 @@ use std::io;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_security::sasl;
 
 use super::certificates::lock;
@@ -40,13 +41,13 @@ impl Tokens {
         if !state.is_started {
             let (tokens, source) = (Arc::downgrade(self), self.source.clone());
             let thread = std::thread::Builder::new().name("oauth-tokens".into());
-            thread.spawn(move || {
+            thread.spawn(supervisor::thread(move || {
                 let mut runtime = tokio::runtime::Builder::new_current_thread();
                 match runtime.enable_all().build() {
                     Ok(runtime) => runtime.block_on(refresh(&tokens, &source)),
                     Err(error) => tracing::error!("cannot fetch OAUTHBEARER tokens: {error}"),
                 }
-            })?;
+            }))?;
             state.is_started = true;
         }
         if let Some((token, extensions)) = &state.token {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_connect::config::tables::rest::ALLOW_UNAUTHENTICATED;
 use ottla_connect::config::{Props, files};
@@ -145,12 +146,12 @@ impl Role {
         let (stop, told) = mpsc::channel();
         let (end, ended) = mpsc::channel();
         let thread = std::thread::Builder::new().name("connect".into());
-        let spawned = thread.spawn(move || {
+        let spawned = thread.spawn(supervisor::thread(move || {
             // It is dropped however the thread ends.
             let _end: Sender<()> = end;
             run(&props, &hooks, &runtime, &told);
             runtime.shutdown_background();
-        });
+        }));
         spawned.map_err(|e| format!("failed to start a thread for connectors: {e}"))?;
         Ok(Running { stop, ended })
     }

@@ -11,6 +11,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use axum::routing::get;
 use bytes::Bytes;
+use ottla_base::supervisor;
 use ottla_base::time::now_ms;
 use ottla_connect::cluster::configs::Target;
 use ottla_security::http::{Bounds, Client, Policy, Service};
@@ -77,13 +78,13 @@ pub fn service(
         logged: Mutex::default(),
     });
     let reviewed = server.clone();
-    runtime.spawn(async move {
+    runtime.spawn(supervisor::forever("http-source-review", async move {
         loop {
             sleep(REVIEW_EVERY).await;
             reviewed.sources.review().await;
             (reviewed.metrics).retain(|name| reviewed.sources.configured(name).is_some());
         }
-    });
+    }));
     let router = Router::new().route("/health", get(health));
     Service::unguarded(router.fallback(handle).with_state(server), policy).with_http2()
 }

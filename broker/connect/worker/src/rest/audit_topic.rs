@@ -3,6 +3,7 @@
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
+use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_connect::config::tables::rest::AUDIT_TOPIC;
 use ottla_connect_sdk::base::error::WorkerError;
@@ -72,7 +73,7 @@ impl AuditTopic {
         };
         let ((stop, stopped), (done, flushed)) = (mpsc::channel(), mpsc::channel());
         let thread = std::thread::Builder::new().name("security-audit".into());
-        let spawned = thread.spawn(move || delivery.run(&stopped, &done));
+        let spawned = thread.spawn(supervisor::thread(move || delivery.run(&stopped, &done)));
         spawned.map_err(|e| WorkerError::Other(format!("failed to start a thread: {e}")))?;
         Ok(Some(AuditTopic { stop, flushed }))
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_client::scram_users::BrokerLogins;
 use ottla_connect::cluster::configs::Target;
 use ottla_connect::config::Props;
@@ -162,7 +163,10 @@ impl Listening {
         let serve = |what: &str, listeners: Vec<Bound>, service: Service| {
             for (url, listener) in listeners {
                 tracing::info!("{what} at {url}");
-                runtime.spawn(listener.serve(service.clone()));
+                runtime.spawn(supervisor::forever(
+                    "connect-listener",
+                    listener.serve(service.clone()),
+                ));
             }
         };
         if let Some((listeners, policy)) = self.ingest {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 pub use ottla_base::metric_text::{begin, label};
+use ottla_base::supervisor;
 use ottla_connect_sdk::base::job::SqlCounts;
 
 use crate::runtime::herder::{Info, TaskInfo};
@@ -112,6 +113,9 @@ pub(crate) fn text(connectors: &[Info]) -> String {
     let name = "kafka_connect_connect_worker_metrics_connector_count";
     begin(&mut text, name, "gauge");
     let _ = writeln!(text, "{name} {count}");
+    let name = supervisor::PANICS_METRIC;
+    begin(&mut text, name, "counter");
+    let _ = writeln!(text, "{name} {}", supervisor::panics());
     let name = "ottla_connect_tasks";
     begin(&mut text, name, "gauge");
     for connector in connectors {

@@ -39,6 +39,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use ottla_base::supervisor;
 use ottla_log::{StateKey, Store, StoreError};
 use ottla_proto::config::{Cleaner as Settings, Compaction};
 use ottla_proto::limits::{CLEANER_DAMAGE_RETRY_MS, CLEANER_RETRY_MS, CLEANER_THREADS};
@@ -146,9 +147,7 @@ impl Cleaner {
         self.shared.stop.stop();
         let next = || self.shared.threads.lock().expect("never poisoned").pop();
         while let Some(thread) = next() {
-            if thread.join().is_err() {
-                tracing::error!("a compaction thread panicked");
-            }
+            let _ = thread.join();
         }
     }
 }
@@ -170,7 +169,7 @@ impl Shared {
         for number in threads.len() as u32..self.settings().threads.max(1) {
             let shared = self.clone();
             let builder = std::thread::Builder::new().name(format!("log-cleaner-{number}"));
-            threads.push(builder.spawn(move || shared.run(number))?);
+            threads.push(builder.spawn(supervisor::thread(move || shared.run(number)))?);
             if number + 1 == CLEANER_THREADS {
                 tracing::warn!("log.cleaner.threads has reached its limit of {CLEANER_THREADS}");
             }

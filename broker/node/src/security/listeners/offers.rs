@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_peer::{GrpcTransport, PeerServer};
 use ottla_proto::config::{HostPort, SecurityProtocol, ServerConfig};
@@ -56,12 +57,9 @@ pub async fn offer_connections(
             running.entry(node).or_insert_with(|| {
                 let (transport, server) = (transport.clone(), server.clone());
                 let mut task = JoinSet::new();
-                task.spawn(keep_offering(
-                    transport,
-                    server,
-                    node,
-                    address.clone(),
-                    stopped.clone(),
+                task.spawn(supervisor::forever(
+                    "connection-offer",
+                    keep_offering(transport, server, node, address.clone(), stopped.clone()),
                 ));
                 (address, task)
             });

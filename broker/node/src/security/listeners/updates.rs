@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
+use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_proto::config::ServerConfig;
 use ottla_security::SettingsError;
@@ -115,7 +116,7 @@ impl SecuredListeners {
             }
         }
         let listeners = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(supervisor::task("listener-updates", async move {
             let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
             loop {
                 let is_failing = all.iter().any(|stores| stores.failure.is_some());
@@ -137,7 +138,7 @@ impl SecuredListeners {
                 wanted = metadata.config();
                 all = update(&listeners, all, wanted.clone()).await;
             }
-        });
+        }));
         Ok(())
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_coordinator::share::Archiving;
 use ottla_proto::limits::{DEAD_LETTER_RETRY_FIRST_MS, DEAD_LETTER_RETRY_MAX_MS};
@@ -35,13 +36,13 @@ impl SharePartition {
         }
         inner.archiver = Archiver::Running;
         let (partition, mut stored) = (self.clone(), self.stored.subscribe());
-        tokio::spawn(async move {
+        tokio::spawn(supervisor::task("share-archiver", async move {
             tokio::select! {
                 biased;
                 _ = stored.wait_for(|stored| stored.is_closed) => {}
                 () = partition.archive() => {}
             }
-        });
+        }));
     }
 
     async fn archive(&self) {

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use ottla_base::supervisor;
 use ottla_coordinator::Partition;
 use ottla_proto::limits::SHARE_TURN_MS;
 use tokio::sync::{Notify, watch};
@@ -122,7 +123,7 @@ impl ShareGroups {
         });
         partitions.insert(key, partition.clone());
         self.metrics.partitions.set(partitions.len() as f64);
-        tokio::spawn(partition.clone().run());
+        tokio::spawn(supervisor::task("share-partition", partition.clone().run()));
         Some(Hold { partition, wake })
     }
 }

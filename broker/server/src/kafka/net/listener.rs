@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_base::supervisor;
 use ottla_node::security::listeners::{PeerAccess, SecuredListeners};
 use ottla_peer::PeerServer;
 use ottla_proto::config::{Connections, ServerConfig};
@@ -144,7 +145,10 @@ impl Network {
                 stopped: stopped.clone(),
             };
             for socket in bound.sockets {
-                accepting.spawn(listener.clone().accept(socket));
+                accepting.spawn(supervisor::task(
+                    "listener",
+                    listener.clone().accept(socket),
+                ));
             }
         }
         Network {

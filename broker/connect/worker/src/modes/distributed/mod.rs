@@ -28,6 +28,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use ottla_base::supervisor;
 use ottla_connect::cluster::Unit;
 use ottla_connect::cluster::configs::{
     self, TASKS_MAX, Target, connector_entry, restart_entry, target_entry, task_entries,
@@ -197,7 +198,7 @@ impl Distributed {
         let said = States::new(producer.clone(), states.name.clone(), runtime.clone());
         let runner = Runner::new(worker.clone(), shared.clone(), said, id.clone());
         let thread = std::thread::Builder::new().name("runner".into());
-        let thread = thread.spawn(move || runner.run(&told));
+        let thread = thread.spawn(supervisor::thread(move || runner.run(&told)));
         threads.push(
             thread.map_err(|e| WorkerError::Other(format!("failed to start a thread: {e}")))?,
         );
@@ -226,7 +227,7 @@ impl Distributed {
         };
         let (stop, stopped) = watch::channel(false);
         let member = Member::new(keys, shared.clone(), store.clone(), orders.clone(), stopped);
-        let member = runtime.spawn(member.run());
+        let member = runtime.spawn(supervisor::task("connect-member", member.run()));
         Ok(Distributed {
             worker,
             shared,
@@ -447,10 +448,8 @@ impl Herder for Distributed {
             .lock()
             .expect("no panic while it is held")
             .take();
-        if let Some(member) = member
-            && self.runtime.block_on(member).is_err()
-        {
-            tracing::error!("the group membership task panicked");
+        if let Some(member) = member {
+            let _ = self.runtime.block_on(member);
         }
         self.orders
             .lock()
@@ -459,9 +458,7 @@ impl Herder for Distributed {
         self.stop_reading.store(true, Ordering::Relaxed);
         let threads = std::mem::take(&mut *self.threads.lock().expect("no panic while it is held"));
         for thread in threads {
-            if thread.join().is_err() {
-                tracing::error!("a worker thread panicked");
-            }
+            let _ = thread.join();
         }
     }
 }

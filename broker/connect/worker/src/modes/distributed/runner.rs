@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::shared::Shared;
 use super::states::States;
-use crate::runtime::task::{self, Control, Counts, State, Task};
+use crate::runtime::task::{self, Control, Counts, State, Task, catching};
 use crate::runtime::worker::Worker;
 
 /// Between two looks at what tasks say of themselves.
@@ -203,7 +203,9 @@ impl Runner {
             unreachable!("only tasks are started")
         };
         tracing::info!("task {unit} starts");
-        let spec = self.worker.spec(name, *index, &config, paused);
+        // This thread is supervised, and one connector's configuration must not stop the worker.
+        let spec = catching(|| self.worker.spec(name, *index, &config, paused));
+        let spec = spec.unwrap_or_else(|panic| Err(panic.into()));
         let task = spec.map(Task::start).map_err(|error| {
             let error = error.to_string();
             let error = secrets::hide(&error);

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_connect::cluster::Entry;
 use ottla_connect_sdk::clients::client::{Admin, Client, Consumer, KafkaConfig, Producer};
@@ -316,7 +317,7 @@ pub fn follow(
     };
     let thread = std::thread::Builder::new().name(format!("follow-{topic}"));
     thread
-        .spawn(body)
+        .spawn(supervisor::thread(body))
         .map_err(|e| format!("failed to start a thread: {e}"))
 }
 
