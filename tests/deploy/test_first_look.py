@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from harness import tools
+from panics import panics_among
 
 # Both scripts listen on the command line's default ports.
 pytestmark = pytest.mark.xdist_group("default-ports")
@@ -53,6 +54,7 @@ def running(target: str, directory: Path) -> Iterator[str]:
         seen += output.read()
         limit.cancel()
     assert run.wait() == 0, seen
+    assert not panics_among(seen.splitlines())
 
 
 def shell(command: str, directory: Path) -> subprocess.CompletedProcess[str]:

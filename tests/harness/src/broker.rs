@@ -547,6 +547,7 @@ impl Drop for Broker {
             self.folder.disable_cleanup(true);
             eprintln!("its folder is kept: {}", self.folder.path().display());
         }
+        crate::process::assert_no_panic(&self.log());
     }
 }
 

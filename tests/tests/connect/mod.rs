@@ -32,7 +32,7 @@ mod opensearch;
 mod parquet;
 mod positions;
 pub mod postgres;
-pub(crate) mod published;
+mod published;
 pub mod receiver;
 pub mod recovery;
 mod released;

@@ -1,10 +1,11 @@
 //! Worker and connector files of the kinds that Kafka Connect's users have: with stray keys, old keys, comments,
 //! other encodings and environment variables.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use ottla_tests::broker::{Broker, binary, free_address};
+use ottla_tests::process::ServerProcess;
 use ottla_tests::{installed, within};
 use serde_json::{Value, json};
 
@@ -274,15 +275,6 @@ async fn old_worker_keys_and_other_vendors_http_sinks_run() {
     .await;
 }
 
-pub(crate) struct KillOnDrop(pub Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_distributed_worker_starts_from_the_environment_alone() {
     within(120, "a worker without a file", async {
@@ -305,10 +297,9 @@ async fn a_distributed_worker_starts_from_the_environment_alone() {
             command.env(format!("{topic}_STORAGE_TOPIC"), topic);
             command.env(format!("CONNECT_{topic}_STORAGE_REPLICATION_FACTOR"), "1");
         }
-        let worker = command.stdin(Stdio::null()).spawn();
-        let mut worker = KillOnDrop(worker.expect("the worker starts"));
+        let mut worker = ServerProcess::spawn(&mut command);
         while http(rest, "GET", "/connectors", b"") != Some((200, b"[]".to_vec())) {
-            assert_eq!(worker.0.try_wait().expect("our own child"), None);
+            assert_eq!(worker.child.try_wait().expect("our own child"), None);
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     })

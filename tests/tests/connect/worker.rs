@@ -176,5 +176,6 @@ impl Drop for Worker {
         if std::thread::panicking() {
             eprintln!("--- the worker's log\n{}", last_lines(&self.log(), 60));
         }
+        ottla_tests::process::assert_no_panic(&self.log());
     }
 }

@@ -1,9 +1,16 @@
 //! Oversized and corrupt requests and records.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use ottla_tests::broker::free_address;
 use ottla_tests::client::Connection;
+use ottla_tests::http;
+use ottla_tests::prometheus::Scrape;
 use ottla_tests::random::Random;
 
-use super::support::{COMPACT, TOPIC, create_topic, expand, lines, produce, records, start};
+use super::support::{
+    COMPACT, Rest, TOPIC, create_topic, expand, lines, prepare, produce, records, start,
+};
 use super::{mirror, rest};
 
 #[tokio::test]
@@ -126,5 +133,24 @@ async fn mutated_records_and_requests_cause_no_server_error() {
         produce(&[broker.address], records(&mutated)).await;
     }
     rest.script("GET /subjects/absent/versions -> !40401").await;
-    assert!(!broker.log().contains("panicked"));
+}
+
+/// prost-reflect panics on this schema.
+#[tokio::test]
+async fn a_panic_in_a_request_is_logged_and_counted_and_fails_the_test() {
+    let (mut broker, metrics) = (prepare(), free_address());
+    broker.set("ottla.metrics.listener", &metrics.to_string());
+    let rest = Rest::on(&mut broker, "");
+    rest.restart(&mut broker).await;
+    let schema = r#"syntax = "proto3"; package google.protobuf; option java_package = 1; message FileOptions { int32 java_package = 1; }"#;
+    rest.script(&format!(
+        r#"POST /subjects/a/versions {{<{schema}>, "schemaType": "PROTOBUF"}} -> !42201 compiler failed
+        POST /subjects/a/versions {{<"int">}} -> {{"id": 1}}"#
+    ))
+    .await;
+    let scrape = Scrape::parse(&http::get(metrics, "/metrics").await.unwrap().body).unwrap();
+    assert_eq!(scrape.value("ottla_panics_total", &[]), 1.0);
+    let failure = catch_unwind(AssertUnwindSafe(|| drop(broker))).unwrap_err();
+    let failure = failure.downcast::<String>().unwrap();
+    assert!(failure.contains("prost-reflect"), "{failure}");
 }

@@ -3,16 +3,16 @@
 mod endpoints;
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use ottla_tests::broker::{Broker, binary, free_address};
 use ottla_tests::cluster::wait_for;
+use ottla_tests::process::ServerProcess;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::scene::{Api, Kafka, START_MS, Scene, config};
-use crate::connect::published::KillOnDrop;
 use crate::connect::rest::call;
 use crate::connect::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
 use crate::connect::worker::Worker;
@@ -161,7 +161,7 @@ async fn ask_console(scene: &Scene, path: &str, body: Value) -> Vec<Value> {
     console.args(["console", &format!("--listen={address}")]);
     console.arg(format!("--bootstrap-server={}", scene.broker.address));
     console.arg(format!("--connect-url=http://{}", scene.worker.rest));
-    let _console = KillOnDrop(console.stdout(Stdio::null()).spawn().unwrap());
+    let _console = ServerProcess::spawn(&mut console);
     let connect = async || {
         tokio::net::TcpStream::connect(address)
             .await

@@ -49,6 +49,7 @@ export async function responds(url: string, headers = {}): Promise<boolean> {
 
 export class Server {
   process?: ChildProcess
+  private earlierPanics: string[] = []
 
   constructor(
     readonly logFile: string,
@@ -66,8 +67,15 @@ export class Server {
     return readFileSync(this.logFile, 'utf8')
   }
 
+  /** The log lines that report a panic, from all runs. */
+  panics(): string[] {
+    const lines = this.process ? this.log().split('\n') : []
+    return [...this.earlierPanics, ...lines.filter((line) => line.includes('panicked at'))]
+  }
+
   /** Starts the server, also after `stop`, and waits until it is ready. */
   async start(): Promise<void> {
+    this.earlierPanics = this.panics()
     const log = openSync(this.logFile, 'w')
     // setpriv ends the server if the test runner is killed.
     this.process = spawn('setpriv', ['--pdeathsig=KILL', OTTLA, ...this.args], {

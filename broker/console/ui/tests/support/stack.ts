@@ -62,7 +62,7 @@ export class Stack {
 
   constructor(private readonly options: StackOptions = {}) {}
 
-  /** Starts the servers, runs `body`, and removes everything. */
+  /** Starts the servers, runs `body`, and removes everything. Fails if a server has panicked. */
   async run(body: (stack: Stack) => Promise<void>): Promise<void> {
     try {
       await this.startBrokers()
@@ -75,6 +75,8 @@ export class Stack {
       this.console = server
       this.url = url
       await body(this)
+      const panics = this.servers.flatMap((server) => server.panics())
+      if (panics.length > 0) throw new Error(`a server panicked:\n${panics.join('\n')}`)
     } finally {
       await Promise.all(this.servers.map((server) => server.stop()))
       rmSync(this.directory, { recursive: true })

@@ -1,19 +1,19 @@
 //! The CLI and the console act with their user's rights, and protected topics can be exported on purpose.
 
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use ottla_tests::broker::{binary, free_address};
 use ottla_tests::cluster::wait_for;
 use ottla_tests::http::{self, Answer};
+use ottla_tests::process::ServerProcess;
 use ottla_tests::security::{ADMIN, Security, password};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::{CANARY, Site, service, with, worker};
-use crate::connect::published::KillOnDrop;
 use crate::connect::scripted::serve;
 use crate::connect::search::wait_until;
 
@@ -134,17 +134,15 @@ async fn the_console_has_the_rights_of_the_user_who_signed_in() {
     let trust = ["connect", "registry"].map(|service| {
         format!("{service}.ssl.truststore.type=PEM\n{service}.ssl.truststore.location={ca}\n")
     });
-    let console = Command::new(binary())
+    let mut console = Command::new(binary());
+    console
         .args(["console", &format!("--listen={address}")])
         .arg(format!("--bootstrap-server={}", site.broker.address))
         .args(["--command-config", &site.security.java_properties(ADMIN)])
         .args(["--config", &site.security.write("console", trust.concat())])
         .arg(format!("--connect-url=https://{rest}"))
-        .arg(format!("--registry-url=https://{registry}"))
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn();
-    let _console = KillOnDrop(console.unwrap());
+        .arg(format!("--registry-url=https://{registry}"));
+    let _console = ServerProcess::spawn(&mut console);
     let sign_in = async |user: &str| {
         let form = json!({"username": user, "password": password(user)}).to_string();
         let attempt = async || {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use ottla_tests::broker::free_address;
 use ottla_tests::cluster::wait_for;
+use ottla_tests::process::ServerProcess;
 use serde_json::{Value, json};
 
 use super::{Case, backtest, fixture, scene, statement};
-use crate::connect::published::KillOnDrop;
 use crate::connect::scripted::{Request, serve};
 use crate::sql::job::scene::{START_MS, Scene, config};
 
@@ -228,7 +228,7 @@ async fn real_kserve_gives_the_scores_of_the_file() {
         .arg(format!("{tests}/models/serve.py"))
         .arg(fixture("lightgbm-zeros.model"));
     server.args([address.ip().to_string(), address.port().to_string()]);
-    let _server = KillOnDrop(server.spawn().unwrap());
+    let _server = ServerProcess::spawn(&mut server);
     wait_for("KServe", async || {
         std::net::TcpStream::connect(address).map_err(|e| e.to_string())
     })
