@@ -14,6 +14,8 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
+use kafka_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
+use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
     ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, TopicName,
@@ -147,37 +149,103 @@ fn shares(metadata: &MetadataResponse) -> BTreeMap<NodeId, Share> {
 #[derive(Default)]
 struct Cluster {
     metadata: MetadataResponse,
-    /// Those of a partition's replicas that go once its move is done.
-    leaving: BTreeMap<(TopicName, i32), Vec<BrokerId>>,
+    moves: BTreeMap<(TopicName, i32), OngoingPartitionReassignment>,
     /// Why moves are blocked, one reason per line.
     blocked: StrBytes,
 }
 
-/// Partitions of these brokers for whose replicas there are too few takers, and the most replicas that one has.
+/// A partition with a replica on one of the brokers that are drained.
+struct Held<'a> {
+    topic: &'a str,
+    state: &'a MetadataResponsePartition,
+    moving: Option<&'a OngoingPartitionReassignment>,
+}
+
+impl Held<'_> {
+    fn name(&self) -> String {
+        format!("{}:{}", safe(self.topic), self.state.partition_index)
+    }
+
+    /// Its replicas without those that its move adds, or those that it removes.
+    fn replicas_without(
+        &self,
+        changed: fn(&OngoingPartitionReassignment) -> &[BrokerId],
+    ) -> Vec<BrokerId> {
+        let mut replicas = self.state.replica_nodes.clone();
+        replicas.retain(|id| !self.moving.is_some_and(|m| changed(m).contains(id)));
+        replicas
+    }
+}
+
+impl Cluster {
+    fn held_by(&self, brokers: &[NodeId]) -> Vec<Held<'_>> {
+        let mut held = Vec::new();
+        for topic in &self.metadata.topics {
+            for state in &topic.partitions {
+                if state.replica_nodes.iter().any(|id| brokers.contains(&id.0)) {
+                    let name = topic.name.clone().unwrap_or_default();
+                    held.push(Held {
+                        topic: topic.name.as_ref().map_or("", |name| name.as_str()),
+                        state,
+                        moving: self.moves.get(&(name, state.partition_index)),
+                    });
+                }
+            }
+        }
+        held
+    }
+
+    fn is_running(&self, id: NodeId) -> bool {
+        self.metadata.brokers.iter().any(|b| b.node_id.0 == id)
+    }
+}
+
+/// Partitions of these brokers for whose replicas there are too few takers: how many, and the replica count and name of
+/// the one with the most replicas.
 fn stuck(
     cluster: &Cluster,
     brokers: &[NodeId],
     takers: &BTreeSet<BrokerId>,
-) -> Option<(usize, usize)> {
+) -> Option<(usize, usize, String)> {
     let mut stuck = Vec::new();
-    for topic in &cluster.metadata.topics {
-        for partition in &topic.partitions {
-            let place = (
-                topic.name.clone().unwrap_or_default(),
-                partition.partition_index,
-            );
-            let mut replicas = partition.replica_nodes.clone();
-            if let Some(leaving) = cluster.leaving.get(&place) {
-                replicas.retain(|id| !leaving.contains(id));
-            }
-            let homeless = replicas.iter().filter(|id| brokers.contains(&id.0)).count();
-            let free = takers.iter().filter(|id| !replicas.contains(id)).count();
-            if homeless > free {
-                stuck.push(replicas.len());
-            }
+    for held in cluster.held_by(brokers) {
+        let replicas = held.replicas_without(|m| &m.removing_replicas);
+        let homeless = replicas.iter().filter(|id| brokers.contains(&id.0)).count();
+        let free = takers.iter().filter(|id| !replicas.contains(id)).count();
+        if homeless > free {
+            stuck.push((replicas.len(), held));
         }
     }
-    Some((stuck.len(), *stuck.iter().max()?))
+    let (replicas, held) = stuck.iter().max_by_key(|(replicas, _)| *replicas)?;
+    Some((stuck.len(), *replicas, held.name()))
+}
+
+/// Whether these brokers lead a partition that one of the takers can lead.
+fn can_transfer(cluster: &Cluster, brokers: &[NodeId], takers: &BTreeSet<BrokerId>) -> bool {
+    cluster.held_by(brokers).iter().any(|Held { state, .. }| {
+        brokers.contains(&state.leader_id.0) && state.isr_nodes.iter().any(|id| takers.contains(id))
+    })
+}
+
+/// Describes the partitions of these brokers that cannot change their replicas because too few of them are running.
+fn without_majority(cluster: &Cluster, brokers: &[NodeId]) -> Option<String> {
+    let (mut partitions, mut offline) = (Vec::new(), BTreeSet::new());
+    for held in cluster.held_by(brokers) {
+        let voters = held.replicas_without(|m| &m.adding_replicas);
+        let ids = voters.iter().map(|id| id.0);
+        let stopped: Vec<_> = ids.filter(|id| !cluster.is_running(*id)).collect();
+        if stopped.len() * 2 >= voters.len() {
+            partitions.push(held);
+            offline.extend(stopped);
+        }
+    }
+    let example = partitions.first()?.name();
+    Some(format!(
+        "{} partitions cannot move without {}: a majority of their replicas must run ({example} is one of them). \
+         Start the brokers, or see docs/operate/recover.md",
+        partitions.len(),
+        names(&Vec::from_iter(offline))
+    ))
 }
 
 /// Brokers other than these, but for those that say that they are drained or cordoned.
@@ -224,19 +292,17 @@ fn drain(
     if all_or_nothing {
         let cluster = cluster(client)?;
         let takers = takers(client, &cluster.metadata, brokers);
-        if let Some((count, replicas)) = stuck(&cluster, brokers, &takers) {
+        if let Some((count, replicas, example)) = stuck(&cluster, brokers, &takers) {
             eprintln!(
-                "ottla: {count} partitions have {replicas} replicas, and without {} there are not as many brokers \
-                 that take some. Nothing was changed",
+                "ottla: {count} partitions have {replicas} replicas ({example} is one of them), and without {} there \
+                 are not as many brokers that take some. Nothing was changed",
                 names(brokers)
             );
             return Ok(ExitCode::FAILURE);
         }
     }
     // All of them at once: what leaves one must not go to another.
-    for broker in brokers {
-        set_drain(client, *broker, Some("true"))?;
-    }
+    let mut unregistered = mark(client, brokers, "true")?;
     if !wait {
         return Ok(ExitCode::SUCCESS);
     }
@@ -244,6 +310,10 @@ fn drain(
     let mut told_blocked = BTreeSet::new();
     loop {
         let cluster = cluster_with_retries(client)?;
+        // A broker that has started meanwhile would receive replicas.
+        let started = unregistered.extract_if(.., |id| cluster.is_running(*id));
+        let started: Vec<_> = started.collect();
+        unregistered.extend(mark(client, &started, "true")?);
         let shares = shares(&cluster.metadata);
         let share = |id: &NodeId| shares.get(id).copied().unwrap_or_default();
         for broker in brokers {
@@ -260,23 +330,21 @@ fn drain(
             println!("{} {be} empty: {they} may stop", names(brokers));
             return Ok(ExitCode::SUCCESS);
         }
-        for line in cluster.blocked.lines() {
+        let offline = without_majority(&cluster, brokers);
+        for line in cluster.blocked.lines().chain(offline.as_deref()) {
             // The sizes after the colon change all the time.
             if told_blocked.insert(line.split(':').next().map(str::to_owned)) {
                 note(line);
             }
         }
-        if brokers.iter().all(|id| share(id).led == 0)
-            && let Some((count, replicas)) = stuck(
-                &cluster,
-                brokers,
-                &takers(client, &cluster.metadata, brokers),
-            )
+        let takers = takers(client, &cluster.metadata, brokers);
+        if !can_transfer(&cluster, brokers, &takers)
+            && let Some((count, replicas, example)) = stuck(&cluster, brokers, &takers)
         {
             eprintln!(
-                "ottla: {count} partitions stay: they have {replicas} replicas, and there are not as many other \
-                 brokers that take some (those that are drained or cordoned do not). Start another one, or undrain \
-                 one: what is marked stays so, and is emptied then"
+                "ottla: {count} partitions stay: they have {replicas} replicas ({example} is one of them), and there \
+                 are not as many other brokers that take some (those that are drained or cordoned do not). Start \
+                 another one, or undrain one: what is marked stays so, and is emptied then"
             );
             return Ok(ExitCode::FAILURE);
         }
@@ -293,21 +361,36 @@ fn names(brokers: &[NodeId]) -> String {
 }
 
 fn undrain(client: &AdminClient, brokers: &[NodeId]) -> Result<ExitCode> {
-    for broker in brokers {
-        // Its server.properties may say that it is to be drained.
-        set_drain(client, *broker, Some("false"))?;
-    }
+    // Its server.properties may say that it is to be drained.
+    mark(client, brokers, "false")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Sets [`DRAIN`] of each broker. Returns those that are not registered, which have no configs to set. The controller
+/// gives them no replicas, and moves away any that they have.
+fn mark(client: &AdminClient, brokers: &[NodeId], value: &'static str) -> Result<Vec<NodeId>> {
+    use ResponseError::{BrokerNotAvailable, InvalidRequest};
+    let mut unregistered = Vec::new();
+    for broker in brokers {
+        match set_drain(client, *broker, Some(value)) {
+            Err(error) if matches!(error.code(), Some(InvalidRequest | BrokerNotAvailable)) => {
+                eprintln!("broker {broker} is not registered");
+                unregistered.push(*broker);
+            }
+            marked => marked?,
+        }
+    }
+    Ok(unregistered)
 }
 
 fn forget(client: &AdminClient, brokers: &[NodeId]) -> Result<ExitCode> {
     let mut told = false;
     let metadata = loop {
-        let metadata = cluster_with_retries(client)?.metadata;
-        let runs = |id: &NodeId| metadata.brokers.iter().any(|b| b.node_id.0 == *id);
+        let cluster = cluster_with_retries(client)?;
+        let runs = |id: &NodeId| cluster.is_running(*id);
         let running: Vec<_> = brokers.iter().copied().filter(runs).collect();
         if running.is_empty() {
-            break metadata;
+            break cluster.metadata;
         }
         if !told {
             eprintln!("waiting until {} stopped", names(&running));
@@ -377,7 +460,7 @@ fn add_moves(client: &AdminClient, cluster: &mut Cluster) -> Result<()> {
     for topic in answer.topics {
         for partition in topic.partitions {
             let name = (topic.name.clone(), partition.partition_index);
-            cluster.leaving.insert(name, partition.removing_replicas);
+            cluster.moves.insert(name, partition);
         }
     }
     Ok(())
@@ -409,7 +492,7 @@ fn set_drain(client: &AdminClient, broker: NodeId, value: Option<&'static str>) 
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::metadata_response::{
-        MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+        MetadataResponseBroker, MetadataResponseTopic,
     };
 
     use super::*;
@@ -421,6 +504,7 @@ mod tests {
                 .with_partition_index(index)
                 .with_leader_id(BrokerId(replicas[0]))
                 .with_replica_nodes(replicas.iter().map(|id| BrokerId(*id)).collect())
+                .with_isr_nodes(replicas.iter().map(|id| BrokerId(*id)).collect())
         });
         let topic = MetadataResponseTopic::default().with_partitions(partitions.collect());
         let metadata = MetadataResponse::default()
@@ -450,6 +534,7 @@ mod tests {
                 brokers,
                 &takers.iter().copied().map(BrokerId).collect(),
             )
+            .map(|(count, replicas, _)| (count, replicas))
         };
         let two = cluster(4, &[&[1, 2, 3], &[1]]);
         assert_eq!(stuck(&two, &[1], &[2, 3]), Some((1, 3)));
@@ -465,7 +550,27 @@ mod tests {
         let mut moving = cluster(4, &[&[1, 4, 3, 2]]);
         assert_eq!(stuck(&moving, &[1], &[2, 3, 4]), Some((1, 4)));
         let place = (TopicName::default(), 0);
-        moving.leaving.insert(place, vec![BrokerId(2)]);
+        let reassignment =
+            OngoingPartitionReassignment::default().with_removing_replicas(vec![BrokerId(2)]);
+        moving.moves.insert(place, reassignment);
         assert_eq!(stuck(&moving, &[1], &[2, 3, 4]), None);
+    }
+
+    #[test]
+    fn a_drain_waits_only_for_leaderships_that_can_move() {
+        let takers = BTreeSet::from([BrokerId(3)]);
+        assert!(can_transfer(&cluster(3, &[&[1, 2, 3]]), &[1, 2], &takers));
+        let alone = cluster(3, &[&[1], &[1, 2], &[3, 1]]);
+        assert!(!can_transfer(&alone, &[1, 2], &takers));
+    }
+
+    #[test]
+    fn partitions_without_a_majority_are_named() {
+        // Brokers 4 to 6 are offline.
+        let cluster = cluster(3, &[&[1, 2, 4], &[1, 5, 6], &[4]]);
+        assert_eq!(without_majority(&cluster, &[2]), None);
+        let message = without_majority(&cluster, &[1, 4]).unwrap();
+        let expected = "2 partitions cannot move without brokers 4, 5, 6:";
+        assert!(message.starts_with(expected), "{message}");
     }
 }

@@ -41,6 +41,19 @@ def test_a_move_is_checked_before_it_starts(ottla: Ottla, admin: AdminClient, to
     assert replicas(admin, topic) == before
 
 
+def test_a_broker_that_never_registered_is_empty(ottla: Ottla) -> None:
+    drained = ottla.run("broker", "drain", 98, 99, "--all-or-nothing")
+    assert "brokers 98, 99 are empty" in drained.stdout and "broker 99 is not registered" in drained.stderr
+    ottla("broker", "undrain", 98, 99)
+    assert "broker 99 is forgotten" in ottla("broker", "forget", 98, 99)
+
+
+def test_a_drain_says_why_it_cannot_finish(three_brokers: tuple[Cluster, Ottla]) -> None:
+    _, ottla = three_brokers
+    # No other broker can take over the leaderships either.
+    assert "replicated:" in ottla.fails(1, "broker", "drain", 1, 2, 3)
+
+
 def test_replicas_move_and_keep_their_records(three_brokers: tuple[Cluster, Ottla]) -> None:
     cluster, ottla = three_brokers
     admin = AdminClient(LIBRDKAFKA | {"bootstrap.servers": cluster.bootstrap})
