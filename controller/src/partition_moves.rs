@@ -3,9 +3,11 @@
 //! A copy of the partition is made in a group of the wanted members, under a partition id of its own. Its leader says
 //! when it is complete; then one record puts it in the partition's place. Until then the move may end, or begin anew with
 //! another copy: what is said of the former one comes to nothing, because no id is given out twice.
-use ottla_proto::ids::{GroupId, NodeId, PartitionId};
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId, PartitionId};
 use ottla_proto::limits::LEADER_EPOCHS_PER_GROUP;
-use ottla_proto::metadata::{Image, MetadataRecord, Partition, partition_move, records};
+use ottla_proto::metadata::{Group, Image, MetadataRecord, Partition, partition_move, records};
 
 use crate::empty_groups::CopyTargets;
 use crate::placement::Placer;
@@ -18,14 +20,26 @@ pub(crate) struct PartitionMoves<'a> {
     pub placer: Placer,
     /// Also of the moves that this request begins. These groups stay where the partitions were sent.
     pub targets: CopyTargets,
+    /// The groups that this request moves as a whole.
+    pub moved: BTreeSet<GroupId>,
+    by_members: BTreeMap<&'a [NodeId], Vec<&'a Group>>,
+    /// The targets that get a pinned partition.
+    pinned_targets: BTreeSet<GroupId>,
     next_partition_id: u64,
     records: Vec<MetadataRecord>,
 }
 
 impl<'a> PartitionMoves<'a> {
     pub fn new(image: &'a Image) -> Self {
+        let mut by_members: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for group in image.groups().filter(|group| group.id != METADATA_GROUP) {
+            by_members.entry(&*group.members).or_default().push(group);
+        }
         PartitionMoves {
             image,
+            by_members,
+            moved: BTreeSet::new(),
+            pinned_targets: BTreeSet::new(),
             placer: Placer::new(image),
             targets: CopyTargets::new(image),
             next_partition_id: image.next_partition_id().0,
@@ -33,30 +47,46 @@ impl<'a> PartitionMoves<'a> {
         }
     }
 
-    /// Sends a partition to a group of these members, unless it is there or on its way.
+    /// The manual or the standard groups that had exactly these members before the request.
+    pub fn groups_on(&self, members: &[NodeId], by_hand: bool) -> Vec<&'a Group> {
+        let groups = self.by_members.get(members).into_iter().flatten().copied();
+        groups.filter(|group| group.by_hand == by_hand).collect()
+    }
+
+    /// A standard group of these members that stays where it is.
+    fn standard_group(&self, members: &[NodeId]) -> Option<GroupId> {
+        let groups = self.groups_on(members, false).into_iter();
+        let staying = groups.filter(|group| {
+            !group.is_moving() && !self.moved.contains(&group.id) && !self.image.is_lost(group)
+        });
+        Some(staying.min_by_key(|group| group.partitions)?.id)
+    }
+
+    /// Copies a partition to a group of these members, unless it is on its way there. Returns the id of the copy.
     pub fn begin(
         &mut self,
         name: &str,
         index: i32,
         replicas: &[NodeId],
-    ) -> Result<(), ReassignError> {
+        is_pinned: bool,
+    ) -> Result<PartitionId, ReassignError> {
         let (image, partition) = (self.image, self.partition(name, index));
         let members = |group: GroupId| &*image.group(group).expect("it has partitions").members;
-        if members(partition.group) == replicas {
-            self.end(name, index);
-            return Ok(());
-        }
         let on_its_way = image.partition_move(partition.id);
-        if on_its_way.is_some_and(|to| members(to.group) == replicas) {
-            return Ok(());
+        if let Some(to) = on_its_way.filter(|to| members(to.group) == replicas) {
+            return Ok(to.id);
         }
         // One step for this move, and one for the elections of each of the two groups.
         let term = image.group(partition.group).map_or(0, |g| g.leader_epoch);
         if partition.epoch_base.saturating_add(term) > i32::MAX - 3 * LEADER_EPOCHS_PER_GROUP {
             return Err(AssignmentError::NoEpochsLeft(index).into());
         }
-        let group = self.placer.place_on(replicas, true)?;
+        let group = match self.standard_group(replicas) {
+            Some(group) if !is_pinned => group,
+            _ => self.placer.place_on(replicas, true)?,
+        };
         self.targets.insert(group);
+        self.pinned_targets.extend(is_pinned.then_some(group));
         let id = PartitionId(self.next_partition_id);
         self.next_partition_id += 1;
         self.records.push(record(
@@ -64,7 +94,7 @@ impl<'a> PartitionMoves<'a> {
             &partition,
             to_copy(image, &partition, id, group),
         ));
-        Ok(())
+        Ok(id)
     }
 
     /// Whether there was a move to end.
@@ -82,9 +112,14 @@ impl<'a> PartitionMoves<'a> {
         *partition.expect("callers have found it")
     }
 
-    /// New groups first: the others name them.
+    /// New groups first: the others name them. One that gets no pinned partition is a standard group.
     pub fn into_records(self) -> Vec<MetadataRecord> {
         let mut records = self.placer.into_new_groups();
+        for record in &mut records {
+            if let MetadataRecord::Group(group) = record {
+                group.by_hand = self.pinned_targets.contains(&GroupId(group.group_id));
+            }
+        }
         records.extend(self.records);
         records
     }

@@ -18,6 +18,9 @@ use crate::placement::PlacementError;
 
 /// Partitions that an error names, at most.
 const NAMED: usize = 10;
+/// Once this many manual groups, or standard groups, have the same members, a request adds no further one and copies the
+/// partitions instead. Otherwise reassigning every new topic would add groups without end.
+const SAME_MEMBERS_GROUPS: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlterReassignments {
@@ -147,7 +150,8 @@ impl Moves<'_> {
             };
             return wanted.iter().map(one).collect();
         }
-        if names_all && wanted.values().any(|to| *to == Some(&*group.members)) {
+        let keeps = wanted.values().any(|to| *to == Some(&*group.members));
+        if names_all && keeps && self.pins(group, &group.members) {
             self.pin(group);
         }
         let one = |(key, replicas): (&(&'r str, i32), &Option<&[NodeId]>)| {
@@ -161,10 +165,18 @@ impl Moves<'_> {
         wanted.iter().map(one).collect()
     }
 
-    /// Whether a standard group must not become a manual group of these replicas, because an existing one can take its
-    /// partitions. Otherwise reassigning every new topic would add groups without end.
+    /// Whether sending a partition of the group to these replicas pins it.
+    fn pins(&self, group: &Group, replicas: &[NodeId]) -> bool {
+        !changes_only_factor(group.home(), replicas)
+    }
+
+    /// Whether a standard group must not move to these replicas, because an existing one can take its partitions.
     fn would_duplicate(&self, group: &Group, replicas: &[NodeId]) -> bool {
-        !group.by_hand && self.single.placer.prefers_existing(replicas)
+        match self.pins(group, replicas) {
+            _ if group.by_hand => false,
+            true => self.single.placer.prefers_existing(replicas),
+            false => self.single.groups_on(replicas, false).len() >= SAME_MEMBERS_GROUPS,
+        }
     }
 
     /// Marks a standard group as manual because all partitions that it keeps were assigned to its members.
@@ -200,10 +212,14 @@ impl Moves<'_> {
         (name, index): (&str, i32),
         replicas: &[NodeId],
     ) -> Result<(), ReassignError> {
-        if *group.members != *replicas {
-            self.check(group, index, replicas)?;
+        if *group.members == *replicas {
+            self.single.end(name, index);
+            return Ok(());
         }
-        self.single.begin(name, index, replicas)
+        self.check(group, index, replicas)?;
+        let is_pinned = group.by_hand || self.pins(group, replicas);
+        self.single.begin(name, index, replicas, is_pinned)?;
+        Ok(())
     }
 
     /// All partitions of the group.
@@ -218,23 +234,31 @@ impl Moves<'_> {
         if group.leader_epoch <= 0 {
             return Err(ReassignError::NeverLed);
         }
-        let admitted = self.single.placer.admit_move(group, replicas);
-        admitted.map_err(ReassignError::TooManyGroups)?;
+        let by_hand = group.by_hand || self.pins(group, replicas);
+        if by_hand {
+            let admitted = self.single.placer.admit_move(group, replicas);
+            admitted.map_err(ReassignError::TooManyGroups)?;
+        }
+        self.single.moved.insert(group.id);
         for (name, index) in wanted.keys() {
             self.single.end(name, *index);
         }
         self.records
-            .push(record(group, replicas, group.home(), true));
+            .push(record(group, replicas, group.home(), by_hand));
         Ok(())
     }
 
-    /// A move of the whole group.
+    /// A move of the whole group. One that the controller began can be cancelled for any of its partitions, because nobody
+    /// asked for the others to move.
     fn cancel(&mut self, group: &Group, wanted: &Wanted) -> Result<(), ReassignError> {
         let cancelled = wanted.iter().filter(|(_, replicas)| replicas.is_none());
-        let cancelled = cancelled.map(|(key, _)| (*key, None)).collect();
-        self.check_all_named(group, &cancelled)?;
+        let cancelled: Wanted = cancelled.map(|(key, _)| (*key, None)).collect();
+        let is_automatic = !group.by_hand && group.former.len() == group.members.len();
+        if !is_automatic || cancelled.len() < wanted.len() {
+            self.check_all_named(group, &cancelled)?;
+        }
         self.records
-            .push(record(group, &group.former, &group.former, true));
+            .push(record(group, &group.former, &group.former, group.by_hand));
         Ok(())
     }
 
@@ -258,6 +282,14 @@ impl Moves<'_> {
         }
         Err(ReassignError::Shared(names.join(", ")))
     }
+}
+
+/// Whether `after` only adds replicas to `before`, or only leaves some out.
+fn changes_only_factor(before: &[NodeId], after: &[NodeId]) -> bool {
+    let is_within = |few: &[NodeId], many: &[NodeId]| {
+        few.len() < many.len() && few.iter().all(|id| many.contains(id))
+    };
+    is_within(before, after) || is_within(after, before)
 }
 
 /// A move of the group to these members, which a person chose or not. A move among the same replicas, to another order, is none.

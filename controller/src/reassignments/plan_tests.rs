@@ -83,10 +83,71 @@ fn reassigning_every_new_topic_reuses_the_groups() {
     let mut cluster = ClusterImage::with_brokers(3);
     for number in 0..20 {
         let name = format!("t{number}");
-        cluster.create(&name, 1, 1);
+        cluster.create(&name, 1, 3);
         assert_eq!(execute(&mut cluster, &name, &[vec![1, 2, 3]]), []);
     }
     assert_eq!(cluster.image().groups().filter(|g| g.by_hand).count(), 1);
+}
+
+#[test]
+fn raising_the_factor_of_every_new_topic_reuses_the_groups() {
+    let mut cluster = ClusterImage::with_brokers(3);
+    for number in 0..20 {
+        let name = format!("t{number}");
+        cluster.create(&name, 1, 1);
+        settle(&mut cluster);
+        assert_eq!(cluster.reassign(&name, [vec![1, 2, 3]]), [Ok(())]);
+        cluster.finish_copies();
+    }
+    let image = cluster.image();
+    let replicated = image.groups().filter(|g| g.members.len() == 3);
+    assert_eq!(replicated.count(), SAME_MEMBERS_GROUPS);
+    assert!(!image.groups().any(|g| g.by_hand));
+}
+
+#[test]
+fn a_changed_replication_factor_pins_nothing() {
+    // With a second topic in the group, the partitions are copied.
+    for is_shared in [false, true] {
+        let mut cluster = ClusterImage::with_brokers(1);
+        cluster.create("a", 4, 1);
+        if is_shared {
+            cluster.create("b", 1, 1);
+        }
+        (2..=3).for_each(|id| cluster.add_broker(id, None));
+        settle(&mut cluster);
+        let results = cluster.reassign("a", vec![vec![1, 2, 3]; 4]);
+        assert!(results.iter().all(Result::is_ok));
+        assert_eq!(cluster.image().moves().count() > 0, is_shared);
+        cluster.finish_copies();
+        settle(&mut cluster);
+        assert_eq!(cluster.replicas("a"), [[1, 2, 3]; 4]);
+        assert!(!cluster.image().groups().any(|g| g.by_hand));
+    }
+}
+
+#[test]
+fn an_automatic_move_is_cancelled_for_one_topic_and_pins_nothing() {
+    let mut cluster = ClusterImage::with_brokers(3);
+    cluster.create("a", 6, 3);
+    cluster.create("b", 6, 3);
+    settle(&mut cluster);
+    let before = cluster.replicas("b");
+    cluster.add_broker(4, None);
+    assert_ne!(balance(&mut cluster, &[]), []);
+    let moving = list(&cluster.image(), None);
+    let of_a = moving.iter().filter(|each| each.topic == "a");
+    let cancelled = of_a.map(|each| (each.index, None)).collect();
+    let request = AlterReassignments {
+        topics: [("a".to_owned(), cancelled)].into(),
+        allow_factor_change: true,
+    };
+    let reply = cluster.apply(decide(&cluster.image(), &request));
+    assert!(reply.len() < moving.len() && reply.iter().all(|(_, _, result)| result.is_ok()));
+    settle(&mut cluster);
+    assert_eq!(cluster.replicas("b"), before);
+    assert!(!cluster.image().groups().any(|g| g.by_hand));
+    assert!(balance_fully(&mut cluster, &[]) > 0);
 }
 
 #[test]

@@ -34,6 +34,13 @@ pub struct Move {
     pub new_replicas: Vec<i32>,
 }
 
+impl Move {
+    /// The balancer may move such a partition on as soon as it has its new number of replicas.
+    fn changes_factor(&self) -> bool {
+        self.current_replicas.len() != self.new_replicas.len()
+    }
+}
+
 #[derive(Debug, Default, Serialize)]
 pub struct Listing {
     pub moves: Vec<Ongoing>,
@@ -280,7 +287,13 @@ pub async fn wait(
     loop {
         let listing = list(cluster).await?;
         let moving = listing.partitions();
-        let is_moving = |m: &&Move| moving.contains(&(m.topic.clone(), m.partition));
+        let resizing = listing.moves.iter();
+        let resizing = resizing.filter(|m| m.adding.len() != m.removing.len());
+        let resizing = BTreeSet::from_iter(resizing.map(|m| (m.topic.clone(), m.partition)));
+        let is_moving = |m: &&Move| match m.changes_factor() {
+            true => resizing.contains(&(m.topic.clone(), m.partition)),
+            false => moving.contains(&(m.topic.clone(), m.partition)),
+        };
         match moves.iter().filter(is_moving).count() {
             0 => break,
             remaining => report(remaining, &listing.warnings),
@@ -299,10 +312,18 @@ pub async fn wait(
 }
 
 async fn unfinished<'a>(cluster: &Cluster, moves: &'a [Move]) -> Result<Option<&'a Move>> {
+    let listing = list(cluster).await?;
+    let leaving = listing.moves.iter();
+    let leaving = BTreeMap::from_iter(leaving.map(|m| ((&m.topic, m.partition), &m.removing)));
     let metadata = cluster.metadata().await?;
     Ok(moves.iter().find(|m| {
+        let leaving = leaving.get(&(&m.topic, m.partition));
+        let stays = |id: &&i32| leaving.is_none_or(|ids| !ids.contains(id));
         let topic = metadata.topics.get(&m.topic);
         let partition = topic.and_then(|topic| topic.partitions.get(m.partition as usize));
-        partition.is_none_or(|partition| partition.replicas != m.new_replicas)
+        partition.is_none_or(|partition| match m.changes_factor() {
+            true => partition.replicas.iter().filter(stays).count() != m.new_replicas.len(),
+            false => partition.replicas != m.new_replicas,
+        })
     }))
 }
