@@ -6,7 +6,8 @@ use ottla_proto::limits::{
     PARTITIONS_PER_BROKER, PARTITIONS_PER_CLUSTER, PARTITIONS_PER_REQUEST,
     PARTITIONS_PER_SMALL_CLUSTER, PARTITIONS_PER_TOPIC,
 };
-use ottla_proto::metadata::{Image, MetadataRecord, Topic};
+use ottla_proto::metadata::records::PinState;
+use ottla_proto::metadata::{Image, MetadataRecord, Topic, pin_records};
 use thiserror::Error;
 
 use crate::Decision;
@@ -128,12 +129,17 @@ impl Growth<'_> {
                 return Err(error);
             }
         };
+        let mut ids = Vec::new();
         for (index, group) in (current..).zip(groups) {
             let index = i32::try_from(index).expect("bounded per topic");
-            let id = self.image.next_partition_id().0 + self.partitions as u64;
+            let id = PartitionId(self.image.next_partition_id().0 + self.partitions as u64);
             self.partitions += 1;
             self.records
-                .push(partition_record(topic.id, index, PartitionId(id), group));
+                .push(partition_record(topic.id, index, id, group));
+            ids.push(id);
+        }
+        if request.assignments.is_some() && self.image.stores_pins() {
+            self.records.extend(pin_records(PinState::Pinned, ids));
         }
         Ok(())
     }

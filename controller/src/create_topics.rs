@@ -9,7 +9,7 @@ use ottla_proto::limits::{
 };
 use ottla_proto::metadata::{
     CLUSTER_METADATA_TOPIC, ConfigMap, Image, MetadataRecord, OTTLA_VERSION,
-    TIERED_STORAGE_VERSION, records,
+    TIERED_STORAGE_VERSION, pin_records, records,
 };
 use thiserror::Error;
 use uuid::Uuid;
@@ -243,7 +243,13 @@ impl<'a> Creation<'a> {
             .insert(topic_name::normalized(&topic.name), &topic.name);
         self.partitions += layout.groups.len();
         let topic_id = new_topic_id();
+        let first = self.next_partition_id;
         self.push_records(&topic.name, topic_id, &layout.groups);
+        if !topic.assignments.is_empty() && self.image.stores_pins() {
+            let ids = (first..self.next_partition_id).map(PartitionId);
+            self.records
+                .extend(pin_records(records::PinState::Pinned, ids));
+        }
         let set = |(key, value): (&String, &String)| {
             config_record(
                 records::ConfigResource::Topic,

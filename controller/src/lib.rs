@@ -6,7 +6,7 @@
 //! Only [`Controller`] appends records, to a [`MetadataLog`], one decision at a time.
 //!
 //! One file per operation: [`create_topics`], [`create_partitions`], [`delete_topics`],
-//! [`alter_configs`], [`elect_leaders`], [`reassignments`], [`balance`], [`producer_ids`], [`brokers`], [`leaders`], [`features`], [`bootstrap`].
+//! [`alter_configs`], [`elect_leaders`], [`reassignments`], [`pins`], [`balance`], [`producer_ids`], [`brokers`], [`leaders`], [`features`], [`bootstrap`].
 //! `placement.rs` chooses replication groups for new partitions, `empty_groups.rs` removes unused ones,
 //! `racks.rs` rates their spread over racks, `topic_name.rs` knows what a topic may be called,
 //! `sessions.rs` which brokers are alive, [`space`] which moves fit their destinations.
@@ -38,6 +38,7 @@ mod log;
 mod memory_log;
 mod metadata_progress;
 mod partition_moves;
+pub mod pins;
 mod placement;
 pub mod producer_ids;
 mod quorum;

@@ -5,10 +5,12 @@
 //! is copied to another group (`partition_moves.rs`). The record of a group's move says who the members are to be, who they were ([`Group::former`]) and who else may still vote
 //! ([`Group::leaving`]); the group's leader brings the voters there, and once it says that they are
 //! (`leaders.rs`), the move is done. Until then it can be cancelled, which is a move back.
+//!
+//! A request pins its partitions, unless it only adds or removes replicas (`pins.rs`).
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_proto::ids::{GroupId, NodeId};
-use ottla_proto::metadata::{Group, Image, MetadataRecord, Partition, records};
+use ottla_proto::ids::{GroupId, NodeId, PartitionId};
+use ottla_proto::metadata::{Group, Image, MetadataRecord, Partition, pin_records, records};
 use thiserror::Error;
 
 use crate::Decision;
@@ -20,7 +22,7 @@ use crate::placement::PlacementError;
 const NAMED: usize = 10;
 /// Once this many manual groups, or standard groups, have the same members, a request adds no further one and copies the
 /// partitions instead. Otherwise reassigning every new topic would add groups without end.
-const SAME_MEMBERS_GROUPS: usize = 8;
+pub(crate) const SAME_MEMBERS_GROUPS: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlterReassignments {
@@ -74,11 +76,20 @@ pub enum ReassignError {
 type Wanted<'a> = BTreeMap<(&'a str, i32), Option<&'a [NodeId]>>;
 
 pub fn decide(image: &Image, request: &AlterReassignments) -> Decision<Reply> {
+    decide_pinning(image, request, false)
+}
+
+/// With `pins_all`, a change of the replication factor pins too.
+pub(crate) fn decide_pinning(
+    image: &Image,
+    request: &AlterReassignments,
+    pins_all: bool,
+) -> Decision<Reply> {
     let mut groups: BTreeMap<GroupId, Wanted> = BTreeMap::new();
     let mut places = Vec::new();
     for (name, partitions) in &request.topics {
         for (index, replicas) in partitions {
-            let place = find(image, name, *index);
+            let place = find(image, name, *index).map(|partition| partition.group);
             if let Ok(group) = &place {
                 let wanted = groups.entry(*group).or_default();
                 wanted.insert((name, *index), replicas.as_deref());
@@ -89,7 +100,9 @@ pub fn decide(image: &Image, request: &AlterReassignments) -> Decision<Reply> {
     let mut moves = Moves {
         image,
         allow_factor_change: request.allow_factor_change,
+        pins_all,
         records: Vec::new(),
+        pinned: Vec::new(),
         single: PartitionMoves::new(image),
     };
     let mut decided = BTreeMap::new();
@@ -104,20 +117,30 @@ pub fn decide(image: &Image, request: &AlterReassignments) -> Decision<Reply> {
     let reply = reply.collect();
     let mut records = moves.records;
     records.extend(moves.single.into_records());
+    if image.stores_pins() {
+        records.extend(pin_records(records::PinState::AfterMove, moves.pinned));
+    }
     Decision { records, reply }
 }
 
-fn find(image: &Image, name: &str, index: i32) -> Result<GroupId, ReassignError> {
+pub(crate) fn find<'a>(
+    image: &'a Image,
+    name: &str,
+    index: i32,
+) -> Result<&'a Partition, ReassignError> {
     image.topic(name).ok_or(ReassignError::UnknownTopic)?;
     let partition = image.partition(name, index);
-    Ok(partition.ok_or(ReassignError::UnknownPartition)?.group)
+    partition.ok_or(ReassignError::UnknownPartition)
 }
 
 struct Moves<'a> {
     image: &'a Image,
     allow_factor_change: bool,
+    pins_all: bool,
     /// Of whole groups.
     records: Vec<MetadataRecord>,
+    /// The partitions and copies to pin.
+    pinned: Vec<PartitionId>,
     single: PartitionMoves<'a>,
 }
 
@@ -138,25 +161,27 @@ impl Moves<'_> {
             let result = self.move_to(group, replicas, wanted);
             return wanted.keys().map(|key| (*key, result.clone())).collect();
         }
+        let keeps = wanted.values().any(|to| *to == Some(&*group.members));
+        let pins_in_place = keeps && self.pins(group, &group.members);
+        let may_stay = !pins_in_place || !self.image.stores_pins() || self.admit_pins(group);
         if wanted.values().any(Option::is_none) && !group.former.is_empty() {
             let result = self.cancel(group, wanted);
             let one = |(key, replicas): (&(&'r str, i32), &Option<&[NodeId]>)| {
                 let result = match replicas {
                     None if self.single.end(key.0, key.1) => Ok(()),
                     None => result.clone(),
-                    Some(replicas) => self.move_one(group, *key, replicas),
+                    Some(replicas) => self.move_one(group, *key, replicas, may_stay),
                 };
                 (*key, result)
             };
             return wanted.iter().map(one).collect();
         }
-        let keeps = wanted.values().any(|to| *to == Some(&*group.members));
-        if names_all && keeps && self.pins(group, &group.members) {
-            self.pin(group);
+        if names_all && pins_in_place && !self.image.stores_pins() {
+            self.pin_group(group);
         }
         let one = |(key, replicas): (&(&'r str, i32), &Option<&[NodeId]>)| {
             let result = match replicas {
-                Some(replicas) => self.move_one(group, *key, replicas),
+                Some(replicas) => self.move_one(group, *key, replicas, may_stay),
                 None if self.single.end(key.0, key.1) => Ok(()),
                 None => Err(ReassignError::NotMoving),
             };
@@ -167,7 +192,7 @@ impl Moves<'_> {
 
     /// Whether sending a partition of the group to these replicas pins it.
     fn pins(&self, group: &Group, replicas: &[NodeId]) -> bool {
-        !changes_only_factor(group.home(), replicas)
+        self.pins_all || !changes_only_factor(group.home(), replicas)
     }
 
     /// Whether a standard group must not move to these replicas, because an existing one can take its partitions.
@@ -179,8 +204,16 @@ impl Moves<'_> {
         }
     }
 
-    /// Marks a standard group as manual because all partitions that it keeps were assigned to its members.
-    fn pin(&mut self, group: &Group) {
+    /// Whether partitions can be pinned in this group, which makes it a manual one.
+    fn admit_pins(&mut self, group: &Group) -> bool {
+        let members = &*group.members;
+        group.by_hand
+            || (self.single.groups_on(members, true).len() < SAME_MEMBERS_GROUPS
+                && self.single.placer.admit_move(group, members).is_ok())
+    }
+
+    /// Where only groups have pins: marks a standard group because all partitions that it keeps were assigned to its members.
+    fn pin_group(&mut self, group: &Group) {
         let members = &*group.members;
         if !group.by_hand
             && !self.would_duplicate(group, members)
@@ -211,14 +244,18 @@ impl Moves<'_> {
         group: &Group,
         (name, index): (&str, i32),
         replicas: &[NodeId],
+        may_stay: bool,
     ) -> Result<(), ReassignError> {
-        if *group.members == *replicas {
+        let (partition, pins) = (find(self.image, name, index)?, self.pins(group, replicas));
+        if *group.members == *replicas && may_stay {
             self.single.end(name, index);
+            self.pinned.extend(pins.then_some(partition.id));
             return Ok(());
         }
         self.check(group, index, replicas)?;
-        let is_pinned = group.by_hand || self.pins(group, replicas);
-        self.single.begin(name, index, replicas, is_pinned)?;
+        let is_pinned = pins || self.image.is_pinned(partition);
+        let copy = self.single.begin(name, index, replicas, is_pinned)?;
+        self.pinned.extend(pins.then_some(copy));
         Ok(())
     }
 
@@ -234,15 +271,19 @@ impl Moves<'_> {
         if group.leader_epoch <= 0 {
             return Err(ReassignError::NeverLed);
         }
-        let by_hand = group.by_hand || self.pins(group, replicas);
-        if by_hand {
+        let pins = self.pins(group, replicas);
+        if group.by_hand || pins {
             let admitted = self.single.placer.admit_move(group, replicas);
             admitted.map_err(ReassignError::TooManyGroups)?;
         }
         self.single.moved.insert(group.id);
         for (name, index) in wanted.keys() {
             self.single.end(name, *index);
+            let partition = self.image.partition(name, *index).filter(|_| pins);
+            self.pinned.extend(partition.map(|partition| partition.id));
         }
+        // Where partitions have pins, the mark by itself lasts only as long as the move.
+        let by_hand = group.by_hand || pins || self.image.stores_pins();
         self.records
             .push(record(group, replicas, group.home(), by_hand));
         Ok(())
@@ -266,22 +307,33 @@ impl Moves<'_> {
         if wanted.len() == group.partitions as usize {
             return Ok(());
         }
-        let missing = self.image.topics().flat_map(|topic| {
-            let partitions = (0..).zip(&topic.partitions);
-            let of_group = partitions.filter(|(_, partition)| partition.group == group.id);
-            of_group.map(|(index, _)| (&*topic.name, index))
-        });
-        let mut missing = missing.filter(|partition| !wanted.contains_key(partition));
-        let first = missing.by_ref().take(NAMED);
-        let mut names: Vec<_> = first
-            .map(|(name, index)| format!("{name}-{index}"))
-            .collect();
-        match missing.count() {
-            0 => {}
-            more => names.push(format!("and {more} more")),
-        }
-        Err(ReassignError::Shared(names.join(", ")))
+        let is_named = |name: &str, index| wanted.contains_key(&(name, index));
+        let others = unnamed(self.image, group.id, is_named);
+        others.map_or(Ok(()), |names| Err(ReassignError::Shared(names)))
     }
+}
+
+/// Lists the group's partitions that a request leaves out, if there are any.
+pub(crate) fn unnamed(
+    image: &Image,
+    group: GroupId,
+    is_named: impl Fn(&str, i32) -> bool,
+) -> Option<String> {
+    let all = image.topics().flat_map(|topic| {
+        let partitions = (0..).zip(&topic.partitions);
+        let of_group = partitions.filter(|(_, partition)| partition.group == group);
+        of_group.map(|(index, _)| (&*topic.name, index))
+    });
+    let mut missing = all.filter(|(name, index)| !is_named(name, *index));
+    let first = missing.by_ref().take(NAMED);
+    let mut names: Vec<_> = first
+        .map(|(name, index)| format!("{name}-{index}"))
+        .collect();
+    match missing.count() {
+        0 => {}
+        more => names.push(format!("and {more} more")),
+    }
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
 /// Whether `after` only adds replicas to `before`, or only leaves some out.

@@ -150,12 +150,23 @@ impl ClusterImage {
         name: &str,
         plan: impl IntoIterator<Item = Vec<NodeId>>,
     ) -> Vec<Result<(), ReassignError>> {
+        self.reassign_pinning(name, plan, false)
+    }
+
+    /// With `pins_all`, a change of the replication factor pins too.
+    pub fn reassign_pinning(
+        &mut self,
+        name: &str,
+        plan: impl IntoIterator<Item = Vec<NodeId>>,
+        pins_all: bool,
+    ) -> Vec<Result<(), ReassignError>> {
         let partitions = (0..).zip(plan.into_iter().map(Some)).collect();
         let request = AlterReassignments {
             topics: [(name.to_owned(), partitions)].into(),
             allow_factor_change: true,
         };
-        let reply = self.apply(reassignments::decide(&self.image, &request));
+        let decision = reassignments::decide_pinning(&self.image, &request, pins_all);
+        let reply = self.apply(decision);
         reply.into_iter().map(|(_, _, result)| result).collect()
     }
 
@@ -460,6 +471,13 @@ impl ClusterImage {
             assert_eq!(distinct.len(), group.members.len());
             assert!(group.leaving.iter().all(|id| !distinct.contains(id)));
             assert!(group.leader.is_none_or(|id| group.has_replica(id)));
+            let partitions = image.topics().flat_map(|topic| &topic.partitions);
+            let pinned = partitions.filter(|p| p.group == group.id && image.has_pin(p.id));
+            let pins = image.pin_count(group.id);
+            assert_eq!(pinned.count(), pins as usize);
+            if image.stores_pins() && group.partitions > 0 && group.former.is_empty() {
+                assert_eq!(group.by_hand, pins > 0);
+            }
         }
         let normalized: BTreeSet<_> = image.topics().map(|t| t.name.replace('.', "_")).collect();
         assert_eq!(normalized.len(), image.topic_count());
@@ -469,10 +487,13 @@ impl ClusterImage {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
-    fn any_requests_keep_the_image_whole(steps in prop::collection::vec(step(), 0..80)) {
+    fn any_requests_keep_the_image_whole(steps in prop::collection::vec(step(), 0..80), raised_at in 0usize..60) {
         let mut cluster = ClusterImage::with_brokers(5);
         cluster.raise_level();
-        for step in steps {
+        for (at, step) in steps.into_iter().enumerate() {
+            if at == raised_at {
+                cluster.replay(vec![crate::features::record(OTTLA_VERSION, 3)]);
+            }
             cluster.step(step);
             cluster.check();
         }

@@ -1,14 +1,16 @@
 //! Brokers, topics and partition leaders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{BrokerId, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::metadata_request;
+use ottla_proto::metadata::LIST_PINS_TAG;
 use serde::Serialize;
 
 use crate::{Cluster, Error, Result, check, retry};
@@ -42,6 +44,8 @@ pub struct Topic {
     pub internal: bool,
     /// Ordered by number.
     pub partitions: Vec<Partition>,
+    /// `None` if the broker does not report pins.
+    pub(crate) pinned: Option<BTreeSet<i32>>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -121,7 +125,9 @@ impl Cluster {
         if let Some(names) = &mut topics {
             names.retain(|name| check_topic_name(name).is_ok());
         }
-        let request = metadata_request(topics.as_deref()).with_allow_auto_topic_creation(create);
+        let request = metadata_request(topics.as_deref())
+            .with_allow_auto_topic_creation(create)
+            .with_unknown_tagged_field(LIST_PINS_TAG, Bytes::new());
         retry(|| async { Ok(self.0.metadata(4..=12, &request).await?.0.into()) }).await
     }
 }
@@ -167,7 +173,15 @@ impl From<MetadataResponseTopic> for Topic {
         });
         let mut partitions: Vec<_> = partitions.collect();
         partitions.sort_by_key(|partition| partition.partition);
+        let pinned = topic
+            .unknown_tagged_fields
+            .get(&LIST_PINS_TAG)
+            .map(|bytes| {
+                let (numbers, _) = bytes.as_chunks::<4>();
+                numbers.iter().copied().map(i32::from_be_bytes).collect()
+            });
         Topic {
+            pinned,
             id: Some(topic.topic_id.as_u128()).filter(|id| *id != 0),
             internal: topic.is_internal,
             partitions,

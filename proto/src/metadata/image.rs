@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::records::{Recovery, ScramDecoyKey, SecurityProtocol};
+use super::records::{PinState, Recovery, ScramDecoyKey, SecurityProtocol};
 use super::security::{Acls, ClientQuotas, ScramUsers};
 use super::{SharedMap, Split};
 use crate::ids::{GroupId, LogPosition, METADATA_GROUP, NodeId, PartitionId, replica_id};
@@ -72,7 +72,8 @@ pub struct Group {
     pub in_sync: Arc<[NodeId]>,
     /// Partitions placed in the group.
     pub partitions: u32,
-    /// A person chose the members.
+    /// The balancer must not move the group: it holds a pinned partition, is meant for such partitions, or moves at an
+    /// operator's request.
     pub by_hand: bool,
     /// Where in the group's log the membership stands that its last move has led to. A replica that knows a later one
     /// may be a member again, whatever this image says.
@@ -162,6 +163,10 @@ pub struct Image {
     pub(super) copies: SharedMap<PartitionId, PartitionId>,
     /// By topic id and partition index.
     pub(super) recoveries: SharedMap<(Uuid, i32), Arc<[Recovery]>>,
+    /// Of partitions and copies. Unpinned ones have no entry.
+    pub(super) pins: SharedMap<PartitionId, PinState>,
+    /// Of the groups that hold a partition with an entry in `pins`.
+    pub(super) pin_counts: SharedMap<GroupId, u32>,
     pub(super) groups: SharedMap<GroupId, Group>,
     pub(super) replaced: SharedMap<GroupId, Arc<[u64]>>,
     pub(super) splits: SharedMap<GroupId, Split>,
@@ -194,6 +199,8 @@ impl Default for Image {
             moves: SharedMap::default(),
             copies: SharedMap::default(),
             recoveries: SharedMap::default(),
+            pins: SharedMap::default(),
+            pin_counts: SharedMap::default(),
             groups: SharedMap::default(),
             replaced: SharedMap::default(),
             splits: SharedMap::default(),

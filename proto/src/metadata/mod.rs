@@ -10,6 +10,7 @@
 //! - `follower.rs`: the log from where it begins, snapshots among its records.
 //! - `extension.rs`: how the records from `ottla.version` 2 on are stored.
 //! - `disconnects.rs`: orders to end a user's connections.
+//! - `pins.rs`: partitions that the balancer does not move.
 //! - `recoveries.rs`: where the logs of recovered partitions ended.
 //! - `splits.rs`: groups that have been split in two.
 //! - `security.rs`: ACLs, SCRAM credentials and client quotas.
@@ -20,6 +21,7 @@ mod extension;
 mod features;
 mod follower;
 mod image;
+mod pins;
 mod record;
 mod recoveries;
 mod replay;
@@ -38,6 +40,7 @@ pub use image::{
     AUDIT_TOPIC, Broker, CLUSTER_METADATA_TOPIC, ConfigMap, Group, Image, Listener, Partition,
     PartitionHome, QUORUM_RESOURCE, Topic, is_internal_topic,
 };
+pub use pins::{LIST_PINS_TAG, PIN_TAG, PINS_LEVEL, UNPIN_TAG, pin_records};
 pub use record::{DecodeError, MetadataRecord, decode, encode, encoded_len, records};
 pub use replay::{ReplayError, replay_all};
 pub use security::{Acl, Acls, ClientQuotas, QuotaEntity, QuotaName, QuotaValues};

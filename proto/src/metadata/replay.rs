@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::image::{Broker, Group, Image, Listener, Partition, PartitionHome, Topic};
 use super::record::MetadataRecord;
-use super::records::{self, ConfigResource, SecurityProtocol};
+use super::records::{self, ConfigResource, PinState, SecurityProtocol};
 use crate::ids::{GroupId, LogPosition, METADATA_GROUP, METADATA_PARTITION, NodeId, PartitionId};
 
 /// A record that does not fit the image. The log is damaged, or this build is too old for it.
@@ -197,7 +197,8 @@ impl Image {
             by_hand: r.by_hand,
             settled: known.map_or(settled, |g| g.settled.max(settled)),
         };
-        self.groups.insert(id, group);
+        let before = self.groups.insert(id, group);
+        self.update_pins(id, before);
         self.replaced.remove(&id);
         self.next_group_id = self.next_group_id.max(after);
         Ok(())
@@ -264,18 +265,19 @@ impl Image {
         if usize::try_from(r.index) != Ok(topic.partitions.len()) {
             return Err(impossible("partition index", r.index));
         }
-        topic.partitions.push(Partition {
+        let partition = Partition {
             id,
             group,
             epoch_base: r.epoch_base,
-        });
+        };
+        topic.partitions.push(partition);
         let home = PartitionHome {
             topic_id: topic.id,
             index: r.index,
         };
         self.partitions.insert(id, home);
         self.next_partition_id = self.next_partition_id.max(after);
-        self.count_partition(group, 1);
+        self.count_partition(&partition, 1);
         Ok(())
     }
 
@@ -285,13 +287,18 @@ impl Image {
         let to = self.moves.get(&before.id).copied();
         let to = to.filter(|to| (to.id, to.group) == wanted);
         let to = to.ok_or_else(|| missing("copy", wanted.0))?;
+        let is_pinned = self.has_pin(to.id) || self.pins.get(&before.id) == Some(&PinState::Pinned);
         self.end_move(before.id);
         *self.partition_mut(r.topic_id, r.index)? = to;
         let home = self.partitions.remove(&before.id);
         let home = home.expect("both maps of partitions agree");
         self.partitions.insert(to.id, home);
-        self.count_partition(before.group, -1);
-        self.count_partition(to.group, 1);
+        self.count_partition(&before, -1);
+        self.pins.remove(&before.id);
+        if is_pinned {
+            self.pins.insert(to.id, PinState::Pinned);
+        }
+        self.count_partition(&to, 1);
         Ok(())
     }
 
@@ -309,8 +316,11 @@ impl Image {
 
     fn replay_partition_move(&mut self, r: &records::PartitionMove) -> Replayed {
         let from = self.partition_mut(r.topic_id, r.index)?.id;
-        self.end_move(from);
         let (id, group) = (PartitionId(r.partition_id), GroupId(r.group_id));
+        // A copy that starts again in the same group keeps its pin.
+        let earlier = self.moves.get(&from).filter(|to| to.group == group);
+        let is_pinned = earlier.is_some_and(|to| self.has_pin(to.id));
+        self.end_move(from);
         if id == METADATA_PARTITION {
             return Ok(());
         }
@@ -333,20 +343,26 @@ impl Image {
             },
         );
         self.copies.insert(id, from);
+        if is_pinned {
+            self.pins.insert(id, PinState::Pinned);
+        }
         Ok(())
     }
 
     fn end_move(&mut self, from: PartitionId) {
         if let Some(to) = self.moves.remove(&from) {
             self.copies.remove(&to.id);
+            self.pins.remove(&to.id);
         }
     }
 
-    pub(super) fn count_partition(&mut self, group: GroupId, change: i32) {
-        let group = self.groups.get_mut(&group);
+    pub(super) fn count_partition(&mut self, partition: &Partition, change: i32) {
+        let group = self.groups.get_mut(&partition.group);
         let group = group.expect("a partition's group exists as long as the partition");
         let count = group.partitions.checked_add_signed(change);
         group.partitions = count.expect("a group's partitions are counted in and out");
+        let pins = change * i32::from(self.has_pin(partition.id));
+        self.count_pins(partition.group, pins);
     }
 
     fn replay_remove_topic(&mut self, r: &records::RemoveTopic) -> Replayed {
@@ -357,7 +373,8 @@ impl Image {
         for partition in &topic.partitions {
             self.partitions.remove(&partition.id);
             self.end_move(partition.id);
-            self.count_partition(partition.group, -1);
+            self.count_partition(partition, -1);
+            self.pins.remove(&partition.id);
         }
         for index in 0..topic.partitions.len() as i32 {
             self.recoveries.remove(&(id, index));
@@ -411,10 +428,14 @@ impl Image {
 
     fn replay_feature(&mut self, r: &records::Feature) -> Replayed {
         let level = i16::try_from(r.level).ok().filter(|level| *level >= 0);
+        let stored_pins = self.stores_pins();
         match level.ok_or_else(|| impossible("feature level", r.level))? {
             0 => self.features.remove(&r.name),
             level => self.features.insert(r.name.clone(), level),
         };
+        if self.stores_pins() && !stored_pins {
+            self.convert_group_pins();
+        }
         Ok(())
     }
 

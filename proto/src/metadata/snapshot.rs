@@ -32,6 +32,7 @@ pub fn snapshot(image: &Image) -> Vec<MetadataRecord> {
         let (topic, index) = image.partition_by_id(from)?;
         Some(partition_move(topic.id, index, Some(to)))
     }));
+    out.extend(image.all_pin_records());
     out.extend(
         image
             .all_recoveries()

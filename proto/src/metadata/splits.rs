@@ -76,6 +76,7 @@ impl Image {
 
     fn replace_with_children(&mut self, parent: &Group, split: &Split) {
         let replaced = self.replaced.remove(&parent.id);
+        self.pin_counts.remove(&parent.id);
         for id in split.children() {
             let child = Group {
                 id,
@@ -94,7 +95,7 @@ impl Image {
             for partition in &mut Arc::make_mut(&mut topic).partitions {
                 if partition.group == parent.id {
                     partition.group = split.child_of(partition.id);
-                    self.count_partition(partition.group, 1);
+                    self.count_partition(partition, 1);
                 }
             }
             self.topics.insert(topic.name.clone(), topic);

@@ -155,7 +155,7 @@ public final class Calls {
             case "RemoveRaftVoter" -> admin.removeRaftVoter(99, Uuid.randomUuid()).all();
             case "UnregisterBroker" -> admin.unregisterBroker(99).all();
             case "UpdateFeatures" -> admin.updateFeatures(
-                    Map.of("ottla.version", new FeatureUpdate((short) 2, FeatureUpdate.UpgradeType.UPGRADE)),
+                    Map.of("ottla.version", new FeatureUpdate((short) 3, FeatureUpdate.UpgradeType.UPGRADE)),
                     new UpdateFeaturesOptions().validateOnly(true)).all();
             default -> throw new IllegalArgumentException(api);
         };

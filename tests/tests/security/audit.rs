@@ -4,9 +4,13 @@ mod crashes;
 
 use std::net::SocketAddr;
 
+use kafka_protocol::messages::AlterPartitionReassignmentsRequest;
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use ottla_tests::batch::{Batch, read_all};
 use ottla_tests::broker::Broker;
-use ottla_tests::client::{Connection, FetchAsk, Topic, checked, code};
+use ottla_tests::client::{Connection, FetchAsk, Topic, checked, code, text};
 use ottla_tests::cluster::{Cluster, wait_for};
 use ottla_tests::security::{Operation, Resource, Sasl, Security, allowing};
 use ottla_tests::within;
@@ -121,6 +125,31 @@ async fn logins_denials_and_changes_are_recorded_in_a_protected_topic() {
         let data = bob.fetch(FetchAsk::of(TOPIC, CHANGES, 0)).await.unwrap();
         assert!(data.error_code == 0 && data.high_watermark > 0, "{data:?}");
         recorded(address, CHANGES, json!({"api": "CreateAcls"})).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn unpinning_is_authorized_and_recorded_like_a_reassignment() {
+    const UNPIN_TAG: i32 = 20_312;
+    within(TEST_SECONDS, "unpinning", async {
+        let (broker, security) = Broker::start_secured(&[]).await;
+        let mut admin = Connection::open(broker.address).await.unwrap();
+        admin.create_topic(topic("orders")).await.unwrap();
+        let partition = ReassignablePartition::default().with_replicas(Some(Vec::new()));
+        let orders = ReassignableTopic::default()
+            .with_name(text("orders").into())
+            .with_partitions(vec![partition]);
+        let unpin = AlterPartitionReassignmentsRequest::default()
+            .with_topics(vec![orders])
+            .with_unknown_tagged_field(UNPIN_TAG, Default::default());
+        let mut bob = security.connect(broker.address, "bob").await;
+        let refused = bob.call(0, &unpin).await.unwrap();
+        assert_eq!(refused.error_code, code::CLUSTER_AUTHORIZATION_FAILED);
+        admin.call(0, &unpin).await.unwrap();
+        let change = json!({"event": "change", "principal": "User:admin", "resource": "orders",
+            "detail": "unpin partition 0", "outcome": "OK"});
+        recorded(broker.address, CHANGES, change).await;
     })
     .await;
 }

@@ -6,6 +6,7 @@ pub mod configs;
 pub mod features;
 pub mod group_offsets;
 pub mod partitions;
+pub mod pins;
 pub mod quotas;
 pub mod reassignments;
 pub mod transactions;

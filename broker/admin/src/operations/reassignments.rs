@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -10,11 +11,12 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest,
 };
 use ottla_client::Backoff;
+use ottla_proto::metadata::PIN_TAG;
 use serde::Serialize;
 
 use super::configs::{self, Resource};
 use super::partitions::{self, Outcome, Placement};
-use super::{BROKER_TIMEOUT_MS, brokers};
+use super::{BROKER_TIMEOUT_MS, brokers, pins};
 use crate::groups::Selection;
 use crate::metadata::{Metadata, topic_name};
 use crate::offsets::TopicPartition;
@@ -35,6 +37,11 @@ pub struct Move {
 }
 
 impl Move {
+    /// Whether it only pins the partition where it is.
+    pub fn is_in_place(&self) -> bool {
+        self.new_replicas == self.current_replicas
+    }
+
     /// The balancer may move such a partition on as soon as it has its new number of replicas.
     fn changes_factor(&self) -> bool {
         self.current_replicas.len() != self.new_replicas.len()
@@ -99,7 +106,7 @@ impl Listing {
     }
 }
 
-/// Changes nothing. Partitions that already have the target are left out.
+/// Changes nothing. Partitions that already have the target are left out, unless named replicas are to pin them.
 pub async fn plan(
     cluster: &Cluster,
     selections: &[Selection],
@@ -142,9 +149,11 @@ pub async fn plan(
         current_replicas: state.replicas.clone(),
         new_replicas: new_lists[&state.replicas[..]].clone(),
     });
-    Ok(moves
-        .filter(|m| m.new_replicas != m.current_replicas)
-        .collect())
+    let needs_pin = |m: &Move| {
+        matches!(target, Target::Replicas(_))
+            && pins::is_pinned(&metadata, &m.topic, m.partition) == Some(false)
+    };
+    Ok(moves.filter(|m| !m.is_in_place() || needs_pin(m)).collect())
 }
 
 fn checked(metadata: &Metadata, current: &[i32], new: &[i32]) -> Result<Vec<i32>> {
@@ -220,9 +229,27 @@ fn resized(
 
 /// Starts the moves.
 pub async fn start(cluster: &Cluster, moves: &[Move]) -> Result<Outcome> {
+    alter(cluster, "move", None, changes(moves)).await
+}
+
+/// As [`start`], and also pins the partitions that only gain or lose replicas.
+pub async fn start_pinned(cluster: &Cluster, moves: &[Move]) -> Result<Outcome> {
+    let outcome = alter(cluster, "move", Some(PIN_TAG), changes(moves)).await?;
+    let in_place = moves.iter().filter(|m| m.is_in_place());
+    let in_place = Vec::from_iter(in_place.map(|m| (m.topic.clone(), m.partition)));
+    if outcome.errors.is_empty() && !in_place.is_empty() {
+        pins::wait_until_visible(cluster, &in_place, true).await;
+    }
+    Ok(outcome)
+}
+
+/// A topic, a partition, and its new replicas or `None` to cancel.
+type Change<'a> = (&'a str, i32, Option<&'a [i32]>);
+
+fn changes(moves: &[Move]) -> Vec<Change<'_>> {
     let changes = moves.iter();
     let changes = changes.map(|m| (&m.topic[..], m.partition, Some(&m.new_replicas[..])));
-    alter(cluster, "move", changes.collect()).await
+    changes.collect()
 }
 
 /// The reassignments in progress among the selected partitions.
@@ -237,16 +264,19 @@ pub async fn plan_cancel(cluster: &Cluster, selections: &[Selection]) -> Result<
 /// Leaves the partitions on their original replicas.
 pub async fn cancel(cluster: &Cluster, moves: &[Ongoing]) -> Result<Outcome> {
     let changes = moves.iter().map(|m| (&m.topic[..], m.partition, None));
-    alter(cluster, "cancel the move of", changes.collect()).await
+    alter(cluster, "cancel the move of", None, changes.collect()).await
 }
 
-async fn alter(
+pub(super) async fn alter(
     cluster: &Cluster,
     verb: &str,
-    changes: Vec<(&str, i32, Option<&[i32]>)>,
+    tag: Option<i32>,
+    changes: Vec<Change<'_>>,
 ) -> Result<Outcome> {
     let mut request =
         AlterPartitionReassignmentsRequest::default().with_timeout_ms(BROKER_TIMEOUT_MS);
+    let tag = tag.map(|tag| (tag, Bytes::new()));
+    request.unknown_tagged_fields.extend(tag);
     for topic in changes.chunk_by(|a, b| a.0 == b.0) {
         let partitions = topic.iter().map(|(_, number, replicas)| {
             ReassignablePartition::default()

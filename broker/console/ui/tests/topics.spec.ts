@@ -130,6 +130,15 @@ test('configuration and partitions can be changed', async ({ page, stack }) => {
   await screenshot(page, 'topic-partitions')
 })
 
+test('pinned partitions are marked', async ({ page, stack }) => {
+  await stack.cli(['topic', 'create', 'placed', '--partitions', '2'])
+  await stack.cli(['partition', 'move', 'placed:1', '--to', '1', '--yes'])
+  await page.goto('/#/topics/placed/partitions')
+  await expect(page.getByRole('cell', { name: /^(Automatic|Pinned)$/ })).toHaveText(['Automatic', 'Pinned'])
+  await stack.cli(['partition', 'unpin', 'placed', '--yes'])
+  await expect(page.getByRole('columnheader', { name: 'Placement' })).toBeHidden()
+})
+
 test('names in the address stay text', async ({ page }) => {
   for (const name of ['missing', '..', '<img src=x>/a?b#c%']) {
     await page.goto(`/#/topics/${encodeURIComponent(name)}`)

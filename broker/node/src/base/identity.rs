@@ -28,7 +28,7 @@ const FILE: &str = "meta.properties";
 const DRAFT: &str = "meta.properties.tmp";
 /// The data directory formats that this release reads. A new directory has the oldest; [`format_at`] says when it
 /// changes.
-pub const FORMATS: RangeInclusive<u32> = 2..=4;
+pub const FORMATS: RangeInclusive<u32> = 2..=5;
 /// RocksDB's folder within the data folder.
 const DATABASE: &str = "db";
 
@@ -208,7 +208,8 @@ pub fn format_at(level: i16) -> u32 {
     match level {
         0 => 2,
         1 => 3,
-        _ => 4,
+        2 => 4,
+        _ => 5,
     }
 }
 
@@ -508,7 +509,7 @@ mod tests {
             .join("c".into(), vec![], &[], false, String::new())
             .unwrap();
         assert_eq!(Identity::read(path).unwrap().format, format_at(0));
-        for level in [2, 1, 0] {
+        for level in [3, 2, 1, 0] {
             identity.raise_format(format_at(level));
             identity.go_on_after(path, 1).unwrap();
             assert_eq!(Identity::read(path).unwrap(), identity);
@@ -518,7 +519,7 @@ mod tests {
         identity.write(path).unwrap();
         let error = Identity::read(path).unwrap_err().to_string();
         assert!(
-            error.contains("format 5") && error.contains("2 to 4"),
+            error.contains("format 6") && error.contains("2 to 5"),
             "{error}"
         );
     }

@@ -71,6 +71,7 @@ async fn maintain_placement(
     if !groups.is_empty() {
         tracing::info!(groups = groups.len(), "removing empty Raft groups");
     }
+    controller.separate_pinned().await?;
     let now = Instant::now();
     for Replacement { group, from, to } in controller.balance(now).await? {
         tracing::info!(%group, from, to, "reassigning a replica to another broker");

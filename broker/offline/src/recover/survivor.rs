@@ -137,6 +137,7 @@ impl Plan {
             records.push(MetadataRecord::Group(records::Group {
                 group_id: group.id.0,
                 members: vec![only],
+                by_hand: group.by_hand,
                 ..records::Group::default()
             }));
         }

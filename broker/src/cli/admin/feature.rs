@@ -15,7 +15,7 @@ pub enum Command {
     List,
     /// Raise feature levels. Older releases may not start afterwards.
     Upgrade {
-        /// Such as ottla.version=2 [default: every feature but tiered.storage.version to its highest level]
+        /// Such as ottla.version=3 [default: every feature but tiered.storage.version to its highest level]
         #[arg(value_name = "FEATURE=LEVEL", value_parser = level)]
         levels: Vec<(String, i16)>,
         #[command(flatten)]
@@ -26,7 +26,7 @@ pub enum Command {
 fn level(text: &str) -> Result<(String, i16), &'static str> {
     let parts = text.split_once('=');
     let parsed = parts.and_then(|(name, level)| Some((name.to_owned(), level.parse().ok()?)));
-    parsed.ok_or("expected FEATURE=LEVEL, such as ottla.version=2")
+    parsed.ok_or("expected FEATURE=LEVEL, such as ottla.version=3")
 }
 
 pub async fn run(command: Command, context: &Context) -> Result<()> {

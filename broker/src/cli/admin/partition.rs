@@ -3,8 +3,10 @@
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use ottla_admin::groups::Selection;
 use ottla_admin::operations::partitions::{self, Placement};
+use ottla_admin::operations::pins;
 use ottla_admin::operations::reassignments::{self, Ongoing, Target};
 use ottla_admin::{Error, Result};
+use serde::Serialize;
 use serde_json::json;
 
 use super::Context;
@@ -21,6 +23,13 @@ pub enum Command {
     Moves,
     /// Cancel moves. The partitions keep their original replicas.
     Cancel {
+        #[command(flatten)]
+        partitions: Partitions,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Let the balancer move partitions that were placed by hand.
+    Unpin {
         #[command(flatten)]
         partitions: Partitions,
         #[command(flatten)]
@@ -62,6 +71,9 @@ pub struct List {
     /// Only those that have a leader, and a replica that is not in sync. With --offline, both kinds.
     #[arg(long)]
     under_replicated: bool,
+    /// Only those that were placed by hand, which the balancer does not move.
+    #[arg(long)]
+    pinned: bool,
 }
 
 #[derive(Args)]
@@ -69,7 +81,7 @@ pub struct List {
 pub struct Move {
     #[command(flatten)]
     partitions: Partitions,
-    /// The new replicas. The first is the preferred leader.
+    /// The new replicas, to which the partitions are pinned. The first is the preferred leader.
     #[arg(long, group = "target", value_name = "BROKER,...", value_delimiter = ',', value_parser = value_parser!(i32).range(0..))]
     to: Vec<i32>,
     /// Add or remove replicas until there are N. New ones go to unused racks, then to the brokers with the fewest.
@@ -95,6 +107,10 @@ pub async fn run(command: Command, context: &Context) -> Result<()> {
             partitions,
             confirmation,
         } => cancel(partitions.selections(), confirmation, context).await,
+        Command::Unpin {
+            partitions,
+            confirmation,
+        } => unpin(partitions.selections(), confirmation, context).await,
         Command::ElectLeaders(selected) => {
             let outcome =
                 partitions::elect_leaders(&context.cluster, selected.selections()).await?;
@@ -108,8 +124,18 @@ pub async fn run(command: Command, context: &Context) -> Result<()> {
     }
 }
 
+#[derive(Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    placement: Placement,
+    pinned: bool,
+}
+
 async fn list_partitions(options: List, context: &Context) -> Result<()> {
-    let (_, mut placements) = partitions::select(&context.cluster, &options.topics).await?;
+    let (metadata, mut placements) = match options.pinned {
+        true => pins::list(&context.cluster, &options.topics).await?,
+        false => partitions::select(&context.cluster, &options.topics).await?,
+    };
     placements.retain(|Placement { state, .. }| {
         let has_state = match state.leader {
             _ if !options.offline && !options.under_replicated => true,
@@ -118,15 +144,27 @@ async fn list_partitions(options: List, context: &Context) -> Result<()> {
         };
         has_state && options.broker.is_none_or(|id| state.replicas.contains(&id))
     });
-    context.show(&json!({ "partitions": placements }), || {
-        let mut table = Table::new(["topic", "partition", "leader", "replicas", "in-sync"]);
-        for Placement { topic, state } in &placements {
+    let listed = Vec::from_iter(placements.into_iter().map(|placement| Listed {
+        pinned: pins::is_pinned(&metadata, &placement.topic, placement.state.partition)
+            == Some(true),
+        placement,
+    }));
+    context.show(&json!({ "partitions": listed }), || {
+        // Without a pinned partition, the last column stays empty.
+        let (title, unpinned) = match listed.iter().any(|each| each.pinned) {
+            true => ("pinned", "no"),
+            false => ("", ""),
+        };
+        let mut table = Table::new(["topic", "partition", "leader", "replicas", "in-sync", title]);
+        for Listed { placement, pinned } in &listed {
+            let Placement { topic, state } = placement;
             table.row([
                 topic,
                 &state.partition,
                 &optional(state.leader),
                 &list(&state.replicas),
                 &list(&state.in_sync_replicas),
+                &if *pinned { "yes" } else { unpinned },
             ]);
         }
         table.to_string()
@@ -164,14 +202,24 @@ async fn start(options: Move, context: &Context) -> Result<()> {
             "The partitions already have these replicas.".to_owned()
         });
     }
-    let action = format!("move {}", count(moves.len(), "partition"));
+    let is_in_place = moves.iter().all(reassignments::Move::is_in_place);
+    let verb = if is_in_place { "pin" } else { "move" };
+    let action = format!("{verb} {}", count(moves.len(), "partition"));
     if !options
         .confirmation
         .ask(context, &plan, &table.to_string(), &action)?
     {
         return Ok(());
     }
-    let outcome = reassignments::start(cluster, &moves).await?;
+    let outcome = match target {
+        Target::Replicas(_) => reassignments::start_pinned(cluster, &moves).await?,
+        Target::ReplicationFactor(_) => reassignments::start(cluster, &moves).await?,
+    };
+    if is_in_place {
+        return report(context, outcome, |changed| {
+            format!("Pinned {}.", count(changed, "partition"))
+        });
+    }
     if !options.wait || !outcome.errors.is_empty() {
         return report(context, outcome, |changed| {
             let partitions = count(changed, "partition");
@@ -212,6 +260,30 @@ async fn cancel(
     let outcome = reassignments::cancel(&context.cluster, &moves).await?;
     report(context, outcome, |changed| {
         format!("Cancelled {}.", count(changed, "move"))
+    })
+}
+
+async fn unpin(
+    selections: &[Selection],
+    confirmation: Confirmation,
+    context: &Context,
+) -> Result<()> {
+    let (_, placements) = pins::list(&context.cluster, selections).await?;
+    let plan = json!({ "partitions": placements });
+    if placements.is_empty() {
+        return context.show(&plan, || "None of the partitions is pinned.".to_owned());
+    }
+    let mut table = Table::new(["topic", "partition", "replicas"]);
+    for Placement { topic, state } in &placements {
+        table.row([topic, &state.partition, &list(&state.replicas)]);
+    }
+    let action = format!("unpin {}", count(placements.len(), "partition"));
+    if !confirmation.ask(context, &plan, &table.to_string(), &action)? {
+        return Ok(());
+    }
+    let outcome = pins::unpin(&context.cluster, &placements).await?;
+    report(context, outcome, |changed| {
+        format!("Unpinned {}.", count(changed, "partition"))
     })
 }
 

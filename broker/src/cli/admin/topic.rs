@@ -119,7 +119,7 @@ pub async fn run(command: Command, context: &Context) -> Result<()> {
             let problems = checked.problems.as_deref();
             output::warn(&checked.topics.topic.value.warnings);
             context.show(&checked, || {
-                description(&checked.topics.topic, problems, all)
+                description(&checked.topics.topic, &checked.topics.pinned, problems, all)
                     + &tier_table(&checked.topics.tiers)
                     + &appendix(problems, &checked.open_transactions)
             })
@@ -212,6 +212,7 @@ async fn create(options: Create, context: &Context) -> Result<()> {
 
 fn description(
     marked: &Marked<TopicDescription>,
+    pinned: &[i32],
     problems: Option<&[Problem]>,
     all: bool,
 ) -> String {
@@ -224,6 +225,9 @@ fn description(
     }
     fields.row([&"Partitions", &summary.partition_count]);
     fields.row([&"Replicas", &summary.replication_factor]);
+    if !pinned.is_empty() {
+        fields.row([&"Pinned", &output::list(pinned)]);
+    }
     fields.row([&"Records", &optional(summary.records)]);
     fields.row([&"Size", &size(summary.size_bytes)]);
     fields.row([&"State", &state(summary, problems)]);

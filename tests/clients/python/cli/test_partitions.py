@@ -41,6 +41,22 @@ def test_a_move_is_checked_before_it_starts(ottla: Ottla, admin: AdminClient, to
     assert replicas(admin, topic) == before
 
 
+def test_a_partition_is_pinned_in_place_and_unpinned(ottla: Ottla, admin: AdminClient, topic: str) -> None:
+    before = replicas(admin, topic)
+    pin = ("partition", "move", f"{topic}:1", "--to", ",".join(map(str, before[1])), "--yes")
+    assert "Pinned 1 partition" in ottla(*pin)
+    assert "already" in ottla(*pin)
+    assert listed(ottla, topic, "--pinned") == [(topic, 1)]
+    assert [row[-1] for row in rows(ottla("partition", "list", topic))] == ["PINNED", "no", "yes", "no"]
+    assert ["Pinned", "1"] in rows(ottla("topic", "describe", topic))
+    ottla.fails(INVALID, "partition", "unpin", topic)
+    ottla("partition", "unpin", topic, "--dry-run")
+    assert ottla.json("topic", "describe", topic)["pinned"] == [1]
+    assert "Unpinned 1 partition" in ottla("partition", "unpin", topic, "--yes")
+    assert "None" in ottla("partition", "unpin", topic, "--yes")
+    assert listed(ottla, topic, "--pinned") == [] and replicas(admin, topic) == before
+
+
 def test_a_broker_that_never_registered_is_empty(ottla: Ottla) -> None:
     drained = ottla.run("broker", "drain", 98, 99, "--all-or-nothing")
     assert "brokers 98, 99 are empty" in drained.stdout and "broker 99 is not registered" in drained.stderr
@@ -68,6 +84,7 @@ def test_replicas_move_and_keep_their_records(three_brokers: tuple[Cluster, Ottl
     assert "Moved 3 partitions" in ottla(*words, "--yes", "--wait")
     wait_for(lambda: [sorted(each) for each in replicas(admin, "single")] == [[1, 2, 3]] * 3, "three replicas")
     assert [each[:1] for each in replicas(admin, "single")] == before
+    assert listed(ottla, "--pinned") == []
     one = ("partition", "move", "single:1", "--yes", "--wait")
     assert "--replication-factor" in ottla.fails(INVALID, *one, "--to", 2)
     ottla(*one, "--replication-factor", 1)

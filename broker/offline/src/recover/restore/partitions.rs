@@ -26,6 +26,7 @@ struct Source {
 pub struct Split {
     pub id: GroupId,
     pub members: Vec<NodeId>,
+    pub by_hand: bool,
 }
 
 pub struct Placement {
@@ -144,8 +145,13 @@ impl Placement {
         let split = self.splits.entry((former, source.node)).or_insert_with(|| {
             let like = volumes.image.group(former).or(volumes.image.group(home));
             let members = like.expect("a partition's group exists").members.to_vec();
-            Split { id, members }
+            Split {
+                id,
+                members,
+                by_hand: false,
+            }
         });
+        split.by_hand |= volumes.image.group(home).is_some_and(|group| group.by_hand);
         split.id
     }
 }

@@ -169,7 +169,7 @@ fn restored_metadata(
         MetadataRecord::Group(records::Group {
             group_id: split.id.0,
             members: split.members.clone(),
-            by_hand: true,
+            by_hand: split.by_hand,
             ..records::Group::default()
         })
     });
@@ -208,5 +208,9 @@ fn restored_metadata(
             _ => {}
         }
     }
+    let changed = placement.changed.iter();
+    let pinned = changed.filter(|(id, _)| volumes.image.has_pin(**id));
+    let pinned = pinned.map(|(_, place)| place.id);
+    records.extend(metadata::pin_records(records::PinState::Pinned, pinned));
     records
 }

@@ -1,8 +1,7 @@
 //! AlterPartitionReassignments v0 and v1 (KIP-455, KIP-860). Answers once the move has begun;
 //! ListPartitionReassignments tells when it is done.
 //!
-//! A partition's replicas are its group's members, and a group moves as a whole: what names some of its
-//! partitions only, or gives them different replicas, gets INVALID_REPLICA_ASSIGNMENT.
+//! The tagged fields [`PIN_TAG`] and [`UNPIN_TAG`] set and clear pins.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_controller::even_factor_note;
-use ottla_controller::reassignments::{AlterReassignments, Reply};
+use ottla_controller::pins::Reply;
+use ottla_controller::reassignments::{self, AlterReassignments};
+use ottla_proto::metadata::{PIN_TAG, UNPIN_TAG};
 
 use super::RequestContext;
 use super::errors::{NONE, Refusal};
@@ -31,7 +32,18 @@ pub(super) async fn handle(
         topics: wanted(request.topics),
         allow_factor_change,
     };
-    match services.controller.alter_reassignments(&asked).await {
+    let (controller, tags) = (&services.controller, &request.unknown_tagged_fields);
+    let reply = if tags.contains_key(&UNPIN_TAG) {
+        let topics = asked.topics.iter();
+        let named = topics.map(|(name, wanted)| (name.clone(), wanted.keys().copied().collect()));
+        let named = named.collect();
+        controller.unpin(&named).await
+    } else if tags.contains_key(&PIN_TAG) {
+        controller.pin(&asked).await
+    } else {
+        controller.alter_reassignments(&asked).await.map(widened)
+    };
+    match reply {
         Ok(reply) => {
             let accepted = reply.iter().filter(|(_, _, result)| result.is_ok());
             let mut replicas =
@@ -43,6 +55,12 @@ pub(super) async fn handle(
         }
         Err(error) => refused(Refusal::from(&error)),
     }
+}
+
+fn widened(reply: reassignments::Reply) -> Reply {
+    let results = reply.into_iter();
+    let results = results.map(|(name, index, result)| (name, index, result.map_err(Into::into)));
+    results.collect()
 }
 
 /// Of what is named twice the last counts.
@@ -113,7 +131,7 @@ pub(super) mod tests {
             int32().prop_map(|id| Err(E::TooManyGroups(id))),
         ];
         let told = (any::<bool>(), list((text(), int32(), result)));
-        let told = told.prop_map(move |(allowed, reply)| response(version, allowed, reply));
+        let told = told.prop_map(move |(allowed, reply)| response(version, allowed, widened(reply)));
         prop_oneof![3 => told, 1 => refusal().prop_map(refused)].boxed()
     }
 

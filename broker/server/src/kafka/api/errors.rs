@@ -8,6 +8,7 @@ use ottla_controller::create_topics::CreateTopicError;
 use ottla_controller::delete_topics::DeleteTopicError;
 use ottla_controller::elect_leaders::ElectError;
 use ottla_controller::features::FeatureError;
+use ottla_controller::pins::PinError;
 use ottla_controller::reassignments::ReassignError;
 use ottla_controller::{ControllerError, PlacementError};
 use ottla_coordinator::GroupError;
@@ -427,6 +428,15 @@ impl From<&ReassignError> for Refusal {
             }
         };
         Refusal::new(code, error.to_string())
+    }
+}
+
+impl From<&PinError> for Refusal {
+    fn from(error: &PinError) -> Refusal {
+        match error {
+            PinError::Reassign(error) => Refusal::from(error),
+            _ => Refusal::new(ResponseError::UnsupportedVersion, error.to_string()),
+        }
     }
 }
 

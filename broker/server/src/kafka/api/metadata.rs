@@ -3,6 +3,8 @@
 //! A topic that is asked for and made on the way (`auto.create.topics.enable`, and from v4 the
 //! request's consent) is waited for a moment, so that most clients never see it half made;
 //! LEADER_NOT_AVAILABLE is what the others see, as in Kafka.
+//!
+//! A request with the tagged field [`LIST_PINS_TAG`] also gets each topic's pinned partitions.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use ottla_proto::ids::{GroupId, NodeId};
 use ottla_proto::limits::{
     LEADER_CHANGE_POLL_MS, LEADER_CHANGE_WAIT_MS, SMALL_ANSWER_PARTS, TOPIC_CREATION_WAIT_MS,
 };
-use ottla_proto::metadata::{AUDIT_TOPIC, Image, Topic, is_internal_topic};
+use ottla_proto::metadata::{AUDIT_TOPIC, Image, LIST_PINS_TAG, Topic, is_internal_topic};
 use ottla_security::acl::Operation::Describe;
 use ottla_security::acl::ResourceType;
 use tokio::time::Instant;
@@ -67,13 +69,18 @@ pub(super) async fn handle(
     }
     let mut view = ClusterView::new(services, &context.peer.listener, no_listener);
     let image = view.image.clone();
+    let lists_pins = request.unknown_tagged_fields.contains_key(&LIST_PINS_TAG);
     let mut describe = |topic: &Topic| {
         let partitions = view.placements(topic, 0..topic.partitions.len());
-        described(
+        let described = described(
             topic,
             partitions,
             request.include_topic_authorized_operations,
-        )
+        );
+        match lists_pins {
+            true => described.with_unknown_tagged_field(LIST_PINS_TAG, pins(&image, topic).into()),
+            false => described,
+        }
     };
     let denied = ResponseError::TopicAuthorizationFailed.code();
     let answer = |asked| match asked {
@@ -119,6 +126,12 @@ pub(super) async fn handle(
         topics,
         request.include_cluster_authorized_operations,
     )
+}
+
+fn pins(image: &Image, topic: &Topic) -> Vec<u8> {
+    let partitions = (0i32..).zip(&topic.partitions);
+    let pinned = partitions.filter(|(_, partition)| image.is_pinned(partition));
+    pinned.flat_map(|(index, _)| index.to_be_bytes()).collect()
 }
 
 /// The unfenced brokers, or this one when all are fenced, as they are while a whole cluster stops. On an empty list,

@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import { Button, FormDialog, Notice, Table, TextField, toast, type Column } from '../../components'
+import { Badge, Button, FormDialog, Notice, Table, TextField, toast, type Column } from '../../components'
 import { formatBytes, href, plural } from '../../lib'
 import { REPLICATION_COLUMNS } from './status'
 import { alterTopic, MAX_PARTITIONS, type Partition, type TopicProps } from './topic'
@@ -11,6 +11,19 @@ export function Partitions({ topic, onChanged }: TopicProps) {
     { title: 'Local start', numeric: true, value: (row) => tiers.get(row.partition)?.local_start_offset },
     { title: 'Last tiered', numeric: true, value: (row) => tiers.get(row.partition)?.last_tiered_offset },
   ]
+  const pinned = new Set(topic.pinned)
+  const placementColumn: Column<Partition> = {
+    title: 'Placement',
+    value: (row) => (pinned.has(row.partition) ? 'Pinned' : 'Automatic'),
+    render: ({ partition }) =>
+      pinned.has(partition) ? (
+        <Badge tone="info" title={`To let the balancer move it, run: ottla partition unpin ${topic.name}:${partition}`}>
+          Pinned
+        </Badge>
+      ) : (
+        'Automatic'
+      ),
+  }
   const columns: Column<Partition>[] = [
     {
       title: 'Partition',
@@ -22,6 +35,7 @@ export function Partitions({ topic, onChanged }: TopicProps) {
       ),
     },
     ...REPLICATION_COLUMNS,
+    ...(topic.pinned ? [placementColumn] : []),
     { title: 'Start offset', numeric: true, value: (row) => row.start_offset },
     ...(topic.tiers ? tierColumns : []),
     { title: 'End offset', numeric: true, value: (row) => row.end_offset },

@@ -43,6 +43,8 @@ export interface Topic extends TopicSummary {
   partitions: Partition[]
   /** Only a tiered topic has them. */
   tiers?: Tiers[]
+  /** The partitions that the balancer does not move, if there are any. */
+  pinned?: number[]
   configs: ConfigEntry[] | null
   /** What an internal topic holds, by its name. */
   purposes?: Record<string, string>

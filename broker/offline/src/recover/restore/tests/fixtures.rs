@@ -1,4 +1,4 @@
-//! Volumes of a cluster whose only partition moves from group 1, on nodes 1 and 2, to group 2, on node 3.
+//! Volumes of a cluster whose only partition is pinned and moves from group 1, on nodes 1 and 2, to group 2, on node 3.
 
 use super::*;
 
@@ -39,6 +39,10 @@ fn metadata_log(stage: Move) -> Vec<Command> {
         MetadataRecord::Cluster(records::Cluster {
             cluster_id: "c".into(),
         }),
+        MetadataRecord::Feature(records::Feature {
+            name: metadata::OTTLA_VERSION.into(),
+            level: metadata::PINS_LEVEL.into(),
+        }),
         broker(1),
         broker(2),
         broker(3),
@@ -54,6 +58,7 @@ fn metadata_log(stage: Move) -> Vec<Command> {
             group_id: 1,
             ..Default::default()
         }),
+        metadata::pin_records(records::PinState::Pinned, [ORIGINAL]).remove(0),
         metadata::partition_move(TOPIC_ID, 0, Some(&COPY)),
         MetadataRecord::PartitionChange(records::PartitionChange {
             topic_id,
@@ -220,7 +225,7 @@ pub async fn restore(volumes: &mut [Volume]) -> Restored {
     finish(volumes, &plan, &report).await
 }
 
-/// Applies the plan, and checks that the partition has all its batches and accepts another.
+/// Applies the plan, and checks that the partition has its pin and all its batches, and accepts another.
 pub async fn finish(volumes: &mut [Volume], plan: &Plan, report: &Report) -> Restored {
     for volume in volumes.iter_mut() {
         plan.apply(&mut volume.identity, &*volume.store, 0, &mut |_| Ok(()))
@@ -228,6 +233,7 @@ pub async fn finish(volumes: &mut [Volume], plan: &Plan, report: &Report) -> Res
     }
     let image = inventory::read_metadata(&*volumes[plan.quorum.node as usize - 1].store).unwrap();
     let place = *image.partition("t", 0).unwrap();
+    assert!(image.is_pinned(&place) && image.group(place.group).unwrap().by_hand);
     let node = plan.groups[&place.group.0].node;
     let volume = &volumes[node as usize - 1];
     let (groups, group) = volume.start(place.group).await;

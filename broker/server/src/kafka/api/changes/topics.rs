@@ -3,7 +3,7 @@
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use ottla_proto::config::AlterOp;
-use ottla_proto::metadata::Image;
+use ottla_proto::metadata::{Image, UNPIN_TAG};
 use ottla_security::acl::CLUSTER_NAME;
 
 use super::cluster::setting;
@@ -121,8 +121,10 @@ impl Audited for DeleteRecordsRequest {
 
 impl Audited for AlterPartitionReassignmentsRequest {
     fn changes(&self, _: &Image) -> Vec<Change> {
+        let unpins = self.unknown_tagged_fields.contains_key(&UNPIN_TAG);
         let changes = self.topics.iter().map(|topic| {
             let moves = topic.partitions.iter().map(|p| match &p.replicas {
+                _ if unpins => format!("unpin partition {}", p.partition_index),
                 Some(ids) => format!(
                     "move partition {} to [{}]",
                     p.partition_index,
