@@ -252,7 +252,7 @@ impl World {
             }
             plan.push(to);
         }
-        let results = self.cluster.reassign(topic, plan.clone());
+        let results = self.cluster.reassign_pinning(topic, plan.clone(), true);
         self.check("plan", results.iter().all(Result::is_ok), "refused");
         self.converge();
         self.check("plan", self.cluster.replicas(topic) == plan, topic);
