@@ -1,4 +1,4 @@
-"""tests/api/check accepts moved items and finds each kind of breaking change."""
+"""tests/api/check accepts moved and internal items, and finds each kind of breaking change."""
 
 import os
 import subprocess
@@ -22,6 +22,7 @@ CHANGES = [
     ("pub trait Stricter {}", "pub trait Stricter { fn f(&self); }", "Stricter"),
     ("pub trait Easier { fn f(&self); }", "pub trait Easier { fn f(&self) {} fn g(&self) {} }", None),
 ]
+PAGE = "docs/internals/architecture.md"
 FILES = {
     "Cargo.toml": '[workspace]\n[package]\nname = "a"\nedition = "2024"\n[dependencies]\nb.path = "b"\n',
     "src/lib.rs": "\n".join(released for released, _, _ in CHANGES),
@@ -30,15 +31,51 @@ FILES = {
 }
 
 
+def write(directory, files):
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+
+
+def release(directory, files):
+    write(directory, files)
+    command = "git init -q && git add . && git write-tree"
+    return subprocess.check_output(command, shell=True, cwd=directory, text=True).strip()
+
+
+def check(directory, *releases):
+    """The paths that are reported, and standard error."""
+    environment = os.environ | {"CARGO_TARGET_DIR": str(directory / "target")}
+    command = [tools.ROOT / "tests/api/check", *releases]
+    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=300)
+    assert done.returncode == 1, done
+    return {line.partition(": ")[0] for line in done.stdout.splitlines() if ": " in line}, done.stderr
+
+
 def test_breaking_changes_are_found(tmp_path):
-    for name, text in FILES.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-    tree = subprocess.check_output("git init -q && git add . && git write-tree", shell=True, cwd=tmp_path, text=True)
-    (tmp_path / "src/lib.rs").write_text("\n".join(current for _, current, _ in CHANGES))
-    environment = os.environ | {"CARGO_TARGET_DIR": str(tmp_path / "target")}
-    command = [tools.ROOT / "tests/api/check", tree.strip()]
-    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=300)
-    reported = {line.partition(": ")[0] for line in done.stdout.splitlines()[:-1]}
-    assert reported == {f"a::{path}" for _, _, path in CHANGES if path}, done.stderr
-    assert done.returncode == 1
+    tree = release(tmp_path, FILES)
+    write(tmp_path, {"src/lib.rs": "\n".join(current for _, current, _ in CHANGES)})
+    reported, errors = check(tmp_path, tree)
+    assert reported == {f"a::{path}" for _, _, path in CHANGES if path}, errors
+
+
+def test_internal_crates_count_only_where_they_are_reexported(tmp_path):
+    items = "pub fn own() {} pub fn shared() {} pub mod module { pub struct S; impl S { pub fn m() {} } }"
+    files = {
+        "Cargo.toml": FILES["Cargo.toml"] + 'x-c.path = "b/c"\n',
+        "src/lib.rs": "pub use b::shared; pub use x_c::module;",
+        "b/Cargo.toml": FILES["b/Cargo.toml"],
+        "b/src/lib.rs": items,
+        "b/c/Cargo.toml": '[package]\nname = "x-c"\nedition = "2024"\n',
+        "b/c/src/lib.rs": items,
+    }
+    earlier = release(tmp_path, files)
+    later = release(tmp_path, {PAGE: "`a` uses them. `b` and\n`c` are internal: their items may change."})
+    wrong = release(tmp_path, {PAGE: "`b` and `d` are internal: their items may change."})
+    # The page of the release counts, not that of the tree.
+    write(tmp_path, dict.fromkeys(["b/src/lib.rs", "b/c/src/lib.rs"], items.replace("()", "(_: u8)")))
+    reexported = {"a::shared", "a::module::S::m"}
+    assert check(tmp_path, later)[0] == reexported
+    own = {f"{crate}::{path}" for crate in ("b", "x_c") for path in ("own", "shared", "module::S::m")}
+    assert check(tmp_path, earlier, later)[0] == reexported | own
+    assert "calls `d` internal" in check(tmp_path, wrong)[1]
