@@ -101,6 +101,7 @@ test-full: ## every scenario except those of test-deploy, with full counts, and 
 	$(MAKE) build
 	tests/fixtures/build-release ca1dd58
 	tests/fixtures/build-release 6d19166e
+	tests/fixtures/build-release 5ebf9211
 	$(MAKE) OTTLA_TEST_FULL=1 test test-api fuzz-short
 
 unit: setup-tests build ## the Rust tests; some of them: make unit TESTS=protocol::fetch
@@ -110,7 +111,7 @@ test-crate: setup-tests ## the tests of one crate, without the release build: ma
 	$(NEXTEST) -E 'package(=$(or $(CRATE),$(error set CRATE, such as CRATE=ottla-server)))' $(TESTS) -- $$skips
 
 test-api: setup-tests ## the public Rust items of the last release still exist, with the same signatures
-	tests/api/check 6d19166e
+	tests/api/check $(if $(filter 1,$(OTTLA_TEST_FULL)),6d19166e) 5ebf9211
 
 clients: setup-tests build ## the common Kafka clients, against one broker
 	OTTLA_BIN=$(OTTLA) tests/clients/run

@@ -9,7 +9,7 @@ mod restored;
 mod snapshots;
 mod survivors;
 mod volumes;
-mod voters;
+pub mod voters;
 
 use std::net::SocketAddr;
 use std::path::Path;

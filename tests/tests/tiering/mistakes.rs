@@ -213,7 +213,7 @@ async fn an_upgrade_activates_nothing_until_the_feature_is_raised() {
     within(TEST_SECONDS, "an upgrade", async {
         let (bucket, fixture) = (
             Bucket::directory(),
-            Fixture::all("one-broker").pop().unwrap(),
+            Fixture::since("6d19166e", "one-broker").remove(0),
         );
         let mut broker = prepare(&bucket, &[]);
         fixture.restore(1, &mut broker);

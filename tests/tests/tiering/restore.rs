@@ -4,6 +4,7 @@ mod adoption;
 mod backups;
 mod clusters;
 mod damage;
+mod released;
 mod report;
 
 use std::collections::BTreeMap;

@@ -136,7 +136,8 @@ async fn a_new_cluster_has_the_newest_level_and_keeps_it() {
             .await
             .expect("a connection");
         let level = newest(&mut connection, OTTLA_VERSION).await;
-        assert_eq!(directory_format(&broker), 4);
+        // Level 0 has format 2, and each level has its own.
+        assert_eq!(directory_format(&broker), 2 + level as u32);
         let response = update(&mut connection, 2, (OTTLA_VERSION, 0), UNSAFE_DOWNGRADE).await;
         assert_eq!(response.error_code, INVALID_UPDATE_VERSION);
         assert_eq!(finalized(&mut connection, OTTLA_VERSION).await, level);

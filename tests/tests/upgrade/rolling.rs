@@ -68,6 +68,11 @@ async fn nothing_is_lost_from_6d19166e() {
     upgrade_from("6d19166e").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_lost_from_5ebf9211() {
+    upgrade_from("5ebf9211").await;
+}
+
 /// Once the level is raised, the release refuses the node's data directory.
 async fn assert_rollback_refused(node: &mut Broker, released: PathBuf, old_format: u32) {
     let format = wait_for("the new format", async || match directory_format(node) {

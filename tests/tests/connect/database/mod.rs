@@ -4,6 +4,7 @@ mod files;
 mod once;
 mod redshift;
 mod relay;
+mod released;
 mod rows;
 mod secure;
 mod speed;

@@ -25,10 +25,10 @@ fn start_worker(broker: &Broker) -> (Worker, Kafka) {
 
 /// The stored input is deleted, so only the rule's state knows the first two payments of card `b`.
 async fn assert_rule_continues(name: &str, alerts_after: &[(&str, i64)]) {
-    for fixture in Fixture::since("6d19166e", name) {
+    for fixture in Fixture::at_both_levels("6d19166e", name) {
         let mut broker = Broker::prepare(SETTINGS);
         fixture.restore(1, &mut broker);
-        broker.restart().await;
+        fixture.start(&mut broker).await;
         let (_worker, kafka) = start_worker(&broker);
         let alerts = kafka.tail("alerts");
         assert_eq!(json!(alerts.values(1)), fixture.expected["alerts"]);
@@ -62,13 +62,15 @@ async fn a_repartitioned_rule_keeps_its_state_and_ids_through_a_new_feature_leve
     for fixture in Fixture::since("6d19166e", "sql-repartitioned") {
         let mut broker = Broker::prepare(SETTINGS);
         fixture.restore(1, &mut broker);
-        broker.restart().await;
+        fixture.start(&mut broker).await;
         let (worker, kafka) = start_worker(&broker);
         let (api, alerts) = (Api(worker.rest), kafka.tail("alerts"));
         assert_eq!(json!(alerts.values(1)), fixture.expected["alerts"]);
         kafka.pay(&[("b3", "b", 43)]).await;
         alerts.expect(&[("b3", 3)]);
-        api.warns("state format 1").await;
+        if fixture.release == "6d19166e" {
+            api.warns("state format 1").await;
+        }
 
         raise_to_newest(&Places::of(&[broker.address])).await;
         api.run(

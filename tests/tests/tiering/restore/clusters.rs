@@ -27,7 +27,7 @@ const REGISTRY: &str = "ottla.rest.allow.unauthenticated=true";
 const SCHEMA: &str = r#"{"schema":"{\"type\":\"fixed\",\"name\":\"Kept\",\"size\":4}"}"#;
 
 /// Writes one record in a transaction, which stays open unless `commit` says otherwise.
-async fn transact(log: &Log, id: &str, commit: Option<bool>) {
+pub async fn transact(log: &Log, id: &str, commit: Option<bool>) {
     let transport = Tcp::new(log.places.brokers(), CALL_WAIT, &Recorder::default());
     let mut producer = Producer::new(Session::new(transport, 0, 0), Versions::V2, &log.topic, id);
     assert_eq!(producer.init().await, 0);
@@ -39,13 +39,13 @@ async fn transact(log: &Log, id: &str, commit: Option<bool>) {
 }
 
 /// The keys that a `read_committed` consumer gets.
-async fn committed_keys(log: &Log) -> String {
+pub async fn committed_keys(log: &Log) -> String {
     let records = log.read(0, READ_COMMITTED).await.into_iter();
     let keys = records.filter_map(|(_, record)| String::from_utf8(record.key?.to_vec()).ok());
     Vec::from_iter(keys).join(" ")
 }
 
-async fn commit(places: &Places, topic: &str, offset: i64) {
+pub async fn commit(places: &Places, topic: &str, offset: i64) {
     let commit = async || {
         places
             .coordinator("g")
@@ -56,7 +56,7 @@ async fn commit(places: &Places, topic: &str, offset: i64) {
     settled("OffsetCommit", commit).await;
 }
 
-async fn committed(places: &Places, topic: &str) -> i64 {
+pub async fn committed(places: &Places, topic: &str) -> i64 {
     let fetch = async || {
         places
             .coordinator("g")

@@ -91,7 +91,7 @@ fn session(places: &Places) -> Session<Tcp> {
     )
 }
 
-async fn create_topic(places: &Places, name: &str) -> Uuid {
+pub async fn create_topic(places: &Places, name: &str) -> Uuid {
     let topic = Topic {
         name,
         partitions: 1,
