@@ -1,5 +1,7 @@
 //! The state that a release stored for SQL rules. See ../../../fixtures/README.md.
 
+mod flows;
+
 use ottla_tests::broker::Broker;
 use ottla_tests::cluster::wait_for;
 use ottla_tests::places::Places;
