@@ -5,6 +5,7 @@ use ottla_connect::config::{Definition, Props};
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkTask;
 
+use super::change::ChangeOf;
 use super::context::Surroundings;
 use crate::clients::egress_policy::Guard;
 
@@ -26,6 +27,12 @@ pub trait Descriptor: Sync {
         props: &Props,
         context: Surroundings,
     ) -> Result<Box<dyn SinkTask>, ConnectError>;
+
+    /// Finds the row or document that a record changes. `None` if, with these [effective](Self::effective) keys, no
+    /// record can undo another.
+    fn change_of(&self, _: Vendor, _: &Props, _: &Guard) -> Result<Option<ChangeOf>, ConnectError> {
+        Ok(None)
+    }
 
     /// The configuration that its tasks run with.
     fn effective(&self, props: &Props) -> Result<Props, ConnectError> {

@@ -1,5 +1,6 @@
 //! What the sinks share.
 
+pub mod change;
 pub mod context;
 mod descriptor;
 pub mod in_flight;

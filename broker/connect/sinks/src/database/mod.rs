@@ -6,6 +6,7 @@
 //! | `url.rs`, `tls.rs`, `session.rs` | the JDBC URL, certificates, and a connection with its errors |
 //! | `sql.rs`, `table.rs`, `ddl.rs` | names and literals, existing tables, and new tables and columns |
 //! | `row.rs`, `mapper.rs` | a record's fields, and the columns that they go to |
+//! | `change.rs` | the row that a record changes, for replays of dead letters |
 //! | `value.rs`, `number.rs`, `time.rs` | a value's text, if its column holds it exactly |
 //! | `batch.rs` | the rows of one transaction |
 //! | `postgres.rs`, `redshift.rs`, `staging.rs` | the statements that write rows, and Redshift's files in S3 |
@@ -14,6 +15,7 @@
 //! | `task/` | the task: buffers records and runs one job of the writer at a time |
 
 mod batch;
+mod change;
 mod config;
 mod ddl;
 mod keys;
@@ -43,6 +45,7 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::sinks::Descriptor;
+use ottla_connect_sdk::sinks::change::ChangeOf;
 use ottla_connect_sdk::sinks::context::Surroundings;
 
 use config::Config;
@@ -94,5 +97,14 @@ impl Descriptor for DatabaseConnector {
     ) -> Result<Box<dyn SinkTask>, ConnectError> {
         let config = Config::of(*self, props, &around.guard)?;
         Ok(Box::new(DatabaseSink::new(config, around)))
+    }
+
+    fn change_of(
+        &self,
+        _: Vendor,
+        props: &Props,
+        guard: &Guard,
+    ) -> Result<Option<ChangeOf>, ConnectError> {
+        Config::of(*self, props, guard).map(change::change_of)
     }
 }

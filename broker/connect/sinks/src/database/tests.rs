@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use ottla_connect::config::Props;
 use ottla_connect::converter::read_json;
-use ottla_connect::data::{RawRecord, TimestampType};
+use ottla_connect::data::{RawRecord, SchemaAndValue, SinkRecord, TimestampType};
 use ottla_connect::rotate::Commit;
 use ottla_connect::sink::{Assigned, Source, TopicPartition};
 use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::sinks::change::{Change, Effect};
 use proptest::prelude::*;
 use tokio_postgres::config::SslMode;
 
 use super::DatabaseConnector;
 use super::batch::{escape, unescape};
+use super::change::change_of;
 use super::config::Config;
 use super::number::Number;
 use super::offsets::Progress;
@@ -397,4 +399,69 @@ fn money_follows_the_databases_locale() {
         let written = value::write(&field, &ColumnType::money(one), &config, &mut text);
         assert_eq!(written.ok().map(|_| &*text), expected, "{amount} as {one}");
     }
+}
+
+/// The change of a record with this key and value in JSON.
+fn change(more: &str, topic: &str, key: &str, value: &str) -> Option<Change> {
+    let raw = RawRecord {
+        topic: topic.into(),
+        partition: 0,
+        offset: 0,
+        timestamp: None,
+        timestamp_type: TimestampType::NoTimestamp,
+        key: None,
+        value: None,
+        headers: Vec::new(),
+    };
+    let [key, value] =
+        [key, value].map(|json| SchemaAndValue::schemaless(read_json(json.as_bytes()).unwrap()));
+    change_of(config(URL, more).unwrap())?(&SinkRecord::new(Arc::new(raw), key, value, Vec::new()))
+}
+
+#[test]
+fn records_change_one_row_if_table_and_primary_key_are_equal() {
+    let by_key =
+        |topic, key| change("insert.mode=upsert pk.mode=record_key", topic, key, "{}").expect(key);
+    let row = by_key("t", r#"{"a":10,"b":"x"}"#);
+    for same in [
+        r#"{"b":"x","a":10}"#,
+        r#"{"a":10.0,"b":"x"}"#,
+        r#"{"a":"10","b":"x"}"#,
+    ] {
+        assert_eq!(by_key("t", same), row);
+    }
+    assert_ne!(by_key("t", r#"{"a":"010","b":"x"}"#), row);
+    assert_ne!(by_key("t", r#"{"a":10,"b":"X"}"#), row);
+    assert_ne!(by_key("u", r#"{"a":10,"b":"x"}"#), row);
+    assert_eq!(
+        by_key("t", r#"{"a":"0A0B0C0D-0000-4000-8000-00000000000E"}"#),
+        by_key("t", r#"{"a":"0a0b0c0d-0000-4000-8000-00000000000e"}"#)
+    );
+    let by_value = "insert.mode=update pk.mode=record_value pk.fields=a,b table.name.format=t";
+    assert_eq!(
+        change(by_value, "u", "1", r#"{"a":10,"b":"x","c":1}"#),
+        Some(row)
+    );
+}
+
+#[test]
+fn inserts_change_no_row_unless_the_sink_also_deletes() {
+    let effect = |more: &str, value| change(more, "t", r#"{"id":1}"#, value).map(|c| c.effect);
+    for more in ["", "pk.mode=record_key", "insert.mode=upsert pk.mode=kafka"] {
+        assert!(change_of(config(URL, more).unwrap()).is_none(), "{more}");
+    }
+    let deletes = "pk.mode=record_key delete.enabled=true";
+    assert_eq!(effect(deletes, "{}"), Some(Effect::Add));
+    assert_eq!(effect(deletes, "null"), Some(Effect::Remove));
+    assert_eq!(
+        effect(&format!("{deletes} insert.mode=upsert"), "null"),
+        Some(Effect::Overwrite)
+    );
+    assert_eq!(
+        effect(
+            "pk.mode=record_key insert.mode=upsert handle.tombstone=true",
+            "null"
+        ),
+        None
+    );
 }

@@ -200,7 +200,7 @@ fn float(
     Ok(())
 }
 
-fn text(field: &Field<'_>, typed: &Typed<'_>, out: &mut String) -> Result<(), Unfit> {
+pub fn text(field: &Field<'_>, typed: &Typed<'_>, out: &mut String) -> Result<(), Unfit> {
     match (field.value, typed) {
         (Value::String(text), _) => out.push_str(text),
         (_, Typed::Plain(Value::Bytes(bytes))) => {

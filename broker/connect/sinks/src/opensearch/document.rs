@@ -8,6 +8,7 @@ use ottla_connect::data::{Notation, Schema, SchemaRef, SinkRecord, Typed, Value}
 use ottla_connect::error::ConnectError;
 use ottla_connect::partition::{IndexName, time_ms};
 use ottla_connect::time::iso_timestamp;
+use ottla_connect_sdk::sinks::change::{Change, ChangeOf, Effect};
 
 use super::{json, typed};
 
@@ -188,6 +189,37 @@ impl Documents {
         } else {
             IdStrategy::RecordKey
         }
+    }
+
+    /// Whether the server orders the writes to a document by the records' own versions. It forgets those of deletes.
+    fn has_own_versions(&self) -> bool {
+        self.version_header.is_some() && !self.upsert
+    }
+
+    /// `None` if no record can undo another.
+    pub fn change_of(self) -> Option<ChangeOf> {
+        let has_keys = !self.key_ignore || self.ignored_key == IdStrategy::RecordKey;
+        let is_ordered = self.has_own_versions() && self.on_null != OnNull::Delete;
+        if !has_keys || is_ordered || self.data_stream.is_some() {
+            return None;
+        }
+        Some(Box::new(move |record| self.change(record)))
+    }
+
+    fn change(&self, record: &SinkRecord) -> Option<Change> {
+        let strategy = self.strategy(&record.topic);
+        let delete = record.value.value.is_null();
+        if strategy != IdStrategy::RecordKey || delete && self.on_null != OnNull::Delete {
+            return None;
+        }
+        let index = self.indexes.index(&record.topic, record.timestamp).ok()?;
+        let effect = match (self.has_own_versions(), delete) {
+            (false, _) => Effect::Overwrite,
+            (true, false) => Effect::Add,
+            (true, true) => Effect::Remove,
+        };
+        let key = vec![index, id(strategy, record).ok()??];
+        Some(Change { key, effect })
     }
 
     /// Writes the record's lines. `None` if it makes none.

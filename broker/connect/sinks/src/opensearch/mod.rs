@@ -33,6 +33,7 @@ use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::{Cluster, Connection, Retries, Signer, basic, tls};
 use ottla_connect_sdk::sinks::Descriptor;
+use ottla_connect_sdk::sinks::change::ChangeOf;
 use ottla_connect_sdk::sinks::context::{self, Surroundings};
 use ottla_connect_sdk::sinks::in_flight;
 
@@ -425,6 +426,16 @@ impl Descriptor for OpenSearchConnector {
         context: Surroundings,
     ) -> Result<Box<dyn SinkTask>, ConnectError> {
         build(vendor, props, context)
+    }
+
+    fn change_of(
+        &self,
+        vendor: Vendor,
+        props: &Props,
+        _: &Guard,
+    ) -> Result<Option<ChangeOf>, ConnectError> {
+        let documents = parts(vendor, &settings(vendor, props)?)?.documents;
+        Ok(documents.change_of())
     }
 }
 

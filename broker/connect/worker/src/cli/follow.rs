@@ -87,7 +87,8 @@ pub async fn replay(worker: &RestClient, name: &str, chosen: &Value, as_json: bo
             return Ok(ExitCode::FAILURE);
         }
         if progress["done"] == true {
-            return Ok(ExitCode::from(u8::from(number(&progress["failed"]) > 0)));
+            let undelivered = number(&progress["failed"]) + number(&progress["unverified"]);
+            return Ok(ExitCode::from(u8::from(undelivered > 0)));
         }
     }
 }
@@ -103,7 +104,23 @@ fn print_replay(progress: &Value) {
         .unwrap_or_default()
         .lines()
         .for_each(print_progress);
-    if progress["done"] == true && progress["error"].is_null() && unmarked > 0 {
+    if progress["done"] != true {
+        return;
+    }
+    let [superseded, unverified] = ["superseded", "unverified"].map(|key| number(&progress[key]));
+    if superseded > 0 {
+        print_progress(&format!(
+            "{superseded} dead letters were skipped: a later record has their key"
+        ));
+    }
+    if unverified > 0 {
+        print_progress(&format!(
+            "{unverified} dead letters were not replayed, because they may be superseded: produce again those that are current"
+        ));
+    }
+    let warnings = progress["warnings"].as_array().into_iter().flatten();
+    warnings.filter_map(Value::as_str).for_each(print_progress);
+    if progress["error"].is_null() && unmarked > 0 {
         print_progress(&format!(
             "{unmarked} dead letters have no context headers: errors.deadletterqueue.context.headers.enable was false"
         ));

@@ -218,3 +218,36 @@ fn a_header_may_have_the_version() {
         }
     }
 }
+
+#[test]
+fn a_record_changes_the_document_of_its_key_unless_it_is_only_appended() {
+    let change = |documents: Documents, topic: &str, value: Value| {
+        let change = documents.change_of()?(&record(topic, Value::Int32(7), value))?;
+        Some((change.key.join("/"), change.effect))
+    };
+    let with = |edit: fn(&mut Documents)| {
+        let mut documents = documents();
+        edit(&mut documents);
+        documents
+    };
+    let versioned = || with(|d| d.version_header = Some("v".into()));
+    for (documents, value, effect) in [
+        (documents(), object("n", 1), Effect::Overwrite),
+        (with(|d| d.upsert = true), Value::Null, Effect::Overwrite),
+        (versioned(), object("n", 1), Effect::Add),
+        (versioned(), Value::Null, Effect::Remove),
+    ] {
+        assert_eq!(
+            change(documents, "mapped", value),
+            Some(("other/7".into(), effect))
+        );
+    }
+    assert_eq!(change(documents(), "events", object("n", 1)), None);
+    assert_eq!(
+        change(with(|d| d.on_null = OnNull::Ignore), "t", Value::Null),
+        None
+    );
+    assert!(with(|d| d.key_ignore = true).change_of().is_none());
+    let stream = with(|d| d.data_stream = Some(StreamTime::FirstOf(Vec::new())));
+    assert!(stream.change_of().is_none());
+}

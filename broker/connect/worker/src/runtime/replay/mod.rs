@@ -3,32 +3,29 @@
 //! Chosen letters are copied into the connector's replay topic; a task of the connector's own kind reads that topic
 //! in a group of its own, with all that makes the connector's delivery exactly once. Of copies of one letter the first
 //! counts ([`ottla_connect::errors::replay`]), so that nothing here needs to know how far an earlier call has come.
+//!
+//! If the sink changes rows or documents by key, a letter that a later record of its key has superseded is skipped.
 
+mod check;
+mod history;
+mod pause;
 mod read;
+mod run;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use ottla_connect::audit::hex;
-use ottla_connect::errors::DeadLetter;
-use ottla_connect::errors::replay::{self, Replayed, Selection};
+use ottla_connect::errors::replay::Selection;
 use ottla_connect_sdk::base::error::WorkerError;
-use ottla_connect_sdk::clients::client::{Consumer, KafkaConfig};
-use ottla_connect_sdk::clients::dead_letters::DeadLetters;
-use ottla_connect_sdk::clients::kafka::{Role, client_config, client_keys};
-use rdkafka::consumer::Consumer as _;
-use rdkafka::{Offset, TopicPartitionList};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use crate::runtime::herder::Herder;
-use crate::runtime::task::{State, Task, Work, catching};
-use read::read_all;
+use crate::runtime::task::catching;
+use run::run;
 
-/// Between two looks at how far the task is.
-const LOOK: Duration = Duration::from_millis(200);
-const ASK_WAIT: Duration = Duration::from_secs(30);
 /// A caller that follows a replay asks again at once. A result that has waited this long has lost its caller.
 const RESULT_KEPT: Duration = Duration::from_secs(10);
 /// A topic's name has at most 249 bytes.
@@ -45,6 +42,12 @@ pub struct Progress {
     pub left: i64,
     /// Letters that have failed again: there is a new dead letter of each.
     pub failed: u64,
+    /// Letters that are skipped, because a later record has their key.
+    pub superseded: u64,
+    /// Letters that are not written, because it cannot be known whether a later record has their key.
+    pub unverified: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Why the replay makes no progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<String>,
@@ -62,6 +65,19 @@ struct Replay {
 impl Replay {
     fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().expect("no panic while it is held")
+    }
+
+    /// Shows why it makes no progress, and returns what it showed before.
+    fn wait_for(&self, why: Option<String>) -> Option<String> {
+        std::mem::replace(&mut self.progress().waiting, why)
+    }
+
+    fn warn(&self, warning: String) {
+        let warnings = &mut self.progress().warnings;
+        if !warnings.contains(&warning) {
+            tracing::warn!("replay of dead letters: {warning}");
+            warnings.push(warning);
+        }
     }
 }
 
@@ -109,6 +125,7 @@ impl Replays {
                         let outcome = outcome.unwrap_or_else(|panic| Err(panic.into()));
                         let mut progress = of.progress();
                         progress.done = true;
+                        progress.waiting = None;
                         progress.error = outcome.err().map(|e| e.to_string());
                         of.ended_at.get_or_init(Instant::now);
                         of.ended.notify_all();
@@ -145,160 +162,6 @@ fn replay_topic(connector: &str) -> String {
     let plain: String = connector.chars().filter(|c| legal(*c)).collect();
     let hash = hex(&Sha256::digest(connector)[..8]);
     format!("ottla-replay-{plain:.NAME_BYTES_MAX$}-{hash}")
-}
-
-fn run(
-    herder: &dyn Herder,
-    name: &str,
-    shown: &ottla_connect::config::Props,
-    replay: &Replay,
-) -> Result<(), WorkerError> {
-    let worker = herder.worker();
-    let topic = replay_topic(name);
-    let plain = worker.spec(name, 0, shown, false)?;
-    if matches!(plain.work, Work::Job(_)) {
-        return Err(WorkerError::Other(format!(
-            "Connector {name} is not a sink, so its dead letters cannot be replayed: write the corrected records to its input"
-        )));
-    }
-    let policy = &plain.handler.policy;
-    let dead = policy.dead_letter_topic.as_deref().ok_or_else(|| {
-        WorkerError::Other(format!(
-            "Connector {name} has no dead letters: errors.deadletterqueue.topic.name is not set"
-        ))
-    })?;
-    let producer = client_keys(Role::Producer, worker.props(), &plain.props)?;
-    let mut copies = DeadLetters::start(
-        client_config(Role::Producer, &producer)?,
-        &plain.admin,
-        &topic,
-        policy.dead_letter_replication_factor,
-        // It remembers what was replayed for as long as the letters may be there.
-        &[
-            ("retention.ms", "-1"),
-            ("retention.bytes", "-1"),
-            ("cleanup.policy", "delete"),
-        ],
-        plain.runtime.clone(),
-    )?;
-    let consumer = plain.consumer.clone();
-    let remember = || -> Result<Replayed, WorkerError> {
-        let mut replayed = Replayed::default();
-        read_all(consumer.clone(), &topic, |record| {
-            replayed
-                .is_first(&record)
-                .map(drop)
-                .map_err(|e| e.to_string())
-        })?;
-        Ok(replayed)
-    };
-    let mut replayed = remember()?;
-    if copy(
-        &consumer,
-        name,
-        dead,
-        &topic,
-        &mut copies,
-        &replayed,
-        replay,
-    )? > 0
-    {
-        // The topic's order decides which copy counts, not ours.
-        replayed = remember()?;
-    }
-    let spec = worker.replay_spec(name, shown, &topic, replayed)?;
-    let position = Position::of(&spec.consumer, &topic)?;
-    replay.progress().left = position.left()?;
-    if position.left()? == 0 {
-        return Ok(());
-    }
-    let task = Task::start(spec);
-    loop {
-        std::thread::sleep(LOOK);
-        let (status, left) = (task.status(), position.left()?);
-        {
-            let mut progress = replay.progress();
-            progress.left = left;
-            progress.failed = status.counts.skipped;
-            progress.waiting = status
-                .trace
-                .clone()
-                .filter(|_| status.state == State::Running);
-        }
-        if status.state == State::Failed {
-            return Err(WorkerError::Other(status.trace.unwrap_or_default()));
-        }
-        if left == 0 {
-            return Ok(());
-        }
-    }
-}
-
-/// Copies the chosen letters that are not in the replay topic yet.
-fn copy(
-    consumer: &KafkaConfig,
-    name: &str,
-    dead: &str,
-    topic: &str,
-    copies: &mut DeadLetters,
-    replayed: &Replayed,
-    replay: &Replay,
-) -> Result<u64, WorkerError> {
-    read_all(consumer.clone(), dead, |letter| {
-        let Some((key, headers)) = replay::copied(&letter.headers) else {
-            replay.progress().unmarked += 1;
-            return Ok(());
-        };
-        if replayed.has(key) || !replay.selection.takes(name, &letter) {
-            return Ok(());
-        }
-        let sent = copies.add(DeadLetter {
-            topic: topic.to_owned(),
-            timestamp: letter.timestamp,
-            key: letter.key,
-            value: letter.value,
-            headers,
-        });
-        let sent = sent.map_err(|e| e.to_string())?;
-        replay.progress().letters += sent;
-        Ok(())
-    })?;
-    let sent = copies.finish()?;
-    replay.progress().letters += sent;
-    Ok(replay.progress().letters)
-}
-
-/// How far the replay topic's group is behind the end that it had.
-struct Position {
-    client: Consumer,
-    list: TopicPartitionList,
-    end: i64,
-}
-
-impl Position {
-    fn of(consumer: &KafkaConfig, topic: &str) -> Result<Position, WorkerError> {
-        let wrong = |e: rdkafka::error::KafkaError| WorkerError::Client(e.to_string());
-        let client = consumer.consumer().map_err(wrong)?;
-        let mut list = TopicPartitionList::new();
-        list.add_partition(topic, 0);
-        let marks = client.fetch_watermarks(topic, 0, ASK_WAIT).map_err(wrong)?;
-        Ok(Position {
-            client,
-            list,
-            end: marks.1,
-        })
-    }
-
-    fn left(&self) -> Result<i64, WorkerError> {
-        let committed = self.client.committed_offsets(self.list.clone(), ASK_WAIT);
-        let committed = committed.map_err(|e| WorkerError::Client(e.to_string()))?;
-        let element = committed.elements().first().map(|e| e.offset());
-        let at = match element {
-            Some(Offset::Offset(offset)) => offset,
-            _ => 0,
-        };
-        Ok((self.end - at).max(0))
-    }
 }
 
 #[cfg(test)]

@@ -1,77 +1,170 @@
-//! A topic from its beginning to the end that it has now.
+//! Reads ranges of a topic outside any consumer group.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_connect::data::RawRecord;
 use ottla_connect_sdk::base::error::WorkerError;
-use ottla_connect_sdk::clients::client::KafkaConfig;
+use ottla_connect_sdk::clients::client::{Consumer, KafkaConfig};
 use ottla_connect_sdk::clients::native;
-use rdkafka::consumer::Consumer;
-use rdkafka::error::KafkaError;
+use rdkafka::consumer::Consumer as _;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Message, Offset, TopicPartitionList};
 
 const ASK_WAIT: Duration = Duration::from_secs(30);
 const POLL_WAIT: Duration = Duration::from_millis(500);
 /// Without a record for so long, the brokers are away.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Errors after which the consumer makes no progress, or has skipped records.
+const FATAL: [RDKafkaErrorCode; 5] = [
+    RDKafkaErrorCode::AutoOffsetReset,
+    RDKafkaErrorCode::BadCompression,
+    RDKafkaErrorCode::BadMessage,
+    RDKafkaErrorCode::NotImplemented,
+    RDKafkaErrorCode::TopicAuthorizationFailed,
+];
 
-pub fn read_all(
-    mut config: KafkaConfig,
-    topic: &str,
-    mut each: impl FnMut(RawRecord) -> Result<(), String>,
-) -> Result<(), WorkerError> {
-    // The group is a name only: partitions are assigned by hand, and nothing is committed.
-    config
-        .set("group.id", format!("ottla-read-{topic}"))
-        .set("enable.auto.commit", "false")
-        .set("enable.partition.eof", "true");
-    let wrong = |e: KafkaError| WorkerError::Client(format!("{topic}: {e}"));
-    let consumer = config.consumer().map_err(wrong)?;
-    let metadata = consumer.fetch_metadata(Some(topic), ASK_WAIT);
-    let metadata = metadata.map_err(wrong)?;
-    let partitions = metadata.topics().iter().flat_map(|t| t.partitions());
-    let mut ends = HashMap::new();
-    let mut list = TopicPartitionList::new();
-    for partition in partitions.map(|p| p.id()) {
-        let marks = consumer.fetch_watermarks(topic, partition, ASK_WAIT);
-        let (low, high) = marks.map_err(wrong)?;
-        if low < high {
-            ends.insert(partition, high);
-            let added = list.add_partition_offset(topic, partition, Offset::Offset(low));
-            added.map_err(wrong)?;
-        }
+/// Offsets, by partition.
+pub type Ranges = BTreeMap<i32, Range<i64>>;
+
+pub struct Reader {
+    config: KafkaConfig,
+    /// For requests other than fetches.
+    client: Consumer,
+    group: String,
+}
+
+fn failed(topic: &str, error: impl std::fmt::Display) -> WorkerError {
+    WorkerError::Client(format!("{topic}: {error}"))
+}
+
+impl Reader {
+    /// It never joins `group`, and commits nothing.
+    pub fn new(mut config: KafkaConfig, group: &str) -> Result<Reader, WorkerError> {
+        config
+            .set("group.id", group)
+            .set("enable.auto.commit", "false")
+            .set("enable.partition.eof", "true")
+            .set("auto.offset.reset", "error")
+            .remove("group.instance.id");
+        Ok(Reader {
+            client: config.consumer().map_err(|e| failed(group, e))?,
+            config,
+            group: group.to_owned(),
+        })
     }
-    consumer.assign(&list).map_err(wrong)?;
-    let mut heard = Instant::now();
-    while !ends.is_empty() {
-        match consumer.poll(POLL_WAIT) {
-            None if heard.elapsed() < SILENCE_MAX => continue,
-            None => {
-                return Err(WorkerError::Client(format!(
-                    "{topic}: timed out waiting for the brokers"
-                )));
-            }
-            Some(Ok(message)) => {
-                let record = native::record(&message, message.topic().into());
-                let (partition, offset) = (record.partition, record.offset);
-                let Some(end) = ends.get(&partition).copied() else {
-                    continue;
-                };
-                if offset < end {
-                    each(record).map_err(WorkerError::Other)?;
-                }
-                if offset + 1 >= end {
-                    ends.remove(&partition);
-                }
-            }
-            // What is before the end may have no record: it was compacted away, or is a transaction's marker.
-            Some(Err(KafkaError::PartitionEOF(partition))) => {
-                ends.remove(&partition);
-            }
-            Some(Err(error)) => tracing::warn!("{topic}: {error}"),
-        }
-        heard = Instant::now();
+
+    /// The group's offset in the first partition of the topic, or 0.
+    pub fn committed(&self, topic: &str) -> Result<i64, WorkerError> {
+        let mut list = TopicPartitionList::new();
+        list.add_partition(topic, 0);
+        let committed = self.client.committed_offsets(list, ASK_WAIT);
+        let committed = committed.map_err(|e| failed(&self.group, e))?;
+        let offset = committed.elements().first().map(|e| e.offset());
+        Ok(match offset {
+            Some(Offset::Offset(offset)) => offset,
+            _ => 0,
+        })
     }
-    Ok(())
+
+    /// What the topic has now. Empty if it does not exist.
+    pub fn bounds(&self, topic: &str) -> Result<Ranges, WorkerError> {
+        let metadata = self.client.fetch_metadata(Some(topic), ASK_WAIT);
+        let metadata = metadata.map_err(|e| failed(topic, e))?;
+        let mut bounds = Ranges::new();
+        for partition in metadata.topics().iter().flat_map(|t| t.partitions()) {
+            let marks = self
+                .client
+                .fetch_watermarks(topic, partition.id(), ASK_WAIT);
+            let (low, high) = marks.map_err(|e| failed(topic, e))?;
+            bounds.insert(partition.id(), low..high);
+        }
+        Ok(bounds)
+    }
+
+    /// The offset of the first record that is not older than this time, if there is one.
+    pub fn offset_at(
+        &self,
+        topic: &str,
+        partition: i32,
+        time_ms: i64,
+    ) -> Result<Option<i64>, WorkerError> {
+        let wrong = |e: KafkaError| failed(topic, e);
+        let mut list = TopicPartitionList::new();
+        list.add_partition_offset(topic, partition, Offset::Offset(time_ms))
+            .map_err(wrong)?;
+        let found = self.client.offsets_for_times(list, ASK_WAIT);
+        let found = found.map_err(wrong)?;
+        let elements = found.elements();
+        let element = elements.first();
+        let element = element.ok_or_else(|| failed(topic, "no offset for a time"))?;
+        element.error().map_err(wrong)?;
+        Ok(match element.offset() {
+            Offset::Offset(offset) => Some(offset),
+            _ => None,
+        })
+    }
+
+    /// The topic from its beginning to the end that it has now.
+    pub fn read_all(
+        &self,
+        topic: &str,
+        each: impl FnMut(RawRecord) -> Result<(), WorkerError>,
+    ) -> Result<(), WorkerError> {
+        self.read(topic, self.bounds(topic)?, each)
+    }
+
+    /// Fails if records of these ranges are deleted before they are read.
+    pub fn read(
+        &self,
+        topic: &str,
+        mut ranges: Ranges,
+        mut each: impl FnMut(RawRecord) -> Result<(), WorkerError>,
+    ) -> Result<(), WorkerError> {
+        ranges.retain(|_, range| !range.is_empty());
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        let wrong = |e: KafkaError| failed(topic, e);
+        let mut list = TopicPartitionList::new();
+        for (partition, range) in &ranges {
+            list.add_partition_offset(topic, *partition, Offset::Offset(range.start))
+                .map_err(wrong)?;
+        }
+        // An end-of-partition event names no topic, so each read has its own consumer.
+        let consumer = self.config.consumer().map_err(wrong)?;
+        consumer.assign(&list).map_err(wrong)?;
+        let name: Arc<str> = topic.into();
+        let mut heard = Instant::now();
+        while !ranges.is_empty() {
+            match consumer.poll(POLL_WAIT) {
+                Some(Ok(message)) => {
+                    let (partition, offset) = (message.partition(), message.offset());
+                    let end = ranges.get(&partition).map_or(0, |range| range.end);
+                    if offset < end {
+                        each(native::record(&message, name.clone()))?;
+                        heard = Instant::now();
+                    }
+                    if offset + 1 >= end {
+                        ranges.remove(&partition);
+                    }
+                }
+                // What is before the end may have no record: it was compacted away, or is a transaction's marker.
+                Some(Err(KafkaError::PartitionEOF(partition))) => {
+                    ranges.remove(&partition);
+                }
+                Some(Err(error)) => match error.rdkafka_error_code() {
+                    Some(code) if FATAL.contains(&code) => return Err(wrong(error)),
+                    _ => tracing::warn!("{topic}: {error}"),
+                },
+                None => {}
+            }
+            if !ranges.is_empty() && heard.elapsed() >= SILENCE_MAX {
+                return Err(failed(topic, "timed out waiting for the brokers"));
+            }
+        }
+        Ok(())
+    }
 }

@@ -1,4 +1,4 @@
-//! Whether the brokers compact topics: for sinks that account for every record.
+//! Whether the brokers compact topics.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub fn refuse(admin: &KafkaConfig, runtime: &Handle, topics: &[&str]) -> Result<
     };
     for (topic, policy) in topics.iter().zip(policies) {
         match policy {
-            Ok(policy) if policy.split(',').any(|p| p.trim() == "compact") => {
+            Ok(policy) if compacts(&policy) => {
                 return Err(ConnectError::config(format!(
                     "topic {topic} has cleanup.policy={policy}: ottla.audit.enable must account for every \
                      record, but compaction may remove records before they are delivered. Only topics with \
@@ -37,6 +37,16 @@ pub fn refuse(admin: &KafkaConfig, runtime: &Handle, topics: &[&str]) -> Result<
         }
     }
     Ok(())
+}
+
+/// Also true if the brokers do not say.
+pub fn may_be(admin: &KafkaConfig, runtime: &Handle, topic: &str) -> bool {
+    let policies = policies(admin, runtime, &[topic]);
+    !matches!(policies.as_deref(), Ok([Ok(policy)]) if !compacts(policy))
+}
+
+fn compacts(policy: &str) -> bool {
+    policy.split(',').any(|p| p.trim() == "compact")
 }
 
 /// Values of `cleanup.policy`, in the order of the topics.

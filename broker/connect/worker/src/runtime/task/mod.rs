@@ -1,6 +1,6 @@
 //! One task: a thread with a consumer and a sink.
 
-mod compacted;
+pub(super) mod compacted;
 mod consumer;
 mod deleted;
 mod delivered;
