@@ -18,6 +18,9 @@ interface Progress {
   unmarked: number
   left: number
   failed: number
+  superseded?: number
+  unverified?: number
+  warnings?: string[]
   waiting?: string
   done: boolean
   error: string | null
@@ -78,17 +81,21 @@ function Running({ progress }: { progress?: Progress }) {
   )
 }
 
-function Outcome({ progress: { letters, failed, unmarked, error } }: { progress: Progress }) {
+function Outcome({ progress }: { progress: Progress }) {
+  const { letters, failed, unmarked, superseded = 0, unverified = 0, warnings = [], error } = progress
   if (error) return <ErrorNotice error={{ message: `The replay failed: ${error}` }} />
   return (
-    <Notice tone={failed || unmarked ? 'warning' : 'ok'}>
+    <Notice tone={failed || unmarked || warnings.length ? 'warning' : 'ok'}>
       <strong>
         {letters
-          ? `Replayed ${plural(letters, 'dead letter')}.`
+          ? `Replayed ${plural(Math.max(0, letters - superseded - unverified), 'dead letter')}.`
           : 'No dead letters are left to replay in this selection.'}
       </strong>
       {failed > 0 && ` ${formatNumber(failed)} failed again.`}
       {unmarked > 0 && ` Skipped ${formatNumber(unmarked)} without error headers.`}
+      {superseded > 0 && ` Skipped ${formatNumber(superseded)} because a later record has the same key.`}
+      {unverified > 0 && ` Skipped ${formatNumber(unverified)} that may be superseded.`}
+      {warnings.map((warning) => ` ${warning}.`)}
     </Notice>
   )
 }
