@@ -9,9 +9,11 @@ use ottla_tests::broker::{Broker, binary};
 use ottla_tests::random::Random;
 use ottla_tests::within;
 
+use super::opensearch::{OpenSearch, installed};
 use super::receiver::Receiver;
 use super::rest;
-use super::search::{NOON_MS, topic};
+use super::scripted::outcome;
+use super::search::{NOON_MS, connector, start, topic};
 use super::seaweed::{ACCESS_KEY, SECRET_KEY, Seaweed};
 use super::sinks::records;
 use super::worker::Worker;
@@ -21,7 +23,7 @@ const DEAD: &str = "errors.tolerance=all\nerrors.deadletterqueue.topic.name=dead
                     errors.deadletterqueue.topic.replication.factor=1\n\
                     errors.deadletterqueue.context.headers.enable=true\n";
 
-fn command(worker: &Worker, name: &str, more: &[&str]) -> Command {
+pub fn command(worker: &Worker, name: &str, more: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command
         .args(["connector", "replay-dlq", name, "--url"])
@@ -31,7 +33,7 @@ fn command(worker: &Worker, name: &str, more: &[&str]) -> Command {
     command
 }
 
-fn replay(worker: &Worker, name: &str, more: &[&str]) -> (bool, String) {
+pub fn replay(worker: &Worker, name: &str, more: &[&str]) -> (bool, String) {
     // Until it listens.
     rest::call(worker, "GET", "/", &serde_json::Value::Null);
     let Output {
@@ -160,6 +162,41 @@ async fn a_letter_keeps_its_id_and_may_fail_again() {
             "{text}"
         );
         assert_eq!(worker.stop(), 0, "{}", worker.log());
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opensearch_keeps_later_upserts_and_forgotten_deletes() {
+    installed();
+    within(240, "replayed documents", async {
+        let broker = Broker::start_with(&[("log.retention.ms", "-1")]).await;
+        let search = OpenSearch::start();
+        let old = Some(r#"{"n":1,"extra":1}"#);
+        let values = [("a", old), ("b", old), ("c", old), ("a", Some(r#"{"n":2}"#)), ("b", None)];
+        let mut files = Vec::new();
+        let names = ["replayed-insert", "replayed-upsert"];
+        for name in names {
+            topic(broker.address, name, &values.map(|(key, value)| (Some(key), value, NOON_MS))).await;
+            let strict = r#"{"settings":{"gc_deletes":"0s"},"mappings":{"dynamic":"strict","properties":{"n":{"type":"long"}}}}"#;
+            assert_eq!(search.ask("PUT", &format!("/{name}"), strict).unwrap().0, 200);
+            let method = name.trim_start_matches("replayed-");
+            let more = format!(
+                "index.write.method={method}\nbehavior.on.null.values=delete\nbehavior.on.malformed.documents=report\n{DEAD}"
+            );
+            files.push(connector(name, name, &search.url(), &more));
+        }
+        let worker = start(&broker, &files);
+        for name in names {
+            assert_eq!(outcome(&worker, name, 5).await, Ok(()));
+            assert_eq!(search.ask("PUT", &format!("/{name}/_mapping"), r#"{"dynamic":true}"#).unwrap().0, 200);
+            let (done, text) = replay(&worker, name, &[]);
+            assert!(done && text.contains("2 dead letters were skipped"), "{text}");
+            assert_eq!(search.count(name), 2);
+            let found = search.all(name).into_iter();
+            let found = found.map(|(id, _, source)| format!("{id}={}", source["n"]));
+            assert_eq!(Vec::from_iter(found), ["a=2", "c=1"]);
+        }
     })
     .await;
 }

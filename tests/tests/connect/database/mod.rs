@@ -5,6 +5,7 @@ mod once;
 mod redshift;
 mod relay;
 mod released;
+mod replay;
 mod rows;
 mod secure;
 mod speed;
