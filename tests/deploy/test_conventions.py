@@ -174,8 +174,9 @@ def test_release_names(tmp_path):
     assert ("Service", "v1-2-ottla") in chart.render(release="v1.2")
     for found in chart.render({"fullnameOverride": "no", "nameOverride": "1"}, release="42").values():
         test_chart.validate(json.dumps(found))
-    installed = chart.beside(tmp_path, {"hasService": True, "voters": ""})
-    assert ("Service", "42-ottla") in chart.render(chart=installed, release="42")
+    for found in ("hasService", "hasKeptVolume"):
+        installed = chart.beside(tmp_path, {found: True, "voters": ""})
+        assert ("Service", "42-ottla") in chart.render(chart=installed, release="42")
 
 
 def test_without_persistence():

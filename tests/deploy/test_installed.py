@@ -74,7 +74,9 @@ def test_the_released_chart_upgrades_in_place(kubernetes, name):
     assert before and uids() == before
 
 
-@pytest.mark.parametrize("persistence", [{"size": "1.1Gi"}, {"size": 2e10}, {"storageClass": "-"}, {"enabled": False}], ids=str)
+@pytest.mark.parametrize(
+    "persistence", [{"size": "1.1Gi"}, {"size": 2e10}, {"storageClass": "-"}, {"enabled": False}], ids=str
+)
 def test_volumes_are_unchanged_in_the_api_servers_notation(kubernetes, persistence):
     values = {"persistence": persistence}
     kubernetes.helm("install", "volumes", str(chart.CHART), values=values)
@@ -84,3 +86,60 @@ def test_volumes_are_unchanged_in_the_api_servers_notation(kubernetes, persisten
             kubernetes.helm("upgrade", "volumes", str(chart.CHART), values={"persistence": {"size": "1Ti"}})
     finally:
         kubernetes.helm("uninstall", "volumes")
+
+
+class Secured:
+    """A secured release with workers and the registry."""
+
+    def __init__(self, kubernetes, name, **security):
+        self.kubernetes, self.name, self.security = kubernetes, name, security
+
+    def apply(self, **security):
+        """Installs or upgrades. Returns whether the services have ACLs, and whether Helm warns that they have none."""
+        values = {"fullnameOverride": self.name, "replicas": 1, "registry": {"enabled": True}}
+        values["connect"] = {"enabled": True, "mode": "distributed"}
+        values["security"] = {"enabled": True} | self.security | security
+        notes = self.kubernetes.helm("upgrade", "--install", self.name, str(chart.CHART), "--no-hooks", values=values)
+        files = self.kubernetes.kubectl("get", "configmaps", self.name, f"{self.name}-connect", "-o", "json").stdout
+        return {0: False, 2: True}[files.count("ottla.rest.acls.enable=true")], "WARNING: ACLs do not apply" in notes
+
+    def reinstall(self, **security):
+        self.kubernetes.helm("uninstall", self.name)
+        return self.apply(**security)
+
+    def lose_record(self):
+        self.kubernetes.helm("uninstall", self.name)
+        self.kubernetes.kubectl("delete", "configmap", f"{self.name}-access")
+
+
+ON, OFF, OFF_WITH_WARNING = (True, False), (False, False), (False, True)
+
+
+def test_a_reinstall_keeps_service_acls_on(kubernetes):
+    release = Secured(kubernetes, "new")
+    assert [release.apply(), release.reinstall(), release.apply()] == [ON] * 3
+    assert release.reinstall(existingSecret="new-passwords") == ON
+    release.lose_record()
+    with pytest.raises(chart.Refused, match=r"security\.serviceAcls: set it"):
+        release.apply(existingSecret="new-passwords")
+    assert release.apply() == ON
+
+
+def test_a_release_from_before_service_acls_keeps_them_off_and_warns(kubernetes):
+    release = Secured(kubernetes, "old")
+    # This leaves the same entries as a chart without the value.
+    assert release.apply(serviceAcls=False) == OFF
+    assert [release.apply(), release.reinstall(), release.apply()] == [OFF_WITH_WARNING] * 3
+    assert [release.apply(serviceAcls=True), release.reinstall()] == [ON] * 2
+    assert [release.apply(serviceAcls=False), release.reinstall()] == [OFF, ON]
+
+
+def test_a_reinstall_leaves_no_removed_user_on_the_volumes(kubernetes):
+    release = Secured(kubernetes, "users")
+    release.apply(users={"shop": {}})
+    claim = f"/api/v1/namespaces/{chart.NAMESPACE}/persistentvolumeclaims/data-users-0"
+    wait_for("the claim", lambda: kubernetes.get(claim))
+    with pytest.raises(chart.Refused, match=r"security\.users\.shop: the user would keep its access"):
+        release.reinstall()
+    kubernetes.call("DELETE", claim)
+    assert release.apply() == ON

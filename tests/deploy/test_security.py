@@ -86,7 +86,7 @@ def test_an_upgrade_keeps_secrets_and_reissues_a_certificate_for_new_hosts(tmp_p
 def test_with_cert_manager_and_own_passwords_nothing_is_generated():
     users = {"shop": {"passwordSecret": {"name": "mine", "key": "shop"}}}
     tls = {"issuerRef": {"name": "ca", "kind": "ClusterIssuer"}, "extraHosts": ["10.1.2.3"]}
-    values = {"security": {"enabled": True, "existingSecret": "mine", "users": users, "tls": tls}}
+    values = {"security": {"enabled": True, "existingSecret": "mine", "serviceAcls": True, "users": users, "tls": tls}}
     objects = chart.render(values)
     assert objects == chart.render(values) and not secret_data(objects)
     certificate = objects["Certificate", "ottla-tls"]["spec"]
@@ -191,7 +191,7 @@ def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, list
         first = ["-C", "-t", "flagged", "-c", "1", "-q", "-X", "allow.auto.create.topics=true"]
         assert json.loads(hosts.kcat(bootstrap, *shop, *first))["amount"] == 499
 
-        release = installed(objects, "installed") | {"voters": "", "address": ""}
+        release = installed(objects, "installed", users={"shop": {}}) | {"voters": "", "address": ""}
         security = SECURITY | {"users": {"shop": {"deleted": True}}}
         without = chart.render_upgrade(tmp_path, release, values | {"security": security})
         assert "1 deleted. ACLs: 0 created, 6 deleted" in pods.run(without, access_job(without))
@@ -223,7 +223,7 @@ def test_a_plaintext_release_is_secured_by_rolling_upgrades(tmp_path, separate):
     pods, loads = Pods(cluster.hosts, tmp_path, first_address=10), []
 
     def upgrade(objects, before, stage):
-        release = installed(objects, before) | {"voters": "", "sets": {}}
+        release = installed(objects, before, serviceAcls=False) | {"voters": "", "sets": {}}
         objects = chart.render_upgrade(tmp_path, release, values | {"security": SECURITY | {"migration": stage}})
         for pod in cluster.controllers + cluster.pods:
             pod.spec = chart.pod_template(objects, pod.name.rsplit("-", 1)[0])["spec"]
@@ -278,8 +278,10 @@ def test_workers_have_the_acls_of_sql_rules(given):
     ("before", "given", "expected"),
     [
         (None, {}, True),
-        (None, {"existingSecret": "mine"}, False),
+        (None, {"existingSecret": "mine", "serviceAcls": False}, False),
         (False, {}, False),
+        (False, {"existingSecret": "mine"}, False),
+        (True, {"existingSecret": "mine"}, True),
         (False, {"serviceAcls": True}, True),
         (True, {}, True),
         (True, {"serviceAcls": False}, False),
@@ -297,6 +299,34 @@ def test_service_acls_are_on_for_new_releases_and_kept_by_upgrades(tmp_path, bef
     assert ("service-acls" in access) == expected
     assert ({"cluster": True, "operations": ["Describe"]} in users["ottla-connect"]["acls"]) == expected
     assert users["shop"]["acls"] == acls
+
+
+def test_service_acls_are_never_off_for_want_of_a_record(tmp_path):
+    values = {"security": SECURITY}
+    only_secrets = {"voters": "", "secrets": installed(chart.render(values), "installed")["secrets"]}
+    for objects in (chart.render(values, "--is-upgrade"), chart.render_upgrade(tmp_path, only_secrets, values)):
+        assert "service-acls" in objects["ConfigMap", "ottla-access"]["data"]
+    for key, value in (("existingSecret", "mine"), ("migration", "done")):
+        with pytest.raises(chart.Refused, match=f"security.serviceAcls: set it to true or false. With security.{key} "):
+            chart.render({"security": SECURITY | {key: value}})
+
+
+@pytest.mark.parametrize(("before", "given"), [(False, None), (False, False), (True, None)])
+def test_service_acls_that_stay_off_unasked_are_recorded_and_warned_of(tmp_path, before, given):
+    values = {"security": SECURITY | {"serviceAcls": given}}
+    copy = chart.beside(tmp_path, installed({}, "installed", serviceAcls=before))
+    access = chart.render(values, chart=copy)["ConfigMap", "ottla-access"]
+    assert access["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+    is_unasked = (before, given) == (False, None)
+    assert ("no-service-acls" in access["data"]) == is_unasked
+    assert ("WARNING: ACLs do not apply" in chart.notes(values, chart=copy)) == is_unasked
+
+
+@pytest.mark.parametrize(("before", "expected"), [({}, {"deleted": True}), ({"admin": {}}, None)])
+def test_the_workers_user_is_deleted_unless_the_release_never_had_it(tmp_path, before, expected):
+    objects = chart.render_upgrade(tmp_path, installed({}, "installed", users=before), {"security": SECURITY})
+    users = json.loads(objects["ConfigMap", "ottla-access"]["data"]["users.json"])["users"]
+    assert users.get("ottla-connect") == expected
 
 
 @pytest.mark.parametrize("has_acls", [True, False])

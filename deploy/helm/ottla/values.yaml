@@ -134,8 +134,8 @@ security:
   #         - { connector: payments-, prefixed: true, operations: [Alter] }
   #     former: { deleted: true }
   users: {}
-  # Applies ACLs to connectors and subjects (docs/secure/teams.md). If null, it is on for a new release without
-  # existingSecret, and an upgrade keeps the previous choice.
+  # Applies ACLs to connectors and subjects (docs/secure/teams.md). If null, an upgrade or a reinstall keeps the
+  # previous choice. Where the chart sees none, it is on, but must be set with existingSecret or migration.
   serviceAcls: null
   # The topics that connectors may use. Workers also get their own topics, groups and transactional ids.
   connectAcls:

@@ -86,7 +86,7 @@ free if rack.podLabel is empty; otherwise ottla.pod rejects the duplicate. */}}
 {{- end }}
 {{- $full := include "ottla.fullname" . }}
 {{- /* Newer versions of Kubernetes accept such a name, so a release may already have one. */}}
-{{- if and (regexMatch "^[0-9]" $full) (not $installed.hasService) }}
+{{- if and (regexMatch "^[0-9]" $full) (not (or $installed.hasService $installed.hasKeptVolume)) }}
 {{- fail (printf "%s: a Service name must start with a letter, and %q does not; set fullnameOverride, for example to %q" (ternary "release name" "fullnameOverride" (empty .Values.fullnameOverride)) $full (print "ottla-" $full | trunc 40 | trimSuffix "-")) }}
 {{- end }}
 {{- $sizes := dict $full (list "persistence.size" .Values.persistence.size) (printf "%s-controller" $full) (list "controllers.size" .Values.controllers.size) }}

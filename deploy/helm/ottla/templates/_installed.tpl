@@ -1,6 +1,6 @@
 {{/* What runs already, as YAML: brokers, voters, the first broker's address, and the StatefulSets with their replicas, ready pods, template and
-volumes; the security stage, users and generated Secrets. Nothing at a first install, and nothing where helm can't ask (`helm template`). The only file that asks: tests put another one in
-its place. */}}
+volumes; the security stage, users, serviceAcls and generated Secrets, the last three of which outlast an uninstall. Nothing at a first
+install, and nothing where helm can't ask (`helm template`). The only file that asks: tests put another one in its place. */}}
 {{- define "ottla.installed" -}}
 {{- $full := include "ottla.fullname" . -}}
 {{- $file := get (lookup "v1" "ConfigMap" .Release.Namespace $full | dig "data" dict) (printf "%s-0.properties" $full) -}}
@@ -15,7 +15,14 @@ its place. */}}
 {{- $_ := set $sets $name $set -}}
 {{- end -}}
 {{- end -}}
+{{- $access := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-access" $full) | dig "data" dict -}}
+{{- /* Other installs and upgrades need no right to read claims. */ -}}
+{{- $hasKeptVolume := false -}}
+{{- if and (not $file) (or $access (regexMatch "^[0-9]" $full)) -}}
+{{- $hasKeptVolume = not (empty (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $full))) -}}
+{{- end -}}
 hasService: {{ not (empty (lookup "v1" "Service" .Release.Namespace $full)) }}
+hasKeptVolume: {{ $hasKeptVolume }}
 replicas: {{ dig $full "replicas" 0 $sets }}
 voters: {{ regexFind "controller.quorum.voters=.*" $file | trimPrefix "controller.quorum.voters=" | quote }}
 address: {{ regexFind "advertised.listeners=[A-Z]+://[^,\n]*" $file | splitList "://" | last | quote }}
@@ -25,8 +32,12 @@ sets: {{ toJson $sets }}
 {{- $secured := ternary "installed" (ternary "done" "off" (contains "PLAINTEXT:SASL_SSL" $file)) (contains "CLIENT:SASL_SSL" $file) }}
 security: {{ regexFind "ottla.security.migration=.*" $file | splitList "=" | last | default $secured | quote }}
 {{- if (.Values.security).enabled }}
-users: {{ lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-access" $full) | dig "data" "users.json" "{}" | fromJson | dig "users" dict | toJson }}
-serviceAcls: {{ lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-access" $full) | dig "data" "service-acls" "false" }}
+{{- if or $file $hasKeptVolume }}
+users: {{ dig "users.json" "{}" $access | fromJson | dig "users" dict | toJson }}
+{{- end }}
+{{- if or (hasKey $access "service-acls") (hasKey $access "no-service-acls") (and $file $access) }}
+serviceAcls: {{ hasKey $access "service-acls" }}
+{{- end }}
 {{- $names := list (printf "%s-passwords" $full) (printf "%s-ca" $full) (printf "%s-tls" $full) (printf "%s-connect-tls" $full) }}
 {{- range $name, $_ := .Values.security.users }}{{ $names = append $names (include "ottla.security.userSecret" (list $ $name)) }}{{ end }}
 {{- $secrets := dict }}

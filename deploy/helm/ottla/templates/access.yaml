@@ -10,12 +10,15 @@
 {{- end }}
 {{- $_ := set $file $name $entry }}
 {{- end }}
+{{- /* Kept, because the users and their rights stay on the volumes, and a reinstall must know them as an upgrade does. */}}
 apiVersion: v1
 kind: ConfigMap
-{{ include "ottla.metadata" (dict "root" . "part" "" "suffix" "-access") }}
+{{ include "ottla.metadata" (dict "root" . "part" "" "suffix" "-access" "annotations" (dict "helm.sh/resource-policy" "keep")) }}
 data:
   {{- if include "ottla.security.serviceAcls" . }}
   service-acls: "true"
+  {{- else if include "ottla.security.inheritsNoServiceAcls" . }}
+  no-service-acls: "true"
   {{- end }}
   users.json: |
     {{- dict "users" $file | toPrettyJson | nindent 4 }}
