@@ -124,7 +124,7 @@ impl Context {
         *lock(&self.permission) = permission;
     }
 
-    /// The directories in which this broker may delete.
+    /// The directories in which this broker may delete, beginning with its own.
     pub fn owned_clusters(&self) -> Result<Vec<Arc<str>>, Failure> {
         let clusters = lock(&self.permission).as_ref().map(|p| p.clusters.clone());
         clusters.ok_or(Failure::Interrupted)

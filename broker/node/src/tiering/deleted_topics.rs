@@ -1,7 +1,8 @@
 //! Deletes the objects of deleted topics. A topic that this broker has never seen may be newer than its metadata, or
-//! lost in a recovery, so its objects are only reported.
+//! lost in a recovery, so its objects are only reported. So are those of an adopted cluster's partitions that are not tiered here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_base::Backoff;
@@ -9,7 +10,7 @@ use ottla_tier::Home;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::context::{Context, Failure};
+use super::context::{Context, Failure, obstacle};
 use super::markers::problem;
 
 const ROW: &str = "remote-topics";
@@ -20,8 +21,10 @@ struct Known {
     seen: BTreeSet<Uuid>,
     /// When some of them were found deleted.
     deleted: BTreeMap<Uuid, Instant>,
-    /// The directories without a topic in the last round.
-    unknown: BTreeSet<String>,
+    /// The directories without a topic or a tiered partition in the last round, and which of the two they lack.
+    unknown: BTreeMap<String, &'static str>,
+    /// The clusters of the last round.
+    clusters: Vec<Arc<str>>,
 }
 
 pub(super) async fn run(context: &Context) {
@@ -73,15 +76,20 @@ impl Known {
             });
         }
         self.save(context, seen).await?;
-        if now < *due || !context.is_open() {
+        if !context.is_open() {
             return Ok(());
         }
-        self.round(context).await?;
+        let clusters = context.owned_clusters()?;
+        if now < *due && clusters == self.clusters {
+            return Ok(());
+        }
+        self.round(context, &clusters).await?;
+        self.clusters = clusters;
         // An upload can land after the deletion, so rounds repeat at doubling intervals.
         let since_deletion = self.deleted.values().max().map(Instant::elapsed);
         let again = since_deletion
             .into_iter()
-            .chain(self.unknown.first().map(|_| 10 * context.marker_interval()));
+            .chain((!self.unknown.is_empty()).then(|| 10 * context.marker_interval()));
         let again = again
             .min()
             .unwrap_or(Duration::MAX)
@@ -99,14 +107,19 @@ impl Known {
         Ok(())
     }
 
-    async fn round(&mut self, context: &Context) -> Result<(), Failure> {
-        let (bucket, mut unknown) = (context.bucket(), BTreeSet::new());
-        for cluster in context.owned_clusters()? {
-            let topics = Home::topics_directory(&cluster);
+    async fn round(&mut self, context: &Context, clusters: &[Arc<str>]) -> Result<(), Failure> {
+        let (bucket, mut unknown) = (context.bucket(), BTreeMap::new());
+        for cluster in clusters {
+            let topics = Home::topics_directory(cluster);
             for name in bucket.directories(&topics).await? {
                 let (directory, id) =
                     (format!("{topics}/{name}"), name.parse().unwrap_or_default());
                 if context.metadata.current().topic_by_id(id).is_some() {
+                    if *cluster != context.cluster {
+                        for partition in unswept_partitions(context, id, &directory).await? {
+                            unknown.insert(partition, "tiered partition");
+                        }
+                    }
                     continue;
                 }
                 let keys = Vec::from_iter(
@@ -122,19 +135,23 @@ impl Known {
                     bucket.delete(&keys).await?;
                     tracing::info!(topic_id = %id, objects = keys.len(), "deleted the remote objects of a deleted topic");
                 } else if !keys.is_empty() {
-                    unknown.insert(directory);
+                    unknown.insert(directory, "topic");
                 }
             }
         }
-        let lasting = unknown.intersection(&self.unknown).next().map(|directory| {
+        let lasting = unknown
+            .iter()
+            .filter(|(directory, _)| self.unknown.contains_key(*directory));
+        let problems = lasting.map(|(directory, what)| {
             let cause = format!(
-                "{}/{directory} belongs to no topic that this broker has seen",
+                "{}/{directory} belongs to no {what} that this broker has seen",
                 bucket.name()
             );
-            let remedy = "A recovery may have lost that topic. Save or delete its objects.";
-            problem(context, "remote_objects_unmanaged", &cause, remedy)
+            let remedy =
+                format!("A recovery may have lost that {what}. Save or delete its objects.");
+            problem(context, "remote_objects_unmanaged", &cause, &remedy).in_part(directory)
         });
-        context.report("deleted topics", Vec::from_iter(lasting));
+        context.report("deleted topics", Vec::from_iter(problems));
         self.unknown = unknown;
         let is_settled = |at: &Instant| at.elapsed() >= context.sweep_interval();
         let mut seen = self.seen.clone();
@@ -143,4 +160,32 @@ impl Known {
         self.deleted.retain(|id, _| self.seen.contains(id));
         Ok(())
     }
+}
+
+/// The directories with objects below a topic's that no sweep lists, because their partition does not exist or is not tiered.
+async fn unswept_partitions(
+    context: &Context,
+    id: Uuid,
+    directory: &str,
+) -> Result<Vec<String>, Failure> {
+    let mut found = Vec::new();
+    let Ok(topic) = context.topics.by_id(id) else {
+        return Ok(found);
+    };
+    let is_tiered = topic.tiering.is_enabled && obstacle(&topic).is_none();
+    for name in context.bucket().directories(directory).await? {
+        let Ok(index) = name.parse::<i32>() else {
+            continue;
+        };
+        let has_no_log = topic
+            .replica(index)
+            .is_ok_and(|replica| !replica.partition.has_remote());
+        let is_unswept =
+            index as usize >= topic.topic.partitions.len() || (!is_tiered && has_no_log);
+        let path = format!("{directory}/{name}");
+        if is_unswept && !context.bucket().list(&path).await?.is_empty() {
+            found.push(path);
+        }
+    }
+    Ok(found)
 }

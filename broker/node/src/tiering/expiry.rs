@@ -175,10 +175,12 @@ impl Job {
         }
         self.check_current()?;
         self.notes.needs_sweep = true;
-        index.objects[0] = draft
+        let rewritten = draft
             .upload(context.bucket(), self.home, self.stamp(&log))
             .await?;
+        let replaced = std::mem::replace(&mut index.objects[0], rewritten);
         index.trimmed_since_ms = None;
-        self.commit(log, &index, 0).await
+        self.commit(log, &index, 0).await?;
+        self.delete_dropped(vec![replaced]).await
     }
 }

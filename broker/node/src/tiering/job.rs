@@ -25,8 +25,12 @@ pub(super) struct Notes {
     pub first_batch: Option<(i64, i64)>,
     /// Objects may have become garbage since the last sweep.
     pub needs_sweep: bool,
-    /// Why objects stay that retention or deletion should reach, and what to do.
-    pub unmanaged: Option<(String, String)>,
+    /// The directories that the last sweep has listed.
+    pub swept_clusters: Vec<Arc<str>>,
+    /// A cluster whose objects the log has, and that is not adopted.
+    pub unadopted: Option<Arc<str>>,
+    /// How many objects stay although the log does not have them, and the key of the first.
+    pub kept: Option<(usize, String)>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -95,10 +99,12 @@ impl Job {
         if !tiering.is_enabled && tiering.deletes_on_disable && !index.objects.is_empty() {
             log.start_offset = self.replica.partition.bounds().log_start_offset;
             log.end_offset = log.start_offset;
-            (index.objects, index.trimmed_since_ms) = (Vec::new(), None);
+            let dropped = std::mem::take(&mut index.objects);
+            index.trimmed_since_ms = None;
             self.notes.needs_sweep = true;
             self.commit(log, &index, 0).await?;
             tracing::info!(topic = %self.topic.topic.name, partition = self.home.index, "deleted the remote log");
+            self.delete_dropped(dropped).await?;
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ use ottla_tier::{Home, Index, Listed, RemoteError};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
+use super::adopted::have_same_id;
 use super::context::{Context, Failure, Permission};
 
 const ROW: &str = "remote-marker";
@@ -269,8 +270,7 @@ fn adopter_of(marker: &Listed) -> Option<&str> {
 
 /// Whether this cluster can be a copy of that one: they have the same id, or a tiered topic in common.
 async fn is_related(context: &Context, name: &str) -> Result<bool, RemoteError> {
-    let id = |cluster: &str| cluster.rsplit_once('-').map(|(id, _)| id.to_owned());
-    if id(name) == id(&context.cluster) {
+    if have_same_id(name, &context.cluster) {
         return Ok(true);
     }
     let directory = Home::topics_directory(name);

@@ -4,10 +4,12 @@
 //! - `markers.rs`: whether this broker may write to the bucket.
 //! - `schedule.rs`: which partition needs work next.
 //! - `job.rs`, `upload.rs`, `expiry.rs`, `sweep.rs`: the work on one partition.
+//! - `adopted.rs`: which objects of adopted clusters a sweep may delete.
 //! - `deleted_topics.rs`: deletes the objects of deleted topics.
 //! - `backup/`: backups of metadata, offsets and compacted topics.
 //! - `status.rs`: problems and metrics.
 
+mod adopted;
 pub mod backup;
 mod context;
 mod deleted_topics;

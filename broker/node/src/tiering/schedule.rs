@@ -198,7 +198,15 @@ impl Schedule<'_> {
         self.queue.clear();
         self.sweeps.clear();
         let (mut turns, mut due_bytes) = (Vec::new(), 0);
+        let clusters = self.context.owned_clusters().ok();
         for (id, task) in &mut self.tasks {
+            // An adoption can take effect some minutes after the start.
+            if clusters
+                .as_ref()
+                .is_some_and(|all| *all != task.notes.swept_clusters)
+            {
+                task.sweep_at = task.sweep_at.min(now);
+            }
             let pending = task.pending_bytes();
             task.waiting_since = pending.map(|_| task.waiting_since.unwrap_or(now));
             let waited = task
@@ -352,11 +360,8 @@ impl Schedule<'_> {
             }
             if plan.sweep && !task.notes.needs_sweep {
                 // A reported problem should clear soon after its repair.
-                let soon = task
-                    .notes
-                    .unmanaged
-                    .as_ref()
-                    .map(|_| 10 * context.marker_interval());
+                let is_reported = task.notes.unadopted.is_some() || task.notes.kept.is_some();
+                let soon = is_reported.then(|| 10 * context.marker_interval());
                 task.sweep_at = now + soon.unwrap_or(Duration::MAX).min(context.sweep_interval());
             }
             (task.failures, task.last_failure, task.failing_since) = (0, None, None);

@@ -122,15 +122,28 @@ pub(super) fn report<'a>(context: &Context, tasks: impl Iterator<Item = &'a Task
                 remedy,
             ));
         }
-        if let Some((cause, remedy)) = &task.notes.unmanaged {
-            let cause = format!("partition {index}: {cause}");
-            problems.push(problem(
-                metadata,
-                topic,
-                "remote_objects_unmanaged",
-                cause,
-                remedy,
-            ));
+        let unmanaged = |cause: String, remedy: &str| {
+            problem(metadata, topic, "remote_objects_unmanaged", cause, remedy)
+        };
+        if let Some(cluster) = &task.notes.unadopted {
+            let cause = format!(
+                "partition {index}: it has objects of cluster {cluster}, which this cluster never deletes and that one may"
+            );
+            let remedy = format!(
+                "Once that cluster is permanently shut down, add {cluster} to ottla.remote.storage.adopted.clusters."
+            );
+            problems.push(unmanaged(cause, &remedy));
+        }
+        if let Some((count, first)) = &task.notes.kept {
+            let cause = format!(
+                "{count} objects, such as {first}, are not in its log, and may hold records that a recovery lost"
+            );
+            let remedy = format!(
+                "Save or delete these objects. Broker {} has logged their names.",
+                metadata.node_id()
+            );
+            // Problems of the same part replace each other.
+            problems.push(unmanaged(cause, &remedy).in_part(format!("partition {index}")));
         }
     }
     if let Some(cause) = context

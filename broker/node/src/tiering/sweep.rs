@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use futures_util::{StreamExt, stream};
 use ottla_tier::{Index, Object, ObjectName, Pruned, RemoteError};
 
+use super::adopted::Inheritance;
 use super::context::Failure;
 use super::job::Job;
 
@@ -20,24 +21,33 @@ impl Job {
             listed.extend(context.bucket().list(&self.home.directory(cluster)).await?);
         }
         let mut wanted = self.referenced(index.objects.clone()).await?;
+        let image = context.metadata.current();
+        let recoveries = image.recoveries(self.home.topic_id, self.home.index);
+        let ends = recoveries.iter().map(|recovery| recovery.end_offset);
+        let inheritance = Inheritance::new(&index, wanted.values(), &clusters, ends);
         let (mut garbage, mut kept, mut newest) = (Vec::new(), Vec::new(), 0);
+        let mut adopted = Vec::new();
         for found in listed {
-            let name = ObjectName::parse(self.home, &found.key).map(|name| name.stamp);
+            let name = ObjectName::parse(self.home, &found.key);
             match (wanted.get(&found.key), name) {
                 (Some(object), _) if object.size_bytes == found.size_bytes => {
                     drop(wanted.remove(&found.key))
                 }
                 (Some(_), _) => {}
-                (None, Some(stamp)) if index.is_of_lost_history(&stamp) => kept.push(found.key),
-                // No version of this cluster's log can add another cluster's object.
-                (None, Some(stamp)) if stamp.cluster != context.cluster => garbage.push(found.key),
-                (None, Some(stamp)) if stamp.version <= log.version => {
-                    newest = newest.max(stamp.version);
+                (None, Some(name)) if name.stamp.cluster != context.cluster => adopted.push(name),
+                (None, Some(name)) if index.is_of_lost_history(&name.stamp) => kept.push(found.key),
+                (None, Some(name)) if name.stamp.version <= log.version => {
+                    newest = newest.max(name.stamp.version);
                     garbage.push(found.key);
                 }
                 (None, _) => kept.push(found.key),
             }
         }
+        let unseen = wanted.values().filter(|o| o.end_offset > log.start_offset);
+        let intact_end = unseen.map(|o| o.start_offset).min().unwrap_or(i64::MAX);
+        let (deleted, lost) = inheritance.split(adopted, log.start_offset, intact_end);
+        garbage.extend(deleted.iter().map(|name| name.key(self.home)));
+        kept.extend(lost.iter().map(|name| name.key(self.home)));
         let (missing, inherited): (Vec<_>, Vec<_>) = wanted
             .into_values()
             .partition(|o| clusters.contains(&o.stamp.cluster));
@@ -61,8 +71,28 @@ impl Job {
         let directory = self.home.directory(&context.cluster);
         context.bucket().delete_partial_uploads(&directory).await?;
         self.notes.needs_sweep = is_uploaded_again;
-        self.notes.unmanaged = unmanaged(&kept, &inherited);
+        self.notes.swept_clusters = clusters;
+        self.notes.unadopted = inherited.first().map(|o| o.stamp.cluster.clone());
+        self.note_kept(&kept);
         Ok(())
+    }
+
+    /// They share their directory with the log's objects, so the operator needs each name.
+    fn note_kept(&mut self, keys: &[String]) {
+        let kept = keys.first().map(|first| (keys.len(), first.clone()));
+        if kept != self.notes.kept {
+            for key in keys {
+                tracing::info!(topic = %self.topic.topic.name, partition = self.home.index, %key, "keeping an object that is not in the log");
+            }
+        }
+        self.notes.kept = kept;
+    }
+
+    /// Deletes entries that a committed index has dropped, without the sweep that is due. That sweep may be unable to
+    /// tell that they were inherited.
+    pub(super) async fn delete_dropped(&self, expired: Vec<Object>) -> Result<(), Failure> {
+        let expanded = Vec::new();
+        self.delete_pruned(Pruned { expired, expanded }).await
     }
 
     /// Deletes the objects that a committed index has dropped.
@@ -116,26 +146,4 @@ impl Job {
         *end_offset = start;
         true
     }
-}
-
-fn unmanaged(kept: &[String], inherited: &[Object]) -> Option<(String, String)> {
-    if let Some(object) = inherited.first() {
-        let cluster = &object.stamp.cluster;
-        return Some((
-            format!(
-                "it has objects of cluster {cluster}, which this cluster never deletes and that one may"
-            ),
-            format!(
-                "Once that cluster is permanently shut down, add {cluster} to ottla.remote.storage.adopted.clusters."
-            ),
-        ));
-    }
-    let first = kept.first()?;
-    Some((
-        format!(
-            "{} objects, such as {first}, are not in its log, and may hold records that a recovery lost",
-            kept.len()
-        ),
-        "Save or delete these objects.".to_owned(),
-    ))
 }

@@ -2,7 +2,10 @@
 
 use ottla_tests::within;
 
-use super::super::{SEVERAL_ROUNDS, TEST_SECONDS, prepare, start, wait_for_problem, wait_until};
+use super::super::log::TIERED;
+use super::super::{
+    SEVERAL_ROUNDS, TEST_SECONDS, prepare, start, wait_for_problem, wait_until, wait_until_healthy,
+};
 use super::*;
 
 const UNMANAGED: &str = "remote_objects_unmanaged";
@@ -123,4 +126,145 @@ async fn adopted_backups_are_deleted_although_backups_are_off() {
         log.at(restored.address).assert_holds(0).await;
     })
     .await;
+}
+
+/// How a cluster continues from the original.
+#[derive(Clone, Copy, PartialEq)]
+enum Way {
+    Bucket,
+    /// The restored cluster is itself restored, and also goes on.
+    BucketTwice,
+    Snapshot,
+    Copy,
+}
+
+/// A stopped broker with what the running original has now.
+fn fork(bucket: &Bucket, original: &Broker, name: &str, way: Way) -> Broker {
+    let broker = prepare(bucket, &[OFTEN]);
+    if matches!(way, Way::Bucket | Way::BucketTwice) {
+        recover(&broker, &["--cluster", name]);
+        return broker;
+    }
+    original.snapshot(&broker.data());
+    if way == Way::Copy {
+        broker.recover("copy", &["--cluster-id", "copy"]);
+        return broker;
+    }
+    let scratch = tempfile::tempdir().expect("a directory");
+    let (inventory, plan) = (scratch.path().join("node"), scratch.path().join("plan"));
+    std::fs::write(&inventory, broker.recover("inventory", &[])).expect("a file");
+    let mut command = Command::new(binary());
+    command.args(["recover", "plan"]).arg(&inventory);
+    succeeded(
+        command
+            .arg("--output")
+            .arg(&plan)
+            .output()
+            .expect("the program runs"),
+    );
+    broker.recover("restore", &["--plan", plan.to_str().expect("text")]);
+    broker
+}
+
+async fn upload(log: &mut Log, objects: usize) {
+    for _ in 0..objects {
+        log.append(1).await;
+        log.wait_until_tiered().await;
+    }
+}
+
+/// The keys of all topics' objects, other than `known`.
+fn new_objects(bucket: &Bucket, known: &[String]) -> Vec<String> {
+    let mut keys = bucket.keys();
+    keys.retain(|key| key.contains("/topics/") && !known.contains(key));
+    keys
+}
+
+async fn later_objects_are_kept_and_reported(way: Way) {
+    let bucket = Bucket::directory();
+    let mut original = start(&bucket, &[OFTEN]).await;
+    let mut log = Log::create(original.address, "t", &[]).await;
+    let mut idle = Log::create(original.address, "idle", &[]).await;
+    let mut plain = Log::create(original.address, "plain", PLAIN).await;
+    upload(&mut log, 3).await;
+    wait_for_backups(&bucket, 1).await;
+    let name = clusters(&bucket).remove(0);
+    let mut restored = fork(&bucket, &original, &name, way);
+    let known = bucket.keys();
+    upload(&mut log, 3).await;
+    upload(&mut idle, 1).await;
+    plain.alter(TIERED).await;
+    upload(&mut plain, 1).await;
+    original.kill9();
+    let (mut later, mut names) = (new_objects(&bucket, &known), name.clone());
+    restored.restart().await;
+    if way == Way::BucketTwice {
+        let mut log = Log::open(restored.address, "t").await;
+        upload(&mut log, 1).await;
+        wait_for_backups(&bucket, 1).await;
+        let second = clusters(&bucket).into_iter().find(|other| *other != name);
+        let second = second.expect("its backups");
+        let third = fork(&bucket, &restored, &second, way);
+        let known = bucket.keys();
+        upload(&mut log, 1).await;
+        restored.kill9();
+        later.extend(new_objects(&bucket, &known));
+        later.sort();
+        (restored, names) = (third, format!("{name},{second}"));
+        restored.restart().await;
+    }
+    let count = if way == Way::BucketTwice { 4 } else { 3 };
+    let of_log = format!("{count} objects, such as");
+
+    // One inherited object expires before the adoption, which takes effect while the broker runs.
+    log.at(restored.address).delete_records(10).await;
+    wait_for_problem(restored.address, UNMANAGED, "it has objects of cluster").await;
+    restored.kill9();
+    restored.set(ADOPTED, &names);
+    restored.restart().await;
+    wait_for_problem(restored.address, UNMANAGED, "has run in the last").await;
+    age_markers(&bucket);
+    for words in [&*of_log, "1 objects, such as", "no tiered partition"] {
+        wait_for_problem(restored.address, UNMANAGED, words).await;
+    }
+    assert_eq!(bucket.data_objects(&log)[0].start, 10);
+
+    // The log passes the offsets of the later objects, and expires.
+    let mut continued = Log::open(restored.address, "t").await;
+    continued.append(4).await;
+    continued.wait_until_tiered().await;
+    continued.delete_records(continued.end).await;
+    let stored = async || new_objects(&bucket, &[]);
+    wait_until("only the later objects", later.clone(), stored).await;
+    restored.kill9();
+    restored.restart().await;
+    wait_for_problem(restored.address, UNMANAGED, &of_log).await;
+    assert_eq!(new_objects(&bucket, &[]), later);
+
+    later.iter().for_each(|key| bucket.remove(key));
+    wait_until_healthy(restored.address).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_objects_outlast_a_restore_from_the_bucket() {
+    let scenario = later_objects_are_kept_and_reported(Way::Bucket);
+    within(TEST_SECONDS, "a restore", scenario).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_objects_also_outlast_a_second_restore() {
+    let scenario = later_objects_are_kept_and_reported(Way::BucketTwice);
+    within(TEST_SECONDS, "two restores", scenario).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_objects_also_outlast_a_restore_from_a_snapshot() {
+    let scenario = later_objects_are_kept_and_reported(Way::Snapshot);
+    within(TEST_SECONDS, "a snapshot", scenario).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_objects_also_outlast_a_copy() {
+    let scenario = later_objects_are_kept_and_reported(Way::Copy);
+    within(TEST_SECONDS, "a copy", scenario).await;
 }

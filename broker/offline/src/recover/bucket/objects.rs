@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use ottla_raft::EpochStart;
-use ottla_tier::{Home, Object, ObjectName, Reader, RemoteError, describe};
+use ottla_tier::{Home, Object, ObjectName, Reader, RemoteError, Stamp, describe};
 use uuid::Uuid;
 
 const REQUESTS_AT_ONCE: usize = 8;
@@ -40,6 +40,8 @@ pub struct Found {
     pub version: u64,
     /// Why objects that the backup does not know were left out.
     pub corrupt: Vec<RemoteError>,
+    /// The data objects with live offsets that are not among the pieces, such as those of a lost history.
+    pub left_out: Vec<Stamp>,
 }
 
 /// Where to look.
@@ -110,6 +112,11 @@ impl Search<'_> {
             }
         }
         found.pieces = chain(&pieces);
+        let used = BTreeSet::from_iter(found.pieces.iter().map(|piece| piece.object.stamp.nonce));
+        let left_out = unknown
+            .iter()
+            .filter(|name| !used.contains(&name.stamp.nonce));
+        found.left_out = left_out.map(|name| name.stamp.clone()).collect();
         Ok(found)
     }
 

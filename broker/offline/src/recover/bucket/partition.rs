@@ -7,7 +7,7 @@ use ottla_log::BatchFacts;
 use ottla_node::tiering::backup::{BackupError, BackupId, Entry, Parts, Tiered};
 use ottla_proto::ids::PartitionId;
 use ottla_raft::{EpochStart, RemoteLog, Transactions};
-use ottla_tier::{Home, Index, RemoteError, Stamp};
+use ottla_tier::{Home, Index, LostHistory, RemoteError, Stamp};
 use uuid::Uuid;
 
 use super::objects::{Found, Known, Search};
@@ -155,6 +155,7 @@ impl Restorer<'_> {
             pieces,
             version: listed,
             corrupt,
+            mut left_out,
         } = self.search.find(home, &known).await?;
         restored
             .notes
@@ -163,8 +164,11 @@ impl Restorer<'_> {
             return Ok(());
         };
         let mut log = RemoteLog::default();
-        // Above every listed object, so that the unused ones are swept once their cluster is adopted.
-        log.version = version.max(listed).saturating_add(2);
+        // The lost history begins at this version, which is the lowest that the original's next upload can have.
+        log.version = version.max(listed.saturating_add(1));
+        // The backup may be older than a recovery of the original.
+        left_out.retain(|stamp| !index.is_of_lost_history(stamp));
+        index.lost.extend(lost_history(&left_out));
         (log.start_offset, log.end_offset) = (
             first.object.start_offset.max(start_offset),
             last.object.end_offset,
@@ -211,6 +215,15 @@ impl Restorer<'_> {
         restored.tiered = Some(Tiered { log, epochs });
         Ok(())
     }
+}
+
+/// One that has all of these objects, so that an adoption keeps them.
+pub fn lost_history(stamps: &[Stamp]) -> Option<LostHistory> {
+    let last_epoch = stamps.iter().map(|stamp| stamp.leader_epoch).max()?;
+    Some(LostHistory {
+        leader_epoch: last_epoch.saturating_add(1),
+        version: stamps.iter().map(|stamp| stamp.version).min()?,
+    })
 }
 
 impl Restored {

@@ -10,7 +10,8 @@ use ottla_tier::{Bucket, Chunk, Draft, Home, Index, Object, Stamp};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::objects::{Known, Search};
+use super::objects::{Found, Known, Search};
+use super::partition::lost_history;
 use super::*;
 
 const HOME: Home = Home {
@@ -85,15 +86,19 @@ impl World {
         self.bucket.delete(&keys).await.unwrap();
     }
 
-    /// The objects that are present, and the offsets of the holes.
-    async fn find(&self, known: &Known) -> (Vec<Object>, Vec<(i64, i64)>) {
+    async fn search(&self, known: &Known) -> Found {
         let search = Search {
             reader: &Reader::new(self.bucket.clone(), 1 << 20, Handle::current()),
             cluster: OWN,
             topics: BTreeSet::from([HOME.topic_id]),
             relatives: ["id-parent", OWN, "id-sibling"].map(Arc::from).into(),
         };
-        let pieces = search.find(HOME, known).await.unwrap().pieces;
+        search.find(HOME, known).await.unwrap()
+    }
+
+    /// The objects that are present, and the offsets of the holes.
+    async fn find(&self, known: &Known) -> (Vec<Object>, Vec<(i64, i64)>) {
+        let pieces = self.search(known).await.pieces;
         assert!(
             pieces
                 .windows(2)
@@ -123,6 +128,24 @@ async fn a_lost_history_is_left_out_whether_the_backup_knows_of_the_recovery_or_
     known.leader_epoch = 1;
     let second = world.upload(OWN, 10..20, 70_000).await;
     assert_eq!(world.find(&known).await, (vec![first, second], vec![]));
+}
+
+#[tokio::test]
+async fn a_lost_history_that_the_backup_does_not_know_is_recorded() {
+    let mut world = World::new();
+    let first = world.upload(OWN, 0..10, 1).await;
+    let known = world.backup(std::slice::from_ref(&first)).await;
+    assert_eq!(lost_history(&world.search(&known).await.left_out), None);
+    let lost = [
+        world.upload(OWN, 10..20, 1).await,
+        world.upload(OWN, 20..30, 2).await,
+    ];
+    let next = world.upload(OWN, 10..40, 70_000).await;
+    let mut index = Index::new(HOME);
+    let left_out = world.search(&known).await.left_out;
+    index.lost.extend(lost_history(&left_out));
+    let is_lost = |object: &Object| index.is_of_lost_history(&object.stamp);
+    assert!(lost.iter().all(is_lost) && !is_lost(&first) && !is_lost(&next));
 }
 
 #[tokio::test]
