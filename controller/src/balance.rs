@@ -2,8 +2,10 @@
 //!
 //! 1. Replicas leave brokers that are drained, unregistered or offline for long (`balance/repair.rs`).
 //! 2. Groups that violate rack placement are spread out (the same file).
-//! 3. Groups that are too large or too coarse are split (`balance/split.rs`).
-//! 4. Load is evened out (`balance/by_load.rs`), or without much load the numbers of groups (`balance/even.rs`).
+//! 3. Replicas leave full disks, and the shares of the disks that are in use are evened out (`balance/by_space.rs`).
+//! 4. Groups that are too large or too coarse are split (`balance/split.rs`).
+//! 5. Load is evened out (`balance/by_load.rs`), or without much load the numbers of groups (`balance/even.rs`).
+//! 6. Small groups are merged (`balance/merge.rs`).
 //!
 //! A move starts only if it fits (`space.rs`), and `balance/revert.rs` undoes those that have become harmful or needless.
 //!
@@ -15,14 +17,17 @@ use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId};
 use ottla_proto::limits::GROUP_CHANGES_PER_DECISION;
 use ottla_proto::metadata::{Group, Image, MetadataRecord};
 
-use crate::empty_groups::CopyTargets;
-use crate::load::Loads;
+use crate::empty_groups::{CopyTargets, merging_groups};
+use crate::load::{Budget, Loads};
 use crate::racks::Racks;
 use crate::space::{Ledger, Reverted};
 use crate::{Decision, reassignments};
 
 mod by_load;
+mod by_space;
+mod disks;
 mod even;
+mod merge;
 mod model;
 mod preview;
 mod repair;
@@ -30,7 +35,9 @@ mod revert;
 mod sources;
 mod split;
 
-use model::{Model, weight};
+use disks::Disks;
+pub(crate) use merge::Merge;
+use model::{Model, Peers, weight};
 pub(crate) use preview::preview;
 pub use repair::{Blocked, Cause, Obstacle};
 
@@ -100,7 +107,12 @@ pub(crate) struct Plan {
     pub splits: BTreeSet<GroupId>,
     /// Those that are not split after all.
     pub indivisible: Vec<GroupId>,
+    pub merges: Vec<Merge>,
     pub is_loaded: bool,
+    /// The bytes that this decision takes from the budget.
+    pub spent: u64,
+    /// The budget, if a step waits for it.
+    pub exhausted: Option<Budget>,
 }
 
 /// As [`decide`], within the free `space`. The brokers in `was_full` only replace members that must leave.
@@ -129,7 +141,10 @@ pub(crate) fn plan(
         space: balancer.space,
         splits: balancer.splits,
         indivisible: balancer.indivisible,
+        merges: balancer.merges,
         is_loaded: balancer.model.is_loaded,
+        spent: balancer.spent,
+        exhausted: balancer.exhausted,
     }
 }
 
@@ -148,6 +163,11 @@ fn blocked(image: &Image, gone: &BTreeSet<NodeId>) -> Blocked {
 
 fn data_groups(image: &Image) -> impl Iterator<Item = &Group> {
     image.groups().filter(|group| group.id != METADATA_GROUP)
+}
+
+fn replaced(members: &[NodeId], from: NodeId, to: NodeId) -> Vec<NodeId> {
+    let replace = |id: &NodeId| if *id == from { to } else { *id };
+    members.iter().map(replace).collect()
 }
 
 fn has_majority(image: &Image, group: &Group) -> bool {
@@ -170,19 +190,25 @@ enum Kind {
     Empty,
 }
 
+type GroupsOf<'a> = BTreeMap<NodeId, Vec<&'a Group>>;
+
 struct Balancer<'a> {
     image: &'a Image,
     gone: &'a BTreeSet<NodeId>,
     racks: Racks,
     copy_targets: CopyTargets,
+    merging: BTreeSet<GroupId>,
     drained: BTreeSet<NodeId>,
-    /// Brokers that take replicas.
+    /// Brokers that are compared with each other, and give up replicas for balance.
+    balanced: BTreeSet<NodeId>,
+    /// Those of them that take replicas.
     open: BTreeSet<NodeId>,
     /// Memberships once all moves are complete.
     load: BTreeMap<(Kind, NodeId), usize>,
     /// Automatic moves for which a broker sends or receives data.
     busy: BTreeMap<NodeId, usize>,
-    /// A repair begins or waits for its turn, a manual reassignment is in progress, or a move waits for a report.
+    /// A repair begins or waits for its turn, a manual reassignment is in progress, a move waits for a report, or a merge
+    /// is changing the counts that are to be evened out.
     has_urgent_work: bool,
     /// Groups that have a record in this decision, or wait for a split.
     changed: BTreeSet<GroupId>,
@@ -194,26 +220,44 @@ struct Balancer<'a> {
     loads: &'a Loads,
     /// The load once all moves are complete.
     model: Model,
+    disks: Disks,
     splits: BTreeSet<GroupId>,
     indivisible: Vec<GroupId>,
+    merges: Vec<Merge>,
+    spent: u64,
+    exhausted: Option<Budget>,
 }
 
 impl<'a> Balancer<'a> {
     fn new(image: &'a Image, gone: &'a BTreeSet<NodeId>, space: Ledger, loads: &'a Loads) -> Self {
         let ids = image.brokers().map(|broker| broker.id);
-        let active = image.brokers().filter(|b| b.is_active() && !b.disk_full);
-        let is_open = |id: &NodeId| !gone.contains(id) && !is_cordoned(image, *id);
-        let open = active.map(|broker| broker.id).filter(is_open).collect();
+        let active = image.brokers().filter(|b| b.is_active());
+        let usable = active.filter(|b| !gone.contains(&b.id) && !is_cordoned(image, b.id));
+        let usable: Vec<_> = usable.collect();
+        let balanced = usable.iter().map(|b| b.id).collect();
+        let open = usable
+            .iter()
+            .filter(|b| !b.disk_full)
+            .map(|b| b.id)
+            .collect();
         let racks = Racks::new(image);
+        let peers = Peers::new(image, &racks, &balanced);
+        let disks = Disks::new(image, &space, &peers, &balanced);
         let mut balancer = Balancer {
             image,
             gone,
             loads,
-            model: Model::new(image, loads, &racks, &open),
+            model: Model::new(image, loads, &racks, &peers, &disks),
+            disks,
             splits: BTreeSet::new(),
             indivisible: Vec::new(),
+            merges: Vec::new(),
+            spent: 0,
+            exhausted: None,
             racks,
             copy_targets: CopyTargets::new(image),
+            merging: merging_groups(image),
+            balanced,
             drained: ids.filter(|id| is_drained(image, *id)).collect(),
             open,
             load: BTreeMap::new(),
@@ -231,18 +275,26 @@ impl<'a> Balancer<'a> {
     }
 
     fn balance(&mut self) {
+        self.relieve_full_disks();
         self.split_large();
         if self.has_urgent_work || self.loads.is_incomplete {
             return;
         }
+        self.even_out_disks();
         if !self.model.is_loaded {
-            self.even_out();
+            // Merges change the counts, so they come first.
+            self.merge_small();
+            if self.merges.is_empty() {
+                self.even_out();
+            }
         } else if !self.loads.is_unsteady {
             self.even_out_load();
             let is_idle = self.busy.is_empty() && self.changed.is_empty();
-            if is_idle && self.blocked.is_empty() && !self.has_urgent_work {
+            let waits = self.has_urgent_work || self.exhausted.is_some();
+            if is_idle && self.blocked.is_empty() && !waits {
                 self.split_coarse();
             }
+            self.merge_small();
         }
     }
 
@@ -260,8 +312,11 @@ impl<'a> Balancer<'a> {
             return;
         }
         let receives = |id: NodeId| image.live_broker(id).is_some_and(|b| !b.disk_full);
-        if self.copy_targets.contains(group.id) {
-            self.has_urgent_work |= group.members.iter().all(|id| receives(*id));
+        if self.copy_targets.contains(group.id) && group.members.iter().all(|id| receives(*id)) {
+            match group.by_hand || !self.model.is_loaded {
+                true => self.has_urgent_work = true,
+                false => *self.busy.entry(group.members[0]).or_default() += 1,
+            }
         }
         if group.is_moving() && can_move(image, group) && group.adding().all(receives) {
             match self.moves_manually(group) {
@@ -338,8 +393,36 @@ impl<'a> Balancer<'a> {
         self.records.push(record);
         self.records.extend(self.replacement_record(group, members));
         self.changed.insert(group.id);
+        self.shift(group, members);
+    }
+
+    /// Counts the group's load on these brokers from now on.
+    fn shift(&mut self, group: &Group, members: &[NodeId]) {
+        let (before, bytes) = (&*group.members, self.space.bytes(group).unwrap_or(0));
         self.model
-            .change(&weight(group, self.loads), &group.members, members);
+            .change(&weight(group, self.loads), before, members);
+        self.disks.change(bytes, before, members);
+    }
+
+    /// Whether giving the group's data to these brokers leaves the disks as even as they are.
+    fn spares_disks(&self, group: &Group, members: &[NodeId]) -> bool {
+        let bytes = self.space.bytes(group).unwrap_or(0);
+        self.disks.allows(bytes, &group.members, members)
+    }
+
+    /// Takes a copy of the group from the budget, unless this many `budgets` are spent. The last copy may exceed them, so
+    /// that no group is too large to move.
+    fn spend(&mut self, group: &Group, budgets: u64) -> bool {
+        let Some(Budget { bytes, spent }) = self.loads.budget else {
+            return true;
+        };
+        let spent = spent.saturating_add(self.spent);
+        if spent >= bytes.saturating_mul(budgets) {
+            self.exhausted = Some(Budget { bytes, spent });
+            return false;
+        }
+        self.spent = self.spent.saturating_add(self.loads.of(group.id).bytes);
+        true
     }
 
     fn replace(&mut self, group: &Group, from: NodeId, to: NodeId) {
@@ -354,12 +437,37 @@ impl<'a> Balancer<'a> {
             && !group.is_moving()
             && !self.changed.contains(&group.id)
             && !self.copy_targets.contains(group.id)
+            && !self.merging.contains(&group.id)
             && can_move(self.image, group)
+    }
+
+    /// Whether the group is movable, and all its members are in sync and take replicas.
+    fn is_at_rest(&self, group: &Group) -> bool {
+        self.is_movable(group) && group.members.iter().all(|id| self.can_lead(group, *id))
+    }
+
+    fn movable(&self) -> Vec<&'a Group> {
+        let groups = data_groups(self.image).filter(|group| self.kind(group) == Kind::Standard);
+        groups.filter(|group| self.is_movable(group)).collect()
+    }
+
+    fn movable_by_member(&self) -> GroupsOf<'a> {
+        let mut of_member = GroupsOf::new();
+        for group in self.movable() {
+            for id in group.members.iter() {
+                of_member.entry(*id).or_default().push(group);
+            }
+        }
+        of_member
     }
 }
 
 #[cfg(test)]
 mod convergence_tests;
+#[cfg(test)]
+mod disk_tests;
+#[cfg(test)]
+mod group_count_tests;
 #[cfg(test)]
 mod load_tests;
 #[cfg(test)]

@@ -102,7 +102,8 @@ impl<L: MetadataLog> Controller<L> {
         request: &CreateTopics,
     ) -> Result<create_topics::Reply, ControllerError> {
         let decide = |image: &Image, server: &ServerConfig| {
-            create_topics::decide(image, server, request, &mut || new_topic_id(image))
+            let (new_id, oversized) = (&mut || new_topic_id(image), self.space().meter.oversized());
+            create_topics::decide_avoiding(image, server, request, new_id, oversized)
         };
         let reply = self.run(decide).await?;
         for (topic, result) in &reply {
@@ -124,7 +125,9 @@ impl<L: MetadataLog> Controller<L> {
         &self,
         request: &CreatePartitions,
     ) -> Result<create_partitions::Reply, ControllerError> {
-        let reply = self.run(|image, _| create_partitions::decide(image, request));
+        let reply = self.run(|image, _| {
+            create_partitions::decide_avoiding(image, request, self.space().meter.oversized())
+        });
         let reply = reply.await?;
         for (topic, result) in &reply {
             refusals::report(topic, result);

@@ -1,5 +1,5 @@
 //! CreatePartitions (KIP-195): more partitions for topics that exist.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_proto::limits::{
@@ -70,13 +70,22 @@ pub enum CreatePartitionsError {
 }
 
 pub fn decide(image: &Image, request: &CreatePartitions) -> Decision<Reply> {
+    decide_avoiding(image, request, BTreeSet::new())
+}
+
+/// As [`decide`], with no new partition in the `oversized` groups.
+pub(crate) fn decide_avoiding(
+    image: &Image,
+    request: &CreatePartitions,
+    oversized: BTreeSet<GroupId>,
+) -> Decision<Reply> {
     let mut names = BTreeMap::new();
     for topic in &request.topics {
         *names.entry(topic.name.as_str()).or_insert(0) += 1;
     }
     let mut growth = Growth {
         image,
-        placer: Placer::new(image),
+        placer: Placer::new(image).avoiding(oversized),
         partitions: 0,
         records: Vec::new(),
     };

@@ -166,10 +166,21 @@ pub fn decide(
     request: &CreateTopics,
     new_topic_id: &mut dyn FnMut() -> Uuid,
 ) -> Decision<Reply> {
+    decide_avoiding(image, server, request, new_topic_id, BTreeSet::new())
+}
+
+/// As [`decide`], with no new partition in the `oversized` groups.
+pub(crate) fn decide_avoiding(
+    image: &Image,
+    server: &ServerConfig,
+    request: &CreateTopics,
+    new_topic_id: &mut dyn FnMut() -> Uuid,
+    oversized: BTreeSet<GroupId>,
+) -> Decision<Reply> {
     let mut creation = Creation {
         image,
         server,
-        placer: Placer::new(image),
+        placer: Placer::new(image).avoiding(oversized),
         next_partition_id: image.next_partition_id().0,
         partitions: 0,
         normalized: BTreeMap::new(),

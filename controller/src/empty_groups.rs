@@ -34,6 +34,21 @@ impl CopyTargets {
     }
 }
 
+/// The source and the target group of each partition that is being copied.
+pub fn copies(image: &Image) -> impl Iterator<Item = (GroupId, GroupId)> {
+    image.moves().filter_map(|(from, to)| {
+        let (topic, index) = image.partition_by_id(from)?;
+        Some((topic.partitions[index as usize].group, to.group))
+    })
+}
+
+/// The groups whose partitions are being copied to a standard group.
+pub fn merging_groups(image: &Image) -> BTreeSet<GroupId> {
+    let is_standard = |id: GroupId| image.group(id).is_some_and(|group| !group.by_hand);
+    let merges = copies(image).filter(|(_, target)| is_standard(*target));
+    merges.map(|(source, _)| source).collect()
+}
+
 /// Since when this controller has seen each group empty. Not replicated: another controller starts over.
 #[derive(Default)]
 pub struct EmptyGroups(BTreeMap<GroupId, Instant>);

@@ -76,9 +76,7 @@ impl<'a> PartitionMoves<'a> {
         if let Some(to) = on_its_way.filter(|to| members(to.group) == replicas) {
             return Ok(to.id);
         }
-        // One step for this move, and one for the elections of each of the two groups.
-        let term = image.group(partition.group).map_or(0, |g| g.leader_epoch);
-        if partition.epoch_base.saturating_add(term) > i32::MAX - 3 * LEADER_EPOCHS_PER_GROUP {
+        if !has_epochs_left(image, &partition) {
             return Err(AssignmentError::NoEpochsLeft(index).into());
         }
         let group = match self.standard_group(replicas) {
@@ -123,6 +121,23 @@ impl<'a> PartitionMoves<'a> {
         records.extend(self.records);
         records
     }
+}
+
+/// One step for a move, and one for the elections of each of the two groups.
+fn has_epochs_left(image: &Image, partition: &Partition) -> bool {
+    let term = image.group(partition.group).map_or(0, |g| g.leader_epoch);
+    partition.epoch_base.saturating_add(term) <= i32::MAX - 3 * LEADER_EPOCHS_PER_GROUP
+}
+
+/// Starts a copy with this id in an existing group. `None`: the partition cannot move any more.
+pub(crate) fn copy(
+    image: &Image,
+    partition: &Partition,
+    id: PartitionId,
+    group: GroupId,
+) -> Option<MetadataRecord> {
+    has_epochs_left(image, partition)
+        .then(|| record(image, partition, to_copy(image, partition, id, group)))
 }
 
 /// What the partition will be in the group. Its leader epochs go on above all that the former group has had.

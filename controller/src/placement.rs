@@ -5,7 +5,8 @@
 //! those that lead the fewest, so that leaders spread over the cluster and over each topic. A group's
 //! other members follow its leader on a ring of all brokers on which racks alternate, each group of a leader begins with
 //! another one. Cordoned brokers are on no ring, and the groups that they are members of get no new partitions. Nor do
-//! those of brokers whose disk is full, as long as there are enough others, or groups that violate rack placement.
+//! those of brokers whose disk is full, as long as there are enough others, or groups that violate rack placement,
+//! or groups above `ottla.rebalance.split.bytes`.
 //!
 //! These *standard* groups are never refused. Partitions whose replicas a request names go to *manual* groups, one per
 //! replica list, of which a broker may be in [`GROUP_MEMBERSHIPS_PER_BROKER`].
@@ -16,12 +17,12 @@ use std::sync::Arc;
 use ottla_proto::ids::{GroupId, METADATA_GROUP, NodeId};
 use ottla_proto::limits::{
     GROUP_MEMBERS, GROUP_MEMBERSHIPS_PER_BROKER, GROUPS_PER_BROKER, PARTITIONS_PER_BROKER,
-    PARTITIONS_PER_CLUSTER, PARTITIONS_PER_SMALL_CLUSTER,
+    PARTITIONS_PER_CLUSTER, PARTITIONS_PER_SMALL_CLUSTER, SPLIT_GROUPS_PER_BROKER,
 };
 use ottla_proto::metadata::{Group, Image, MetadataRecord, records};
 use thiserror::Error;
 
-use crate::empty_groups::CopyTargets;
+use crate::empty_groups::{CopyTargets, merging_groups};
 use crate::racks::Racks;
 use crate::{balance, reassignments};
 
@@ -130,6 +131,9 @@ pub struct Placer {
     /// Empty manual groups that can be given other members, and where in `groups` they are.
     spare: BTreeMap<usize, Group>,
     cordoned: BTreeSet<NodeId>,
+    /// Groups above the split size.
+    oversized: BTreeSet<GroupId>,
+    merging: BTreeSet<GroupId>,
     /// What each registered broker's replicas are called.
     replicas: BTreeMap<NodeId, u64>,
     next_group_id: u32,
@@ -159,6 +163,8 @@ impl Placer {
             racks: Racks::new(image),
             waiting: waiting.collect(),
             cordoned: cordoned.collect(),
+            oversized: BTreeSet::new(),
+            merging: merging_groups(image),
             groups: Vec::new(),
             of_leader: BTreeMap::new(),
             led: BTreeMap::new(),
@@ -171,6 +177,11 @@ impl Placer {
         };
         placer.add_groups_of(image);
         placer
+    }
+
+    /// Keeps new partitions out of the groups that exceed the split size.
+    pub fn avoiding(self, oversized: BTreeSet<GroupId>) -> Self {
+        Self { oversized, ..self }
     }
 
     fn add_groups_of(&mut self, image: &Image) {
@@ -359,7 +370,7 @@ impl Placer {
         group.id
     }
 
-    /// The emptiest standard group that the broker is to lead, or a new one while it has too few.
+    /// The emptiest standard group that the broker is to lead, or a new one while it has too few or only oversized ones.
     fn group_led_by(&mut self, leader: NodeId, members: usize) -> usize {
         // Of the live brokers with room there are enough for a group.
         let has_choice = self.ring.len() >= members;
@@ -376,15 +387,20 @@ impl Placer {
         let own = self.of_leader.get(&leader).into_iter().flatten().copied();
         let own = own.filter(|at| usable(&self.groups[*at]));
         let count = own.clone().count();
-        let emptiest = own.min_by_key(|at| self.groups[*at].partitions);
-        let wanted = match members {
-            1 => 1,
-            _ => GROUPS_PER_BROKER,
-        };
-        if count >= wanted {
-            return emptiest.expect("a broker with groups has an emptiest one");
+        let wanted = groups_per_broker(members);
+        let in_use = own.clone().filter(|at| !self.groups[*at].is_empty).count();
+        let is_oversized = |at: usize| self.oversized.contains(&self.groups[at].id);
+        let best = own.min_by_key(|at| {
+            let group = &self.groups[*at];
+            // A new partition would keep it from being removed.
+            let is_surplus = group.is_empty && in_use >= wanted || self.merging.contains(&group.id);
+            (is_oversized(*at), is_surplus, group.partitions)
+        });
+        let is_at_limit = count * members >= SPLIT_GROUPS_PER_BROKER;
+        match best {
+            Some(at) if count >= wanted && (!is_oversized(at) || is_at_limit) => at,
+            _ => self.make(self.members(leader, members, count), false),
         }
-        self.make(self.members(leader, members, count), false)
     }
 
     fn make(&mut self, members: Arc<[NodeId]>, by_hand: bool) -> usize {
@@ -463,6 +479,14 @@ impl Placer {
 
     fn live_members(&self, members: &[NodeId]) -> usize {
         members.iter().filter(|id| self.live.contains(id)).count()
+    }
+}
+
+/// How many standard groups of this many members each broker leads, unless sizes or load call for more.
+pub(crate) fn groups_per_broker(members: usize) -> usize {
+    match members {
+        1 => 1,
+        _ => GROUPS_PER_BROKER,
     }
 }
 

@@ -14,8 +14,10 @@ use tokio::time::Instant;
 use crate::balance::{Blocked, Cause, Obstacle};
 use crate::load::Meter;
 
+mod capacity;
 mod ledger;
 
+use capacity::Capacity;
 pub(crate) use ledger::{Fit, Ledger};
 
 /// What space is reserved for.
@@ -56,6 +58,7 @@ struct Reporter {
     /// When this controller last saw it fenced, or else first saw it.
     since: Instant,
     usage: Option<DiskUsage>,
+    capacity: Option<Capacity>,
 }
 
 #[derive(Default)]
@@ -103,9 +106,11 @@ impl Space {
         }
         let splits = self.meter.report(image, id, &usage, now);
         if let Some(broker) = image.broker(id) {
+            let earlier = self.brokers.get(&id).and_then(|known| known.capacity);
             let reporter = Reporter {
                 epoch: broker.epoch,
                 since: now,
+                capacity: Capacity::after(earlier, &usage, broker.disk_full, now),
                 usage: Some(usage),
             };
             self.brokers.insert(id, reporter);
@@ -150,6 +155,7 @@ impl Space {
                 epoch: broker.epoch,
                 since: now,
                 usage: None,
+                capacity: None,
             };
             let known = self.brokers.entry(broker.id).or_insert(new);
             if broker.fenced {

@@ -5,8 +5,8 @@ use ottla_proto::ids::NodeId;
 use ottla_proto::limits::BALANCE_MOVES;
 use ottla_proto::metadata::Group;
 
+use super::Balancer;
 use super::model::weight;
-use super::{Balancer, Kind, data_groups};
 use crate::space::Fit;
 
 /// The least loaded idle brokers of each rack that are tried as destinations.
@@ -14,20 +14,13 @@ const DESTINATIONS_PER_RACK: usize = 32;
 
 impl<'a> Balancer<'a> {
     pub(super) fn even_out_load(&mut self) {
-        let groups = data_groups(self.image).filter(|group| self.kind(group) == Kind::Standard);
-        let groups: Vec<_> = groups.filter(|group| self.is_movable(group)).collect();
         // Leadership first, because it copies nothing.
-        for group in &groups {
+        for group in self.movable() {
             self.choose_leader(group);
         }
-        let mut of_member: BTreeMap<NodeId, Vec<&Group>> = BTreeMap::new();
-        for group in groups {
-            for id in group.members.iter() {
-                of_member.entry(*id).or_default().push(group);
-            }
-        }
+        let of_member = self.movable_by_member();
         let sum = |id: &NodeId| self.model.deviation(*id).iter().sum::<f64>();
-        let mut brokers: Vec<_> = self.open.iter().copied().collect();
+        let mut brokers: Vec<_> = self.balanced.iter().copied().collect();
         brokers.sort_by(|a, b| sum(a).total_cmp(&sum(b)));
         for from in brokers.iter().rev() {
             if let Some(groups) = of_member.get(from).filter(|_| !self.is_batch_full()) {
@@ -53,9 +46,10 @@ impl<'a> Balancer<'a> {
         }
     }
 
-    fn destinations(&self, by_load: &[NodeId]) -> Vec<NodeId> {
+    pub(super) fn destinations(&self, by_load: &[NodeId]) -> Vec<NodeId> {
         let mut taken = BTreeMap::new();
-        let idle = by_load.iter().filter(|id| self.busy(**id) < BALANCE_MOVES);
+        let open = by_load.iter().filter(|id| self.open.contains(id));
+        let idle = open.filter(|id| self.busy(**id) < BALANCE_MOVES);
         let sample = idle.filter(|id| {
             let taken: &mut usize = taken.entry(self.racks.of(**id)).or_default();
             *taken += 1;
@@ -88,7 +82,7 @@ impl<'a> Balancer<'a> {
                 after.clear();
                 after.extend(before.iter().map(|id| if *id == from { to } else { *id }));
                 let gain = self.model.gain(&weight, before, &after);
-                if gain > best.map(|(gain, _, _)| gain) {
+                if gain > best.map(|(gain, _, _)| gain) && self.spares_disks(group, &after) {
                     match self.space.fit(group, to) {
                         Fit::Yes => best = gain.map(|gain| (gain, group, to)),
                         Fit::No => too_large = Some((group, to)),
@@ -98,7 +92,7 @@ impl<'a> Balancer<'a> {
             }
         }
         match (best, too_large) {
-            (Some((_, group, to)), _) => self.replace(group, from, to),
+            (Some((_, group, to)), _) if self.spend(group, 1) => self.replace(group, from, to),
             (None, Some((group, to))) if !uneven.is_empty() => self.block_for_space(group, to),
             _ => {}
         }

@@ -1,8 +1,6 @@
-//! Takes clusters of 3 to 100 brokers through outages, reassignments, growth and drains, and checks the placement after each.
-//!
-//! `OTTLA_SIM_SEEDS` seeds, or only `OTTLA_SIM_SEED`.
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-
+//! Takes clusters of 3 to 100 brokers through outages, reassignments, growth, full disks and drains, and checks the
+//! placement after each.
+use super::simulation::{Draws, seeds};
 use super::tests::configure;
 use super::*;
 use crate::create_topics::{CreateTopics, NewTopic};
@@ -18,7 +16,7 @@ const MOVING_ROUNDS: usize = 150;
 struct World {
     cluster: ClusterImage,
     seed: u64,
-    draws: u64,
+    draws: Draws,
     /// 0: brokers have no rack.
     zone_count: usize,
     zones: BTreeMap<NodeId, Option<&'static str>>,
@@ -34,7 +32,7 @@ impl World {
         let mut world = World {
             cluster: ClusterImage::default(),
             seed,
-            draws: 0,
+            draws: Draws::new(seed),
             zone_count: [3, 0, 4, 3, 2][seed as usize % 5],
             zones: BTreeMap::new(),
             gone: BTreeSet::new(),
@@ -49,9 +47,7 @@ impl World {
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        self.draws += 1;
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        hasher.hash_one((self.seed, self.draws)) as usize % bound
+        self.draws.below(bound as u64) as usize
     }
 
     fn broker(&mut self) -> NodeId {
@@ -90,7 +86,7 @@ impl World {
     /// Fails during an outage that leaves too few brokers.
     fn create(&mut self) {
         let topic = NewTopic {
-            name: format!("t{}", self.draws),
+            name: format!("t{}", self.draws.count),
             num_partitions: 1 + self.below(3 * self.zones.len()) as i32,
             replication_factor: if self.zones.len() >= 5 && self.below(4) == 0 {
                 5
@@ -192,7 +188,8 @@ impl World {
             }
             let used: BTreeSet<_> = group.members.iter().flat_map(|id| self.zones[id]).collect();
             let is_spread = used.len() == zones.len().min(group.members.len());
-            self.check("racks", is_spread || !is_whole, group);
+            let waits = is_reported && image.brokers().any(|broker| broker.disk_full);
+            self.check("racks", is_spread || !is_whole || waits, group);
             for id in group.members.iter() {
                 counts.entry(*id).and_modify(|count| *count += 1);
             }
@@ -202,8 +199,14 @@ impl World {
         }
         for zone in open.values().collect::<BTreeSet<_>>() {
             let of_zone = counts.iter().filter(|(id, _)| open[id] == *zone);
+            let has_room = |(id, _): &(&NodeId, &usize)| !image.broker(**id).unwrap().disk_full;
+            let fewest = of_zone
+                .clone()
+                .filter(has_room)
+                .map(|(_, count)| *count)
+                .min();
             let of_zone: Vec<_> = of_zone.map(|(_, count)| *count).collect();
-            let spread = of_zone.iter().max().unwrap() - of_zone.iter().min().unwrap();
+            let spread = fewest.map_or(0, |fewest| of_zone.iter().max().unwrap() - fewest);
             self.check("counts", spread <= 1, of_zone);
         }
     }
@@ -258,10 +261,19 @@ impl World {
         self.check("plan", self.cluster.replicas(topic) == plan, topic);
     }
 
+    /// A full broker gives its part to new ones, like any other.
+    fn grow_beside_a_full_disk(&mut self) {
+        let id = self.broker();
+        self.cluster.set_full(id, true);
+        self.grow(1 + self.zones.len() / 2);
+        self.converge();
+        self.cluster.set_full(id, false);
+    }
+
     fn event(&mut self) {
         let (id, topics) = (self.broker(), self.topics.len());
         let topic = (topics > 0).then(|| self.below(topics));
-        match (self.below(9), topic) {
+        match (self.below(10), topic) {
             (0 | 1, _) => self.outage(true),
             (2, _) => self.outage(false),
             (3, Some(at)) => self.reassign(&self.topics[at].clone()),
@@ -278,6 +290,7 @@ impl World {
                 let zone = self.any_zone();
                 self.start(id, zone);
             }
+            (8, _) => self.grow_beside_a_full_disk(),
             _ => self.create(),
         }
     }
@@ -285,13 +298,8 @@ impl World {
 
 #[test]
 fn placement_converges() {
-    let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
-    let seeds = match number("OTTLA_SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("OTTLA_SIM_SEEDS").unwrap_or(20),
-    };
     let mut violations = BTreeMap::new();
-    for seed in seeds {
+    for seed in seeds() {
         let mut world = World::new(seed);
         world.converge();
         for _ in 0..EVENTS {

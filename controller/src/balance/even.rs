@@ -6,20 +6,14 @@ use ottla_proto::ids::NodeId;
 use ottla_proto::limits::BALANCE_MOVES;
 use ottla_proto::metadata::Group;
 
-use super::{Balancer, Kind, data_groups};
+use super::{Balancer, GroupsOf, Kind, replaced};
 use crate::space::Fit;
-
-type GroupsOf<'a> = BTreeMap<NodeId, Vec<&'a Group>>;
 
 impl<'a> Balancer<'a> {
     pub(super) fn even_out(&mut self) {
-        let (mut of_member, mut of_leader) = (GroupsOf::new(), GroupsOf::new());
-        let groups = data_groups(self.image).filter(|group| self.kind(group) == Kind::Standard);
-        for group in groups.filter(|group| self.is_movable(group)) {
+        let (of_member, mut of_leader) = (self.movable_by_member(), GroupsOf::new());
+        for group in self.movable() {
             of_leader.entry(group.members[0]).or_default().push(group);
-            for id in group.members.iter() {
-                of_member.entry(*id).or_default().push(group);
-            }
         }
         self.even_out_members(&of_member, &of_leader);
         if self.busy.is_empty() && !self.has_urgent_work {
@@ -35,7 +29,7 @@ impl<'a> Balancer<'a> {
     /// it over would make moves that later ones undo.
     fn even_out_members(&mut self, of_member: &GroupsOf<'a>, of_leader: &GroupsOf<'a>) {
         let led = |id: NodeId| of_leader.get(&id).map_or(0, Vec::len);
-        let mut givers: Vec<_> = self.open.iter().copied().collect();
+        let mut givers: Vec<_> = self.balanced.iter().copied().collect();
         givers.sort_by_key(|id| Reverse((self.memberships(*id), *id)));
         let (mut takers, mut fullest) = (self.takers(), 0);
         for from in givers {
@@ -58,7 +52,8 @@ impl<'a> Balancer<'a> {
                 self.block_for_space(first.0, first.1);
                 continue;
             };
-            if self.has_turn(group, to, BALANCE_MOVES) && self.space.fit(group, to) == Fit::Yes {
+            let fits = self.space.fit(group, to) == Fit::Yes;
+            if fits && self.has_turn(group, to, BALANCE_MOVES) && self.spend(group, 1) {
                 self.replace(group, from, to);
                 takers = self.takers();
             }
@@ -84,7 +79,9 @@ impl<'a> Balancer<'a> {
         wants_to_lead: bool,
     ) -> Option<&'a Group> {
         let fits = |group: &&Group| {
-            !self.changed.contains(&group.id) && self.racks.preserves(&group.members, from, to)
+            !self.changed.contains(&group.id)
+                && self.racks.preserves(&group.members, from, to)
+                && self.spares_disks(group, &replaced(&group.members, from, to))
         };
         let order = |group: &&Group| {
             let waits = !self.has_turn(group, to, BALANCE_MOVES);

@@ -4,16 +4,11 @@ use ottla_base::balance::Action;
 use ottla_proto::metadata::{OTTLA_VERSION, restore, snapshot};
 use proptest::prelude::*;
 
-use super::simulation::{GB, World, filled};
+use super::simulation::{Draws, GB, MB, WINDOW, World, filled, seeds};
 use super::*;
 use crate::tests::server;
 
 const STEP: Duration = Duration::from_secs(60);
-const MB: u64 = 1_000_000;
-
-fn groups(world: &World) -> usize {
-    data_groups(&world.cluster.image()).count()
-}
 
 fn hot_topic_on_nine(racks: i32) -> World {
     let mut world = World::new(3, racks);
@@ -57,7 +52,7 @@ fn an_idle_topic_is_led_by_all_brokers_after_growth() {
         .map(|b| b.leader_partitions)
         .collect();
     assert!(led.iter().all(|count| (4..=8).contains(count)), "{led:?}");
-    assert_eq!(groups(&world), 18);
+    assert_eq!(world.groups(), 18);
 }
 
 #[test]
@@ -71,7 +66,7 @@ fn nothing_is_split_below_level_2_or_with_balancing_off() {
         world.create("large", 54, |_| (50 * GB, MB));
         world.grow_to(9);
         world.converge(Duration::from_secs(600));
-        assert_eq!(groups(&world), 6);
+        assert_eq!(world.groups(), 6);
     }
 }
 
@@ -81,11 +76,11 @@ fn manual_groups_are_neither_split_nor_moved() {
     world.create("large", 36, |_| (50 * GB, MB));
     let replicas = world.cluster.replicas("large");
     world.cluster.reassign("large", replicas.clone());
-    let before = groups(&world);
+    let before = world.groups();
     world.grow_to(9);
     world.converge(STEP);
     assert_eq!(
-        (groups(&world), world.cluster.replicas("large")),
+        (world.groups(), world.cluster.replicas("large")),
         (before, replicas)
     );
 }
@@ -100,7 +95,7 @@ fn two_hot_partitions_of_one_group_get_different_leaders() {
         |world: &World| BTreeSet::from_iter(world.cluster.leaders("t").into_iter().step_by(12));
     assert_eq!(leaders(&world).len(), 1);
     world.converge(STEP);
-    assert_eq!((leaders(&world).len(), world.moved_bytes), (3, 0));
+    assert_eq!((leaders(&world).len(), world.receivers.len()), (3, 0));
 }
 
 #[test]
@@ -114,7 +109,7 @@ fn a_partition_that_outweighs_a_broker_does_not_keep_the_balancer_busy() {
         }
     });
     world.converge(STEP);
-    assert!(groups(&world) < 60, "{}", groups(&world));
+    assert!(world.groups() < 60, "{}", world.groups());
     assert_eq!(world.converge(STEP), Duration::ZERO);
 }
 
@@ -123,7 +118,7 @@ fn a_group_with_one_hot_partition_is_not_split_in_vain() {
     let mut world = World::new(3, 0);
     world.create("t", 36, |index| (MB, if index == 0 { 50 * MB } else { 0 }));
     world.converge(STEP);
-    assert_eq!(groups(&world), 6);
+    assert_eq!(world.groups(), 6);
 }
 
 #[test]
@@ -234,6 +229,71 @@ fn splits_are_forgotten_with_their_last_descendant() {
     world.cluster.remove_empty_groups();
     let image = world.cluster.image();
     assert!(image.splits().next().is_none() && image.is_removed_group(parent));
+}
+
+/// Topics take turns being busy, on unequal disks. With odd seeds their sizes alternate too.
+#[test]
+fn a_load_that_repeats_reaches_one_placement() {
+    for seed in seeds() {
+        let mut draws = Draws::new(seed);
+        let (brokers, topics) = (5 + draws.below(3) as i32, 2 + draws.below(2) as usize);
+        let mut world = World::new(brokers, 0);
+        let capacities = (1..=brokers).map(|id| (id, (1 + draws.below(3)) * 500 * GB));
+        world.capacities = capacities.collect();
+        world.create("history", 6 * brokers, |_| (GB, 0));
+        let rates = Vec::from_iter((0..topics).map(|_| (2 + draws.below(8)) * MB));
+        for topic in 0..topics {
+            let partitions = 2 + draws.below(4) as i32;
+            world.create(&format!("t{topic}"), partitions, |_| (GB / 10, 0));
+        }
+        let mut round = || {
+            let phases = (0..topics).map(|busy| {
+                for (topic, rate) in rates.iter().enumerate() {
+                    world.set_load(&format!("t{topic}"), |_| match topic == busy {
+                        true => (GB / 10 + seed % 2 * GB, *rate),
+                        false => (GB / 10, 0),
+                    });
+                }
+                world.run(6 * WINDOW, 5 * STEP)
+            });
+            (phases.sum::<u64>(), world.cluster.image().applied_offset())
+        };
+        let rounds = Vec::from_iter((0..7).map(|_| round()));
+        assert_eq!(rounds[6], (0, rounds[4].1), "seed {seed}: {rounds:?}");
+    }
+}
+
+#[test]
+fn the_peak_of_a_deleted_topic_is_forgotten() {
+    let mut world = World::new(6, 0);
+    world.create("even", 72, |_| (GB, MB / 10));
+    world.create("hot", 1, |_| (GB, 20 * MB));
+    world.converge(STEP * 2);
+    world.cluster.delete("hot");
+    world.run(8 * WINDOW, STEP * 2);
+    world.converge(STEP * 2);
+    assert!(world.spread(|b| b.replicated_bytes_per_second) <= 0.2);
+}
+
+/// Each hour another topic is busier than any before it, so no placement lasts.
+#[test]
+fn copied_bytes_keep_to_the_budget_and_balancing_resumes() {
+    const TOPICS: usize = 16;
+    let mut world = World::new(8, 0);
+    for topic in 0..TOPICS {
+        world.create(&format!("t{topic}"), 2, |_| (GB, 0));
+    }
+    let (stored, mut rate) = (TOPICS as u64 * 6 * GB, 1000);
+    let mut hour = |world: &mut World, n: usize| {
+        rate = rate * 2 + 1000;
+        world.set_load(&format!("t{}", n % TOPICS), |_| (GB, rate));
+        world.run(2 * WINDOW, STEP)
+    };
+    let day: u64 = (0..24).map(|n| hour(&mut world, n)).sum();
+    // The last move may exceed the budget.
+    assert!(day <= stored + 4 * GB, "{day} of {stored}");
+    assert!(world.was_over_budget);
+    assert!(world.run(48 * WINDOW, 10 * STEP) > 0);
 }
 
 proptest! {

@@ -1,7 +1,7 @@
 //! The load on each broker, and how much a change of a group's members would improve it (decision 56).
 //!
 //! A change must lower the *imbalance*, or lower the *rebuild excess* without raising the imbalance. Balancing therefore
-//! converges for any fixed load.
+//! converges for any fixed load. The loads are recent peaks, so one that repeats is fixed after its first round.
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_proto::ids::NodeId;
@@ -9,12 +9,14 @@ use ottla_proto::limits::FIRST_COPY_BYTES_PER_S;
 use ottla_proto::metadata::{Group, Image};
 
 use super::data_groups;
+use super::disks::Disks;
 use crate::load::Loads;
-use crate::racks::Racks;
+use crate::racks::{Rack, Racks};
 
 /// Stored bytes and bytes per second of all replicas, then bytes per second and partitions of the preferred leader.
 pub(super) type Vector = [f64; 4];
 pub(super) const BYTES: usize = 0;
+pub(super) const TRAFFIC: usize = 1;
 /// The resources before this index are taken by every member.
 const FIRST_OF_LEADER: usize = 2;
 
@@ -32,6 +34,29 @@ const MIN_GAIN: f64 = 1e-5;
 const REBUILD_BYTES: f64 = 1200.0 * FIRST_COPY_BYTES_PER_S as f64;
 const REBUILD_WEIGHT: f64 = 20.0;
 
+/// The sets of brokers among which replicas are evened out: all of them, and then each rack if every group needs all racks.
+pub(super) struct Peers(BTreeMap<Option<Rack>, Vec<NodeId>>);
+
+impl Peers {
+    pub fn new(image: &Image, racks: &Racks, brokers: &BTreeSet<NodeId>) -> Peers {
+        let mut sets: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for id in brokers {
+            sets.entry(racks.of(*id)).or_default().push(*id);
+        }
+        let most_members = data_groups(image).map(|group| group.members.len()).max();
+        if sets.len() > most_members.unwrap_or(0) {
+            sets.clear();
+        }
+        sets.insert(None, brokers.iter().copied().collect());
+        Peers(sets)
+    }
+
+    /// A broker's peers are those of the last set that contains it.
+    pub fn sets(&self) -> impl Iterator<Item = &[NodeId]> {
+        self.0.values().map(Vec::as_slice)
+    }
+}
+
 pub(super) struct Model {
     brokers: Vec<NodeId>,
     pub loads: Vec<Vector>,
@@ -45,13 +70,13 @@ pub(super) struct Model {
 
 /// What a group takes of each resource.
 pub(super) fn weight(group: &Group, loads: &Loads) -> Vector {
-    let load = loads.of(group.id);
+    let load = loads.peak(group.id);
     let (bytes, rate) = (load.bytes as f64, load.bytes_per_s);
     [bytes, rate, rate, group.partitions.into()]
 }
 
 impl Model {
-    pub fn new(image: &Image, loads: &Loads, racks: &Racks, open: &BTreeSet<NodeId>) -> Model {
+    pub fn new(image: &Image, loads: &Loads, racks: &Racks, peers: &Peers, disks: &Disks) -> Model {
         let brokers: Vec<_> = image.brokers().map(|broker| broker.id).collect();
         let count = brokers.len();
         let mut model = Model {
@@ -62,31 +87,22 @@ impl Model {
             rebuilds: vec![0.0; count * count],
             is_loaded: false,
         };
-        let mut most_members = 0;
         for group in data_groups(image) {
             model.add(&group.members, &weight(group, loads), 1.0);
-            most_members = most_members.max(group.members.len());
         }
-        let mean = model.mean(open.iter().copied());
+        let means = (peers.0.iter()).map(|(rack, ids)| (*rack, model.mean(ids.iter().copied())));
+        let means: BTreeMap<_, _> = means.collect();
+        let mean = means[&None];
         model.scale = std::array::from_fn(|r| mean[r].max(FLOOR[r]));
         let hysteresis = if loads.was_loaded { 0.5 } else { 1.0 };
         model.is_loaded = (0..FIRST_OF_LEADER).any(|r| mean[r] >= hysteresis * FLOOR[r]);
-        let mut by_rack: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for id in open {
-            by_rack.entry(racks.of(*id)).or_default().push(*id);
-        }
-        // Replicas cannot change racks if every group needs all of them. Leaders always can.
-        by_rack.retain({
-            let is_confined = by_rack.len() <= most_members;
-            move |rack, _| is_confined && rack.is_some()
-        });
-        let means = by_rack
-            .iter()
-            .map(|(rack, ids)| (*rack, model.mean(ids.iter().copied())));
-        let means: BTreeMap<_, _> = means.collect();
+        // Leaders can always change racks, and take no disk space.
         let target = |id: &NodeId| {
             let own = means.get(&racks.of(*id)).unwrap_or(&mean);
-            std::array::from_fn(|r| if r < FIRST_OF_LEADER { own[r] } else { mean[r] })
+            std::array::from_fn(|r| match r < FIRST_OF_LEADER {
+                true => own[r] * disks.portion(*id),
+                false => mean[r],
+            })
         };
         model.targets = model.brokers.iter().map(target).collect();
         model
@@ -125,10 +141,20 @@ impl Model {
         change
     }
 
-    /// Ranks a change: higher is better. `None` if it is not worth making.
-    pub fn gain(&mut self, weight: &Vector, before: &[NodeId], after: &[NodeId]) -> Option<f64> {
+    fn trial(&mut self, weight: &Vector, before: &[NodeId], after: &[NodeId]) -> Change {
         let change = self.change(weight, before, after);
         self.change(weight, after, before);
+        change
+    }
+
+    /// Higher is better.
+    pub fn rank(&mut self, weight: &Vector, before: &[NodeId], after: &[NodeId]) -> f64 {
+        self.trial(weight, before, after).rank()
+    }
+
+    /// The rank of a change, or `None` if it is not worth making.
+    pub fn gain(&mut self, weight: &Vector, before: &[NodeId], after: &[NodeId]) -> Option<f64> {
+        let change = self.trial(weight, before, after);
         let copies = after.iter().any(|id| !before.contains(id));
         let is_shifted = |r: &usize| match *r < FIRST_OF_LEADER {
             true => copies,
@@ -139,7 +165,7 @@ impl Model {
         let cost = MIN_GAIN + COST * shifted.fold(0.0, f64::max);
         let keeps_balance = change.imbalance <= MIN_GAIN * MIN_GAIN;
         let is_worthwhile = -change.imbalance > cost || keeps_balance && -change.rebuild > cost;
-        is_worthwhile.then(|| -change.imbalance - change.rebuild - change.variance)
+        is_worthwhile.then(|| change.rank())
     }
 
     /// A quick test of whether moving anything from one broker to the other can lower the imbalance.
@@ -211,6 +237,17 @@ pub(super) struct Change {
     rebuild: f64,
 }
 
-fn excess(value: f64, limit: f64) -> f64 {
+impl Change {
+    /// Whether it raises the sums by less than any move must gain.
+    pub fn is_harmless(&self) -> bool {
+        self.imbalance.max(self.rebuild) <= MIN_GAIN
+    }
+
+    fn rank(&self) -> f64 {
+        -self.imbalance - self.rebuild - self.variance
+    }
+}
+
+pub(super) fn excess(value: f64, limit: f64) -> f64 {
     (value - limit).max(0.0).powi(2)
 }

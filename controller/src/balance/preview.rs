@@ -24,6 +24,8 @@ pub(crate) fn preview(
     preview.brokers = brokers(&image, gone, &loads);
     // Without their partitions, splits are wanted but not recorded.
     loads.splits.values_mut().for_each(|sizes| *sizes = None);
+    // The steps that wait for the budget are listed too.
+    loads.budget = None;
     let step = |action, group: &Group, from: &[NodeId], to: &[NodeId]| {
         let mut step = Step::new(action, group.id.0);
         (step.partitions, step.bytes) = (group.partitions, loads.of(group.id).bytes);
@@ -57,10 +59,16 @@ pub(crate) fn preview(
         preview
             .steps
             .extend(splits.map(|group| step(Action::Split, group, &group.members, &group.members)));
+        for merge in &next.merges {
+            let both = image.group(merge.source).zip(image.group(merge.target));
+            let moved = both.map(|(from, to)| step(Action::Move, from, &from.members, &to.members));
+            preview.steps.extend(moved);
+        }
         if preview.steps.len() == listed {
             break;
         }
-        preview.truncated = !next.splits.is_empty() || preview.steps.len() >= STEPS;
+        preview.truncated =
+            !next.splits.is_empty() || !next.merges.is_empty() || preview.steps.len() >= STEPS;
         (image, space) = (replay(&image, &records), next.space);
     }
     preview
@@ -95,7 +103,11 @@ pub(super) fn completion(image: &Image, group: &Group) -> [MetadataRecord; 2] {
 }
 
 pub(super) fn brokers(image: &Image, gone: &BTreeSet<NodeId>, loads: &Loads) -> Vec<BrokerLoad> {
-    let balancer = Balancer::new(image, gone, Ledger::default(), loads);
+    let current = Loads {
+        peaks: loads.groups.clone(),
+        ..Loads::default()
+    };
+    let balancer = Balancer::new(image, gone, Ledger::default(), &current);
     let both = image.brokers().zip(&balancer.model.loads);
     let described = both.map(|(broker, vector)| {
         let mut load = BrokerLoad::default();

@@ -1,5 +1,6 @@
 //! The real balancer, space ledger and traffic meter against brokers that only report sizes and copy at a fixed rate.
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use ottla_base::balance::{BrokerLoad, Plan};
@@ -9,13 +10,21 @@ use ottla_proto::limits::FIRST_COPY_BYTES_PER_S;
 use ottla_proto::metadata::{Group, Image, MetadataRecord, OTTLA_VERSION, records};
 use ottla_proto::peer::{DataSize, DiskUsage, PartitionSizes, Reservations};
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::preview::{brokers, completion, preview};
 use super::{data_groups, plan};
+use crate::create_topics::{self, CreateTopics, NewTopic};
+use crate::empty_groups::EmptyGroups;
+use crate::partition_moves;
+use crate::sessions::Sessions;
 use crate::space::{Reservation, Space};
 use crate::tests::{ClusterImage, server};
 
+pub const MB: u64 = 1_000_000;
 pub const GB: u64 = 1_000_000_000;
+/// The default of `ottla.rebalance.window.ms`.
+pub const WINDOW: Duration = Duration::from_secs(1800);
 const SESSION: Duration = Duration::from_secs(9);
 /// What a destination writes at most, in bytes per second.
 const RECEIVE_RATE: f64 = 400e6;
@@ -26,14 +35,20 @@ pub struct World {
     pub server: ServerConfig,
     racks: i32,
     space: Space,
+    sessions: Sessions,
+    empty_groups: EmptyGroups,
     started: Instant,
     elapsed: Duration,
-    /// The bytes and bytes per second of each partition. Retention keeps the bytes constant.
-    partitions: BTreeMap<PartitionId, (u64, u64)>,
+    /// Retention keeps the bytes constant.
+    partitions: BTreeMap<PartitionId, DataSize>,
+    /// Of the brokers whose disks do not have [`DISK_BYTES`].
+    pub capacities: BTreeMap<NodeId, u64>,
     copied: BTreeMap<GroupId, f64>,
     held: BTreeMap<NodeId, Reservations>,
     gone: BTreeSet<NodeId>,
     pub moved_bytes: u64,
+    /// A step has waited for the budget.
+    pub was_over_budget: bool,
     /// The brokers that have sent and received data.
     pub sources: BTreeSet<NodeId>,
     pub receivers: BTreeSet<NodeId>,
@@ -47,6 +62,10 @@ impl World {
             server: server(&[]),
             racks,
             space: Space::default(),
+            sessions: Sessions::new(SESSION),
+            empty_groups: EmptyGroups::default(),
+            capacities: BTreeMap::new(),
+            was_over_budget: false,
             started: Instant::now(),
             elapsed: Duration::ZERO,
             partitions: BTreeMap::new(),
@@ -72,21 +91,72 @@ impl World {
     }
 
     /// With three replicas. `load` gives each partition's bytes and bytes per second.
-    pub fn create(&mut self, name: &str, count: i32, mut load: impl FnMut(usize) -> (u64, u64)) {
-        self.cluster.create(name, count, 3);
-        let image = self.cluster.image();
-        let partitions = image.topic(name).unwrap().partitions.iter().enumerate();
-        self.partitions
-            .extend(partitions.map(|(index, p)| (p.id, load(index))));
+    pub fn create(&mut self, name: &str, count: i32, load: impl FnMut(usize) -> (u64, u64)) {
+        let topic = NewTopic {
+            name: name.to_owned(),
+            num_partitions: count,
+            replication_factor: 3,
+            ..NewTopic::default()
+        };
+        let request = CreateTopics {
+            topics: vec![topic],
+            validate_only: false,
+        };
+        let (image, oversized) = (self.cluster.image(), self.space.meter.oversized());
+        let new_id = &mut || Uuid::from_u128(u128::from(image.next_partition_id().0) << 64);
+        let decision =
+            create_topics::decide_avoiding(&image, &self.server, &request, new_id, oversized);
+        self.cluster.apply(decision)[0].1.as_ref().unwrap();
+        self.set_load(name, load);
     }
 
-    /// Decides every `step` until nothing has changed for the averaging window. Returns the time of the last change.
+    pub fn set_load(&mut self, name: &str, mut load: impl FnMut(usize) -> (u64, u64)) {
+        let image = self.cluster.image();
+        for (index, partition) in image.topic(name).unwrap().partitions.iter().enumerate() {
+            let size = self.partitions.entry(partition.id).or_default();
+            (size.bytes, size.bytes_per_s) = load(index);
+            size.appended_bytes = size.appended_bytes.max(size.bytes);
+        }
+    }
+
+    pub fn groups(&self) -> usize {
+        data_groups(&self.cluster.image()).count()
+    }
+
+    /// The part of each broker's disk that is in use.
+    pub fn shares(&self) -> BTreeMap<NodeId, f64> {
+        let image = self.cluster.image();
+        let mut shares: BTreeMap<_, _> = image.brokers().map(|b| (b.id, 0.0)).collect();
+        for (group, (size, _)) in self.contents(&image) {
+            for id in image.group(group).unwrap().home() {
+                *shares.get_mut(id).unwrap() += size.bytes as f64 / self.capacity(*id) as f64;
+            }
+        }
+        shares
+    }
+
+    pub fn capacity(&self, id: NodeId) -> u64 {
+        self.capacities.get(&id).copied().unwrap_or(DISK_BYTES)
+    }
+
+    /// Decides every `step` for this long. Returns the bytes that were moved.
+    pub fn run(&mut self, time: Duration, step: Duration) -> u64 {
+        let (end, before) = (self.elapsed + time, self.moved_bytes);
+        while self.elapsed < end {
+            self.step(step);
+        }
+        self.moved_bytes - before
+    }
+
+    /// Decides every `step` until nothing has changed for longer than the averaging window. Returns the time of the last
+    /// change.
     pub fn converge(&mut self, step: Duration) -> Duration {
         let (start, mut last) = (self.elapsed, self.elapsed);
-        while self.elapsed - last < Duration::from_secs(1800) {
+        while self.elapsed - last < WINDOW + 4 * step {
             assert!(
                 self.elapsed - start < step * 20_000,
-                "balancing does not end"
+                "balancing does not end: {:?}",
+                self.preview()
             );
             if self.step(step) {
                 last = self.elapsed;
@@ -144,39 +214,38 @@ impl World {
 
     /// Returns whether anything is changing.
     pub fn step(&mut self, step: Duration) -> bool {
+        let now = self.started + self.elapsed;
+        let removal = self.empty_groups.decide(&self.cluster.image(), now);
+        let has_removed = !self.cluster.apply(removal).is_empty();
         self.elect();
-        let (image, now) = (self.cluster.image(), self.started + self.elapsed);
+        let image = self.cluster.image();
         let contents = self.contents(&image);
         self.report(&image, &contents, now);
+        let image = self.cluster.image();
+        let was_full = self.sessions.recently_full(&image, now);
         let loads = self.space.meter.loads(&image, &self.server, now);
         let ledger = self.space.update(&image, SESSION, now);
         let enabled = self.server.replication.rebalance;
-        let plan = plan(
-            &image,
-            &self.gone,
-            &BTreeSet::new(),
-            ledger,
-            &loads,
-            enabled,
-        );
+        let plan = plan(&image, &self.gone, &was_full, ledger, &loads, enabled);
         self.space.meter.note(&plan, now);
+        self.was_over_budget |= plan.exhausted.is_some();
         let has_decided = !plan.decision.records.is_empty();
         self.cluster.apply(plan.decision);
         self.elapsed += step;
-        self.copy(&contents, step) || has_decided
+        for size in self.partitions.values_mut() {
+            size.appended_bytes += size.bytes_per_s * step.as_secs();
+        }
+        let is_moving = self.copy(&contents, step);
+        self.copy_partitions() || is_moving || has_decided || has_removed
     }
 
     fn size(&self, id: PartitionId) -> DataSize {
-        let (bytes, bytes_per_s) = self.partitions[&id];
-        DataSize {
-            bytes,
-            bytes_per_s,
-            appended_bytes: bytes + bytes_per_s * self.elapsed.as_secs(),
-        }
+        self.partitions[&id]
     }
 
     fn contents(&self, image: &Image) -> BTreeMap<GroupId, (DataSize, Vec<PartitionId>)> {
-        let mut contents: BTreeMap<_, (DataSize, Vec<_>)> = BTreeMap::new();
+        let empty = data_groups(image).map(|group| (group.id, Default::default()));
+        let mut contents: BTreeMap<_, (DataSize, Vec<_>)> = empty.collect();
         for partition in image.topics().flat_map(|topic| &topic.partitions) {
             let (size, (sum, ids)) = (
                 self.size(partition.id),
@@ -216,7 +285,13 @@ impl World {
         }
         for (id, mut usage) in reports {
             let stored: u64 = usage.groups.values().map(|size| size.bytes).sum();
-            usage.room_bytes = Some(DISK_BYTES.saturating_sub(stored));
+            let room = self.capacity(id).saturating_sub(stored);
+            usage.room_bytes = Some(room);
+            if image.broker(id).unwrap().disk_full != (room == 0) {
+                self.cluster.set_full(id, room == 0);
+            }
+            let moving = image.moves().map(|(from, _)| (from.0, self.size(from)));
+            usage.partitions = moving.collect();
             usage.copy_bytes_per_s = FIRST_COPY_BYTES_PER_S;
             usage.held = self.held.get(&id).cloned();
             for group in usage.held.iter().flat_map(|held| &held.splits) {
@@ -264,6 +339,22 @@ impl World {
             .replay(data_groups(&image).filter_map(elect).collect());
     }
 
+    /// A partition's copy takes one step once it has a reservation. Returns whether there was any.
+    fn copy_partitions(&mut self) -> bool {
+        let image = self.cluster.image();
+        let reserved: BTreeSet<_> = self.held.values().flat_map(Reservation::all_of).collect();
+        for (from, to) in image.moves() {
+            if reserved.contains(&Reservation::Copy(to.id)) {
+                let size = self.partitions.remove(&from).unwrap();
+                self.partitions.insert(to.id, size);
+                self.moved_bytes += size.bytes;
+                self.cluster
+                    .apply(partition_moves::decide(&image, to.id, false));
+            }
+        }
+        image.moves().next().is_some()
+    }
+
     /// Each leader divides its rate among the moves that have a reservation. Returns whether any move is left.
     fn copy(
         &mut self,
@@ -299,6 +390,33 @@ impl World {
         }
         self.cluster.replay(done);
         data_groups(&image).any(Group::is_moving)
+    }
+}
+
+/// `OTTLA_SIM_SEEDS` seeds, or only `OTTLA_SIM_SEED`.
+pub fn seeds() -> std::ops::Range<u64> {
+    let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
+    match number("OTTLA_SIM_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("OTTLA_SIM_SEEDS").unwrap_or(20),
+    }
+}
+
+/// Numbers that depend only on a seed.
+pub struct Draws {
+    seed: u64,
+    pub count: u64,
+}
+
+impl Draws {
+    pub fn new(seed: u64) -> Draws {
+        Draws { seed, count: 0 }
+    }
+
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.count += 1;
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        hasher.hash_one((self.seed, self.count)) % bound
     }
 }
 

@@ -4,19 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
-use ottla_proto::limits::{
-    GROUPS_PER_BROKER, SPLIT_GROUPS_LIMIT, SPLIT_GROUPS_PER_BROKER, SPLIT_PARTITIONS,
-};
+use ottla_proto::limits::{SPLIT_GROUPS_LIMIT, SPLIT_GROUPS_PER_BROKER, SPLIT_PARTITIONS};
 use ottla_proto::metadata::{Group, Image, Split};
-use ottla_proto::peer::PartitionSizes;
+use ottla_proto::peer::{DataSize, PartitionSizes};
 
-use super::model::{Vector, weight};
+use super::model::{BYTES, Vector, weight};
 use super::{Balancer, Kind, data_groups};
+use crate::placement::groups_per_broker;
 
 /// A group with a smaller share of the mean broker's load is not split for balance.
-const COARSE: f64 = 0.05;
+pub(super) const COARSE: f64 = 0.05;
 /// A partition with more than this share of its group's load prevents an even split.
 const DOMINANT: f64 = 0.6;
+/// A split for size must be able to take the split size divided by this off the largest partition's group.
+const REST_DIVISOR: u64 = 4;
 /// In a cluster without much load, a group is split if it has this many times its share of partitions, and this many.
 const CROWDED: f64 = 1.5;
 const CROWDED_PARTITIONS: u32 = 4;
@@ -38,20 +39,28 @@ impl Balancer<'_> {
         for group in standard {
             let factor = group.members.len();
             let (groups, partitions) = by_factor[&factor];
-            let wanted = brokers * if factor == 1 { 1 } else { GROUPS_PER_BROKER };
+            let wanted = brokers * groups_per_broker(factor);
             let share = (f64::from(partitions) / wanted as f64).ceil();
             let is_crowded = !self.model.is_loaded
+                && brokers > factor
                 && groups < wanted
                 && group.partitions >= CROWDED_PARTITIONS
                 && f64::from(group.partitions) > CROWDED * share;
-            let is_due = brokers > factor && (is_crowded || loads.of(group.id).bytes > limit);
-            match loads.splits.get(&group.id) {
-                Some(Some(sizes)) if !is_due && !self.divides_usefully(group, sizes) => {
-                    self.indivisible.push(group.id)
+            let is_large = brokers > factor && loads.of(group.id).bytes > limit;
+            let is_wanted = match loads.splits.get(&group.id) {
+                Some(Some(sizes)) => {
+                    let helps = is_crowded
+                        || is_large && beside_largest(sizes) >= limit / REST_DIVISOR
+                        || self.model.is_loaded && self.divides_usefully(group, sizes);
+                    self.indivisible.extend((!helps).then_some(group.id));
+                    helps
                 }
-                Some(_) => self.want_split(group),
-                None if is_due && !(is_crowded && loads.is_incomplete) => self.want_split(group),
-                None => {}
+                Some(None) => true,
+                None if is_crowded => !loads.is_incomplete,
+                None => is_large && !loads.indivisible.contains(&group.id),
+            };
+            if is_wanted {
+                self.want_split(group);
             }
         }
         self.record_splits();
@@ -60,7 +69,7 @@ impl Balancer<'_> {
     /// Whether a child would be worth moving, or half of a child that no partition dominates.
     fn divides_usefully(&mut self, group: &Group, sizes: &PartitionSizes) -> bool {
         let (whole, mut parts) = (weight(group, self.loads), Vec::new());
-        for child in divide(self.image, group.id, sizes) {
+        for child in self.divide(group.id, sizes) {
             let [bytes, rate, count] = child.shares;
             let part = [
                 whole[0] * bytes,
@@ -84,16 +93,24 @@ impl Balancer<'_> {
             let is_heavier = heaviest
                 .get(&group.members[0])
                 .is_none_or(|(most, _)| share > *most);
-            let is_candidate =
-                share > COARSE && is_heavier && !self.loads.indivisible.contains(&group.id);
-            let parts = [2.0, 4.0].map(|parts| whole.map(|load| load / parts));
-            if is_candidate && self.can_split(group) && self.would_move(group, &parts) {
+            let is_candidate = is_heavier && !self.loads.indivisible.contains(&group.id);
+            if is_candidate && self.can_split(group) && self.is_coarse(group, &whole) {
                 heaviest.insert(group.members[0], (share, group));
             }
         }
         for (_, group) in heaviest.into_values() {
             self.want_split(group);
         }
+    }
+
+    /// Whether a group with these members and this weight is heavy, and a half or a quarter of it is worth moving.
+    pub(super) fn is_coarse(&mut self, group: &Group, whole: &Vector) -> bool {
+        let parts = [2.0, 4.0].map(|parts| whole.map(|load| load / parts));
+        self.model
+            .relative(whole)
+            .iter()
+            .any(|share| *share > COARSE)
+            && self.would_move(group, &parts)
     }
 
     /// Whether any of these parts of the group would get another leader or another member.
@@ -115,16 +132,25 @@ impl Balancer<'_> {
         alternatives
             .retain(|after| after[0] == before[0] || self.model.has_gap(before[0], after[0]));
         parts.iter().any(|part| {
-            alternatives
-                .iter()
-                .any(|after| self.model.gain(part, before, after).is_some())
+            alternatives.iter().any(|after| {
+                self.model.gain(part, before, after).is_some()
+                    && self.disks.allows(part[BYTES] as u64, before, after)
+            })
         })
     }
 
     /// A member that lags would need two snapshots afterwards, and one that is offline would delay the elections.
     fn can_split(&self, group: &Group) -> bool {
-        let follows = |id: &NodeId| group.in_sync.contains(id) && self.open.contains(id);
-        group.partitions > 1 && self.is_movable(group) && group.members.iter().all(follows)
+        group.partitions > 1 && self.is_at_rest(group)
+    }
+
+    /// Outside its busy hours, a group's recent traffic does not show which partitions cause its peak. All appends do.
+    fn divide(&self, group: GroupId, sizes: &PartitionSizes) -> [Child; 2] {
+        let is_quiet = 2.0 * self.loads.of(group).bytes_per_s < self.loads.peak(group).bytes_per_s;
+        divide(self.image, group, sizes, |size| match is_quiet {
+            true => size.appended_bytes,
+            false => size.bytes_per_s,
+        })
     }
 
     fn want_split(&mut self, group: &Group) {
@@ -161,7 +187,7 @@ impl Balancer<'_> {
                 Child {
                     partitions: second, ..
                 },
-            ] = divide(self.image, group.id, sizes);
+            ] = self.divide(group.id, sizes);
             listed += second.len();
             self.records
                 .push(Split::new(first, second).record(group.id));
@@ -169,6 +195,12 @@ impl Balancer<'_> {
             first.0 += 2;
         }
     }
+}
+
+/// The bytes of all partitions but the largest.
+fn beside_largest(sizes: &PartitionSizes) -> u64 {
+    let bytes = sizes.partitions.values().map(|size| size.bytes);
+    bytes.clone().fold(0, u64::saturating_add) - bytes.max().unwrap_or(0)
 }
 
 #[derive(Default)]
@@ -180,11 +212,16 @@ struct Child {
 }
 
 /// Gives both children about the same shares.
-fn divide(image: &Image, group: GroupId, sizes: &PartitionSizes) -> [Child; 2] {
+fn divide(
+    image: &Image,
+    group: GroupId,
+    sizes: &PartitionSizes,
+    traffic: impl Fn(&DataSize) -> u64,
+) -> [Child; 2] {
     let partitions = image.topics().flat_map(|topic| &topic.partitions);
     let weigh = |id: PartitionId| {
         let size = sizes.partitions.get(&id.0).copied().unwrap_or_default();
-        (id, [size.bytes as f64, size.bytes_per_s as f64, 1.0])
+        (id, [size.bytes as f64, traffic(&size) as f64, 1.0])
     };
     let mut partitions: Vec<_> = partitions
         .filter(|p| p.group == group)

@@ -7,7 +7,7 @@ use ottla_proto::metadata::{Group, Image};
 use ottla_proto::peer::{DataSize, DiskUsage};
 use tokio::time::Instant;
 
-use super::{Reservation, Space};
+use super::{Reporter, Reservation, Space};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
@@ -40,6 +40,7 @@ impl Need {
 }
 
 struct Account {
+    capacity: u64,
     /// Free bytes, less those that reserved moves have yet to copy.
     room: u64,
     /// What new moves leave free, in addition to the growth of the reserved ones.
@@ -102,9 +103,8 @@ impl Ledger {
             let id = broker.id;
             ledger.unknown.extend(space.is_awaited(id).then_some(id));
             ledger.paused.extend(space.is_paused(id, now).then_some(id));
-            let account = space
-                .usage(id)
-                .and_then(|usage| account(usage, broker.disk_full));
+            let known = space.brokers.get(&id);
+            let account = known.and_then(|known| account(known, broker.disk_full));
             ledger.accounts.extend(account.map(|account| (id, account)));
         }
         let mut moves = Vec::from_iter(
@@ -245,15 +245,40 @@ impl Ledger {
     /// What a new replica of the group needs on a broker.
     fn need(&self, group: &Group, to: NodeId) -> Option<Need> {
         let has_data = group.in_sync.contains(&to) || group.home().contains(&to);
-        match self.sizes.get(&group.id) {
-            Some(size) if !has_data => *size,
-            _ => Some(Need::default()),
+        match has_data {
+            true => Some(Need::default()),
+            false => self.size(group),
         }
     }
 
     pub fn fit(&self, group: &Group, to: NodeId) -> Fit {
         self.need(group, to)
             .map_or(Fit::Unknown, |need| self.may_start(to, need))
+    }
+
+    /// For copies of all the group's partitions, which also need space on brokers that have them.
+    pub fn fit_copy(&self, group: &Group, to: NodeId) -> Fit {
+        self.size(group)
+            .map_or(Fit::Unknown, |need| self.may_start(to, need))
+    }
+
+    fn size(&self, group: &Group) -> Option<Need> {
+        let size = self.sizes.get(&group.id).copied();
+        size.unwrap_or(Some(Need::default()))
+    }
+
+    /// `None`: not known yet.
+    pub fn bytes(&self, group: &Group) -> Option<u64> {
+        Some(self.size(group)?.bytes)
+    }
+
+    /// `None`: no limit is known.
+    pub fn capacity(&self, id: NodeId) -> Option<u64> {
+        Some(self.accounts.get(&id)?.capacity)
+    }
+
+    pub fn is_awaited(&self, id: NodeId) -> bool {
+        self.unknown.contains(&id)
     }
 
     /// For a move that the current decision starts.
@@ -301,15 +326,11 @@ impl Move {
     }
 }
 
-fn account(usage: &DiskUsage, is_full: bool) -> Option<Account> {
-    let room = usage.room_bytes?;
-    let capacity = usage
-        .groups
-        .values()
-        .map(|size| size.bytes)
-        .fold(room, u64::saturating_add);
+fn account(known: &Reporter, is_full: bool) -> Option<Account> {
+    let (room, capacity) = (known.usage.as_ref()?.room_bytes, known.capacity?.bytes);
     Some(Account {
-        room: if is_full { 0 } else { room },
+        capacity,
+        room: if is_full { 0 } else { room? },
         headroom: (capacity / 100 * MOVE_HEADROOM_PERCENT).min(MOVE_HEADROOM_BYTES_MAX),
         growth: 0,
     })

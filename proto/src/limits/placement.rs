@@ -10,6 +10,7 @@ pub(super) static REACHABLE: &[&Limit] = &[
     &GROUP_MEMBERSHIPS_LIMIT,
     &GROUP_MEMBERS_LIMIT,
     &PARTITION_MOVES_LIMIT,
+    &BALANCE_BUDGET_LIMIT,
 ];
 
 pub static METADATA_BATCH_LIMIT: Limit = Limit::new(
@@ -39,6 +40,11 @@ pub static PARTITION_MOVES_LIMIT: Limit = Limit::new(
     "moves_per_partition",
     "Reassign all partitions of its Raft group to the same replicas, or recreate the topic.",
 );
+pub static BALANCE_BUDGET_LIMIT: Limit = Limit::new(
+    "balance_bytes",
+    "Balancing resumes by itself, and `ottla cluster balance` shows what waits. If this recurs, raise \
+     ottla.rebalance.window.ms, so that brief changes of traffic move no replicas.",
+);
 
 /// Longest metadata record.
 pub const METADATA_RECORD_BYTES: usize = 128 << 10;
@@ -62,7 +68,16 @@ pub const GROUPS_PER_BROKER: usize = 2;
 /// lower limits, so they never take all turns from the replacement of a drained or lost broker.
 pub const GROUP_MOVES: usize = 4;
 pub const RACK_REPAIR_MOVES: usize = 2;
+pub const FULL_DISK_MOVES: usize = 2;
 pub const BALANCE_MOVES: usize = 1;
+/// The balancer's period, in multiples of `ottla.rebalance.window.ms`: a day by default.
+pub const BALANCE_PERIOD_WINDOWS: u32 = 48;
+/// In one period, balancing may copy as much as all replicas store, or this if it is more.
+pub const BALANCE_BUDGET_BYTES_MIN: u64 = 1 << 30;
+/// The most partitions of a group that is merged into another.
+pub const MERGE_PARTITIONS: u32 = 1024;
+/// How long the controller expects a broker to need to free the space of deleted records.
+pub const DISK_RECLAIM_MS: u64 = 600_000;
 /// Groups that the controller moves or removes in one decision, which must fit [`METADATA_BATCH_BYTES`].
 pub const GROUP_CHANGES_PER_DECISION: usize = 4096;
 /// Brokers that one decision fences. It has a record for each of their groups.

@@ -1,4 +1,4 @@
-//! Splits in rounds with more brokers than replicas: a Raft group is split whenever it has grown a little.
+//! Splits in rounds with more brokers than replicas: a Raft group that has records is split until it holds one partition.
 
 use ottla_tests::cluster::wait_for;
 use ottla_tests::places::settled;
@@ -16,7 +16,7 @@ pub async fn start(hosts: &mut Hosts) {
     if brokers <= 3 {
         return hosts.start().await;
     }
-    hosts.set_all(&[("ottla.rebalance.split.bytes", "50000")]);
+    hosts.set_all(&[("ottla.rebalance.split.bytes", "1")]);
     hosts.start().await;
     create(hosts, "idle", IDLE_PARTITIONS * brokers).await;
 }

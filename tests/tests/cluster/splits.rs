@@ -70,7 +70,7 @@ async fn groups_split_and_spread_under_load_as_planned() {
         let dynamic = "broker alter --defaults --config";
         ottla(
             &cluster,
-            &format!("{dynamic} ottla.rebalance.split.bytes=1000"),
+            &format!("{dynamic} ottla.rebalance.split.bytes=1"),
         );
         let is_planned = async || {
             let text = ottla(&cluster, "cluster balance");

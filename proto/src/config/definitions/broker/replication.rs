@@ -105,15 +105,16 @@ pub(super) static DEFS: &[ConfigDef] = &[
     boolean(
         "ottla.rebalance.enable",
         "true",
-        "Whether Raft groups are split and reassigned automatically to spread load over all brokers, such as new ones. \
-         Rack violations are repaired regardless. Specific to Ottla.",
+        "Whether Raft groups are split, merged and reassigned automatically to relieve full disks and spread load over \
+         all brokers, such as new ones. Rack violations are repaired regardless. Specific to Ottla.",
     )
     .cluster_wide(),
     long(
         "ottla.rebalance.split.bytes",
         "107374182400",
         "Size above which a Raft group of several partitions is split, if there are more brokers than it has \
-         replicas. Splits cannot be undone: a small value leaves one group per partition. Specific to Ottla.",
+         replicas and a quarter of this size lies outside its largest partition. New partitions avoid larger groups. \
+         Specific to Ottla.",
     )
     .valid(Valid::AtLeast(1))
     .cluster_wide(),
