@@ -157,7 +157,7 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         bucket: is_tiered.then(|| FaultyStore::new(seed, broken.bucket)),
         splits: has_splits(seed, broken),
         has_firewall: broken == WHOLE && (seed + seed / 10) % 2 == 1,
-        has_offers: seed % 7 != 0,
+        has_offers: !seed.is_multiple_of(7),
         ..Options::default()
     };
     let world = World::with(seed, voters, size, broken, options);
