@@ -6,6 +6,7 @@ use ottla_proto::ids::NodeId;
 use ottla_proto::limits::BALANCE_MOVES;
 use ottla_proto::metadata::Group;
 
+use super::model::{BYTES, weight};
 use super::{Balancer, GroupsOf, Kind, replaced};
 use crate::space::Fit;
 
@@ -69,8 +70,8 @@ impl<'a> Balancer<'a> {
         self.racks.sample(takers)
     }
 
-    /// One of `from`'s groups that `to` can take over without making its spread over racks worse. One that it is to lead,
-    /// if it is to lead more.
+    /// One of `from`'s groups that `to` can take over without making its spread over racks worse. Preferably one that
+    /// brings their stored bytes closer together, and then one that it is to lead, if it is to lead more.
     fn to_give(
         &self,
         groups: &[&'a Group],
@@ -83,11 +84,16 @@ impl<'a> Balancer<'a> {
                 && self.racks.preserves(&group.members, from, to)
                 && self.spares_disks(group, &replaced(&group.members, from, to))
         };
+        let gap = self.model.deviation(from)[BYTES] - self.model.deviation(to)[BYTES];
         let order = |group: &&Group| {
+            let bytes = self.model.relative(&weight(group, self.loads))[BYTES];
+            // Less if the move narrows the gap by a margin, and equal for a group without records.
+            let widens_gap = (bytes * (1.5 * bytes - gap)).partial_cmp(&0.0);
             let waits = !self.has_turn(group, to, BALANCE_MOVES);
             let is_too_large = self.space.fit(group, to) == Fit::No;
             (
                 is_too_large,
+                widens_gap,
                 waits,
                 (group.members[0] == from) != wants_to_lead,
                 group.id,
