@@ -120,8 +120,8 @@ def test_a_reinstall_keeps_service_acls_on(kubernetes):
     assert [release.apply(), release.reinstall(), release.apply()] == [ON] * 3
     assert release.reinstall(existingSecret="new-passwords") == ON
     release.lose_record()
-    with pytest.raises(chart.Refused, match=r"security\.serviceAcls: set it"):
-        release.apply(existingSecret="new-passwords")
+    assert release.apply(existingSecret="new-passwords") == OFF_WITH_WARNING
+    release.lose_record()
     assert release.apply() == ON
 
 

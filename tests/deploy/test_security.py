@@ -86,7 +86,7 @@ def test_an_upgrade_keeps_secrets_and_reissues_a_certificate_for_new_hosts(tmp_p
 def test_with_cert_manager_and_own_passwords_nothing_is_generated():
     users = {"shop": {"passwordSecret": {"name": "mine", "key": "shop"}}}
     tls = {"issuerRef": {"name": "ca", "kind": "ClusterIssuer"}, "extraHosts": ["10.1.2.3"]}
-    values = {"security": {"enabled": True, "existingSecret": "mine", "serviceAcls": True, "users": users, "tls": tls}}
+    values = {"security": {"enabled": True, "existingSecret": "mine", "users": users, "tls": tls}}
     objects = chart.render(values)
     assert objects == chart.render(values) and not secret_data(objects)
     certificate = objects["Certificate", "ottla-tls"]["spec"]
@@ -278,7 +278,7 @@ def test_workers_have_the_acls_of_sql_rules(given):
     ("before", "given", "expected"),
     [
         (None, {}, True),
-        (None, {"existingSecret": "mine", "serviceAcls": False}, False),
+        (None, {"existingSecret": "mine"}, False),
         (False, {}, False),
         (False, {"existingSecret": "mine"}, False),
         (True, {"existingSecret": "mine"}, True),
@@ -301,14 +301,13 @@ def test_service_acls_are_on_for_new_releases_and_kept_by_upgrades(tmp_path, bef
     assert users["shop"]["acls"] == acls
 
 
-def test_service_acls_are_never_off_for_want_of_a_record(tmp_path):
+def test_service_acls_are_never_off_in_silence(tmp_path):
     values = {"security": SECURITY}
     only_secrets = {"voters": "", "secrets": installed(chart.render(values), "installed")["secrets"]}
     for objects in (chart.render(values, "--is-upgrade"), chart.render_upgrade(tmp_path, only_secrets, values)):
         assert "service-acls" in objects["ConfigMap", "ottla-access"]["data"]
     for key, value in (("existingSecret", "mine"), ("migration", "done")):
-        with pytest.raises(chart.Refused, match=f"security.serviceAcls: set it to true or false. With security.{key} "):
-            chart.render({"security": SECURITY | {key: value}})
+        assert "WARNING: ACLs do not apply" in chart.notes({"security": SECURITY | {key: value}})
 
 
 @pytest.mark.parametrize(("before", "given"), [(False, None), (False, False), (True, None)])
@@ -324,7 +323,10 @@ def test_service_acls_that_stay_off_unasked_are_recorded_and_warned_of(tmp_path,
 
 @pytest.mark.parametrize(("before", "expected"), [({}, {"deleted": True}), ({"admin": {}}, None)])
 def test_the_workers_user_is_deleted_unless_the_release_never_had_it(tmp_path, before, expected):
-    objects = chart.render_upgrade(tmp_path, installed({}, "installed", users=before), {"security": SECURITY})
+    values = {"security": SECURITY}
+    first = chart.render(values)
+    assert "ottla-connect" not in first["ConfigMap", "ottla-access"]["data"]["users.json"]
+    objects = chart.render_upgrade(tmp_path, installed(first, "installed", users=before), values)
     users = json.loads(objects["ConfigMap", "ottla-access"]["data"]["users.json"])["users"]
     assert users.get("ottla-connect") == expected
 

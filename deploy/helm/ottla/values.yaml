@@ -135,7 +135,7 @@ security:
   #     former: { deleted: true }
   users: {}
   # Applies ACLs to connectors and subjects (docs/secure/teams.md). If null, an upgrade or a reinstall keeps the
-  # previous choice. Where the chart sees none, it is on, but must be set with existingSecret or migration.
+  # previous choice. Where the chart sees none, it is on, except with existingSecret or migration.
   serviceAcls: null
   # The topics that connectors may use. Workers also get their own topics, groups and transactional ids.
   connectAcls:

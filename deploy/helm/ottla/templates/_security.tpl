@@ -23,8 +23,8 @@
 {{- with include "ottla.security" . | fromJson }}{{ .migration | default "installed" }}{{ else }}off{{ end -}}
 {{- end -}}
 
-{{/* Not empty if ACLs apply to connectors and subjects. They are off only if the values or the release say so. With existingSecret
-or migration, a running release may have either choice, and without a cluster its upgrade looks like an install. */}}
+{{/* Not empty if ACLs apply to connectors and subjects. With existingSecret or migration they default to off, because the
+clients may have no ACLs yet, and without a cluster an upgrade looks like an install. */}}
 {{- define "ottla.security.serviceAcls" -}}
 {{- $given := .Values.security -}}
 {{- $on := $given.serviceAcls -}}
@@ -32,19 +32,14 @@ or migration, a running release may have either choice, and without a cluster it
 {{- $installed := include "ottla.installed" . | fromYaml -}}
 {{- if kindIs "bool" $installed.serviceAcls -}}
 {{- $on = $installed.serviceAcls -}}
-{{- else if and $installed.voters $given.migration -}}
-{{- /* The clients of a plaintext release have no ACLs yet. */ -}}
-{{- $on = false -}}
-{{- else if or $given.existingSecret $given.migration -}}
-{{- fail (printf "security.serviceAcls: set it to true or false. With security.%s it has no default, and the chart sees no earlier choice. An installed release has true if its ConfigMap %s-access has the entry service-acls; see docs/secure/teams.md#in-the-helm-chart" (ternary "migration" "existingSecret" (empty $given.existingSecret)) (include "ottla.fullname" .)) -}}
 {{- else -}}
-{{- $on = true -}}
+{{- $on = not (or $given.existingSecret $given.migration) -}}
 {{- end -}}
 {{- end -}}
 {{- if $on }}true{{ end -}}
 {{- end -}}
 
-{{/* Not empty if those ACLs are off because they were before, and not because the values say so. */}}
+{{/* Not empty if those ACLs are off although the values do not say so. */}}
 {{- define "ottla.security.inheritsNoServiceAcls" -}}
 {{- if not (or (kindIs "bool" .Values.security.serviceAcls) (include "ottla.security.serviceAcls" .)) }}true{{ end -}}
 {{- end -}}
@@ -173,9 +168,10 @@ ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- end -}}
 {{- $_ := set $users "ottla-connect" (dict "passwordSecret" (dict "name" $passwords "key" "connect-password") "acls" $acls) -}}
 {{- else -}}
-{{- /* Without a list of the earlier users, the workers may be among them. */ -}}
-{{- $before := (include "ottla.installed" . | fromYaml).users | default dict -}}
-{{- if or (not $before) (hasKey $before "ottla-connect") }}{{ $_ := set $users "ottla-connect" (dict "deleted" true) }}{{ end -}}
+{{- /* A reinstall may find no list of the earlier users, and the workers may be among them. */ -}}
+{{- $installed := include "ottla.installed" . | fromYaml -}}
+{{- $before := $installed.users | default dict -}}
+{{- if or (and (not $before) $installed.secrets) (hasKey $before "ottla-connect") }}{{ $_ := set $users "ottla-connect" (dict "deleted" true) }}{{ end -}}
 {{- end -}}
 {{- range $name, $user := .Values.security.users -}}
 {{- if has $name (list "admin" "ottla-node" "ottla-connect") }}{{ fail (printf "security.users.%s: the chart creates this user; choose another name" $name) }}{{ end -}}
