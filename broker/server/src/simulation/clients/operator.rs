@@ -98,19 +98,22 @@ impl Operator {
                 1 => self.elect().await,
                 _ => self.reassign().await,
             };
-            if done {
-                let journal = &self.client.world.journal;
-                journal.count(|counts| counts.operations += 1);
-            }
+            self.count(done);
         }
         self.made
+    }
+
+    fn count(&self, is_done: bool) {
+        let journal = &self.client.world.journal;
+        journal.count(|counts| counts.operations += u64::from(is_done));
     }
 
     /// Does nothing but moves partitions, which share their groups with those of another topic.
     pub async fn keep_moving(mut self, until: Instant) {
         create_topic(&mut self.client, "beside", PARTITIONS, until).await;
         while Instant::now() < until {
-            self.reassign().await;
+            let done = self.reassign().await;
+            self.count(done);
             self.client.pause(100, 800).await;
         }
     }
