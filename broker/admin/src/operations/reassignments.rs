@@ -234,11 +234,25 @@ pub async fn start(cluster: &Cluster, moves: &[Move]) -> Result<Outcome> {
 
 /// As [`start`], and also pins the partitions that only gain or lose replicas.
 pub async fn start_pinned(cluster: &Cluster, moves: &[Move]) -> Result<Outcome> {
-    let outcome = alter(cluster, "move", Some(PIN_TAG), changes(moves)).await?;
+    let mut outcome = alter(cluster, "move", Some(PIN_TAG), changes(moves)).await?;
     let in_place = moves.iter().filter(|m| m.is_in_place());
     let in_place = Vec::from_iter(in_place.map(|m| (m.topic.clone(), m.partition)));
     if outcome.errors.is_empty() && !in_place.is_empty() {
         pins::wait_until_visible(cluster, &in_place, true).await;
+        // A controller of an earlier release accepts the request and ignores the pin.
+        let (copied, metadata) = (list(cluster).await?.moves, cluster.metadata().await?);
+        let is_ignored = |key: &(String, i32)| {
+            in_place.contains(key)
+                && pins::is_pinned(&metadata, &key.0, key.1) == Some(false)
+                && !copied
+                    .iter()
+                    .any(|m| (&m.topic, m.partition) == (&key.0, key.1))
+        };
+        for (topic, partition) in outcome.changed.extract_if(.., |key| is_ignored(key)) {
+            outcome.errors.push(Error::invalid(format!(
+                "{topic}-{partition} was not pinned: the controller runs an earlier release. Upgrade all nodes"
+            )));
+        }
     }
     Ok(outcome)
 }
