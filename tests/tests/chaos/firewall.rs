@@ -123,7 +123,7 @@ async fn a_broker_without_connections_sends_clients_away_until_they_work() {
                     Fault::BlockedInbound(BROKER, false),
                     "no other broker can connect",
                 ),
-                (Fault::CutFromPeers(BROKER), "reaches no other node"),
+                (Fault::CutFromPeers(BROKER), "reaches neither a controller"),
             ] {
                 let mut client = hosts.cluster.connect(BROKER).await;
                 fault.begin(&mut hosts).await;

@@ -24,6 +24,7 @@ use ottla_security::Principal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::cluster::controller_takeover::Searches;
 use crate::cluster::partition_migration;
 use crate::cluster::preferred_leader;
 use crate::cluster::session_service::Sessions;
@@ -98,6 +99,7 @@ pub struct ControlService {
     refused_others: watch::Sender<u64>,
     /// Voters that are about to stop.
     leaving: Mutex<BTreeSet<NodeId>>,
+    pub searches: Arc<Searches>,
 }
 
 impl ControlService {
@@ -121,6 +123,7 @@ impl ControlService {
             health: OnceLock::new(),
             refused_others: watch::Sender::new(0),
             leaving: Mutex::default(),
+            searches: Arc::default(),
         }
     }
 
@@ -311,7 +314,8 @@ impl ControlService {
                 &self.sessions().state(caller),
             ));
         }
-        self.require_active()?;
+        self.require_active()
+            .inspect_err(|_| self.searches.note(caller))?;
         match request.kind {
             Some(Kind::RenewSession(asked)) => {
                 let (beat, offset) = (asked.heartbeat.unwrap_or_default(), asked.metadata_offset);

@@ -1,4 +1,4 @@
-//! Makes an active controller that most brokers cannot connect to transfer its role.
+//! Makes an active controller that most nodes cannot connect to transfer its role.
 //!
 //! Raft runs on the controller's outgoing links, and sessions on its incoming ones. Without this check it would stay
 //! active and fence every broker.
@@ -17,11 +17,11 @@ use crate::cluster::leader_monitor;
 use crate::controller_client::session::Session;
 use crate::metadata::Metadata;
 
-/// A broker that has responded to the metadata log this recently is running.
+/// A node that has responded to the metadata log this recently is running.
 const RUNNING_WITHIN: Duration = Duration::from_secs(1);
 /// Between transfers: the other controllers may be just as unreachable.
-const FIRST_DELAY: Duration = Duration::from_secs(10);
-const MAX_DELAY: Duration = Duration::from_secs(600);
+pub(super) const FIRST_DELAY: Duration = Duration::from_secs(10);
+pub(super) const MAX_DELAY: Duration = Duration::from_secs(600);
 
 pub struct Reachability {
     groups: Arc<Groups>,
@@ -58,8 +58,8 @@ impl Reachability {
         if is_confirmed && now >= self.next_transfer {
             self.next_transfer = now + self.backoff.next_exact_delay();
             tracing::warn!(
-                brokers = ?blocked,
-                "most brokers cannot connect to this controller; transferring its role if another voter is in sync"
+                nodes = ?blocked,
+                "most nodes cannot connect to this controller; transferring its role if another voter is in sync"
             );
             let quorum = Vec::from_iter(self.groups.get(METADATA_GROUP));
             let max_lag = Duration::from_millis(PREFERRED_LAG_MS);
@@ -67,19 +67,17 @@ impl Reachability {
         }
     }
 
-    /// The other running brokers that cannot connect, if they are more than half of them.
+    /// The running nodes that cannot connect, if they are most of the other running brokers or of all other running nodes.
     fn blocked_majority(&self, metadata: &Metadata) -> Vec<NodeId> {
         let (image, me) = (metadata.current(), metadata.node_id());
         let members = metadata.quorum().into_iter().flat_map(|q| q.members);
         let running = members.filter(|m| m.answered.is_some_and(|ago| ago < RUNNING_WITHIN));
-        let running = running.map(|member| member.node);
-        let brokers: Vec<_> = running
-            .filter(|id| *id != me && image.broker(*id).is_some())
-            .collect();
+        let running = running.map(|member| member.node).filter(|id| *id != me);
         let (connected, offered) = (self.groups.connected_nodes(), self.session.blocked_nodes());
         let is_blocked = |id: &NodeId| offered.contains(id) || connected.get(id) == Some(&false);
-        let blocked: Vec<_> = brokers.iter().copied().filter(is_blocked).collect();
-        match blocked.len() * 2 > brokers.len() {
+        let (blocked, others): (Vec<_>, Vec<_>) = running.partition(is_blocked);
+        let brokers = |ids: &[NodeId]| ids.iter().filter_map(|id| image.broker(*id)).count();
+        match blocked.len() > others.len() || brokers(&blocked) > brokers(&others) {
             true => blocked,
             false => Vec::new(),
         }

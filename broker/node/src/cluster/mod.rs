@@ -5,6 +5,7 @@ pub mod connection_offers;
 pub mod control_service;
 pub mod controlled_shutdown;
 pub mod controller_reachability;
+pub mod controller_takeover;
 pub mod controller_tasks;
 pub mod deletion_wait;
 pub mod disk_usage;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use ottla_proto::ids::NodeId;
 use ottla_proto::metadata::Image;
 use ottla_raft::Groups;
@@ -20,8 +20,8 @@ use crate::metadata::Metadata;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A longer interval counts as this long, so that a process that was paused first gets to send a heartbeat.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(1);
-/// Brokers that are asked besides the voters.
-const WITNESS_BROKERS: usize = 4;
+/// The most brokers that are asked besides the voters.
+const WITNESS_BROKERS: usize = 8;
 
 pub struct SessionMonitor {
     pub metadata: Arc<Metadata>,
@@ -37,9 +37,9 @@ enum Witness {
         offset: i64,
         is_fenced: bool,
     },
-    /// It is an unfenced broker, and its process is not known to be gone.
-    MayServe,
-    Absent,
+    Silent,
+    /// Its host refuses the connection.
+    Gone,
 }
 
 impl SessionMonitor {
@@ -97,17 +97,23 @@ impl SessionMonitor {
         if others.is_empty() {
             return Standing::InService;
         }
-        let (before, after) = others.split_at(others.partition_point(|b| b.id < me));
-        let brokers = after.iter().chain(before).take(WITNESS_BROKERS);
-        let mut nodes: BTreeSet<_> = brokers.map(|broker| broker.id).collect();
-        nodes.extend(self.metadata.known_voters().ids());
-        nodes.remove(&me);
-        let witnesses = join_all(nodes.into_iter().map(|node| self.ask(&image, node))).await;
+        let sample = others
+            .iter()
+            .step_by(others.len().div_ceil(WITNESS_BROKERS));
+        let brokers: BTreeSet<_> = sample.map(|broker| broker.id).collect();
+        let mut voters = self.metadata.known_voters().ids();
+        voters.retain(|id| *id != me && !brokers.contains(id));
+        let ask = |node: &NodeId| self.ask(*node);
+        let asked = (
+            join_all(brokers.iter().map(ask)),
+            join_all(voters.iter().map(ask)),
+        );
+        let (brokers, voters) = join(asked.0, asked.1).await;
         let own = (image.applied_offset(), image.live_broker(me).is_none());
-        without_session(own, &witnesses)
+        without_session(own, &brokers, &voters)
     }
 
-    async fn ask(&self, image: &Image, node: NodeId) -> Witness {
+    async fn ask(&self, node: NodeId) -> Witness {
         self.groups.connect_to(node);
         match self.controllers.own_state_at(node).await {
             Ok(state) => Witness::Responds {
@@ -119,10 +125,8 @@ impl SessionMonitor {
                 offset: i64::MIN,
                 is_fenced: false,
             },
-            Err(_) if image.live_broker(node).is_some() && !self.groups.is_process_gone(node) => {
-                Witness::MayServe
-            }
-            Err(_) => Witness::Absent,
+            Err(_) if self.groups.is_process_gone(node) => Witness::Gone,
+            Err(_) => Witness::Silent,
         }
     }
 
@@ -142,18 +146,24 @@ impl SessionMonitor {
 }
 
 /// `own` is this broker's metadata offset, and whether it is fenced there. The newest metadata counts.
-fn without_session(own: (i64, bool), witnesses: &[Witness]) -> Standing {
-    let states = witnesses.iter().filter_map(|witness| match *witness {
+fn without_session(own: (i64, bool), brokers: &[Witness], voters: &[Witness]) -> Standing {
+    let state = |witness: &Witness| match *witness {
         Witness::Responds { offset, is_fenced } => Some((offset, is_fenced)),
-        Witness::MayServe | Witness::Absent => None,
-    });
-    let newest = states.max();
-    let (_, is_fenced) = newest.map_or(own, |newest| newest.max(own));
-    let others_may_serve = witnesses.iter().any(|w| matches!(w, Witness::MayServe));
-    match newest {
-        _ if is_fenced => Standing::Fenced,
-        None if others_may_serve => Standing::Isolated,
-        _ => Standing::InService,
+        Witness::Silent | Witness::Gone => None,
+    };
+    let states = brokers.iter().chain(voters).filter_map(state);
+    let (_, is_fenced) = states.fold(own, Ord::max);
+    let responding = brokers.iter().filter_map(state).count();
+    let silent = brokers
+        .iter()
+        .filter(|w| matches!(w, Witness::Silent))
+        .count();
+    if is_fenced {
+        Standing::Fenced
+    } else if silent > responding + 1 || (silent > 0 && responding == 0) {
+        Standing::Isolated
+    } else {
+        Standing::InService
     }
 }
 
@@ -166,57 +176,20 @@ mod tests {
     #[test]
     fn only_evidence_of_a_working_cluster_ends_service() {
         let at = |offset, is_fenced| Responds { offset, is_fenced };
-        for (case, own, witnesses, expected) in [
-            (
-                "the quorum is lost",
-                (5, false),
-                vec![Absent, at(5, false)],
-                InService,
-            ),
-            (
-                "all other processes are gone",
-                (5, false),
-                vec![Absent, Absent],
-                InService,
-            ),
-            (
-                "some hosts are gone",
-                (5, false),
-                vec![MayServe, at(5, false)],
-                InService,
-            ),
-            (
-                "nobody responds",
-                (5, false),
-                vec![Absent, MayServe],
-                Isolated,
-            ),
-            (
-                "newer metadata fences it",
-                (5, false),
-                vec![at(5, false), at(6, true)],
-                Fenced,
-            ),
-            (
-                "older metadata fences it",
-                (5, false),
-                vec![at(4, true)],
-                InService,
-            ),
-            (
-                "its own metadata fences it",
-                (5, true),
-                vec![MayServe],
-                Fenced,
-            ),
-            (
-                "it was unfenced since",
-                (5, true),
-                vec![at(6, false)],
-                InService,
-            ),
-        ] {
-            assert_eq!(without_session(own, &witnesses), expected, "{case}");
-        }
+        let same = at(5, false);
+        let judge = |brokers: &[_], voters: &[_]| without_session((5, false), brokers, voters);
+        // Without a quorum.
+        assert_eq!(judge(&[same, same], &[Silent, Silent, Gone]), InService);
+        assert_eq!(judge(&[Gone, Gone], &[]), InService);
+        assert_eq!(judge(&[Silent, Silent, same], &[]), InService);
+        // Cut off alone, with a standby controller, and with a minority of the brokers.
+        assert_eq!(judge(&[Silent, Gone], &[]), Isolated);
+        assert_eq!(judge(&[Silent, Silent], &[Silent, Silent, same]), Isolated);
+        assert_eq!(judge(&[Silent, Silent, Silent, same], &[]), Isolated);
+        // The newest metadata decides.
+        assert_eq!(judge(&[same], &[at(6, true)]), Fenced);
+        assert_eq!(judge(&[at(4, true)], &[]), InService);
+        assert_eq!(without_session((5, true), &[Silent], &[]), Fenced);
+        assert_eq!(without_session((5, true), &[at(6, false)], &[]), InService);
     }
 }

@@ -59,7 +59,8 @@ impl Sessions<'_> {
     pub fn state(&self, caller: NodeId) -> CallerState {
         let (image, mut state) = (self.metadata.current(), CallerState::default());
         state.metadata_offset = image.applied_offset();
-        state.is_fenced = image.live_broker(caller).is_none();
+        // If all brokers are fenced, clients have nowhere else to go.
+        state.is_fenced = image.live_broker(caller).is_none() && image.brokers().any(|b| !b.fenced);
         state
     }
 }

@@ -17,7 +17,7 @@ pub enum Standing {
     /// The session is current, or no controller is active.
     #[default]
     InService,
-    /// No node responds. This broker is either cut off or the last one, and cannot tell which.
+    /// Most other brokers do not respond. Either this one is cut off or their hosts have failed, and it cannot tell which.
     Isolated,
     /// The session has expired, and the cluster continues without this broker.
     Fenced,
@@ -45,7 +45,7 @@ impl Standing {
     pub fn problem(self) -> Option<&'static str> {
         match self {
             Standing::InService => None,
-            Standing::Isolated => Some("this broker reaches no other node"),
+            Standing::Isolated => Some("this broker reaches neither a controller nor most brokers"),
             Standing::Fenced => {
                 Some("this broker is fenced and cannot reach the active controller")
             }

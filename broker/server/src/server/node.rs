@@ -12,6 +12,7 @@ use ottla_node::cluster::connection_offers::ConnectionOffers;
 use ottla_node::cluster::control_service::ControlService;
 use ottla_node::cluster::controlled_shutdown;
 use ottla_node::cluster::controller_reachability::Reachability;
+use ottla_node::cluster::controller_takeover::Takeover;
 use ottla_node::cluster::controller_tasks;
 use ottla_node::cluster::disk_usage::{ReservedSpace, UsageReporter};
 use ottla_node::cluster::fenced_takeover::Fenced;
@@ -210,6 +211,15 @@ impl Node {
                 session: session.clone(),
             };
             tasks.forever("preferred-leader", preferred.run());
+            if config.roles.controller {
+                let takeover = Takeover {
+                    metadata: metadata.clone(),
+                    groups: groups.clone(),
+                    controllers: controllers.clone(),
+                    searches: control.searches.clone(),
+                };
+                tasks.forever("controller-takeover", takeover.run());
+            }
         }
         let registration = Arc::new(Registration::new(
             identity,

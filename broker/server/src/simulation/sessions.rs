@@ -389,3 +389,21 @@ fn the_deletion_of_a_single_replica_waits_until_its_stale_broker_is_fenced() {
         );
     });
 }
+
+#[test]
+fn a_controller_that_is_cut_off_from_most_brokers_is_replaced() {
+    block_on(async {
+        let world = start(0, (3, 6), WHOLE, true).await;
+        let (first, _) = active_controller(&world).await;
+        let brokers = world.voters + 1..=world.size;
+        world.network.isolate(first, brokers.clone());
+        sleep(RESUME).await;
+        let (active, services) = active_controller(&world).await;
+        assert_ne!(active, first);
+        let image = services.metadata.current();
+        for node in brokers {
+            assert!(image.live_broker(node).is_some(), "{node} is fenced");
+            assert_eq!(standing(&world, node), Standing::InService);
+        }
+    });
+}
