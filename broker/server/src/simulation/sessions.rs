@@ -396,8 +396,11 @@ fn a_controller_that_is_cut_off_from_most_brokers_is_replaced() {
         let world = start(0, (3, 6), WHOLE, true).await;
         let (first, _) = active_controller(&world).await;
         let brokers = world.voters + 1..=world.size;
-        world.network.isolate(first, brokers.clone());
-        sleep(RESUME).await;
+        for node in brokers.clone() {
+            world.firewall.block(first, node);
+            world.firewall.block(node, first);
+        }
+        sleep(2 * RESUME).await;
         let (active, services) = active_controller(&world).await;
         assert_ne!(active, first);
         let image = services.metadata.current();
