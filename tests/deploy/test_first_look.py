@@ -117,4 +117,5 @@ def test_the_tour_works_as_written(tmp_path: Path) -> None:
                     time.sleep(0.2)
                 assert done.returncode == int("Damaged" in expected), f"{command}\n{done.stdout}"
         health = shell("ottla cluster health", tmp_path)
-        assert "broker 3 is unreachable" in health.stdout, health.stdout
+        # It is down once its session has expired, which a slow machine may reach.
+        assert re.search("broker 3 is (unreachable|down)", health.stdout), health.stdout
