@@ -120,17 +120,20 @@ impl<T: Transport> Consumer<T> {
 
     /// Accepts records until the group has finished all of them, or until the deadline.
     pub async fn drain(mut self, deadline: Instant) {
-        let mut ends = BTreeMap::new();
-        for partition in 0..PARTITIONS {
-            let mut ask = FetchAsk::of(&self.plan.topic, partition, 0);
-            ask.partition_max_bytes = 1;
-            match self.client.fetch(ask, READ_COMMITTED).await {
-                (0, data) => ends.insert(partition, data.last_stable_offset),
-                (code, _) => return self.client.unexpected(ApiKey::Fetch, code),
-            };
-        }
-        let mut starts = BTreeMap::new();
-        while starts != ends && Instant::now() < deadline {
+        let (mut starts, mut ends) = (BTreeMap::new(), BTreeMap::new());
+        loop {
+            // EndTxn returns before its markers are written, so a partition can still grow.
+            for partition in 0..PARTITIONS {
+                let mut ask = FetchAsk::of(&self.plan.topic, partition, 0);
+                ask.partition_max_bytes = 1;
+                match self.client.fetch(ask, READ_COMMITTED).await {
+                    (0, data) => ends.insert(partition, data.last_stable_offset),
+                    (code, _) => return self.client.unexpected(ApiKey::Fetch, code),
+                };
+            }
+            if starts == ends || Instant::now() >= deadline {
+                break;
+            }
             self.heartbeat().await;
             self.accept_all(deadline).await;
             starts = self.start_offsets().await.unwrap_or(starts);
