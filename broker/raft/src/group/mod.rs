@@ -321,7 +321,10 @@ impl Group {
         if !has_failed && self.peers.disk.state() == DiskState::Healthy {
             self.checkpoint().await;
         }
-        if let Err(error) = self.raft.shutdown().await {
+        // If the first wait for its core task is cancelled, openraft panics in every later call.
+        let raft = self.raft.clone();
+        let stopped = tokio::spawn(async move { raft.shutdown().await }).await;
+        if let Err(error) = stopped.flatten() {
             tracing::error!(%error, group = %self.id, "a Raft group did not stop cleanly");
         }
     }

@@ -1,9 +1,12 @@
-//! A panic in a task of a Raft group ends the process.
+//! A panic in a task of a Raft group ends the process, and a cancelled call causes none.
+
+use std::task::Poll;
+use std::time::Duration;
 
 use ottla_raft::Command;
 use ottla_simulation::child;
 
-use crate::harness::{Cluster, batch};
+use crate::harness::{Cluster, batch, replica};
 
 /// The state machine runs in a task of openraft.
 #[tokio::test(start_paused = true)]
@@ -29,4 +32,28 @@ async fn a_broken_invariant_ends_the_process() {
     let commands = vec![batch(1, 5, 0, None), backwards];
     let _ = cluster.group(1).append(commands, 100, None).outcome().await;
     child::answer("survived");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_can_be_cancelled_at_any_point() {
+    for polls in 1.. {
+        let cluster = Cluster::start(1, 1).await;
+        let (groups, group) = (cluster.groups(1), cluster.group(1));
+        let (mut stop, mut left) = (Box::pin(groups.stop(group.id)), polls);
+        let has_ended = std::future::poll_fn(|context| {
+            left -= 1;
+            match stop.as_mut().poll(context).is_ready() {
+                false if left > 0 => Poll::Pending,
+                is_ready => Poll::Ready(is_ready),
+            }
+        })
+        .await;
+        drop(stop);
+        let wait = Duration::from_secs(1);
+        tokio::time::sleep(wait).await;
+        let added = group.add_learner(replica(2), wait).await;
+        if has_ended {
+            return assert!(polls > 1 && added.is_err(), "{polls}: {added:?}");
+        }
+    }
 }
