@@ -130,7 +130,7 @@ async fn findings(what: &str, lie: Lie, judge: impl FnOnce(&[Violation])) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_broken() {
+async fn nothing_broken_full_only() {
     findings("a proxy that does not lie", Lie::None, |violations| {
         assert!(violations.is_empty(), "{violations:#?}");
     })
@@ -146,7 +146,7 @@ async fn acknowledgements_before_commits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_from_a_stale_leader() {
+async fn reads_from_a_stale_leader_full_only() {
     findings("stale reads", Lie::StaleReads, |violations| {
         let is_found = has(violations, Rule::Realtime) || has(violations, Rule::TakenBack);
         assert!(is_found, "{violations:#?}");
@@ -155,7 +155,7 @@ async fn reads_from_a_stale_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn producers_that_are_forgotten() {
+async fn producers_that_are_forgotten_full_only() {
     findings("forgotten producers", Lie::ForgetProducers, |violations| {
         assert!(has(violations, Rule::Duplicate), "{violations:#?}");
     })
@@ -163,7 +163,7 @@ async fn producers_that_are_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn committed_offsets_that_go_back() {
+async fn committed_offsets_that_go_back_full_only() {
     findings("old offsets", Lie::OldOffsets, |violations| {
         assert!(has(violations, Rule::OffsetRegress), "{violations:#?}");
     })

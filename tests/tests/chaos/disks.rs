@@ -46,7 +46,7 @@ impl DiskFault {
             DiskFault::Fails => disk.fail_syncs(kind::ALL, Errno::EIO, u32::MAX),
             DiskFault::Hangs => disk.hang(operation::SYNC),
             DiskFault::Crawls => disk.slow_syncs(CRAWL_US),
-            DiskFault::NearlyFull => disk.set_quota(disk.used_bytes() + NEARLY_FULL_BYTES),
+            DiskFault::NearlyFull => hosts.fill_disk(victim, NEARLY_FULL_BYTES),
         }
         let bytes = match self {
             DiskFault::Fails => MIB,
@@ -72,6 +72,7 @@ impl DiskFault {
         assert!(peak <= BUDGET_BYTES, "{} MiB", peak / MIB);
 
         hosts.disks(victim)[0].heal();
+        hosts.restore_disk_size(victim);
         if self == DiskFault::Fails {
             hosts.node(victim).kill9();
             hosts.node(victim).spawn();

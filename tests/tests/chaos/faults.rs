@@ -16,6 +16,8 @@ use super::volumes::Volume;
 
 /// Records are as old as producers' clocks say; a broker refuses those of more than an hour ahead of its own.
 const CLOCK_OFF_MS: u64 = 50 * 60 * 1000;
+/// Less than a broker keeps free, so it accepts no records.
+const FULL_DISK_FREE_BYTES: u64 = 56 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
@@ -64,6 +66,7 @@ pub enum Fault {
     SlowLink(i32),
     /// Each sync takes that much longer, in microseconds.
     SlowSyncs(i32, u32),
+    FullDisk(i32),
     /// Replicas move: those of partitions that node N leads by preference to the list N modulo 3. They come back
     /// when the cluster is to be whole. Of all partitions, which takes their groups along, or only of each topic's first.
     Move(Vec<Vec<i32>>, Option<i32>),
@@ -83,7 +86,7 @@ impl Fault {
         let node = one(brokers, random);
         let others: Vec<i32> = brokers.iter().copied().filter(|id| *id != node).collect();
         let other = one(&others, random);
-        match random.below(31) {
+        match random.below(33) {
             0 | 1 => Fault::Kill(node),
             2 => Fault::KillAll,
             3 => Fault::PowerLoss(node, torn(random)),
@@ -120,6 +123,7 @@ impl Fault {
             27 => Fault::Blocked(node, other),
             28 => Fault::BlockedOutbound(node),
             29 => Fault::BlockedInbound(node, random.one_in(2)),
+            30 | 31 => Fault::FullDisk(node),
             _ => {
                 let off = random.below(2 * CLOCK_OFF_MS) as i64 - CLOCK_OFF_MS as i64;
                 Fault::ClockJump(node, off)
@@ -146,6 +150,7 @@ impl Fault {
             && !matches!((self, other), (Fault::Rot(_) | Fault::RollingRestart, _) | (_, Fault::Rot(_) | Fault::RollingRestart))
             && !matches!((self, other), (Fault::SlowLink(a), Fault::SlowLink(b)) if a == b)
             && !matches!((self, other), (Fault::SlowSyncs(a, _), Fault::SlowSyncs(b, _)) if a == b)
+            && !matches!((self, other), (Fault::FullDisk(a), Fault::FullDisk(b)) if a == b)
             && !matches!((self, other), (Fault::ClockJump(a, _), Fault::ClockJump(b, _)) if a == b)
     }
 
@@ -204,6 +209,7 @@ impl Fault {
             }
             Fault::SlowLink(id) => hosts.network.set_slow(*id, true).expect("tc works"),
             Fault::SlowSyncs(id, us) => slow_syncs(hosts, *id, *us),
+            Fault::FullDisk(id) => hosts.fill_disk(*id, FULL_DISK_FREE_BYTES),
             Fault::ClockJump(id, off_ms) => hosts.clock(*id).set_off_ms(*off_ms),
             network => hosts.add_troubles(&network.troubles(&hosts.ids())),
         }
@@ -231,6 +237,7 @@ impl Fault {
             Fault::Move(..) | Fault::RollingRestart => {}
             Fault::SlowLink(id) => hosts.network.set_slow(*id, false).expect("tc works"),
             Fault::SlowSyncs(id, _) => slow_syncs(hosts, *id, 0),
+            Fault::FullDisk(id) => hosts.restore_disk_size(*id),
             Fault::ClockJump(id, _) => hosts.clock(*id).set_off_ms(0),
             network => hosts.remove_troubles(&network.troubles(&hosts.ids())),
         }

@@ -1,7 +1,5 @@
 //! Firewall rules that block connections in one direction, and that last.
 
-use std::net::SocketAddr;
-
 use ottla_tests::cluster::wait_for;
 use ottla_tests::history::Recorder;
 use ottla_tests::http;
@@ -19,15 +17,7 @@ const PARTITIONS: i32 = 8;
 /// It is no voter.
 const BROKER: i32 = 4;
 
-fn metrics(hosts: &Hosts, id: i32) -> SocketAddr {
-    (hosts.network.address(id), 9644).into()
-}
-
 async fn start(hosts: &mut Hosts) -> Tcp {
-    for id in hosts.ids() {
-        let address = metrics(hosts, id).to_string();
-        hosts.node(id).set("ottla.metrics.listener", &address);
-    }
     hosts.start().await;
     create(hosts, TOPIC, PARTITIONS).await;
     hosts.cluster.wait_until_whole().await;
@@ -40,7 +30,7 @@ async fn start(hosts: &mut Hosts) -> Tcp {
 
 async fn expect_response(hosts: &Hosts, id: i32, path: &str, text: &str) {
     wait_for(text, async || {
-        let response = http::get(metrics(hosts, id), path).await;
+        let response = http::get(hosts.metrics(id), path).await;
         let body = response.map_err(|error| error.to_string())?.body;
         body.contains(text).then_some(()).ok_or(body)
     })
@@ -105,7 +95,7 @@ async fn a_broker_that_the_controller_cannot_connect_to_stays_current() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_without_connections_sends_clients_away_until_they_work() {
+async fn a_broker_without_connections_sends_clients_away_until_they_work_full_only() {
     with_hosts(
         "a blocked broker",
         0,

@@ -1,6 +1,7 @@
 //! Hosts, three to seven: a network between them, and a broker, a disk and a clock on each; on some a controller, too.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use ottla_tests::broker::Broker;
 use ottla_tests::clock::Clock;
@@ -52,6 +53,8 @@ pub struct Hosts {
     pub cluster: Cluster,
     /// Of each host as many as it has processes: one after the other.
     disks: Vec<Vec<Disk>>,
+    /// The size of each broker's disk; 0 is unlimited.
+    disk_sizes: Vec<u64>,
     clocks: Vec<Clock>,
     pub network: Network,
     troubles: Vec<Trouble>,
@@ -98,6 +101,8 @@ impl Hosts {
         let mut hosts = (Vec::new(), Vec::new());
         for id in ids {
             cluster.node(id).set("broker.rack", &format!("rack-{id}"));
+            let metrics = metrics_address(&network, id).to_string();
+            cluster.node(id).set("ottla.metrics.listener", &metrics);
             let clock = Clock::new();
             let equipped = cluster.on_host(id).map(|process| equip(process, &clock));
             hosts.0.push(equipped.collect());
@@ -106,6 +111,7 @@ impl Hosts {
         Ok(Hosts {
             cluster,
             disks: hosts.0,
+            disk_sizes: vec![0; brokers as usize],
             clocks: hosts.1,
             network,
             troubles: Vec::new(),
@@ -149,6 +155,31 @@ impl Hosts {
 
     pub fn disks(&self, id: i32) -> &[Disk] {
         &self.disks[id as usize - 1]
+    }
+
+    pub fn set_disk_sizes(&mut self, sizes: Vec<u64>) {
+        self.disk_sizes = sizes;
+        (self.ids().into_iter()).for_each(|id| self.restore_disk_size(id));
+    }
+
+    fn broker_disk(&self, id: i32) -> &Disk {
+        self.disks(id).last().expect("a broker")
+    }
+
+    /// Leaves a broker's disk this much free space, until [`Hosts::restore_disk_size`].
+    pub fn fill_disk(&self, id: i32, free_bytes: u64) {
+        let disk = self.broker_disk(id);
+        disk.set_quota(disk.used_bytes() + free_bytes);
+    }
+
+    pub fn restore_disk_size(&self, id: i32) {
+        self.broker_disk(id)
+            .set_quota(self.disk_sizes[id as usize - 1]);
+    }
+
+    /// Where a broker serves its metrics and probes.
+    pub fn metrics(&self, id: i32) -> SocketAddr {
+        metrics_address(&self.network, id)
     }
 
     pub fn clock(&self, id: i32) -> &Clock {
@@ -228,6 +259,10 @@ impl Hosts {
         let set = self.network.set(&self.troubles);
         set.unwrap_or_else(|error| panic!("{:?}: {error}", self.troubles));
     }
+}
+
+fn metrics_address(network: &Network, id: i32) -> SocketAddr {
+    (network.address(id), 9644).into()
 }
 
 /// Leaves the controller role to the first nodes.

@@ -26,6 +26,7 @@ const PROBES: &str = "probes";
 const NEW_PROBES: usize = 10;
 
 pub async fn run(mut hosts: Hosts, mut random: Random) {
+    super::imbalance::draw_disks(&mut hosts);
     super::splits::start(&mut hosts).await;
     let (places, recorder, seed) = (hosts.places(), Recorder::default(), random.number());
     let transport = Tcp::new(places.brokers(), REQUEST_TIMEOUT, &recorder);

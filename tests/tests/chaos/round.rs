@@ -17,7 +17,7 @@ use super::hosts::Hosts;
 use super::java::Java;
 use super::real::{self, Real};
 use super::tiers::{self, TIERED_SHAPE, Tiers};
-use super::{SHAPE, TOPIC, replicas, splits};
+use super::{SHAPE, TOPIC, imbalance, recreation, replicas, splits};
 
 pub const BATCHES_PER_SECOND: usize = 160;
 /// Acknowledged after everything is well again.
@@ -89,6 +89,11 @@ pub async fn run(mut hosts: Hosts, mut random: Random, is_tiered: bool, is_s3: b
         false => None,
     };
     let plan = plan(&mut random, &mut hosts);
+    imbalance::draw_disks(&mut hosts);
+    let has_shifts = random.one_in(2);
+    if has_shifts {
+        hosts.set_all(&[imbalance::WINDOW]);
+    }
     let shape = if is_tiered {
         splits::start_paused(&mut hosts).await;
         TIERED_SHAPE
@@ -111,19 +116,25 @@ pub async fn run(mut hosts: Hosts, mut random: Random, is_tiered: bool, is_s3: b
         bucket.begin_faults(Random::new(hosts.random.number()));
         splits::begin(&hosts).await;
     }
+    let shifts = match has_shifts {
+        true => Some(imbalance::start_shifts(&mut hosts).await),
+        false => None,
+    };
     let began = Instant::now();
     progress(&mut load).await;
     let healthy = if plan.is_empty() { QUIET } else { BASELINE };
     measure(&mut hosts, healthy, began).await;
+    if !plan.is_empty() {
+        recreation::run(&mut hosts).await;
+    }
     for step in &plan {
         apply(step, &mut hosts, began).await;
     }
     bucket.iter().for_each(Tiers::end_faults);
     say(began, "all is well again");
-    if is_tiered {
-        splits::report(&hosts);
-        splits::end(&hosts).await;
-    }
+    drop(shifts);
+    splits::report(&hosts);
+    splits::end(&hosts).await;
     hosts.make_whole().await;
     say(began, "every replica is in sync");
     progress(&mut load).await;

@@ -86,5 +86,6 @@ fn clone_of(hosts: &mut Hosts, id: i32) -> Broker {
         listeners += &format!(",CONTROLLER://{host}:19093");
     }
     clone.set("listeners", &listeners);
+    clone.set("ottla.metrics.listener", &format!("{host}:19644"));
     clone
 }

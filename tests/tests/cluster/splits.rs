@@ -1,5 +1,6 @@
 //! Raft groups are split and spread over new brokers, under load.
 
+mod merges;
 mod single_replicas;
 
 use std::collections::BTreeSet;

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::clients::STATE_TOPIC;
 use super::firewall::CLIENTS;
+use super::imbalance;
 use super::world::World;
 
 /// How far wall clocks go wrong.
@@ -157,6 +158,7 @@ impl Misfortune {
                     world.disk(node).heal();
                     world.slow_disk(node, Duration::from_micros(300 + self.random.below(3000)));
                 }
+                imbalance::limit_disks(&world);
             }
         }
     }

@@ -40,6 +40,8 @@ pub struct Counts {
     /// Records that the share group accepted or rejected.
     pub shared: u64,
     pub splits: u64,
+    /// Topics deleted.
+    pub deletions: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -54,6 +56,7 @@ impl std::ops::AddAssign for Counts {
         self.assignments += other.assignments;
         self.shared += other.shared;
         self.splits += other.splits;
+        self.deletions += other.deletions;
     }
 }
 

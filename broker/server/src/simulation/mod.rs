@@ -24,7 +24,8 @@
 //! | Stuck | when all is well again, everything that was asked for happens, and all nodes come to the same |
 //!
 //! Every third seed has tiered storage, and the rules of `bucket.rs`. Most seeds with spare brokers have `splits.rs`.
-//! Every other seed blocks connections by who opens them (`firewall.rs`).
+//! Every other seed blocks connections by who opens them (`firewall.rs`). All have `recreation.rs`, and half of those with
+//! spare brokers `imbalance.rs`.
 //! `volumes.rs`, `disks.rs`, `restores.rs` and `sessions.rs` have further kinds of history, with their own rules.
 //!
 //! `make sim SEEDS=N` runs N seeds, `make sim SEED=S` one, and shows where its history is.
@@ -37,10 +38,12 @@ mod disks;
 mod faults;
 mod firewall;
 mod holds;
+mod imbalance;
 mod journal;
 mod judge;
 mod leaders;
 mod process;
+mod recreation;
 mod restores;
 mod sessions;
 mod splits;
@@ -148,6 +151,7 @@ fn has_splits(seed: u64, broken: Broken) -> bool {
 async fn simulate(seed: u64, broken: Broken) -> Outcome {
     let (voters, size) = shape(seed);
     let is_tiered = broken.bucket != bucket::Bug::None || (broken == WHOLE && seed % 3 == 1);
+    let has_recreation = broken == WHOLE || broken.speaks_version_3;
     let options = Options {
         settings: if is_tiered {
             bucket::BROKER_SETTINGS
@@ -156,7 +160,8 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
         },
         bucket: is_tiered.then(|| FaultyStore::new(seed, broken.bucket)),
         splits: has_splits(seed, broken),
-        has_firewall: broken == WHOLE && (seed + seed / 10) % 2 == 1,
+        has_firewall: has_recreation && (seed + seed / 10) % 2 == 1,
+        is_imbalanced: broken == WHOLE && size > voters && (seed / 20).is_multiple_of(2),
         has_offers: !seed.is_multiple_of(7),
         ..Options::default()
     };
@@ -197,12 +202,21 @@ async fn simulate(seed: u64, broken: Broken) -> Outcome {
             tasks.push((name, tokio::spawn(member.run(until))));
         }
     }
+    if has_recreation {
+        let recreation = tokio::spawn(recreation::run(world.clone(), until));
+        tasks.push(("the topic's recreation".to_owned(), recreation));
+    }
+    if world.options.is_imbalanced {
+        let shifts = tokio::spawn(imbalance::run(world.clone(), until));
+        tasks.push(("the alternating load".to_owned(), shifts));
+    }
     let mover = tokio::spawn(Operator::new(&world, 102).keep_moving(until));
     let operator = tokio::spawn(Operator::new(&world, 101).run(until));
 
     if let Some(store) = world.options.bucket.clone() {
         tokio::spawn(store.misbehave(world.clone(), until));
     }
+    imbalance::limit_disks(&world);
     let mut misfortune = Misfortune::new(&world);
     for _ in 0..STEPS {
         misfortune.pause().await;

@@ -13,23 +13,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::{DeleteTopicsRequest, MetadataRequest};
+use kafka_protocol::messages::MetadataRequest;
 use ottla_controller::create_topics::{CreateTopics, NewTopic};
 use ottla_node::controller_client::session::Standing;
 use ottla_proto::ids::NodeId;
-use ottla_tests::batch::{Batch, Record};
-use ottla_tests::client::{PRODUCE, code, produce_request};
+use ottla_tests::client::code;
 use ottla_tests::random::Random;
 use ottla_tests::workload::Probes;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clients::{self, Client, METADATA, Simulated, TOPIC};
 use super::firewall::CLIENTS;
-use super::world::{BEGAN_MS, Options, World};
+use super::recreation::{self, RECREATED};
+use super::world::{Options, World};
 use super::{Broken, Outcome, SETTLE, WHOLE, block_on, end, judge, shape, stuck};
 use crate::kafka::services::Services;
 
-const RECREATED: &str = "recreated";
 const SETTINGS: &[&str] = &[
     "broker.heartbeat.interval.ms=2000",
     "broker.session.timeout.ms=9000",
@@ -110,7 +109,10 @@ impl Fault {
         let firewall = &world.firewall;
         from.iter().for_each(|node| firewall.block(*node, victim));
         to.iter().for_each(|node| firewall.block(victim, *node));
-        victim
+        match self == Pair && victim == controller {
+            true => from[0],
+            false => victim,
+        }
     }
 }
 
@@ -234,15 +236,8 @@ async fn active_controller(world: &World) -> (NodeId, Arc<Services>) {
 
 /// The error code.
 async fn delete(client: &mut Client, name: &str) -> Option<i16> {
-    let request = DeleteTopicsRequest::default()
-        .with_topic_names(vec![clients::topic(name)])
-        .with_timeout_ms(30_000);
-    let world = client.world.clone();
-    let (controller, _) = active_controller(&world).await;
-    let response = client
-        .ask_patiently(controller, 5, &request, 2 * RESUME)
-        .await?;
-    Some(response.responses[0].error_code)
+    let (controller, _) = active_controller(&client.world).await;
+    recreation::delete(client, controller, name).await
 }
 
 async fn recreate(world: &Arc<World>) {
@@ -263,13 +258,8 @@ async fn write_to(world: &Arc<World>, node: NodeId, until: Instant) -> Vec<(i32,
         .cycle()
         .take_while(|_| Instant::now() < until)
     {
-        let value = format!("<{node} at {}>", world.journal.now());
-        let records = Batch::plain(vec![Record::of(value.clone(), BEGAN_MS)]).encode();
-        let request = produce_request(RECREATED, partition, -1, records);
-        let response = client.ask(node, PRODUCE, &request).await;
-        if response.is_some_and(|r| r.responses[0].partition_responses[0].error_code == 0) {
-            acknowledged.push((partition, value));
-        }
+        let value = recreation::write(&mut client, node, partition).await;
+        acknowledged.extend(value.map(|value| (partition, value)));
         client.pause(100, 300).await;
     }
     acknowledged

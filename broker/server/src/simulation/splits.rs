@@ -34,7 +34,7 @@ pub async fn stop(world: &World, deadline: Instant) {
         resources: vec![(Resource::Broker(None), off)],
         validate_only: false,
     };
-    while world.options.splits && Instant::now() < deadline {
+    while world.size > world.voters && Instant::now() < deadline {
         for services in world
             .running()
             .iter()

@@ -199,6 +199,7 @@ fn written(outcome: &Outcome) -> String {
         assignments,
         shared,
         splits,
+        deletions,
     } = outcome.counts;
     let violations: Vec<_> = outcome
         .violations
@@ -206,7 +207,7 @@ fn written(outcome: &Outcome) -> String {
         .map(|v| v.to_string().replace('\n', "\t"))
         .collect();
     format!(
-        "{acknowledged} {commits} {elections} {crashes} {generations} {operations} {transactions} {assignments} {shared} {splits}\n{}\n{}\n{}",
+        "{acknowledged} {commits} {elections} {crashes} {generations} {operations} {transactions} {assignments} {shared} {splits} {deletions}\n{}\n{}\n{}",
         violations.len(),
         violations.join("\n"),
         outcome.history
@@ -236,6 +237,7 @@ fn read(whole: String) -> Answer {
         assignments: next(),
         shared: next(),
         splits: next(),
+        deletions: next(),
     };
     let violations = lines.next().and_then(|n| n.parse().ok());
     let violations = lines.take(violations.expect("a number")).map(str::to_owned);
@@ -328,6 +330,7 @@ fn promises_are_kept() {
         all.assignments / 4,
         all.shared / 10,
         all.splits,
+        all.deletions * 2,
     ];
     for count in seen.into_iter().chain(done) {
         assert!(count >= seeds, "too little happened: {all:?}");
@@ -420,7 +423,7 @@ fn an_early_acknowledgement_is_found() {
 }
 
 #[test]
-fn a_stale_read_is_found() {
+fn a_stale_read_is_found_full_only() {
     is_found("stale-reads", &["Realtime", "TakenBack"]);
 }
 
@@ -430,14 +433,14 @@ fn a_forgotten_producer_is_found() {
 }
 
 #[test]
-fn a_bucket_that_breaks_its_promises_is_found() {
+fn a_bucket_that_breaks_its_promises_is_found_full_only() {
     is_found("loses-uploads", &["LostObject"]);
     is_found("refuses-uploads", &["NotTiered"]);
     is_found("keeps-deleted", &["Orphan"]);
 }
 
 #[test]
-fn a_faulty_split_is_found() {
+fn a_faulty_split_is_found_full_only() {
     is_found("splits-without-deletion", &["Unsplit"]);
 }
 
@@ -447,18 +450,18 @@ fn an_old_offset_is_found() {
 }
 
 #[test]
-fn a_disk_that_never_syncs_is_found() {
+fn a_disk_that_never_syncs_is_found_full_only() {
     is_found("never-syncs", &["LostWrite"]);
 }
 
 #[test]
-fn a_node_that_ignores_its_disk_is_found() {
+fn a_node_that_ignores_its_disk_is_found_full_only() {
     is_found("disks ignores-disks", &["Unavailable"]);
     is_found("disks ignores-disks", &["OverBudget"]);
 }
 
 #[test]
-fn a_broker_that_serves_stale_metadata_is_found() {
+fn a_broker_that_serves_stale_metadata_is_found_full_only() {
     let mut missing = vec!["DeletedAck", "Unavailable", "NotServing"];
     for seed in 0..100 {
         let found = apart(seed, "sessions speaks-version-3").violations;
@@ -472,6 +475,11 @@ fn a_broker_that_serves_stale_metadata_is_found() {
 }
 
 #[test]
+fn an_acknowledgement_for_a_deleted_topic_is_found_full_only() {
+    is_found("speaks-version-3", &["DeletedAck"]);
+}
+
+#[test]
 fn a_start_on_a_wrong_volume_is_found() {
     is_found("volumes trusts-volumes", &["LostWrite"]);
 }
@@ -482,7 +490,7 @@ fn committed_entries_given_up_after_a_stale_volume_are_found() {
 }
 
 #[test]
-fn a_lease_that_never_ends_is_found() {
+fn a_lease_that_never_ends_is_found_full_only() {
     // Who reads on at a leader that knows less is told that the offset is out of range.
     is_found("endless-leases", &["Realtime", "TakenBack", "FailedRead"]);
 }
@@ -493,7 +501,7 @@ fn a_follower_that_resets_consumers_is_found() {
 }
 
 #[test]
-fn a_producer_that_is_refused_after_a_leader_change_is_found() {
+fn a_producer_that_is_refused_after_a_leader_change_is_found_full_only() {
     is_found("refuses-for-ever", &["Stall"]);
 }
 

@@ -54,6 +54,7 @@ pub struct Options {
     pub settings: &'static [&'static str],
     pub bucket: Option<FaultyStore>,
     pub splits: bool,
+    pub is_imbalanced: bool,
     /// Whether links between nodes pass through [`World::firewall`].
     pub has_firewall: bool,
     pub has_offers: bool,
@@ -420,11 +421,12 @@ impl World {
                 .iter()
                 .map(|setting| setting.to_string()),
         );
-        set.extend(
-            self.options
-                .splits
-                .then(|| super::splits::SETTING.to_owned()),
-        );
+        let optional = [
+            (self.options.splits, super::splits::SETTING),
+            (self.options.is_imbalanced, super::imbalance::SETTING),
+        ];
+        let chosen = optional.into_iter().filter(|(is_set, _)| *is_set);
+        set.extend(chosen.map(|(_, setting)| setting.to_owned()));
         let loaded = ServerConfig::load(None, [], &set);
         loaded.unwrap_or_else(|e| panic!("{e}")).0
     }

@@ -10,6 +10,7 @@ mod producer;
 mod reader;
 mod session;
 mod share;
+mod shifts;
 mod writer;
 
 use std::time::Duration;
@@ -25,6 +26,7 @@ pub use producer::{Producer, Versions};
 pub use reader::{READ_COMMITTED, delivered};
 pub use session::{Node, Session, Target, Tcp, Transport};
 pub use share::{SHARE_LOCK_MS, ShareGroup};
+pub use shifts::Shifts;
 
 use self::member::Member;
 use self::writer::Writer;
