@@ -43,12 +43,12 @@ def release(directory, files):
     return subprocess.check_output(command, shell=True, cwd=directory, text=True).strip()
 
 
-def check(directory, *releases):
+def check(directory, *releases, status=1):
     """The paths that are reported, and standard error."""
     environment = os.environ | {"CARGO_TARGET_DIR": str(directory / "target")}
     command = [tools.ROOT / "tests/api/check", *releases]
     done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=300)
-    assert done.returncode == 1, done
+    assert done.returncode == status, done
     return {line.partition(": ")[0] for line in done.stdout.splitlines() if ": " in line}, done.stderr
 
 
@@ -79,3 +79,14 @@ def test_internal_crates_count_only_where_they_are_reexported(tmp_path):
     own = {f"{crate}::{path}" for crate in ("b", "x_c") for path in ("own", "shared", "module::S::m")}
     assert check(tmp_path, earlier, later)[0] == reexported | own
     assert "calls `d` internal" in check(tmp_path, wrong)[1]
+
+
+def test_the_list_of_public_items_must_be_current(tmp_path):
+    listed = "tests/api/public-items.txt"
+    files = {"src/lib.rs": "pub struct S; impl S { pub fn m() {} }", PAGE: "`b` and `b` are internal:", listed: ""}
+    tree = release(tmp_path, FILES | files)
+    assert check(tmp_path, tree)[0] == {"a", "a::S", "a::S::m"}
+    assert check(tmp_path, "--write", tree, status=0)[0] == set()
+    assert (tmp_path / listed).read_text() == "a\na::S\na::S::m\n"
+    write(tmp_path, {"src/lib.rs": files["src/lib.rs"] + "pub fn added() {}"})
+    assert check(tmp_path, tree)[0] == {"a::added"}
