@@ -42,13 +42,8 @@ async fn five_thousand_idle_connections() {
                 .expect("the broker serves everyone");
             crowd.push(connection);
         }
-        assert!(
-            open_files(&broker) >= files_before + IDLE_CONNECTIONS,
-            "all of them are open"
-        );
-        // The first and the last are still served.
-        for index in [0, IDLE_CONNECTIONS / 2, IDLE_CONNECTIONS - 1] {
-            crowd[index]
+        for connection in &mut crowd {
+            connection
                 .api_versions()
                 .await
                 .expect("an idle connection is still served");
