@@ -10,12 +10,12 @@ CARGO_FLAGS := --release --workspace
 TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/checked.toml
 # The simulations run several times faster with these, which repays the compile time when there are many seeds.
 SIM_FLAGS := $(foreach crate,controller coordinator log node proto raft server simulation tier wire,\
-	--config profile.release.package.ottla-$(crate).opt-level=1)
+	--config profile.release.package.ottla-$(crate).opt-level=2)
 OTTLA := $(CARGO_TARGET_DIR)/release/ottla
 DIST := $(CARGO_TARGET_DIR)/dist/ottla
 DIST_AARCH64 := $(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/dist/ottla
 
-# `make test` uses small repetition counts and leaves out the slow scenarios (.config/nextest.toml).
+# `make test` uses small repetition counts and fixed seeds, and leaves out the slow scenarios (.config/nextest.toml).
 # With OTTLA_TEST_FULL=1, which `make test-full` sets, all scenarios run, with the counts that the tests default to.
 ifeq ($(OTTLA_TEST_FULL),1)
 NEXTEST_PROFILE ?= full
@@ -39,6 +39,7 @@ unit test-crate: export OTTLA_LEADER_KILLS ?= 2
 unit test-crate: export OTTLA_LIFE_STEPS ?= 60
 unit test-crate: export OTTLA_MEMORY_SECONDS ?= 15
 unit test-crate: export OTTLA_POWER_LOSSES ?= 5
+unit test-crate: export OTTLA_SEED ?= 7
 unit test-crate: export OTTLA_SIM_SEEDS ?= 5
 unit test-crate: export OTTLA_SQL_KILLS ?= 2
 unit test-crate: export PROPTEST_CASES ?= 32
@@ -54,7 +55,7 @@ SOAK_MEMORY_SECONDS ?= 3600
 SOAK_CONNECT_KILLS ?= 100
 SOAK_POWER_LOSSES ?= 500
 SOAK_DAMAGES ?= 2000
-# Rounds of `make chaos`, half a minute each.
+# Rounds of `make chaos`, one to two minutes each on two cores.
 ROUNDS ?= 30
 # Seeds of `make sim`, the first seed, and a single seed to run.
 SEEDS ?= 1000
@@ -71,11 +72,12 @@ DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
 E2E := OTTLA_BIN=$(OTTLA) cargo test $(TEST_FLAGS) --test e2e -- --nocapture
 NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n 1) && skips=$$(tests/skips) && \
 	OTTLA_BIN=$(OTTLA) OTTLA_KILLS=$(KILLS) \
-	"$$nextest/bin/cargo-nextest" nextest run $(TEST_FLAGS) --tests --profile $(NEXTEST_PROFILE)
+	"$$nextest/bin/cargo-nextest" nextest run $(TEST_FLAGS) --tests --profile $(NEXTEST_PROFILE) \
+	--config 'target."cfg(unix)".runner="$(CURDIR)/tests/timed"'
 # $(call measure,TARGET) runs ignored tests with full optimisation.
 measure = OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) $(1) -- --nocapture --ignored --test-threads=1
 
-.PHONY: run cluster test test-full test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-tiering bench-balance example
+.PHONY: run cluster test test-full release-check released-builds test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-tiering bench-balance example
 
 run: build-broker ## builds, starts a broker with the fraud demo, and keeps running
 	@deploy/demo $(OTTLA)
@@ -95,14 +97,19 @@ setup: ## installs the build's Debian packages and a Rust compiler
 setup-tests: ## also installs the tests' dependencies
 	@.ci/setup --tests
 
-test: build verify unit clients test-cluster test-console deploy ## every kind of test, with small counts: what CI runs
+test: ## every kind of test, with small counts: what CI runs
+	@tests/times.py setup-tests build verify unit clients test-cluster test-console deploy
 
-test-full: ## every scenario except those of test-deploy, with full counts, and a short run of the fuzzer
-	$(MAKE) build
+test-full: released-builds ## every scenario except those of test-deploy, with full counts, and a short run of the fuzzer
+	$(MAKE) OTTLA_TEST_FULL=1 test test-api fuzz-short
+
+release-check: ## test-full, test-deploy and test-install, without what has passed on this commit; some parts: PARTS="upgrades deploy"
+	@tests/release-check $(PARTS)
+
+released-builds: build ## the binaries that the rolling upgrades start from
 	tests/fixtures/build-release ca1dd58
 	tests/fixtures/build-release 6d19166e
 	tests/fixtures/build-release 5ebf9211
-	$(MAKE) OTTLA_TEST_FULL=1 test test-api fuzz-short
 
 unit: setup-tests build ## the Rust tests; some of them: make unit TESTS=protocol::fetch
 	$(NEXTEST) $(TESTS) -- $$skips
@@ -110,10 +117,10 @@ unit: setup-tests build ## the Rust tests; some of them: make unit TESTS=protoco
 test-crate: setup-tests ## the tests of one crate, without the release build: make test-crate CRATE=ottla-server TESTS=produce
 	$(NEXTEST) -E 'package(=$(or $(CRATE),$(error set CRATE, such as CRATE=ottla-server)))' $(TESTS) -- $$skips
 
-test-api: setup-tests ## the public Rust items of the last release still exist, with the same signatures
-	tests/api/check $(if $(filter 1,$(OTTLA_TEST_FULL)),6d19166e) 5ebf9211
+test-api: setup-tests ## the public Rust items of the last release still exist, with the same signatures; WRITE=1 updates their list
+	tests/api/check $(if $(WRITE),--write) $(if $(filter 1,$(OTTLA_TEST_FULL)),6d19166e) 5ebf9211
 
-clients: setup-tests build ## the common Kafka clients, against one broker
+clients: setup-tests build ## Kafka clients against one broker; Java and librdkafka are in test-cluster
 	OTTLA_BIN=$(OTTLA) tests/clients/run
 
 test-cluster: setup-tests build ## clients against three brokers, every topic with three replicas; then over SASL_SSL

@@ -14,6 +14,7 @@ sys.path.insert(0, os.environ["OTTLA_CLIENTS"])
 
 from harness import FULL, security, wire  # noqa: E402
 from pytest_panics import no_panic_in_logs, pytest_runtest_makereport  # noqa: E402, F401
+from pytest_times import pytest_runtest_protocol  # noqa: E402, F401
 
 BOOTSTRAP = os.environ["OTTLA_BOOTSTRAP"]
 # How librdkafka connects, and kafka-python and aiokafka.

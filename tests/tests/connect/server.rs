@@ -75,9 +75,11 @@ impl<const N: usize> Server<N> {
     }
 
     fn supervise(&self, command: &Command) {
+        // tests/timed stands between nextest and a test that it measures.
+        let nextest = std::env::var("OTTLA_NEXTEST_PID").unwrap_or(parent_id().to_string());
         let mut shell = Command::new("bash");
         shell
-            .args(["-c", SUPERVISOR, "supervisor", &parent_id().to_string()])
+            .args(["-c", SUPERVISOR, "supervisor", &nextest])
             .arg(&self.directory)
             .arg(command.get_program())
             .args(command.get_args())
