@@ -85,7 +85,7 @@ async fn transactions_and_consumer_groups_are_measured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_kafka_share_consumers_are_measured() {
+async fn real_kafka_share_consumers_are_measured_full_only() {
     let broker = Broker::start().await;
     run(&broker, "produce", &QUICK).await;
     let pid = format!("--pid={}", std::process::id());
@@ -97,7 +97,7 @@ async fn real_kafka_share_consumers_are_measured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_kafka_producers_and_consumers_are_measured() {
+async fn real_kafka_producers_and_consumers_are_measured_full_only() {
     let broker = Broker::start().await;
     let mut produced = 0;
     for (scenario, options, latency) in [
@@ -343,7 +343,7 @@ async fn brokers_are_compared_across_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_summary_shares_a_cluster_and_survives_a_failing_row() {
+async fn the_summary_shares_a_cluster_and_survives_a_failing_row_full_only() {
     let folder = tempfile::tempdir().unwrap();
     let markdown = folder.path().join("table.md");
     let mut command = harness("compare");
@@ -368,19 +368,19 @@ async fn the_summary_shares_a_cluster_and_survives_a_failing_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn secured_brokers_are_compared() {
+async fn secured_brokers_are_compared_full_only() {
     compare("--only=ottla --security=sasl-ssl --acls=50 --scenario=consume").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_kafka_is_secured_and_throttled() {
+async fn real_kafka_is_secured_and_throttled_full_only() {
     let options = "--security=sasl-ssl --acls=50 --quota-bytes=1000000";
     let report = compare(&format!("{options} -- --warmup-seconds=0 --seconds=1")).await;
     assert!(report["parts"][1]["share_of_quota"].is_object(), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_kafka_is_started_and_measured() {
+async fn real_kafka_is_started_and_measured_full_only() {
     let report =
         compare("--scenario=produce -- --records=20000 --seconds=120 --warmup-seconds=0").await;
     let both = serde_json::json!(["kafka", "ottla"]);
@@ -388,7 +388,7 @@ async fn real_kafka_is_started_and_measured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clusters_are_compared_while_a_broker_is_gone() {
+async fn clusters_are_compared_while_a_broker_is_gone_full_only() {
     let short =
         "--only=ottla --scenario=failover --brokers=3 -- --before-seconds=1 --after-seconds=5";
     compare(&format!("{short} --client=librdkafka")).await;
@@ -398,7 +398,7 @@ async fn clusters_are_compared_while_a_broker_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_kafka_producers_are_measured_across_a_failover() {
+async fn real_kafka_producers_are_measured_across_a_failover_full_only() {
     let options = "--only=ottla --scenario=failover -- --client=java --after-seconds=3";
     let report = compare(options).await;
     let notes = report["parts"][1]["notes"].to_string();
@@ -406,7 +406,7 @@ async fn real_kafka_producers_are_measured_across_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn degraded_clusters_are_compared() {
+async fn degraded_clusters_are_compared_full_only() {
     let options = "--only=ottla --scenario=degraded,degraded-long \
                    --ottla-property=replica.lag.time.max.ms=3000 \
                    -- --seconds=1 --warmup-seconds=0 --rate=1";

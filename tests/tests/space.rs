@@ -299,7 +299,7 @@ fn small_broker() -> Broker {
 }
 
 #[tokio::test]
-async fn expiry_beside_a_kept_topic_frees_whole_files() {
+async fn expiry_beside_a_kept_topic_frees_whole_files_full_only() {
     let mut mix = Mix::start(small_broker(), &[("retention.ms", "3600000")]).await;
     mix.produce(200 * MB, 10).await;
     let expire = mix.connection.alter_topic(SHORT, "retention.ms", "1000");
@@ -311,7 +311,7 @@ async fn expiry_beside_a_kept_topic_frees_whole_files() {
 
 /// At feature level 0 all topics share their files, and the directory must stay readable by the old release.
 #[tokio::test]
-async fn a_directory_of_an_old_release_reaches_the_bound_after_a_crash() {
+async fn a_directory_of_an_old_release_reaches_the_bound_after_a_crash_full_only() {
     let broker = on_old_directory(small_broker());
     let mut mix = Mix::start(broker, &[("retention.ms", "3600000")]).await;
     mix.produce(400 * MB, 10).await;

@@ -29,7 +29,7 @@ fn fixtures_score_as_in_the_libraries() {
 }
 
 #[test]
-fn seeded_models_score_as_in_the_libraries() {
+fn seeded_models_score_as_in_the_libraries_full_only() {
     let cases = Case::all(trained("seeded").path());
     assert!(cases.len() > 150);
     assert_all_match(&cases);

@@ -69,7 +69,7 @@ async fn an_honest_broker_verifies() {
 
 /// Every scenario says what a broker does to its records, whoever reads them.
 #[tokio::test]
-async fn a_lying_broker_does_not() {
+async fn a_lying_broker_does_not_full_only() {
     for line in [
         PRODUCE,
         "end-to-end --rate 20000/s --linger-ms 0",

@@ -27,7 +27,7 @@ const ELECT_LEADERS: i16 = 2;
 const VICTIM: i32 = 3;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_lost_data_comes_back_as_another_replica() {
+async fn a_member_that_lost_data_comes_back_as_another_replica_full_only() {
     alone(400, "an accepted loss", async |_| {
         let mut cluster = Cluster::start(&[("log.retention.ms", "-1")]).await;
         let places = cluster.places();

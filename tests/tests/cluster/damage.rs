@@ -210,7 +210,7 @@ async fn a_damaged_blob_heals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_scrubber_finds_corruption_that_no_client_reads() {
+async fn the_scrubber_finds_corruption_that_no_client_reads_full_only() {
     alone(400, "the scrubber", async |_| {
         let mut damaged = Damaged::with_records(LARGE).await;
         damaged.cluster.node(3).terminate().await;
@@ -223,7 +223,7 @@ async fn the_scrubber_finds_corruption_that_no_client_reads() {
 
 /// For a while one disk gives nothing back of its blob files.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_disk_does_not_read_is_had_from_others() {
+async fn what_one_disk_does_not_read_is_had_from_others_full_only() {
     alone(400, "reads that fail", async |_| {
         let mut damaged = Damaged::with_records(LARGE).await;
         let places = damaged.cluster.places();
@@ -253,7 +253,7 @@ async fn what_one_disk_does_not_read_is_had_from_others() {
 /// RocksDB can't be rid of a damaged table, so the broker does not heal by itself. It leads nothing that is damaged,
 /// and the runbook's remedy helps: a new data folder.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_table_is_left_to_others_until_the_folder_is_new() {
+async fn a_damaged_table_is_left_to_others_until_the_folder_is_new_full_only() {
     alone(400, "a damaged table", async |_| {
         let mut damaged = Damaged::with_records(SMALL).await;
         let places = damaged.cluster.places();

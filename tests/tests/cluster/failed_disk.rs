@@ -227,7 +227,7 @@ async fn librdkafka_commits_a_transaction_whose_coordinators_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn under_load_the_controller_fails_a_write_and_a_flush() {
+async fn under_load_the_controller_fails_a_write_and_a_flush_full_only() {
     alone(500, "EIO under load", async |mut random| {
         let (mut cluster, hosts) = start().await;
         let mut load = Load::start(cluster.places(), "load", SHAPE, &mut random).await;
@@ -293,7 +293,7 @@ async fn a_dedicated_controller_goes_offline_but_the_only_broker_serves_reads() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_error_during_startup_ends_the_process() {
+async fn an_error_during_startup_ends_the_process_full_only() {
     alone(300, "EIO during startup", async |_| {
         let (mut cluster, hosts) = start().await;
         cluster.kill9_all();

@@ -39,7 +39,7 @@ async fn check_failover(cluster: &Cluster, victim: i32, host: &Host) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn under_load_the_controller_hangs_and_returns() {
+async fn under_load_the_controller_hangs_and_returns_full_only() {
     alone(400, "hung syncs under load", async |mut random| {
         let (mut cluster, hosts) = start().await;
         let mut load = Load::start(cluster.places(), "load", SHAPE, &mut random).await;
@@ -68,7 +68,7 @@ async fn under_load_the_controller_hangs_and_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_dedicated_controller_with_hung_writes_leaves_and_can_be_stopped() {
+async fn an_idle_dedicated_controller_with_hung_writes_leaves_and_can_be_stopped_full_only() {
     alone(300, "hung writes on a controller", async |_| {
         let mut cluster = Cluster::prepare_apart(&[]);
         let hosts = NODES.map(|id| Host::of(cluster.controller_beside(id).unwrap()));
@@ -118,7 +118,7 @@ async fn a_hung_read_moves_the_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_disks_keep_their_leaderships_until_the_others_are_faster() {
+async fn slow_disks_keep_their_leaderships_until_the_others_are_faster_full_only() {
     alone(300, "slow disks", async |_| {
         let (cluster, hosts) = start().await;
         send(&cluster.places(), 0, 100).await;
@@ -141,7 +141,7 @@ async fn slow_disks_keep_their_leaderships_until_the_others_are_faster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_broker_outlasts_a_hang_unless_it_is_stopped() {
+async fn a_single_broker_outlasts_a_hang_unless_it_is_stopped_full_only() {
     alone(300, "a hung single broker", async |_| {
         let mut broker = Broker::prepare(&[]);
         let host = Host::of(&mut broker);
@@ -167,7 +167,7 @@ async fn a_single_broker_outlasts_a_hang_unless_it_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_disks_with_sole_replicas_are_replaced() {
+async fn slow_disks_with_sole_replicas_are_replaced_full_only() {
     alone(300, "a degraded broker", async |_| {
         let mut cluster = Cluster::prepare(&[
             ("default.replication.factor", "1"),

@@ -176,7 +176,7 @@ async fn lift_throttle(cluster: &Cluster, node: i32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_under_repair_refers_consumers_to_the_leader() {
+async fn a_follower_under_repair_refers_consumers_to_the_leader_full_only() {
     alone(300, "a follower under repair", async |_| {
         // The throttle lets a repair's small first pieces and one large piece pass, and holds the next.
         let settings = [(THROTTLE, "1000"), ("log.cleaner.backoff.ms", "50")];

@@ -371,7 +371,7 @@ fn page(outcomes: &BTreeMap<(usize, &str, Tolerance), &str>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_goes_where_is_as_the_docs_say() {
+async fn what_goes_where_is_as_the_docs_say_full_only() {
     installed();
     within(1200, "bad records", async {
         let servers = Servers::start().await;

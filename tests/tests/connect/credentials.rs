@@ -238,7 +238,7 @@ async fn serve_tls(broker: &mut Broker, security: &Security, issuer: &Authority,
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn renewed_certificates_reach_every_client() {
+async fn renewed_certificates_reach_every_client_full_only() {
     within(TEST_SECONDS, "renewed certificates", async {
         let (security, old, new) = (
             Security::generate(),
@@ -331,7 +331,7 @@ async fn a_sink_reloads_its_https_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_certificate_fails_tasks_until_it_is_replaced() {
+async fn a_refused_certificate_fails_tasks_until_it_is_replaced_full_only() {
     within(TEST_SECONDS, "a refused certificate", async {
         let (security, withdrawn) = (Security::generate(), Authority::new("withdrawn"));
         let own = &security.authority;
@@ -457,7 +457,7 @@ async fn forward(mut client: tokio::net::TcpStream, server: SocketAddr, last: us
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cut_handshakes_do_not_fail_a_task() {
+async fn cut_handshakes_do_not_fail_a_task_full_only() {
     within(TEST_SECONDS, "cut handshakes", async {
         let (mut broker, security) = (Broker::prepare(&[]), Security::generate());
         let listener = tokio::net::TcpListener::bind((broker.address.ip(), 0))
@@ -520,7 +520,7 @@ async fn cut_handshakes_do_not_fail_a_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workers_log_in_with_oauth_tokens_and_refresh_them() {
+async fn workers_log_in_with_oauth_tokens_and_refresh_them_full_only() {
     within(TEST_SECONDS, "OAUTHBEARER", async {
         let no_skew = ("sasl.oauthbearer.clock.skew.seconds", "0");
         let (broker, security) = Broker::start_secured(&[SUPER_USERS, no_skew]).await;

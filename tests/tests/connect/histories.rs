@@ -302,7 +302,7 @@ async fn run(mut random: Random) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_sink_has_each_record_once_and_the_chains_verify() {
+async fn every_sink_has_each_record_once_and_the_chains_verify_full_only() {
     installed();
     let count =
         std::env::var("OTTLA_CONNECT_HISTORIES").map_or(1, |n| n.parse().expect("a number"));

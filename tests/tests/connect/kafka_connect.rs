@@ -187,7 +187,7 @@ fn what_is_missing_is_a_difference() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_requests_get_the_same_answers() {
+async fn the_same_requests_get_the_same_answers_full_only() {
     installed("mirror-maker");
     within(600, "both workers", async {
         let broker = Broker::start().await;

@@ -208,7 +208,7 @@ fn a_table_comes_from_the_glue_registry_of_the_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_get_what_was_produced_across_a_schema_change_and_kills() {
+async fn readers_get_what_was_produced_across_a_schema_change_and_kills_full_only() {
     let python = installed("reader").join("bin/python");
     installed("python-clients");
     within(400, "the lake", async {

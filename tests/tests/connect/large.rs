@@ -50,7 +50,7 @@ async fn the_largest_record_has_a_dead_letter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_memory_and_spool_full_objects_are_put_before_their_time() {
+async fn with_memory_and_spool_full_objects_are_put_before_their_time_full_only() {
     const RECORDS: usize = 60_000;
     within(300, "a full spool", async {
         let broker = Broker::start().await;

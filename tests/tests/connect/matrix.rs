@@ -56,7 +56,7 @@ async fn debezium_types_are_exact_or_refused_in_the_main_places() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_type_is_exact_or_refused_everywhere() {
+async fn every_type_is_exact_or_refused_everywhere_full_only() {
     // Its indexes have the names of the topics.
     let (search, postgres) = (OpenSearch::start_private(&[]), Postgres::start());
     run_matrix(&[

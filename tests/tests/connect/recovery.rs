@@ -172,7 +172,7 @@ async fn running_sinks_deliver_the_records_at_reused_offsets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restarted_sinks_continue_from_older_and_from_newer_offsets() {
+async fn restarted_sinks_continue_from_older_and_from_newer_offsets_full_only() {
     let mut scene = Scene::start(Seaweed::start(), "").await;
     assert_eq!(scene.worker.stop(), 0);
     scene.produce(4..8).await;
@@ -248,17 +248,17 @@ async fn supersede_plan(end: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_beyond_the_truncation_is_superseded() {
+async fn a_plan_beyond_the_truncation_is_superseded_full_only() {
     supersede_plan(6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_across_the_truncation_is_superseded() {
+async fn a_plan_across_the_truncation_is_superseded_full_only() {
     supersede_plan(10).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn opensearch_indexes_the_records_at_reused_offsets() {
+async fn opensearch_indexes_the_records_at_reused_offsets_full_only() {
     installed();
     let (mut broker, search) = (broker().await, OpenSearch::start());
     let names = ["restored-keys", "restored-offsets"];
@@ -322,7 +322,7 @@ async fn a_running_worker_reloads_its_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restarted_sinks_rewind_no_chain_below_level_2() {
+async fn restarted_sinks_rewind_no_chain_below_level_2_full_only() {
     let mut broker = Broker::prepare(&[("log.retention.ms", "-1")]);
     let fixtures = Fixture::all("one-broker");
     let fixture = fixtures.iter().find(|f| f.release == "ca1dd58").unwrap();
@@ -352,7 +352,7 @@ async fn restarted_sinks_rewind_no_chain_below_level_2() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn opensearch_links_at_reused_offsets_are_ambiguous() {
+async fn opensearch_links_at_reused_offsets_are_ambiguous_full_only() {
     installed();
     let (mut scene, search) = (
         Scene::start(Seaweed::start(), "").await,

@@ -167,7 +167,7 @@ async fn a_letter_keeps_its_id_and_may_fail_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn opensearch_keeps_later_upserts_and_forgotten_deletes() {
+async fn opensearch_keeps_later_upserts_and_forgotten_deletes_full_only() {
     installed();
     within(240, "replayed documents", async {
         let broker = Broker::start_with(&[("log.retention.ms", "-1")]).await;

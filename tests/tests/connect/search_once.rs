@@ -64,7 +64,7 @@ fn check_events(search: &OpenSearch, index: &str, ends: &[i64]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_record_is_one_document_and_the_last_of_a_key_wins() {
+async fn every_record_is_one_document_and_the_last_of_a_key_wins_full_only() {
     let kills = std::env::var("OTTLA_CONNECT_KILLS").map_or(6, |k| k.parse().expect("a number"));
     installed();
     within(180 + kills * 45, "one document", async {
@@ -149,7 +149,7 @@ async fn every_record_is_one_document_and_the_last_of_a_key_wins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_with_too_much_to_do_gets_everything_in_the_end() {
+async fn a_server_with_too_much_to_do_gets_everything_in_the_end_full_only() {
     installed();
     within(300, "back-pressure", async {
         let broker = Broker::start().await;

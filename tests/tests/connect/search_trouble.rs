@@ -12,7 +12,7 @@ use super::search::{DEAD, NOON_MS, connector, produce, start, topic, wait_until}
 const WAIT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_cluster_and_a_closed_index_cost_no_record() {
+async fn a_full_cluster_and_a_closed_index_cost_no_record_full_only() {
     installed();
     within(240, "the server's trouble", async {
         let broker = Broker::start().await;

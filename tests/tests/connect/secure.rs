@@ -236,7 +236,7 @@ fn distributed(address: SocketAddr, name: &str, keys: &Keys) -> Worker {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workers_speak_tls_and_sasl() {
+async fn workers_speak_tls_and_sasl_full_only() {
     installed("kafka");
     within(1200, "TLS and SASL", async {
         let kafka = Kafka::start("").await;

@@ -73,7 +73,7 @@ fn number(message: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn signed_messages_reach_subscribers_and_a_fifo_topic_drops_a_replay() {
+async fn signed_messages_reach_subscribers_and_a_fifo_topic_drops_a_replay_full_only() {
     installed("moto");
     within(240, "SNS in moto", async {
         let keys = [Some("card-1"), Some("card-2"), Some("Zoë Smith"), None];
@@ -332,7 +332,7 @@ async fn each_group_keeps_its_order_when_entries_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deduplication_ids_survive_a_kill() {
+async fn deduplication_ids_survive_a_kill_full_only() {
     within(180, "a kill", async {
         let alerts: Vec<_> = (0..5).map(|n| (Some("a"), json!({"n": n}))).collect();
         let broker = broker_with(&alerts).await;

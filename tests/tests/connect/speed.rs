@@ -276,7 +276,7 @@ async fn memory_with_open_objects(budget: Option<u64>, each: usize) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_thousand_open_objects_stay_within_the_budget() {
+async fn ten_thousand_open_objects_stay_within_the_budget_full_only() {
     const BUDGET: u64 = 32 << 20;
     // The program itself, its client's buffer, and what is known of each object.
     const BESIDES: u64 = 128 << 20;

@@ -119,7 +119,7 @@ async fn recovers(broker: &mut Broker, mut acknowledged: Vec<u64>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_disk_fills_up_and_has_space_again() {
+async fn a_real_disk_fills_up_and_has_space_again_full_only() {
     let small = SmallDisk::mount(DISK_BYTES).expect("this test needs root and a loop device");
     within(240, "full disk", async {
         let filler = small.path().join("filler");
@@ -144,7 +144,7 @@ async fn a_real_disk_fills_up_and_has_space_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quota_is_a_full_disk_too() {
+async fn a_quota_is_a_full_disk_too_full_only() {
     within(240, "quota", async {
         let (mut broker, disk, metrics) = broker_on(&[]);
         disk.set_quota(500 * MB);
@@ -200,7 +200,7 @@ async fn retention_gives_a_full_disk_space() {
 
 /// Nobody deletes anything: what newer records of the same keys outdate goes.
 #[tokio::test(flavor = "multi_thread")]
-async fn compaction_gives_a_full_disk_space() {
+async fn compaction_gives_a_full_disk_space_full_only() {
     const KEYS: u64 = 10;
     let record = |number: u64| Record {
         key: Some((number % KEYS).to_be_bytes().to_vec().into()),

@@ -152,7 +152,7 @@ async fn a_missing_log_costs_what_was_only_in_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_old_log_is_accepted_once() {
+async fn a_damaged_old_log_is_accepted_once_full_only() {
     within(240, "a damaged log", async {
         let mut broker = prepared(SMALL).await;
         let logs = files(&broker.data(), ".log");

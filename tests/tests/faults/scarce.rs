@@ -54,7 +54,7 @@ async fn make_topic(broker: &Broker, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deleting_small_batches_gives_a_full_disk_space() {
+async fn deleting_small_batches_gives_a_full_disk_space_full_only() {
     // Only root can mount one.
     let small = SmallDisk::mount(DISK_BYTES);
     within(400, "small batches", async {

@@ -108,7 +108,7 @@ async fn firehose_delivers_records_and_cloudwatch_logs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn boto3_writes_and_retries_only_what_can_succeed() {
+async fn boto3_writes_and_retries_only_what_can_succeed_full_only() {
     let broker = Broker::start().await;
     let mut connection = Connection::open(broker.address)
         .await

@@ -11,7 +11,7 @@ use super::*;
 const PARTITIONS: i32 = 3;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledged_records_survive_killed_brokers_and_workers() {
+async fn acknowledged_records_survive_killed_brokers_and_workers_full_only() {
     within(300, "kills under load", async {
         let mut cluster = Cluster::start(&[]).await;
         let first = cluster.node(1).address;
@@ -75,7 +75,7 @@ async fn acknowledged_records_survive_killed_brokers_and_workers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_an_acknowledgement_the_answer_is_retriable() {
+async fn without_an_acknowledgement_the_answer_is_retriable_full_only() {
     within(120, "a broker that is down", async {
         let mut broker = Broker::start().await;
         let (worker, address) = standalone(broker.address, &[]);

@@ -7,7 +7,7 @@ use super::*;
 const GZIP: (&str, &str) = ("content-encoding", "gzip");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_is_stored_whole_or_refused_whole() {
+async fn a_request_is_stored_whole_or_refused_whole_full_only() {
     let broker = Broker::start().await;
     let (worker, address) = standalone(broker.address, &[]);
     put(worker.rest, "events", json!({"http.auth.token": TOKEN})).await;

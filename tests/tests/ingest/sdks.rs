@@ -8,7 +8,7 @@ use ottla_tests::{installed, source_path};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_javascript_sdk_writes_with_its_defaults() {
+async fn the_javascript_sdk_writes_with_its_defaults_full_only() {
     let modules = installed("kinesis-js").join("node_modules");
     let (broker, security) = (Broker::start().await, Security::generate());
     let (plain, secure) = (free_address(), free_address());

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_embedded_and_a_separate_worker_follow_the_connector() {
+async fn an_embedded_and_a_separate_worker_follow_the_connector_full_only() {
     let (api, addresses) = (free_address(), [free_address(), free_address()]);
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("worker.properties");

@@ -66,7 +66,7 @@ async fn restrict(places: &Places) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_and_permissions_of_real_kafka() {
+async fn transactions_and_permissions_of_real_kafka_full_only() {
     installed("kafka");
     within(1200, "migration from Kafka", async {
         let (kafka, target) = tokio::join!(Kafka::start(PROPERTIES), Broker::start());

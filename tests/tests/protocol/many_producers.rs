@@ -54,6 +54,6 @@ async fn on_300_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_times_as_many_on_300_partitions() {
+async fn ten_times_as_many_on_300_partitions_full_only() {
     within(TEST_SECONDS, "1,100 producers", serves(1100, 300)).await;
 }

@@ -49,7 +49,7 @@ async fn rolling_restarts_change_the_ports_of_all_voters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rolling_restarts_change_all_bootstrap_servers() {
+async fn rolling_restarts_change_all_bootstrap_servers_full_only() {
     let mut cluster = Cluster::prepare(SETTINGS);
     cluster.name_addresses_only();
     let list = |new: &[SocketAddr]| format!("{},{},{}", new[0], new[1], new[2]);
@@ -78,7 +78,7 @@ async fn a_copy_at_the_address_of_its_stopped_original_stays_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_keeps_no_address_is_told_how_to_move() {
+async fn a_node_that_keeps_no_address_is_told_how_to_move_full_only() {
     let mut cluster = started(Cluster::prepare(SETTINGS)).await;
     let new = NODES.map(|_| free_address());
     let mut present = cluster.voters().to_vec();

@@ -14,7 +14,7 @@ fn controller(cluster: &mut Cluster, id: i32) -> &mut Broker {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_dedicated_controller_of_three_continues_the_quorum() {
+async fn one_dedicated_controller_of_three_continues_the_quorum_full_only() {
     let mut cluster = started(Cluster::prepare_apart(SETTINGS)).await;
     // From here on, nothing is committed without the controller that survives.
     controller(&mut cluster, 3).kill9();

@@ -98,7 +98,7 @@ async fn the_only_replica_is_recovered_and_its_move_finishes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_that_corrupt_data_blocks_names_the_partition() {
+async fn a_move_that_corrupt_data_blocks_names_the_partition_full_only() {
     const MARK: &str = "this batch will be corrupt";
     let metrics = free_address();
     let mut cluster = start(metrics).await;

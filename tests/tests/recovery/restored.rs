@@ -110,14 +110,14 @@ async fn starts_with_voters(mut cluster: Cluster, mut four: Broker, nodes: &[i32
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_snapshot_of_an_added_voter_knows_it() {
+async fn only_the_snapshot_of_an_added_voter_knows_it_full_only() {
     let (mut cluster, four, backups) = replaced_voter(&NODES).await;
     backups.restore(&mut cluster, &[&four], &[]);
     starts_with_voters(cluster, four, &NODES, &[2, 3, 4]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_snapshot_of_a_removed_voter_knows_the_change() {
+async fn only_the_snapshot_of_a_removed_voter_knows_the_change_full_only() {
     let (mut cluster, four, backups) = replaced_voter(&[2, 3]).await;
     four.wipe();
     backups.restore(&mut cluster, &[], &["--lost", "4"]);
@@ -125,7 +125,7 @@ async fn only_the_snapshot_of_a_removed_voter_knows_the_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_voter_survives() {
+async fn a_removed_voter_survives_full_only() {
     let (mut cluster, four, _) = replaced_voter(&[]).await;
     cluster.node(1).recover("survivor", &[]);
     cluster.node(2).wipe();
@@ -136,7 +136,7 @@ async fn a_removed_voter_survives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survivor_has_missed_the_change_that_the_rejoining_nodes_know() {
+async fn a_survivor_has_missed_the_change_that_the_rejoining_nodes_know_full_only() {
     let (mut cluster, four, backups) = replaced_voter(&[2]).await;
     let survivor = cluster.node(2);
     survivor.restore(&backups.of(survivor));
@@ -148,7 +148,7 @@ async fn a_survivor_has_missed_the_change_that_the_rejoining_nodes_know() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survivor_has_missed_its_own_removal() {
+async fn a_survivor_has_missed_its_own_removal_full_only() {
     let (mut cluster, four, backups) = replaced_voter(&[1]).await;
     let all = format!("{},4@{}", voter_list(cluster.voters()), four.address);
     NODES

@@ -245,7 +245,7 @@ async fn five_brokers_are_restored_although_topics_changed_and_moved_between_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_snapshots_restore_three_brokers_and_their_dedicated_controllers() {
+async fn two_snapshots_restore_three_brokers_and_their_dedicated_controllers_full_only() {
     let mut cluster = Cluster::prepare_apart(SETTINGS);
     cluster.name_addresses_only();
     let (mut cluster, backups) = (started(cluster).await, Backups::new());
@@ -292,7 +292,7 @@ async fn replicas(places: &Places) -> Vec<i32> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_is_added_between_the_snapshots() {
+async fn a_voter_is_added_between_the_snapshots_full_only() {
     let ((mut first, mut second), backups) = (two_brokers().await, Backups::new());
     let places = Places::of(&[first.address, second.address]);
     put(&places, "first").await;

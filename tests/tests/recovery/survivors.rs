@@ -104,7 +104,7 @@ async fn roll_volumes(cluster: &mut Cluster, change: impl Fn(i32, &Broker)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_volumes_are_mounted_again_one_after_another() {
+async fn real_volumes_are_mounted_again_one_after_another_full_only() {
     let mut cluster = started(Cluster::prepare(SETTINGS)).await;
     let volumes = tempfile::tempdir().unwrap();
     let real = |id: i32| volumes.path().join(id.to_string());
@@ -119,7 +119,7 @@ async fn real_volumes_are_mounted_again_one_after_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_volumes_return_after_a_rolling_restart_on_empty_ones() {
+async fn real_volumes_return_after_a_rolling_restart_on_empty_ones_full_only() {
     let mut cluster = started(Cluster::prepare(SETTINGS)).await;
     let volumes = tempfile::tempdir().unwrap();
     let real = |id: i32| volumes.path().join(id.to_string());

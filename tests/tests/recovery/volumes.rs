@@ -296,7 +296,7 @@ async fn a_node_whose_metadata_has_diverged_exits_and_keeps_its_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cluster_continues_from_the_node_that_diverged() {
+async fn the_cluster_continues_from_the_node_that_diverged_full_only() {
     let mut cluster = with_diverged_metadata().await;
     cluster.node(2).kill9();
     cluster.node(3).kill9();

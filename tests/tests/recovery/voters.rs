@@ -121,7 +121,7 @@ async fn replace_all_voters(key: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_listed_voters_are_replaced() {
+async fn all_listed_voters_are_replaced_full_only() {
     replace_all_voters(VOTERS).await;
 }
 
@@ -212,7 +212,7 @@ async fn wrong_changes_are_refused_and_all_are_audited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn edited_files_change_the_voters_unless_they_are_outdated() {
+async fn edited_files_change_the_voters_unless_they_are_outdated_full_only() {
     let mut cluster = started(Cluster::prepare(SETTINGS)).await;
     let (broker, first) = (cluster.node(1).address, voter_list(cluster.voters()));
     let four = controller(4, VOTERS, &format!("{first},4@SELF")).await;
@@ -260,7 +260,7 @@ async fn a_single_broker_hands_its_quorum_to_a_new_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survivor_regains_its_brokers_while_an_added_voter_stays_lost() {
+async fn a_survivor_regains_its_brokers_while_an_added_voter_stays_lost_full_only() {
     let mut cluster = started(Cluster::prepare(SETTINGS)).await;
     let (broker, first) = (cluster.node(1).address, voter_list(cluster.voters()));
     let mut four = controller(4, VOTERS, &format!("{first},4@SELF")).await;

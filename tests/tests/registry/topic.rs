@@ -214,7 +214,7 @@ async fn a_restarted_registry_does_not_reuse_the_ids_that_a_recovery_lost() {
 }
 
 #[tokio::test]
-async fn ids_are_not_reused_after_the_only_replica_rejoins_from_a_backup() {
+async fn ids_are_not_reused_after_the_only_replica_rejoins_from_a_backup_full_only() {
     let mut cluster = Cluster::prepare(&[]);
     let rest = Rest::on(cluster.node(1), "kafkastore.topic.replication.factor=1");
     cluster.spawn_all();

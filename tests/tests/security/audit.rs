@@ -214,7 +214,7 @@ async fn an_unsecured_broker_records_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_delivers_also_after_the_leader_is_lost() {
+async fn every_node_delivers_also_after_the_leader_is_lost_full_only() {
     within(TEST_SECONDS, "the audit log of a cluster", async {
         let mut cluster = Cluster::prepare_apart(&[("offsets.topic.replication.factor", "3")]);
         let security = Security::generate();

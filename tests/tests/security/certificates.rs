@@ -181,7 +181,7 @@ async fn nodes_keep_a_working_certificate_and_reject_a_revoked_one() {
 }
 
 #[tokio::test]
-async fn nodes_change_their_ca_without_a_restart() {
+async fn nodes_change_their_ca_without_a_restart_full_only() {
     let mut nodes = Nodes::start().await;
     let (security, next) = (nodes.security.clone(), Authority::new("next"));
     let addresses = NODES.map(|id| nodes.cluster.node(id).address);

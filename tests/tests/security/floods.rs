@@ -120,7 +120,7 @@ async fn cost_of_stalling(at: Stall, connections: u64) -> u64 {
 
 /// Each case takes the 10 seconds of the login timeout.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stalled_login_costs_at_most_512_kib() {
+async fn a_stalled_login_costs_at_most_512_kib_full_only() {
     assert!(raise_open_files() > 2000);
     let cases = [
         (Stall::ClientHello, 300),
@@ -147,7 +147,7 @@ async fn a_stalled_login_costs_at_most_512_kib() {
 
 /// The flood comes from the same address as the valid clients, which is the harder case.
 #[tokio::test(flavor = "multi_thread")]
-async fn failing_logins_starve_neither_a_session_nor_a_new_login() {
+async fn failing_logins_starve_neither_a_session_nor_a_new_login_full_only() {
     let (broker, security, metrics) =
         start_with_metrics(&[("connection.failed.authentication.delay.ms", "0")]).await;
     let address = broker.address;

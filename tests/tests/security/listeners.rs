@@ -318,7 +318,7 @@ pub(super) async fn connect_from(source: Ipv4Addr, address: SocketAddr) -> TcpSt
 
 /// Takes the 10 seconds of the login timeout.
 #[tokio::test]
-async fn stalled_logins_neither_keep_others_out_nor_stay_open() {
+async fn stalled_logins_neither_keep_others_out_nor_stay_open_full_only() {
     const STALLED: usize = 2100;
     assert!(raise_open_files() > 2 * STALLED as u64);
     let (broker, security, metrics) =

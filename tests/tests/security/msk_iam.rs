@@ -100,11 +100,11 @@ async fn commands_sign_as_the_python_library_does() {
 }
 
 #[tokio::test]
-async fn workers_sign_only_for_their_own_brokers() {
+async fn workers_sign_only_for_their_own_brokers_full_only() {
     log_in(&["workers", &free_address().port().to_string()]).await;
 }
 
 #[tokio::test]
-async fn signatures_equal_those_of_the_java_library() {
+async fn signatures_equal_those_of_the_java_library_full_only() {
     log_in(&["java", installed("msk-iam-auth").to_str().unwrap()]).await;
 }

@@ -118,7 +118,7 @@ async fn large_requests_to_all_services_leave_produce_working() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_largest_requests_on_each_route_leave_produce_working() {
+async fn the_largest_requests_on_each_route_leave_produce_working_full_only() {
     let node = start().await;
     let (registry, connect, ingest) = (node.registry, node.connect, node.ingest);
     registry

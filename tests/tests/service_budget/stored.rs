@@ -7,7 +7,7 @@ use super::{KEY, Node, list, long_avro, patterns, protobuf, rule};
 use crate::sql::job::scene::Kafka;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_larger_budget_stored_stops_only_its_own_task() {
+async fn what_a_larger_budget_stored_stops_only_its_own_task_full_only() {
     let mut node = Node::start(Some(256)).await;
     let kafka = Kafka::new(&node.broker.address.to_string(), &[]);
     kafka.create("typed", 1, &[]).await;
@@ -58,7 +58,7 @@ async fn what_a_larger_budget_stored_stops_only_its_own_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn state_of_all_rules_shares_one_limit() {
+async fn state_of_all_rules_shares_one_limit_full_only() {
     let node = Node::start(Some(64)).await;
     // 10 MB of state, which fits three times.
     let config = rule(
@@ -90,7 +90,7 @@ async fn state_of_all_rules_shares_one_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_stores_no_more_than_it_can_load() {
+async fn a_registry_stores_no_more_than_it_can_load_full_only() {
     let mut node = Node::start(Some(72)).await;
     let registry = node.registry;
     let register = async |n: usize| {

@@ -237,7 +237,7 @@ async fn a_copy_that_is_too_large_or_deleted_is_omitted_and_marked() {
 }
 
 #[tokio::test]
-async fn forbidden_topics_get_nothing_and_the_records_wait() {
+async fn forbidden_topics_get_nothing_and_the_records_wait_full_only() {
     const GROUPS: usize = 5;
     let (broker, metrics) = observed(&[
         ("errors.deadletterqueue.auto.create.topics.enable", "true"),
@@ -311,7 +311,7 @@ async fn forbidden_topics_get_nothing_and_the_records_wait() {
 }
 
 #[tokio::test]
-async fn pending_dead_letters_survive_kill_9_and_need_no_consumer() {
+async fn pending_dead_letters_survive_kill_9_and_need_no_consumer_full_only() {
     let (mut broker, metrics) = observed(&[]).await;
     let queue = Queue::new(broker.address, &[EARLIEST, COPY, (TOPIC_KEY, "dlq.late")]).await;
     queue.fill_numbered(0..3).await;

@@ -125,7 +125,7 @@ async fn more_partitions_than_fit_take_turns() {
 }
 
 #[tokio::test]
-async fn a_session_that_does_not_fit_gets_its_partitions_in_parts() {
+async fn a_session_that_does_not_fit_gets_its_partitions_in_parts_full_only() {
     const PARTITIONS: i32 = 12;
     let broker = Broker::start_with(&[SETTINGS, &[SMALLEST]].concat()).await;
     let queue = Queue::with_partitions(broker.address, PARTITIONS, &[]).await;
@@ -141,7 +141,7 @@ async fn a_session_that_does_not_fit_gets_its_partitions_in_parts() {
 }
 
 #[tokio::test]
-async fn without_memory_for_its_state_a_group_advances_record_by_record() {
+async fn without_memory_for_its_state_a_group_advances_record_by_record_full_only() {
     const RECORDS: i64 = 200;
     let broker = Broker::start_with(&[SETTINGS, &[SMALLEST]].concat()).await;
     let queue = Queue::with_partitions(broker.address, 200, &[EARLIEST]).await;

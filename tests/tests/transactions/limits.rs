@@ -113,11 +113,11 @@ async fn ids_fit_in_the_budget(ids: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_transactional_ids() {
+async fn a_thousand_transactional_ids_full_only() {
     ids_fit_in_the_budget(1000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hundred_thousand_transactional_ids() {
+async fn a_hundred_thousand_transactional_ids_full_only() {
     ids_fit_in_the_budget(100_000).await;
 }

@@ -108,7 +108,7 @@ async fn a_restored_coordinator_leaves_no_producer_fenced_and_no_transaction_ope
 }
 
 #[tokio::test]
-async fn a_survivor_aborts_open_transactions_and_their_offsets() {
+async fn a_survivor_aborts_open_transactions_and_their_offsets_full_only() {
     let mut broker = Broker::start_with(SETTINGS).await;
     let bench = Bench::on(&broker).await;
     let mut producers = open(&bench, "open").await;

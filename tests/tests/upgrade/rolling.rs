@@ -59,17 +59,17 @@ async fn assert_upgrade_refused(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_lost_from_ca1dd58() {
+async fn nothing_is_lost_from_ca1dd58_full_only() {
     upgrade_from("ca1dd58").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_lost_from_6d19166e() {
+async fn nothing_is_lost_from_6d19166e_full_only() {
     upgrade_from("6d19166e").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_lost_from_5ebf9211() {
+async fn nothing_is_lost_from_5ebf9211_full_only() {
     upgrade_from("5ebf9211").await;
 }
 

@@ -135,6 +135,7 @@ def test_leaders_are_killed(cluster, admin, name):
 
 
 @pytest.mark.timeout(120 + 120 * ROUNDS)
+@pytest.mark.full
 def test_a_paused_leader_wakes_up(cluster, admin, name):
     make(admin, name)
     with loaded(cluster, name) as load:
@@ -150,6 +151,7 @@ def test_a_paused_leader_wakes_up(cluster, admin, name):
 
 
 @pytest.mark.timeout(360)
+@pytest.mark.full
 def test_all_are_killed_at_once(cluster, admin, name):
     make(admin, name)
     with loaded(cluster, name) as load:
@@ -161,6 +163,7 @@ def test_all_are_killed_at_once(cluster, admin, name):
 
 
 @pytest.mark.timeout(360)
+@pytest.mark.full
 def test_a_rolling_restart(cluster, admin, name):
     make(admin, name)
     with loaded(cluster, name) as load:
@@ -193,6 +196,7 @@ def test_a_disk_is_lost(cluster, admin, name):
 
 
 @pytest.mark.timeout(360)
+@pytest.mark.full
 def test_the_controller_is_killed(cluster, admin, name):
     make(admin, name)
     with loaded(cluster, name) as load:
@@ -211,6 +215,7 @@ def test_the_controller_is_killed(cluster, admin, name):
 
 
 @pytest.mark.timeout(360)
+@pytest.mark.full
 def test_a_minority_acknowledges_nothing(cluster, admin, name):
     make(admin, name, partitions=1)
     left = leader(admin, name)

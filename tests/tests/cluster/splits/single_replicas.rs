@@ -81,7 +81,7 @@ async fn an_idle_coordinator_takes_commits_after_a_split() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metadata_from_before_a_split_deletes_no_data() {
+async fn metadata_from_before_a_split_deletes_no_data_full_only() {
     alone(300, "old metadata", async |_| {
         let mut cluster = start().await;
         let snapshot = tempfile::tempdir().expect("a directory");

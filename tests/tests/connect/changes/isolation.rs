@@ -40,7 +40,7 @@ fn keys(level: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_isolation_level_fails_a_plan_until_it_is_restored() {
+async fn a_changed_isolation_level_fails_a_plan_until_it_is_restored_full_only() {
     let cases = [
         ("raised", "read_uncommitted", "read_committed"),
         ("lowered", "read_committed", "read_uncommitted"),

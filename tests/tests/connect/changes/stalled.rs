@@ -114,7 +114,7 @@ async fn the_plan_is_finished_under_the_configuration_that_made_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn below_level_2_a_plan_has_no_configuration() {
+async fn below_level_2_a_plan_has_no_configuration_full_only() {
     within(300, "a cluster of the last release", async {
         let mut broker = Broker::prepare(&Scene::BROKER_KEYS);
         let fixture = Fixture::all("connect")

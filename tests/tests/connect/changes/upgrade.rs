@@ -23,7 +23,7 @@ fn record(n: i64) -> (String, i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plans_of_the_first_release_give_each_offset_once() {
+async fn plans_of_the_first_release_give_each_offset_once_full_only() {
     let mut build = Command::new(fixture::root().join("build-release"));
     let built = build
         .arg(RELEASE)

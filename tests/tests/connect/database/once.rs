@@ -128,7 +128,7 @@ async fn kills_of_worker_and_database_leave_each_row_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_response_or_an_abandoned_transaction_repeats_no_row() {
+async fn a_lost_response_or_an_abandoned_transaction_repeats_no_row_full_only() {
     within(240, "lost responses", async {
         let (broker, postgres) = servers().await;
         postgres.sql(TABLE);
@@ -170,7 +170,7 @@ async fn a_lost_response_or_an_abandoned_transaction_repeats_no_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_that_wakes_from_a_pause_is_fenced() {
+async fn a_worker_that_wakes_from_a_pause_is_fenced_full_only() {
     within(240, "a zombie", async {
         let (broker, postgres) = servers().await;
         postgres.sql(TABLE);
@@ -217,7 +217,7 @@ fn move_offset(worker: &Worker, offset: Option<i64>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_follow_restores_moved_offsets_and_recreated_topics() {
+async fn rows_follow_restores_moved_offsets_and_recreated_topics_full_only() {
     within(400, "offsets", async {
         let (broker, postgres) = servers().await;
         postgres.sql(TABLE);
@@ -272,7 +272,7 @@ async fn rows_follow_restores_moved_offsets_and_recreated_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_outage_is_a_problem_with_few_attempts_and_bounded_memory() {
+async fn an_outage_is_a_problem_with_few_attempts_and_bounded_memory_full_only() {
     const RECORDS: usize = 200_000;
     within(400, "an outage", async {
         let (broker, mut postgres) = (Broker::start().await, Postgres::start_private(&[]));

@@ -35,7 +35,7 @@ fn order(id: i64, note: Value) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_reach_redshift_by_copy_from_s3_or_by_insert() {
+async fn rows_reach_redshift_by_copy_from_s3_or_by_insert_full_only() {
     within(240, "Redshift", async {
         let ((broker, postgres), seaweed) = (servers().await, Arc::new(Seaweed::start()));
         postgres.sql(&format!(

@@ -99,7 +99,7 @@ async fn superseded_letters_are_skipped_and_the_others_written_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn letters_are_checked_by_transformed_key_across_changes_of_the_topic() {
+async fn letters_are_checked_by_transformed_key_across_changes_of_the_topic_full_only() {
     within(240, "changed topics", async {
         let (broker, postgres) = servers().await;
         let row = |id: i32, status: &str| format!(r#"{{"n":{id},"status":"{status}"}}"#);
@@ -135,7 +135,7 @@ async fn letters_are_checked_by_transformed_key_across_changes_of_the_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_that_arrives_during_a_replay_wins_also_after_a_kill() {
+async fn a_record_that_arrives_during_a_replay_wins_also_after_a_kill_full_only() {
     within(240, "records during a replay", async {
         let (broker, postgres) = servers().await;
         fill(&broker, "t", &[("1", LONG), ("2", LONG), ("3", LONG)]).await;

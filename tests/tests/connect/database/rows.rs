@@ -171,7 +171,7 @@ async fn rows_that_the_database_rejects_are_bad_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn upserts_keep_required_columns_and_commit_in_bounded_transactions() {
+async fn upserts_keep_required_columns_and_commit_in_bounded_transactions_full_only() {
     const CHANGES: usize = 7000;
     within(240, "upserts", async {
         let (broker, postgres) = servers().await;
@@ -210,7 +210,7 @@ async fn upserts_keep_required_columns_and_commit_in_bounded_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_that_the_database_cannot_take_does_not_stop_the_task() {
+async fn a_record_that_the_database_cannot_take_does_not_stop_the_task_full_only() {
     within(240, "unusual records", async {
         let (broker, postgres) = servers().await;
         let of = |name, kind, value| with_schema(&[(optional(name, kind), value)]);
@@ -251,7 +251,7 @@ async fn a_record_that_the_database_cannot_take_does_not_stop_the_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delete_that_row_level_security_would_ignore_fails_the_task() {
+async fn a_delete_that_row_level_security_would_ignore_fails_the_task_full_only() {
     within(240, "row-level security", async {
         let (broker, postgres) = servers().await;
         postgres.sql(

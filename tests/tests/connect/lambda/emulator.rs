@@ -48,7 +48,7 @@ impl Drop for Emulator {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_function_written_for_msk_runs_unchanged() {
+async fn a_function_written_for_msk_runs_unchanged_full_only() {
     installed("lambda");
     within(180, "the emulator", async {
         let folder = tempfile::tempdir().expect("a temporary folder");
@@ -103,7 +103,7 @@ async fn a_function_written_for_msk_runs_unchanged() {
 
 /// The emulator checks no signatures, and an ARN in the path is escaped twice in one.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_signature_for_an_arn_is_botocores() {
+async fn the_signature_for_an_arn_is_botocores_full_only() {
     let python = installed("lambda").join("bin/python");
     within(120, "a signature", async {
         let broker = broker().await;

@@ -134,7 +134,7 @@ async fn bisection_finds_bad_records_and_keeps_the_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn outages_show_in_the_status_skip_nothing_and_end() {
+async fn outages_show_in_the_status_skip_nothing_and_end_full_only() {
     within(180, "outages", async {
         let broker = broker().await;
         topic(&broker, "payments", &[], &numbered(100)).await;

@@ -78,7 +78,7 @@ async fn plain_compressed_and_secondary_records_are_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_denial_fails_the_status_command_until_it_ends() {
+async fn a_denial_fails_the_status_command_until_it_ends_full_only() {
     let (broker, hook) = (Broker::start().await, Hook::start());
     let record = [&[3, 0][..], Uuid::nil().as_bytes(), &long(1)].concat();
     topic(&broker, "t", &[vec![record]]).await;

@@ -14,7 +14,7 @@ use super::{CHANGES, TEST_SECONDS, TOPIC, has, read, recorded, topic};
 const REPLICAS: &str = "offsets.topic.replication.factor";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_controller_that_is_killed_among_changes_and_stays_down_loses_no_record() {
+async fn a_controller_that_is_killed_among_changes_and_stays_down_loses_no_record_full_only() {
     within(TEST_SECONDS, "a controller failover", async {
         let (mut cluster, _security) = Cluster::start_secured(&[(REPLICAS, "3")]).await;
         recorded(cluster.node(1).address, super::LOGINS, json!({})).await;

@@ -172,7 +172,7 @@ async fn the_services_of_a_broker_take_scram_users_and_record_changes_before_a_c
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_separate_worker_asks_the_brokers_and_records_changes_before_a_crash() {
+async fn a_separate_worker_asks_the_brokers_and_records_changes_before_a_crash_full_only() {
     within(TEST_SECONDS, "the services of a worker", async {
         let (mut broker, security) = Broker::start_secured(&[]).await;
         let ann = add_users(&broker, &security).await;

@@ -522,7 +522,7 @@ async fn no_canary_crosses_an_embedded_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_canary_crosses_separate_workers() {
+async fn no_canary_crosses_separate_workers_full_only() {
     let site = Site::start(Security::generate(), None).await;
     let mut acls = Vec::from(
         ["topic", "group", "transactionalId"].map(|kind| json!({kind: "*", "operations": ["All"]})),

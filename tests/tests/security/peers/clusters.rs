@@ -132,7 +132,7 @@ async fn scram_from_empty_disks_through_a_failover_and_a_restart() {
 }
 
 #[tokio::test]
-async fn sasl_plaintext_from_empty_disks_through_a_failover_and_a_restart() {
+async fn sasl_plaintext_from_empty_disks_through_a_failover_and_a_restart_full_only() {
     let (mut cluster, security) = (Cluster::prepare(&[]), Security::generate());
     let login =
         |password: &str| Login::default().with_sasl(Sasl::scram(Scram::Sha512, ADMIN, password));
@@ -158,7 +158,7 @@ async fn sasl_plaintext_from_empty_disks_through_a_failover_and_a_restart() {
 }
 
 #[tokio::test]
-async fn mutual_tls_from_empty_disks_through_a_renewal_a_failover_and_a_restart() {
+async fn mutual_tls_from_empty_disks_through_a_renewal_a_failover_and_a_restart_full_only() {
     let (mut cluster, security) = (Cluster::prepare(&[]), Security::generate());
     cluster.name_addresses_only();
     for id in NODES {
@@ -182,7 +182,7 @@ async fn mutual_tls_from_empty_disks_through_a_renewal_a_failover_and_a_restart(
 }
 
 #[tokio::test]
-async fn nodes_with_acls_instead_of_super_users_join_and_restart() {
+async fn nodes_with_acls_instead_of_super_users_join_and_restart_full_only() {
     let (mut cluster, security) = (Cluster::prepare(&[]), Security::generate());
     for id in NODES {
         use_mutual_tls(cluster.node(id), &security, "node");
@@ -222,7 +222,7 @@ async fn nodes_with_acls_instead_of_super_users_join_and_restart() {
 }
 
 #[tokio::test]
-async fn dedicated_controllers_need_no_inter_broker_settings() {
+async fn dedicated_controllers_need_no_inter_broker_settings_full_only() {
     let (mut cluster, security) = (Cluster::prepare_apart(&[]), Security::generate());
     for id in NODES {
         cluster.node(id).secure(&security);
@@ -284,7 +284,7 @@ async fn roll(cluster: &mut Cluster, load: &mut Load, change: impl Fn(i32, &mut 
 }
 
 #[tokio::test]
-async fn a_plaintext_cluster_is_secured_in_three_rolling_restarts() {
+async fn a_plaintext_cluster_is_secured_in_three_rolling_restarts_full_only() {
     const MIGRATION: &str = "ottla.security.migration";
     let (mut cluster, security) = (Cluster::start(&[]).await, Security::generate());
     let (metrics, controller) = (free_address(), cluster.voters()[0]);
@@ -350,7 +350,7 @@ async fn a_plaintext_cluster_is_secured_in_three_rolling_restarts() {
 }
 
 #[tokio::test]
-async fn brokers_move_to_an_additional_secured_listener() {
+async fn brokers_move_to_an_additional_secured_listener_full_only() {
     let (mut cluster, security) = (Cluster::start(&[]).await, Security::generate());
     let (secured, voters) = (NODES.map(|_| free_address()), cluster.voters().to_vec());
     let mut load = start_load(&cluster).await;

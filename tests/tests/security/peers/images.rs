@@ -171,7 +171,7 @@ fn use_bitnamis_variables(node: &mut Broker, security: &Security, mechanism: &st
 }
 
 #[tokio::test]
-async fn bitnamis_variables_secure_combined_and_dedicated_nodes() {
+async fn bitnamis_variables_secure_combined_and_dedicated_nodes_full_only() {
     for (mut cluster, mechanism) in [
         (Cluster::prepare(&[]), "PLAIN"),
         (Cluster::prepare_apart(&[]), "SCRAM-SHA-512"),

@@ -36,6 +36,6 @@ fn random_queries_agree() {
 
 /// Ottla runs slightly different queries, as if it had a bug in a frame bound, DISTINCT or the watermark.
 #[test]
-fn the_comparison_finds_injected_bugs() {
+fn the_comparison_finds_injected_bugs_full_only() {
     assert_passed(&compare(&["--inject-bugs"]));
 }

@@ -54,7 +54,7 @@ async fn a_changed_rule_keeps_or_rebuilds_its_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_rule_keeps_or_rebuilds_its_repartitioned_state() {
+async fn a_changed_rule_keeps_or_rebuilds_its_repartitioned_state_full_only() {
     rules_change(3, &[("tasks.max", "2")]).await;
 }
 
@@ -84,17 +84,17 @@ async fn events_in_flight_still_alert(keys: Keys<'_>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rebuild_alerts_on_events_that_were_in_flight() {
+async fn a_rebuild_alerts_on_events_that_were_in_flight_full_only() {
     events_in_flight_still_alert(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rebuild_without_repartitioning_alerts_on_events_that_were_in_flight() {
+async fn a_rebuild_without_repartitioning_alerts_on_events_that_were_in_flight_full_only() {
     events_in_flight_still_alert(&[("sql.key.field", "card")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rebuild_repeats_no_window_and_completes_the_open_one() {
+async fn a_rebuild_repeats_no_window_and_completes_the_open_one_full_only() {
     let Scene {
         alerts, kafka, api, ..
     } = &Scene::start(2).await;
@@ -120,7 +120,7 @@ async fn a_rebuild_repeats_no_window_and_completes_the_open_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rebuild_is_refused_if_its_input_is_deleted() {
+async fn a_rebuild_is_refused_if_its_input_is_deleted_full_only() {
     let Scene {
         alerts, kafka, api, ..
     } = &Scene::start(1).await;
@@ -150,7 +150,7 @@ async fn a_rebuild_is_refused_if_its_input_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_that_move_back_do_not_count_twice() {
+async fn offsets_that_move_back_do_not_count_twice_full_only() {
     let Scene {
         alerts, kafka, api, ..
     } = &Scene::start(2).await;

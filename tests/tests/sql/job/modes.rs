@@ -16,7 +16,7 @@ const RESTORING: &str = "ottla_connect_sql_restoring";
 const PARTITIONS: &str = "kafka_connect_sink_task_metrics_partition_count";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_waits_for_an_open_transaction_and_ignores_its_records() {
+async fn a_restore_waits_for_an_open_transaction_and_ignores_its_records_full_only() {
     let Scene {
         alerts, kafka, api, ..
     } = &Scene::start(1).await;
@@ -60,7 +60,7 @@ async fn a_restore_waits_for_an_open_transaction_and_ignores_its_records() {
 
 /// Two standalone workers run the same connector. One is frozen with an open transaction.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_zombie_commits_nothing() {
+async fn a_zombie_commits_nothing_full_only() {
     let scene = Scene::start(1).await;
     let Scene {
         alerts,
@@ -105,7 +105,7 @@ async fn a_zombie_commits_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_runs_a_rule_and_restores_it_after_a_restart() {
+async fn a_broker_runs_a_rule_and_restores_it_after_a_restart_full_only() {
     let (folder, rest) = (tempfile::tempdir().unwrap(), free_address());
     let file = folder.path().join("worker.properties");
     let spool = folder.path().join("spool");
@@ -135,7 +135,7 @@ async fn a_broker_runs_a_rule_and_restores_it_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_acls_of_the_manual_are_enough() {
+async fn the_acls_of_the_manual_are_enough_full_only() {
     const PREFIXED: i8 = 4;
     let (broker, security) = Broker::start_secured(&[]).await;
     let kafka = Kafka::new(

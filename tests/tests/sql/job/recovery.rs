@@ -102,12 +102,12 @@ async fn the_state_follows_newer_and_older_offsets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repartitioned_state_follows_newer_and_older_offsets() {
+async fn repartitioned_state_follows_newer_and_older_offsets_full_only() {
     offsets_from_another_moment(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_rule_forgets_lost_events_and_lookup_rows() {
+async fn a_running_rule_forgets_lost_events_and_lookup_rows_full_only() {
     let scene = &mut Scene::start(2).await;
     scene
         .kafka
@@ -140,7 +140,7 @@ async fn a_running_rule_forgets_lost_events_and_lookup_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repartitioned_alerts_that_a_recovery_lost_are_named_in_the_status() {
+async fn repartitioned_alerts_that_a_recovery_lost_are_named_in_the_status_full_only() {
     let scene = &mut Scene::start(2).await;
     scene.api.run(&velocity(60, 1), &[]).await;
     scene.kafka.pay(&[("a", "c1", 0)]).await;
@@ -165,7 +165,7 @@ async fn repartitioned_alerts_that_a_recovery_lost_are_named_in_the_status() {
 
 /// A move of the changelog looks the same.
 #[tokio::test(flavor = "multi_thread")]
-async fn skipped_epochs_alone_do_not_rebuild_the_state() {
+async fn skipped_epochs_alone_do_not_rebuild_the_state_full_only() {
     let scene = &mut Scene::start(1).await;
     scene.api.run(&velocity(60, 1), &[]).await;
     scene.kafka.pay(&[("a", "c1", 0)]).await;
@@ -207,7 +207,7 @@ async fn a_record_without_a_timestamp_keeps_its_alert_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repartitioned_state_is_kept_when_a_partition_moves() {
+async fn repartitioned_state_is_kept_when_a_partition_moves_full_only() {
     let mut cluster = Cluster::start(&[("default.replication.factor", "3")]).await;
     let address = cluster.node(1).address;
     let mut worker = Worker::prepare(address, &[], &[]);

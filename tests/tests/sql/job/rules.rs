@@ -290,7 +290,7 @@ async fn lookups_are_loaded_before_the_input_and_then_follow_their_topic() {
 
 /// The input has no keys, and its last partition no records.
 #[tokio::test(flavor = "multi_thread")]
-async fn repartitioned_windows_close_with_idle_upstreams_and_then_nothing_is_committed() {
+async fn repartitioned_windows_close_with_idle_upstreams_and_then_nothing_is_committed_full_only() {
     let Scene {
         alerts, kafka, api, ..
     } = &Scene::start(3).await;

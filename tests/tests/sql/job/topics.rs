@@ -25,7 +25,7 @@ async fn setting(kafka: &Kafka, topic: &str, key: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn internal_topics_are_checked() {
+async fn internal_topics_are_checked_full_only() {
     let Scene {
         alerts, kafka, api, ..
     } = &Scene::start(2).await;
@@ -113,7 +113,7 @@ async fn the_state_survives_added_partitions(partitions: i32, keys: Keys<'_>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_partition_grows() {
+async fn a_single_partition_grows_full_only() {
     the_state_survives_added_partitions(1, &[]).await;
 }
 
@@ -123,7 +123,7 @@ async fn a_keyed_input_grows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repartitioned_input_grows() {
+async fn a_repartitioned_input_grows_full_only() {
     the_state_survives_added_partitions(2, &[]).await;
 }
 
@@ -153,7 +153,7 @@ async fn a_recreated_input_gives_new_alert_ids() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_truncated_or_recreated_input_stops_the_job() {
+async fn a_truncated_or_recreated_input_stops_the_job_full_only() {
     let Scene {
         alerts,
         kafka,

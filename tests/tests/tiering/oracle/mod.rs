@@ -99,8 +99,8 @@ impl Server {
 }
 
 macro_rules! scenarios {
-    ($server:ident) => {
-        scenarios!($server:
+    ($module:ident, $server:ident) => {
+        scenarios!($module, $server:
             reads::fetches_and_transactions_span_both_tiers,
             reads::time_search_and_delete_records_span_both_tiers,
             configs::topic_configs_are_validated,
@@ -108,8 +108,8 @@ macro_rules! scenarios {
             configs::copy_lag_holds_back_recent_records
         );
     };
-    ($server:ident: $($file:ident::$scenario:ident),*) => {
-        mod $server {
+    ($module:ident, $server:ident: $($file:ident::$scenario:ident),*) => {
+        mod $module {
             use super::*;
             $(
                 #[tokio::test(flavor = "multi_thread")]
@@ -122,5 +122,5 @@ macro_rules! scenarios {
     };
 }
 
-scenarios!(ottla);
-scenarios!(real_kafka);
+scenarios!(ottla, ottla);
+scenarios!(real_kafka_full_only, real_kafka);

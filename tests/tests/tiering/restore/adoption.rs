@@ -246,25 +246,25 @@ async fn later_objects_are_kept_and_reported(way: Way) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn later_objects_outlast_a_restore_from_the_bucket() {
+async fn later_objects_outlast_a_restore_from_the_bucket_full_only() {
     let scenario = later_objects_are_kept_and_reported(Way::Bucket);
     within(TEST_SECONDS, "a restore", scenario).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn later_objects_also_outlast_a_second_restore() {
+async fn later_objects_also_outlast_a_second_restore_full_only() {
     let scenario = later_objects_are_kept_and_reported(Way::BucketTwice);
     within(TEST_SECONDS, "two restores", scenario).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn later_objects_also_outlast_a_restore_from_a_snapshot() {
+async fn later_objects_also_outlast_a_restore_from_a_snapshot_full_only() {
     let scenario = later_objects_are_kept_and_reported(Way::Snapshot);
     within(TEST_SECONDS, "a snapshot", scenario).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn later_objects_also_outlast_a_copy() {
+async fn later_objects_also_outlast_a_copy_full_only() {
     let scenario = later_objects_are_kept_and_reported(Way::Copy);
     within(TEST_SECONDS, "a copy", scenario).await;
 }

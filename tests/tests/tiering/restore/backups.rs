@@ -238,7 +238,7 @@ async fn a_new_topic_brings_the_next_backup_forward() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_fails_continues_after_its_last_complete_partition() {
+async fn a_backup_that_fails_continues_after_its_last_complete_partition_full_only() {
     within(TEST_SECONDS, "a backup", async {
         let bucket = Bucket::s3();
         let proxy = Proxy::start_calm(bucket.seaweed().address()).await;

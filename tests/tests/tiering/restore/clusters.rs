@@ -246,7 +246,7 @@ async fn three_brokers_are_restored_and_then_restored_again_as_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dedicated_controllers_are_restored_from_s3() {
+async fn dedicated_controllers_are_restored_from_s3_full_only() {
     within(TEST_SECONDS, "a restore", async {
         let bucket = Bucket::s3();
         let mut cluster = Cluster::prepare_apart(&[SETTINGS, &[OFTEN]].concat());

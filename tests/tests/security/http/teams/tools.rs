@@ -174,7 +174,7 @@ async fn the_console_has_the_rights_of_the_user_who_signed_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_owner_with_the_acls_exports_the_audit_log_and_the_schemas() {
+async fn an_owner_with_the_acls_exports_the_audit_log_and_the_schemas_full_only() {
     let Services { site, rest, .. } = start().await;
     let received = Arc::new(Mutex::new(String::new()));
     let bodies = received.clone();

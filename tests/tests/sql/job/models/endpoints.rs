@@ -149,7 +149,7 @@ async fn a_row_that_the_endpoint_rejects_is_a_bad_record() {
 
 /// Scoring the backlog takes longer than a transaction may.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_endpoint_gets_each_row_of_a_backlog_once() {
+async fn a_slow_endpoint_gets_each_row_of_a_backlog_once_full_only() {
     let slow = Server {
         delay: Duration::from_millis(5),
         ..Server::default()
@@ -212,7 +212,7 @@ fn sagemaker_gets_signed_csv() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn real_kserve_gives_the_scores_of_the_file() {
+async fn real_kserve_gives_the_scores_of_the_file_full_only() {
     let tests = std::env::var("CARGO_MANIFEST_DIR").unwrap();
     let installed = Command::new(format!("{tests}/servers.py"))
         .arg("kserve")
