@@ -116,6 +116,8 @@ async fn a_broker_without_connections_sends_clients_away_until_they_work_full_on
                 (Fault::CutFromPeers(BROKER), "reaches neither a controller"),
             ] {
                 let mut client = hosts.cluster.connect(BROKER).await;
+                // A connection's age counts from its first request.
+                client.metadata(TOPIC).await.expect("the broker serves");
                 fault.begin(&mut hosts).await;
                 expect_response(&hosts, BROKER, "/health/ready", reason).await;
                 assert!(client.metadata(TOPIC).await.is_err(), "{fault:?}");
