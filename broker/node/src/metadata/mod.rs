@@ -383,11 +383,13 @@ impl MetadataLog for Metadata {
     }
 }
 
-fn not_appended(error: ottla_raft::AppendError) -> AppendError {
+fn not_appended(error: ottla_raft::AppendError, voters: usize) -> AppendError {
     match error {
         ottla_raft::AppendError::NotLeader => AppendError::NotController,
         // Kafka Streams ends the application on KAFKA_STORAGE_ERROR, and retries after a timeout.
         ottla_raft::AppendError::Unknown => AppendError::Timeout,
+        // Another voter takes over.
+        ottla_raft::AppendError::Stopped if voters > 1 => AppendError::Timeout,
         error => AppendError::Storage(error.to_string()),
     }
 }
@@ -432,7 +434,8 @@ impl Metadata {
     ) -> Result<Vec<Outcome>, AppendError> {
         let group = &self.0.group;
         let ticket = group.append_in_epoch(leader_epoch, commands, bytes, None);
-        ticket.outcome().await.map_err(not_appended)
+        let outcome = ticket.outcome().await;
+        outcome.map_err(|error| not_appended(error, group.fewest_voters()))
     }
 
     fn check_leader(&self, leader_epoch: i32) -> Result<(), AppendError> {

@@ -381,6 +381,18 @@ fn the_deletion_of_a_single_replica_waits_until_its_stale_broker_is_fenced() {
 }
 
 #[test]
+fn a_controller_whose_disk_fails_returns_a_retriable_error() {
+    block_on(async {
+        let world = start(0, (3, 4), WHOLE, true).await;
+        sleep(RESUME).await;
+        let (controller, _) = active_controller(&world).await;
+        world.disk(controller).fail();
+        let error = recreation::delete(&mut Client::new(&world, 101), 4, TOPIC).await;
+        assert_eq!(error, Some(code::REQUEST_TIMED_OUT));
+    });
+}
+
+#[test]
 fn a_controller_that_is_cut_off_from_most_brokers_is_replaced() {
     block_on(async {
         let world = start(0, (3, 6), WHOLE, true).await;

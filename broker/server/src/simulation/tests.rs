@@ -47,6 +47,10 @@ const FAILED_ONCE: &[(u64, &str)] = &[
         "the only replica with the whole log had deleted data of it, and after a restart did not know that it was committed",
     ),
     (
+        347,
+        "a controller whose disk failed returned KAFKA_STORAGE_ERROR, although another one took over",
+    ),
+    (
         378,
         "a follower that refused an append while it wrote the one before was never sent another one",
     ),
