@@ -121,7 +121,7 @@ pub(crate) struct GroupLog {
     pub(crate) is_closed: AtomicBool,
     /// A snapshot that is being received.
     pub(crate) staging: Mutex<Option<Staging>>,
-    /// Index up to which the log is purged for a snapshot whose installation is not finished.
+    /// The last index of a snapshot whose installation is not finished.
     pub(crate) installing: watch::Sender<Option<u64>>,
     /// The highest entry that could not be read back with its record data, plus one; 0: none.
     pub(crate) unreadable: AtomicU64,

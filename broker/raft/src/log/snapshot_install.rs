@@ -337,6 +337,8 @@ impl GroupLog {
     pub(crate) async fn install(self: &Arc<Self>, image: Arc<Image>) -> Result<(), StoreError> {
         let last = image.checkpoint.applied;
         let last = last.expect("a snapshot covers an entry");
+        // Prevents a checkpoint of the old state from being written after the snapshot's.
+        self.installing.send_replace(Some(last.index));
         let (log, planned) = (self.clone(), image.clone());
         let plan = off_reactor(move || log.plan(&planned, last)).await?;
         for id in &plan.renewed {

@@ -55,6 +55,10 @@ const FAILED_ONCE: &[(u64, &str)] = &[
         "a follower that refused an append while it wrote the one before was never sent another one",
     ),
     (
+        435,
+        "a replica that stopped while it installed a snapshot overwrote the snapshot's checkpoint with an older one",
+    ),
+    (
         441,
         "a founder that started late had been forgotten, as its group's first move was called back",
     ),
