@@ -37,6 +37,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     ("broker/offline", "base proto wire log raft tier node"),
     ("broker/budget", "base"),
+    ("broker/allocator", "budget"),
     ("broker/schema", "budget"),
     (
         "broker/registry",
@@ -68,7 +69,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "broker",
-        "base budget proto client security tier node server offline connect connect-worker registry admin console",
+        "allocator base budget proto client security tier node server offline connect connect-worker registry admin console",
     ),
     ("loadtest", "client security"),
     ("tests/harness", ""),
@@ -281,6 +282,22 @@ fn the_shipped_binary_has_no_test_clock() {
     };
     assert!(has_clock("ottla-simulation"));
     assert!(!has_clock("ottla-broker"));
+}
+
+#[test]
+fn the_shipped_binary_is_fully_optimised() {
+    let manifest = read(&root().join("Cargo.toml"));
+    let (release, dist) = manifest.split_once("[profile.dist]").expect("a profile");
+    let linked = linked_packages("ottla-broker");
+    let names = linked.lines().filter_map(|line| line.split(' ').next());
+    let is_lowered = |name: &&str| release.contains(&format!("\n{name}.opt-level"));
+    let own = names.filter(|name| name.starts_with("ottla-"));
+    let lowered: Vec<&str> = own.filter(is_lowered).collect();
+    assert!(lowered.contains(&"ottla-console"), "{lowered:?}");
+    for name in lowered {
+        let line = format!("\n{name}.opt-level = 3\n");
+        assert!(dist.contains(&line), "[profile.dist.package] lacks{line}");
+    }
 }
 
 #[test]

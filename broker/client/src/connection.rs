@@ -3,6 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::protocol::{Request, StrBytes};
@@ -133,49 +135,59 @@ impl Connection {
         }
     }
 
-    async fn log_in(&mut self, client: &sasl::Client, timeout: Duration) -> Result<(), ErrorKind> {
-        let lifetime = crate::sasl::authenticate(client, self, timeout).await?;
-        let valid = lifetime.map(|lifetime| lifetime.mul_f64(SESSION_SHARE).max(SESSION_MIN));
-        let due = valid.and_then(|valid| Instant::now().checked_add(valid));
-        self.renewal = due.map(|due| (due, client.clone()));
-        Ok(())
+    fn log_in<'a>(
+        &'a mut self,
+        client: &'a sasl::Client,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<(), ErrorKind>> {
+        Box::pin(async move {
+            let lifetime = crate::sasl::authenticate(client, self, timeout).await?;
+            let valid = lifetime.map(|lifetime| lifetime.mul_f64(SESSION_SHARE).max(SESSION_MIN));
+            let due = valid.and_then(|valid| Instant::now().checked_add(valid));
+            self.renewal = due.map(|due| (due, client.clone()));
+            Ok(())
+        })
     }
 
-    async fn negotiate(
+    fn negotiate(
         &mut self,
         key: i16,
         versions: RangeInclusive<i16>,
         timeout: Duration,
-    ) -> Result<i16, ErrorKind> {
-        let schema = guard::find_response(key);
-        let schema = schema
-            .ok_or_else(|| ErrorKind::Encode(format!("API key {key} has no response schema")))?;
-        if self.broker_versions.is_none() {
-            let request = ApiVersionsRequest::default();
-            let response = self
-                .exchange(API_VERSIONS_VERSION, &request, timeout)
-                .await?;
-            if response.error_code != 0 {
-                let code = response.error_code;
-                return Err(ErrorKind::Malformed(format!(
-                    "ApiVersions failed with error code {code}"
-                )));
+    ) -> BoxFuture<'_, Result<i16, ErrorKind>> {
+        Box::pin(async move {
+            let schema = guard::find_response(key);
+            let schema = schema.ok_or_else(|| {
+                ErrorKind::Encode(format!("API key {key} has no response schema"))
+            })?;
+            if self.broker_versions.is_none() {
+                let request = ApiVersionsRequest::default();
+                let response = self
+                    .exchange(API_VERSIONS_VERSION, &request, timeout)
+                    .await?;
+                if response.error_code != 0 {
+                    let code = response.error_code;
+                    return Err(ErrorKind::Malformed(format!(
+                        "ApiVersions failed with error code {code}"
+                    )));
+                }
+                self.broker_versions = Some(response.api_keys);
             }
-            self.broker_versions = Some(response.api_keys);
-        }
-        let broker = self
-            .broker_versions
-            .iter()
-            .flatten()
-            .find(|api| api.api_key == key);
-        let supported = |version: &i16| {
-            schema.versions().contains(version)
-                && broker.is_some_and(|api| (api.min_version..=api.max_version).contains(version))
-        };
-        let highest = versions.clone().rfind(supported);
-        highest.ok_or(ErrorKind::UnsupportedVersion {
-            api: schema.name(),
-            versions,
+            let broker = self
+                .broker_versions
+                .iter()
+                .flatten()
+                .find(|api| api.api_key == key);
+            let supported = |version: &i16| {
+                schema.versions().contains(version)
+                    && broker
+                        .is_some_and(|api| (api.min_version..=api.max_version).contains(version))
+            };
+            let highest = versions.clone().rfind(supported);
+            highest.ok_or(ErrorKind::UnsupportedVersion {
+                api: schema.name(),
+                versions,
+            })
         })
     }
 
@@ -189,13 +201,22 @@ impl Connection {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let (id, max_bytes) = (self.correlation_id, self.max_response_bytes);
         let request = frame::encode(request, version, id, self.client_id.clone())?;
+        let response = self.round_trip(request, timeout).await?;
+        frame::decode::<R>(response, version, id, max_bytes)
+    }
+
+    fn round_trip(
+        &mut self,
+        request: BytesMut,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, ErrorKind>> {
+        let max_bytes = self.max_response_bytes;
         let Stream { read, write } = &mut self.stream;
-        let response = within(timeout, async {
+        let response = within(timeout, async move {
             write.write_all(&request).await.map_err(ErrorKind::Lost)?;
             write.flush().await.map_err(ErrorKind::Lost)?;
             frame::read(read, max_bytes).await
         });
-        let response = response.await.map_err(ErrorKind::Lost)??;
-        frame::decode::<R>(response, version, id, max_bytes)
+        Box::pin(async { response.await.map_err(ErrorKind::Lost)? })
     }
 }

@@ -9,6 +9,9 @@
 //!
 //! A [`Router`] pools connections, looks up brokers and coordinators, and fails over between brokers.
 //!
+//! Futures that do not depend on the request's type are boxed. Otherwise every crate that sends a request would compile
+//! them again.
+//!
 //! The crate does not retry otherwise. Callers that do should wait for [`Backoff::next_delay`].
 
 mod batches;

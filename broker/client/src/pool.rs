@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::Request;
 use tokio::time::Instant;
@@ -38,27 +39,29 @@ impl Pool {
         }
     }
 
-    pub(crate) async fn take(&self, address: &str) -> Result<Connection, Error> {
-        let probe = ApiVersionsRequest::default();
-        let idle = self.idle().get_mut(address).and_then(Vec::pop);
-        if let Some((mut connection, since)) = idle {
-            if !self.is_tested
-                || since.elapsed() < TRUSTED_IDLE_TIME
-                || connection
-                    .call(0..=0, &probe, TRUSTED_IDLE_TIME)
-                    .await
-                    .is_ok()
-            {
-                return Ok(connection);
+    pub(crate) fn take<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Connection, Error>> {
+        Box::pin(async move {
+            let probe = ApiVersionsRequest::default();
+            let idle = self.idle().get_mut(address).and_then(Vec::pop);
+            if let Some((mut connection, since)) = idle {
+                if !self.is_tested
+                    || since.elapsed() < TRUSTED_IDLE_TIME
+                    || connection
+                        .call(0..=0, &probe, TRUSTED_IDLE_TIME)
+                        .await
+                        .is_ok()
+                {
+                    return Ok(connection);
+                }
+                self.clear(address);
             }
-            self.clear(address);
-        }
-        if !self.is_tested {
-            return Connection::open(address, &self.config, self.timeout).await;
-        }
-        let mut connection = Connection::open(address, &self.config, CONNECT_TIMEOUT).await?;
-        connection.call(0..=0, &probe, CONNECT_TIMEOUT).await?;
-        Ok(connection)
+            if !self.is_tested {
+                return Connection::open(address, &self.config, self.timeout).await;
+            }
+            let mut connection = Connection::open(address, &self.config, CONNECT_TIMEOUT).await?;
+            connection.call(0..=0, &probe, CONNECT_TIMEOUT).await?;
+            Ok(connection)
+        })
     }
 
     /// Sends a request, and keeps the connection if it is still usable.

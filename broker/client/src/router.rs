@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
@@ -216,39 +217,43 @@ impl Router {
         current.is_some_and(|address| self.pool.has_idle(&address))
     }
 
-    async fn coordinator(
-        &self,
+    fn coordinator<'a>(
+        &'a self,
         versions: RangeInclusive<i16>,
         key_type: i8,
-        key: &str,
-    ) -> Result<String, RouteError> {
-        let request = FindCoordinatorRequest::default()
-            .with_key_type(key_type)
-            .with_key(StrBytes::from_string(key.to_owned()));
-        let found = self.call_any(versions, &request).await?;
-        RouteError::check("FindCoordinator", found.error_code)?;
-        Ok(self.address(&found.host, found.port))
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<String, RouteError>> {
+        Box::pin(async move {
+            let request = FindCoordinatorRequest::default()
+                .with_key_type(key_type)
+                .with_key(StrBytes::from_string(key.to_owned()));
+            let found = self.call_any(versions, &request).await?;
+            RouteError::check("FindCoordinator", found.error_code)?;
+            Ok(self.address(&found.host, found.port))
+        })
     }
 
     /// Attempts overlap, so that a hung broker delays the result only briefly.
-    async fn connect_any(&self) -> Result<Connection, RouteError> {
-        let mut candidates = self.candidates().into_iter();
-        let mut attempts = FuturesUnordered::new();
-        let mut failures = Vec::new();
-        loop {
-            if let Some(address) = candidates.next() {
-                attempts.push(async move { self.pool.take(&address).await });
-            }
-            match timeout(NEXT_BROKER_DELAY, attempts.next()).await {
-                Ok(Some(Err(e))) if matches!(e.kind, Connect(_) | Tls(_) | Lost(_)) => {
-                    failures.push(e.to_string())
+    fn connect_any(&self) -> BoxFuture<'_, Result<Connection, RouteError>> {
+        Box::pin(async move {
+            let mut candidates = self.candidates().into_iter();
+            let mut attempts = FuturesUnordered::new();
+            let mut failures = Vec::new();
+            loop {
+                if let Some(address) = candidates.next() {
+                    attempts.push(async move { self.pool.take(&address).await });
                 }
-                // Another broker would reject the same credentials.
-                Ok(Some(result)) => return Ok(result?),
-                Ok(None) => return Err(RouteError::NoBroker(failures)),
-                Err(_elapsed) => {}
+                match timeout(NEXT_BROKER_DELAY, attempts.next()).await {
+                    Ok(Some(Err(e))) if matches!(e.kind, Connect(_) | Tls(_) | Lost(_)) => {
+                        failures.push(e.to_string())
+                    }
+                    // Another broker would reject the same credentials.
+                    Ok(Some(result)) => return Ok(result?),
+                    Ok(None) => return Err(RouteError::NoBroker(failures)),
+                    Err(_elapsed) => {}
+                }
             }
-        }
+        })
     }
 
     /// Leaves no current broker, so that the call after a failed or cancelled one uses the next address.

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ottla_security::tls::Connector;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
@@ -18,16 +19,18 @@ pub struct Stream {
 }
 
 impl Stream {
-    pub(crate) async fn connect(
-        address: &str,
-        tls: Option<&Connector>,
+    pub(crate) fn connect<'a>(
+        address: &'a str,
+        tls: Option<&'a Connector>,
         timeout: Duration,
-    ) -> Result<Stream, ErrorKind> {
-        let tcp = connect_tcp(address, timeout).await;
-        let tcp = tcp.map_err(ErrorKind::Connect)?;
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let stream = within(timeout, Stream::over(tcp, host, tls)).await;
-        stream.map_err(ErrorKind::Lost)?
+    ) -> BoxFuture<'a, Result<Stream, ErrorKind>> {
+        Box::pin(async move {
+            let tcp = connect_tcp(address, timeout).await;
+            let tcp = tcp.map_err(ErrorKind::Connect)?;
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+            let stream = within(timeout, Stream::over(tcp, host, tls)).await;
+            stream.map_err(ErrorKind::Lost)?
+        })
     }
 
     pub(crate) async fn over(

@@ -28,8 +28,7 @@ use crate::log::split::{self, Role, split_replica};
 use crate::log::storage::{LogStorage, StateMachine};
 use crate::log::truncate;
 use crate::model::tuning::{Clock, Tuning};
-use crate::model::types;
-use crate::node::rpc_handler;
+use crate::node::{raft_core, rpc_handler};
 use crate::off_reactor;
 use crate::partition::TailCache;
 use crate::partition::producer_memory::ProducerMemory;
@@ -334,9 +333,8 @@ impl Groups {
             throttle: throttle.clone(),
         };
         let seed = self.tuning.seed ^ replica ^ (id.0 as u64) << 48;
-        let raft = Raft::new(replica, config, network, storage.clone(), machine);
-        let raft = types::seeded(seed, raft).await;
-        let raft = raft.map_err(|e| fail(e.to_string()))?;
+        let raft = raft_core::start(seed, replica, config, network, storage.clone(), machine);
+        let raft = raft.await.map_err(fail)?;
         let _ = storage.slow_election.metrics.set(raft.server_metrics());
         let known = raft
             .is_initialized()

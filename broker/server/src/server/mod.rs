@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use ottla_base::supervisor;
 use ottla_base::time::now_ms;
 use ottla_log::{RocksStore, Store};
@@ -75,17 +76,21 @@ struct Ports {
 impl Server {
     /// Starts a broker. Nothing is written before the configuration has been found good, the ports
     /// are held and the data folder is known to be this node's.
-    pub async fn start(config: ServerConfig) -> Result<Server, StartError> {
+    ///
+    /// Boxed, so that the broker's tasks are compiled in this crate: the caller's is not optimised.
+    pub fn start(config: ServerConfig) -> LocalBoxFuture<'static, Result<Server, StartError>> {
         let (created, groups) = oneshot::channel::<Arc<Groups>>();
         // Startup would wait for ever for metadata that it cannot store.
         let failure = async {
             let groups = groups.await.ok()?;
             Some(storage_failure::wait(&groups).await)
         };
-        tokio::select! {
-            started = Server::start_parts(config, created) => started,
-            Some(error) = failure => Err(error.into()),
-        }
+        Box::pin(async {
+            tokio::select! {
+                started = Server::start_parts(config, created) => started,
+                Some(error) = failure => Err(error.into()),
+            }
+        })
     }
 
     async fn start_parts(

@@ -1,4 +1,6 @@
-//! The process's allocator.
+//! The allocator of the `ottla` binary. It is a crate of its own because the binary's crate is not optimised.
+//!
+//! This crate is internal to Ottla: its items may change in any release.
 
 use std::ptr::null_mut;
 
