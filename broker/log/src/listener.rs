@@ -16,6 +16,7 @@ use rocksdb::event_listener::{
 
 use crate::direct::CLOSING;
 use crate::health::Health;
+use crate::store::is_corruption;
 
 pub(crate) struct Listener {
     pub health: Arc<Health>,
@@ -115,14 +116,14 @@ pub(crate) fn is_of_a_read(error: &str) -> bool {
         "While open a file for random read",
         "No such file or directory",
     ];
-    error.starts_with("Corruption") || reads.iter().any(|text| error.contains(text))
+    is_corruption(error) || reads.iter().any(|text| error.contains(text))
 }
 
 /// What failed, for the metric.
 pub(crate) fn kind(error: &str) -> &'static str {
     let syncs = ["While fdatasync", "While fsync", "While sync_file_range"];
     match error {
-        e if e.starts_with("Corruption") => "damaged",
+        e if is_corruption(e) => "damaged",
         e if syncs.iter().any(|text| e.contains(text)) => "sync",
         _ => "write",
     }

@@ -20,7 +20,7 @@ use crate::inherited;
 use crate::keys::{self, StateKey, Tag};
 use crate::options::{self, Families, StoreOptions};
 use crate::rocks::{Db, family, number};
-use crate::store::StoreError;
+use crate::store::{StoreError, is_corruption};
 
 const ANNOUNCED: &str = "loss-accepted";
 
@@ -69,7 +69,7 @@ pub(crate) fn missing_syncs(found: u64, synced: u64) -> String {
 /// Whether RocksDB found its write-ahead logs wanting.
 pub(crate) fn is_about_logs(error: &str) -> bool {
     let words = ["beyond the point of corruption", "WAL", "wal", ".log"];
-    error.starts_with("Corruption") && words.iter().any(|word| error.contains(word))
+    is_corruption(error) && words.iter().any(|word| error.contains(word))
 }
 
 /// Whether a start that accepted a loss ended before the loss was counted.

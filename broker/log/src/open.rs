@@ -32,7 +32,7 @@ use crate::orphans::Candidates;
 use crate::rocks::{Db, family};
 use crate::routes;
 use crate::space;
-use crate::store::StoreError;
+use crate::store::{StoreError, is_corruption};
 use crate::wal;
 
 /// Links to the logs as they were before the database was opened.
@@ -458,14 +458,14 @@ impl Logs {
             }
             false => {
                 self.forget();
-                let advice = match error.starts_with("Corruption") {
+                let advice = match is_corruption(error) {
                     true => ". Restore the data directory from a copy",
                     false => "",
                 };
                 format!("{}: {error}{advice}", path.display())
             }
         };
-        match error.starts_with("Corruption") || error.contains("No such file") {
+        match is_corruption(error) || error.contains("No such file") {
             true => StoreError::Lost(text),
             false => StoreError::Io(text.into()),
         }

@@ -26,7 +26,7 @@ use crate::read;
 use crate::reclaim::Reclaimer;
 use crate::routes::{RouteMap, Routes};
 use crate::space::Monitor;
-use crate::store::{IndexRow, Store, StoreError, Write, take_rows};
+use crate::store::{IndexRow, Store, StoreError, Write, is_corruption, take_rows};
 use crate::syncer::Syncer;
 use crate::unreadable::Unreadable;
 use crate::writer::{Job, Writer};
@@ -493,7 +493,7 @@ impl Store for RocksStore {
             if self.health.note_damage(&what) {
                 self.send(Job::FlushDirect);
             }
-            match error.starts_with("Corruption") {
+            match is_corruption(&error) {
                 true => damaged("a batch", what),
                 false => StoreError::Io(what.into()),
             }

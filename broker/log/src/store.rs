@@ -35,6 +35,22 @@ pub enum StoreError {
     Closed,
 }
 
+impl StoreError {
+    /// Whether stored data is damaged, so that a retry cannot succeed.
+    pub fn is_corruption(&self) -> bool {
+        match self {
+            StoreError::Damaged { .. } => true,
+            StoreError::Io(text) => is_corruption(text),
+            _ => false,
+        }
+    }
+}
+
+/// RocksDB's C API returns a status as text only.
+pub(crate) fn is_corruption(status: &str) -> bool {
+    status.starts_with("Corruption")
+}
+
 impl From<StoreError> for std::io::Error {
     fn from(error: StoreError) -> std::io::Error {
         std::io::Error::other(error)

@@ -39,12 +39,7 @@ impl PassError {
         match self {
             PassError::Batch(..) => true,
             PassError::Read(_, error) | PassError::Write(error) | PassError::Look(error) => {
-                match error {
-                    StoreError::Damaged { .. } => true,
-                    // As RocksDB says it.
-                    StoreError::Io(text) => text.starts_with("Corruption"),
-                    _ => false,
-                }
+                error.is_corruption()
             }
             PassError::Panic => false,
         }
