@@ -305,11 +305,9 @@ impl Group {
 
     /// Writes a checkpoint now.
     pub async fn checkpoint(&self) {
-        // It would overwrite the snapshot's checkpoint with an older one.
-        if self.log.installing.borrow().is_some() {
-            return;
-        }
-        if let Err(error) = self.log.checkpoint().stored().await {
+        if let Some(mut checkpoint) = self.log.checkpoint_unless_installing()
+            && let Err(error) = checkpoint.stored().await
+        {
             tracing::error!(%error, group = %self.id, "failed to write a Raft checkpoint");
         }
     }

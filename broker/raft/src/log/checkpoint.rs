@@ -20,6 +20,14 @@ impl GroupLog {
         lock(&self.stored_checkpoint).clone()
     }
 
+    /// For callers other than the state machine's task, which installs snapshots itself. A checkpoint of the old state
+    /// would overwrite the snapshot's.
+    pub(crate) fn checkpoint_unless_installing(&self) -> Option<PendingCheckpoint> {
+        // The borrow delays an installation until this checkpoint is submitted.
+        let installing = self.installing.borrow();
+        installing.is_none().then(|| self.checkpoint())
+    }
+
     /// Brings the checkpoint on disk to what is applied now.
     pub(crate) fn checkpoint(&self) -> PendingCheckpoint {
         // Submitted under the lock: each checkpoint holds only changes, so they must be written in order.

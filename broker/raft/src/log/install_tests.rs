@@ -153,6 +153,29 @@ async fn an_uncommitted_tail_stays_until_the_snapshot_is_installed() {
     assert_eq!(log.partition(P).tail_end(), 22);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_checkpoint_overwrites_that_of_a_snapshot() {
+    let (leader_store, leader) = leader(10, 3);
+    let store = Arc::new(MemoryStore::default());
+    let log = open(&store);
+    log.apply(&append(&log, 3, 0, 2, b'L'));
+    stage(&log, &[(P, 0)]);
+    stage_from(&log, &leader_store, 2, 20, false);
+    // Keeps the installation from planning its write until the checkpoint has been tried.
+    let mut install = Box::pin(log.install(Arc::new(leader.image().0)));
+    {
+        let _staging = lock(&log.staging);
+        assert!(futures_util::FutureExt::now_or_never(&mut install).is_none());
+        assert!(log.checkpoint_unless_installing().is_none());
+    }
+    install.await.expect("installed");
+    let checkpoint = log.checkpoint_unless_installing();
+    let stored = checkpoint.expect("a checkpoint").stored().await.unwrap();
+    assert_eq!(stored.applied, Some(log_id(3, 9)));
+    drop(log);
+    assert_eq!(open(&store).partition(P).bounds().high_watermark, 20);
+}
+
 #[tokio::test]
 async fn entries_that_come_meanwhile_take_the_place_of_what_was_staged() {
     let (leader_store, _) = leader(10, 3);
