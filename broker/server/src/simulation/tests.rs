@@ -401,7 +401,8 @@ fn run_seeds(name: &str) -> (u64, Counts) {
 
 #[test]
 fn a_seed_is_one_history() {
-    for seed in [4, 5] {
+    let seeds = child::number("OTTLA_SIM_SEEDS").unwrap_or(SEEDS);
+    for seed in [4, 5].into_iter().take(seeds.div_ceil(2) as usize) {
         let [one, other] = [(); 2].map(|()| apart(seed, "whole"));
         let lines = one.whole.lines().zip(other.whole.lines());
         for (line, (a, b)) in lines.enumerate() {
