@@ -6,8 +6,9 @@ use ottla_sql::plan::Step;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::{Cluster, Fault, Marks, Topic, Topics};
+use super::cluster::Cluster;
 use crate::sql::keys::Config;
+use crate::sql::topics::{Topic, Topics};
 
 pub struct Setup {
     pub config: Config,
@@ -29,18 +30,6 @@ pub(super) fn hash(description: &serde_json::Value) -> u64 {
 }
 
 impl Setup {
-    /// See [`Cluster::committed`] for `stable`.
-    pub fn marks(&self, stable: bool) -> Result<Marks, Fault> {
-        let input = &self.topics.input;
-        Marks::fetch(
-            &*self.cluster,
-            &self.group,
-            &input.name,
-            input.partitions,
-            stable,
-        )
-    }
-
     pub(super) fn repartitions(&self) -> bool {
         self.topics.repartition.is_some()
     }
@@ -143,6 +132,12 @@ impl Setup {
             self.topics.changelog.as_ref().map(|topic| &topic.id),
             repartition_id.map(|id| [id, &plan.row_id]),
         ]))
+    }
+
+    /// Identifies the inputs of a flow and their order.
+    pub(super) fn shape(&self) -> Option<u64> {
+        let is_flow = self.config.rule.program().is_flow();
+        is_flow.then(|| hash(&self.config.input.as_str().into()))
     }
 
     /// Identifies the expressions that decide which state gets an event.

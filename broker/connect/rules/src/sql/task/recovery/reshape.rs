@@ -3,27 +3,11 @@
 //! The indexes then stand for other partitions, and the marks of a removed input are no longer read. Only event time
 //! carries over: the new statement writes all rows after the lowest watermark of the old one.
 
-use super::checkpoint::{Checkpoint, Epoch};
-use super::cluster::{ASK_WAIT, At};
-use super::marks::Mark;
 use super::replay::Log;
-use super::setup::hash;
-use super::{Fault, Marks, Setup};
-
-impl Setup {
-    /// Identifies the inputs of a flow and their order.
-    pub(super) fn shape(&self) -> Option<u64> {
-        let is_flow = self.config.rule.program().is_flow();
-        is_flow.then(|| hash(&self.config.input.as_str().into()))
-    }
-}
-
-impl Mark {
-    /// Whether it was written before such an edit.
-    pub(super) fn has_other_shape(&self, setup: &Setup) -> bool {
-        self.report.and_then(|report| report.shape) != setup.shape()
-    }
-}
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::{ASK_WAIT, At};
+use crate::sql::task::formats::marks::Marks;
+use crate::sql::task::setup::Setup;
 
 /// That watermark, from the edit until the new state is loaded.
 pub fn floor(setup: &Setup, marks: &Marks) -> Option<i64> {
@@ -44,14 +28,6 @@ pub fn floor(setup: &Setup, marks: &Marks) -> Option<i64> {
         .filter(|mark| mark.partitions > 0 || mark.floor != i64::MIN);
     let floor = of_job.or(own.map(|mark| mark.floor).min());
     Some(floor.unwrap_or(i64::MIN))
-}
-
-impl Checkpoint {
-    /// Forgets what refers to the old indexes.
-    pub(super) fn reshape(&mut self, epoch: Epoch) {
-        (self.is_reshaping, self.repartition_epoch) = (true, epoch.number);
-        self.unprocessed.clear();
-    }
 }
 
 impl Log<'_> {

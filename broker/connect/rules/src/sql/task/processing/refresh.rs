@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use ottla_connect::data::RawRecord;
 
-use super::cluster::Scan;
 use super::partition::Partitions;
 use super::process::Processor;
-use super::{Fault, Setup};
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::Scan;
+use crate::sql::task::setup::Setup;
 
 const STEP_RECORDS: usize = 10_000;
 

@@ -4,13 +4,15 @@ use std::rc::Rc;
 
 use ottla_connect_sdk::base::job::Counts;
 
-use super::chain::Reports;
-use super::cluster::{At, END_WAIT};
-use super::marks::{Marks, Report};
 use super::partition::Partition;
 use super::process::Halt;
 use super::receive::check_epoch;
-use super::{Fault, Setup, Task, seconds};
+use super::{Task, seconds, upstream};
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::{At, END_WAIT};
+use crate::sql::task::formats::marks::{Marks, Report};
+use crate::sql::task::setup::Setup;
+use crate::sql::task::time::chain::Reports;
 
 const CHECK_MS: i64 = 1_000;
 /// The interval while a backlog is read, in which partitions wait for each other.
@@ -151,8 +153,9 @@ impl Task {
         let senders = self
             .partitions
             .values()
-            .flat_map(|partition| partition.progress.clock.senders.names());
-        Rc::make_mut(&mut self.upstream_rules).refresh(cluster, senders);
+            .flat_map(|partition| partition.progress.time.clock.senders.names());
+        let ask = |name: &str| upstream::ask(cluster, name);
+        Rc::make_mut(&mut self.upstream_rules).refresh(cluster.now(), senders, ask);
         let now = cluster.now();
         let ends = cluster.offsets(&input.name, &self.indexes(), At::End, END_WAIT);
         self.checked_at = cluster.now();
@@ -163,7 +166,7 @@ impl Task {
             let Some(&end) = ends.get(&partition.index) else {
                 continue;
             };
-            let (next, activity) = (partition.progress.next, &mut partition.activity);
+            let (next, activity) = (partition.progress.position.next(), &mut partition.activity);
             counts.lag += u64::try_from(end - next).unwrap_or(0);
             partition.queue.end = partition.queue.end.max(end);
             if now - activity.listed_at > self.commit_ms + OUTAGE_MS {
@@ -174,7 +177,7 @@ impl Task {
                 continue;
             }
             let (clock, latest) = (
-                &mut partition.progress.clock,
+                &mut partition.progress.time.clock,
                 (end, self.upstream_rules.clone()),
             );
             if next >= end {
@@ -250,22 +253,20 @@ impl Task {
 /// Moves a partition that has no records to do so.
 fn advance(setup: &Setup, partition: &mut Partition, all: Peers, now: i64) {
     let (rule, settings) = (&setup.config.rule, setup.config.rule.settings());
-    let is_unused = partition.progress.newest == i64::MIN && !partition.queue.is_behind();
+    let is_unused = partition.progress.position.newest().is_none() && !partition.queue.is_behind();
     let has_pending_output = partition.state.has_pending_output();
     let (activity, progress) = (&partition.activity, &mut partition.progress);
     if !setup.repartitions() && (activity.is_quiet || is_unused) && !has_pending_output {
         // Its own watermark stays, because a higher one would only make records late.
-        progress.completed = progress
-            .completed
-            .max(all.newest.saturating_sub(settings.lateness_ms));
+        progress
+            .written
+            .complete(all.newest.saturating_sub(settings.lateness_ms));
     }
-    if progress.future_horizon.saturating_add(settings.lateness_ms) <= now {
-        progress.horizon = progress.horizon.max(progress.future_horizon);
-    }
+    progress.time.reach_future(settings.lateness_ms, now);
     if !activity.is_quiet {
         return;
     }
-    let clock = &mut progress.clock;
+    let (own_horizon, clock) = (progress.time.horizon(), &mut progress.time.clock);
     // Only output that waits is worth the risk that the last time is wrong.
     if rule.waits_for_watermark() {
         clock.confirm();
@@ -275,15 +276,15 @@ fn advance(setup: &Setup, partition: &mut Partition, all: Peers, now: i64) {
     }
     let (newest, horizon) = match setup.repartitions() {
         true => (all.newest, all.horizon),
-        false => (i64::MIN, progress.horizon),
+        false => (i64::MIN, own_horizon),
     };
     clock.follow(newest);
     if rule.waits_for_watermark() {
         clock.idle(rule, horizon, now - activity.changed_at, now);
         // All records so far were dated in the future, and that time has come.
         let goal = horizon.saturating_add(settings.lateness_ms);
-        if !clock.has_records() && progress.horizon != i64::MIN && goal <= now {
-            clock.follow(progress.horizon.saturating_add(settings.lateness_ms));
+        if !clock.has_records() && own_horizon != i64::MIN && goal <= now {
+            clock.follow(own_horizon.saturating_add(settings.lateness_ms));
         }
     }
 }

@@ -1,18 +1,22 @@
 //! The records of the repartition topic. One record carries many events, followed by the progress of their partitions.
 //! `docs/internals/decisions/0039-sql-connector-recovery.md` has both formats.
 
+use std::fmt::Display;
+
 use bytes::{Buf, BufMut, Bytes};
 use ottla_connect::data::{RawHeader, RawRecord};
+use ottla_sql::engine::Event;
 use ottla_sql::value::DataError;
 use ottla_sql::value::binary::{
     corrupt, put_bytes, put_signed, put_unsigned, take_byte, take_bytes, take_signed, take_unsigned,
 };
 
 use super::checkpoint::Epoch;
+use crate::sql::fault::Fault;
 
 /// How far some input partitions have come, as the least values among them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct Advance {
     pub watermark: i64,
     /// The event time at which their backlog is being read, or `i64::MAX` without one.
     pub frontier: i64,
@@ -48,11 +52,33 @@ impl Item<'_> {
 pub struct Batch<'a> {
     pub epoch: Epoch,
     pub upstreams: Vec<i32>,
-    pub progress: Progress,
+    pub progress: Advance,
     /// Only format 1 has these two. It marks no event as replayed.
     pub horizon: i64,
     pub replay_until: i64,
     pub items: Vec<Item<'a>>,
+}
+
+pub fn damaged(record: &RawRecord, cause: impl Display) -> Fault {
+    Fault::permanent(format!(
+        "the record at offset {} of {}-{} cannot be read: {cause}. Stop the connector and delete that topic",
+        record.offset, record.topic, record.partition
+    ))
+}
+
+pub fn read(record: &RawRecord) -> Result<Batch<'_>, Fault> {
+    decode(record.value.as_deref().unwrap_or_default()).map_err(|cause| damaged(record, cause))
+}
+
+/// The input partition and offset of each event that was sent for the first time.
+pub fn new_events(batch: &Batch<'_>) -> impl Iterator<Item = (i32, i64)> {
+    batch.items.iter().filter_map(|item| {
+        let Item::Event(bytes) = item else {
+            return None;
+        };
+        let origin = Event::decode_any(bytes).ok()?.origin();
+        (origin.offset >= batch.replay_until).then_some((origin.partition, origin.offset))
+    })
 }
 
 fn begin(version: u8, epoch: Epoch, more: usize) -> Vec<u8> {
@@ -65,7 +91,7 @@ fn begin(version: u8, epoch: Epoch, more: usize) -> Vec<u8> {
 }
 
 /// A record of format 2 with encoded items.
-pub fn encode(epoch: Epoch, upstreams: &[i32], progress: Progress, items: &[u8]) -> Vec<u8> {
+pub fn encode(epoch: Epoch, upstreams: &[i32], progress: Advance, items: &[u8]) -> Vec<u8> {
     let mut record = begin(2, epoch, items.len() + 2 * upstreams.len());
     put_signed(&mut record, progress.watermark);
     put_signed(&mut record, progress.frontier);
@@ -98,7 +124,7 @@ fn take<'a>(input: &mut &'a [u8], length: usize) -> Result<&'a [u8], DataError> 
         .ok_or_else(|| corrupt("it is truncated"))
 }
 
-pub fn decode(mut record: &[u8]) -> Result<Batch<'_>, DataError> {
+fn decode(mut record: &[u8]) -> Result<Batch<'_>, DataError> {
     let input = &mut record;
     let version = take_byte(input)?;
     if !(1..=2).contains(&version) {
@@ -114,7 +140,7 @@ pub fn decode(mut record: &[u8]) -> Result<Batch<'_>, DataError> {
             layout: epoch.get_u64(),
         },
         upstreams: Vec::new(),
-        progress: Progress {
+        progress: Advance {
             watermark: i64::MIN,
             frontier: i64::MAX,
             is_loading: false,
@@ -134,7 +160,7 @@ pub fn decode(mut record: &[u8]) -> Result<Batch<'_>, DataError> {
         }
         return Ok(batch);
     }
-    batch.progress = Progress {
+    batch.progress = Advance {
         watermark: take_signed(input)?,
         frontier: take_signed(input)?,
         is_loading: take_byte(input)? != 0,
@@ -191,12 +217,22 @@ pub fn decode_original(mut input: &[u8], record: &mut RawRecord) -> Result<(), D
 
 #[cfg(test)]
 mod tests {
-    use super::super::rejects::placeholder;
+    use ottla_connect::data::TimestampType;
+
     use super::*;
 
     #[test]
     fn truncated_and_mutated_records_are_read_without_a_panic() {
-        let empty = placeholder("payments", Default::default(), "");
+        let empty = RawRecord {
+            topic: "payments".into(),
+            partition: 0,
+            offset: 0,
+            timestamp: Some(0),
+            timestamp_type: TimestampType::CreateTime,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+        };
         let mut input = empty.clone();
         (input.key, input.value) = (Some(Bytes::new()), Some("v".into()));
         input.headers.push(RawHeader {
@@ -217,7 +253,7 @@ mod tests {
             number: 1,
             layout: 2,
         };
-        let progress = Progress {
+        let progress = Advance {
             watermark: -4,
             frontier: i64::MAX,
             is_loading: false,

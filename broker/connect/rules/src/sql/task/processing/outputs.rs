@@ -4,27 +4,12 @@
 use std::collections::BTreeSet;
 
 use ottla_connect::time::iso_timestamp;
-use serde::{Deserialize, Serialize};
 
-use super::recovery::SKIPPED_EPOCHS;
-use super::setup::hash;
-use super::{Setup, Task};
+use super::Task;
+use crate::sql::task::formats::epochs::{Output, SKIPPED_EPOCHS};
+use crate::sql::task::setup::{Setup, hash};
 
 const CHECK_MS: i64 = 5_000;
-
-/// A summary of a topic's leader epochs that fits into an offset's metadata.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Output {
-    /// A hash of the topic id.
-    topic: u32,
-    partitions: usize,
-    skips: i64,
-    /// When `skips` last rose, or 0.
-    at: i64,
-}
-
-/// In the order of [`topics`].
-pub type Outputs = [Option<Output>; 4];
 
 /// Each slot's topics, and what is missing if they lose records. The topics of all INSERTs count as one.
 fn topics(setup: &Setup) -> impl Iterator<Item = (usize, &[String], &str)> {

@@ -3,11 +3,11 @@
 use ottla_connect_sdk::clients::mark;
 use serde::{Deserialize, Serialize};
 
-use super::Fault;
 use super::checkpoint::{Epoch, Tally};
-use super::cluster::Cluster;
-use super::outputs::Outputs;
-use super::recovery::{Anchors, Recovery};
+use super::epochs::{Anchors, Outputs, Recovery};
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::Cluster;
+use crate::sql::task::setup::Setup;
 
 /// `sql1:PARTITIONS:STAMP:FLOOR:REPARTITIONS:REPORT`. Tools that set offsets drop it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub struct Report {
     pub recovery: Option<Recovery>,
     #[serde(default)]
     pub outputs: Outputs,
-    /// See [`super::Setup::shape`].
+    /// See [`Setup::shape`].
     pub shape: Option<u64>,
     pub job_floor: Option<i64>,
     #[serde(default)]
@@ -77,6 +77,11 @@ impl Mark {
         })
     }
 
+    /// Whether it was written before an edit changed a flow's inputs, or made a flow of another rule or the reverse.
+    pub fn has_other_shape(&self, setup: &Setup) -> bool {
+        self.report.and_then(|report| report.shape) != setup.shape()
+    }
+
     /// Whether the partition keeps the state of its own records.
     pub fn is_direct(&self) -> bool {
         self.partitions > 0 && !self.repartitions
@@ -88,6 +93,20 @@ pub struct Marks {
     all: Vec<(i64, Option<Mark>)>,
     /// Whether the rule began before alert ids included the topic id.
     pub has_unscoped_ids: bool,
+}
+
+impl Setup {
+    /// See [`Cluster::committed`] for `stable`.
+    pub fn marks(&self, stable: bool) -> Result<Marks, Fault> {
+        let input = &self.topics.input;
+        Marks::fetch(
+            &*self.cluster,
+            &self.group,
+            &input.name,
+            input.partitions,
+            stable,
+        )
+    }
 }
 
 impl Marks {

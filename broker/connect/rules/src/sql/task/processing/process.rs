@@ -7,12 +7,14 @@ use ottla_sql::engine::{Event, Format, Lookups, Origin, Output, Timing};
 use ottla_sql::plan::{Plan, Stage, WindowKind};
 use ottla_sql::value::DataError;
 
-use super::clock::is_plausible;
-use super::cluster::{Outgoing, Sink};
 use super::outbox::Outbox;
 use super::partition::Partition;
-use super::{Fault, Setup, chain};
 use crate::sql::decode::{RecordDecoder, Rejection};
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::{Outgoing, Sink};
+use crate::sql::task::progress::unless_max;
+use crate::sql::task::setup::Setup;
+use crate::sql::task::time::chain;
 
 /// How far a producer's clock may be ahead of the worker's.
 const MAX_SKEW_MS: i64 = 5000;
@@ -49,7 +51,7 @@ pub struct Processor<'a> {
     pub counts: &'a mut Counts,
     pub sink: &'a mut dyn Sink,
     pub outbox: &'a mut Option<Outbox>,
-    /// See [`super::marks::Marks::closed`].
+    /// See [`Marks::closed`](crate::sql::task::formats::marks::Marks::closed).
     pub closed: &'a [i64],
     /// The time before which all partitions of the job have written their rows.
     pub completed: i64,
@@ -164,11 +166,16 @@ impl Processor<'_> {
             }
         }
         let timestamp = record.timestamp.unwrap_or(self.now);
-        let upstream = progress.clock.senders.observe(record, self.now);
-        if time.is_some_and(|time| progress.clock.observe(time, timestamp, upstream, self.now)) {
+        let upstream = progress.time.clock.senders.observe(record, self.now);
+        if time.is_some_and(|time| {
+            progress
+                .time
+                .clock
+                .observe(time, timestamp, upstream, self.now)
+        }) {
             partition.activity.wake(record.offset, self.now);
         }
-        progress.newest = progress.newest.max(timestamp);
+        progress.position.observe(timestamp);
         partition.move_to(record.offset + 1);
         Ok(true)
     }
@@ -214,19 +221,19 @@ impl Processor<'_> {
     ) -> Result<Result<bool, DataError>, Fault> {
         let (config, time, watermark) = (&self.setup.config, event.time(), partition.watermark());
         let (rule, progress) = (&config.rule, &mut partition.progress);
-        if progress.lead == i64::MIN && rule.is_stateful() && LIKE_SECONDS.contains(&time) {
+        if progress.time.lead().is_none() && rule.is_stateful() && LIKE_SECONDS.contains(&time) {
             tracing::warn!(
                 "{}: event times are in early 1970. If they are seconds, set sql.time.unit=seconds",
                 self.setup.handler.connector
             );
         }
         if rule.waits_for_watermark() {
-            progress.extend_horizon(rule, &event, self.now);
+            progress.time.extend_horizon(rule, &event, self.now);
         }
         let timestamp = record.timestamp.unwrap_or(self.now);
-        progress.lead = progress
-            .lead
-            .max(self.time_or_now(time).saturating_sub(timestamp));
+        progress
+            .time
+            .observe_lead(self.time_or_now(time).saturating_sub(timestamp));
         let (is_replayed, closed) = (progress.is_replaying(), self.closed(event.origin()));
         let Some(outbox) = self.outbox else {
             if time < watermark {
@@ -239,12 +246,14 @@ impl Processor<'_> {
             return Ok(Ok(false));
         }
         // No state is ahead of this partition, except when the partition was added.
-        let mut safe_from = watermark.max(progress.added_at).max(closed);
+        let mut safe_from = watermark
+            .max(closed)
+            .max(progress.handover.added_at.unwrap_or(i64::MIN));
         if is_replayed {
             // The watermark was higher on the first reading, if the partition was at its end.
             safe_from = safe_from.max(timestamp.saturating_sub(rule.settings().lateness_ms));
         } else {
-            safe_from = safe_from.max(progress.highest_floor);
+            safe_from = safe_from.max(progress.handover.highest_floor);
         }
         let may_be_late = time < safe_from && config.late_topic.is_some();
         outbox.push(self.sink, partition, &event, may_be_late.then_some(record))?;
@@ -270,26 +279,17 @@ impl Processor<'_> {
         let (time, closed) = (event.time(), self.closed(event.origin()));
         // An edit to `in-order` makes a queued row wait for the watermark.
         if self.outbox.is_some() && !rule.has_windows() && rule.format() > Format::V1 {
-            progress.extend_horizon(rule, &event, self.now);
+            progress.time.extend_horizon(rule, &event, self.now);
         }
-        if rule.has_windows() && time < progress.history_end {
-            if !is_replayed {
-                // A delayed feed continues windows that the wall clock has passed, but not those that its history has.
-                let passed = progress
-                    .history_newest
-                    .saturating_sub(rule.settings().lateness_ms);
-                progress.history_end = progress.history_end.min(time.max(passed));
-                if rule.completion(time).0 <= progress.history_end {
-                    return Ok(false);
-                }
-            } else if is_plausible(time, event.origin().timestamp, self.now) {
-                progress.history_newest = progress.history_newest.max(time);
-            }
+        if rule.has_windows() && !progress.written.admits(rule, &event, is_replayed, self.now) {
+            return Ok(false);
         }
         // A state that was rebuilt or moved does not know yet which results are final.
-        let written = progress.emitted.max(closed);
+        let written = progress.written.emitted().max(closed);
         let mut is_late = false;
-        if !is_replayed && (partition.state.watermark() < written || !progress.loading.is_empty()) {
+        if !is_replayed
+            && (partition.state.watermark() < written || progress.repartition.loading().is_some())
+        {
             let grace = if rule.waits_for_watermark() {
                 0
             } else {
@@ -302,17 +302,11 @@ impl Processor<'_> {
             return Ok(false);
         }
         let timing = match self.outbox {
-            _ if is_replayed
-                && (progress.knows_rows || time < progress.answer_from.max(closed)) =>
-            {
-                Timing::Replayed
-            }
+            _ if is_replayed && progress.rebuild.is_history(time, closed) => Timing::Replayed,
             Some(_) => Timing::Queued,
             None => Timing::Now,
         };
-        partition
-            .state
-            .set_written(progress.emitted.max(progress.history_end));
+        partition.state.set_written(progress.written.suppressed());
         let is_on_time = (partition.state).offer(event, timing, self.lookups, &mut self.outputs)?;
         Ok(is_on_time && !is_late)
     }
@@ -326,33 +320,35 @@ impl Processor<'_> {
         }
         let (state, progress) = (&mut partition.state, &mut partition.progress);
         let is_loading = match self.outbox {
-            Some(_) => !progress.loading.is_empty(),
+            Some(_) => progress.repartition.loading().is_some(),
             None => progress.is_replaying(),
         };
-        let is_moving = self.outbox.is_some() && progress.epoch.moves_state();
+        let is_moving = self.outbox.is_some() && progress.rebuild.epoch().moves_state();
         state.set_replaying(is_loading && !is_moving);
         if !is_loading {
-            (progress.answer_from, progress.knows_rows) = (i64::MAX, true);
-            progress.is_reshaping = false;
+            progress.rebuild.finish();
         }
         let waiting = state.waiting();
-        state.set_written(progress.emitted.max(progress.history_end));
+        state.set_written(progress.written.suppressed());
         let failures = state.settle(self.lookups, &mut self.outputs);
         if let Some(cause) = state.outage() {
             return Err(Fault::Retry(cause.to_owned()));
         }
         partition.is_dirty |= state.waiting() != waiting || !failures.is_empty();
         if !self.setup.config.rule.has_windows()
-            || state.watermark() > progress.emitted.max(progress.history_end)
+            || state.watermark() > progress.written.suppressed()
         {
             for failure in failures {
                 self.reject_derived(&mut progress.skipped, failure.origin, failure.error)?;
             }
         }
-        let watermark = Some(state.watermark()).filter(|at| !is_loading && *at >= progress.emitted);
+        let watermark =
+            Some(state.watermark()).filter(|at| !is_loading && *at >= progress.written.emitted());
         let memory_ms = self.setup.config.rule.session_memory_ms();
-        progress.observe_sessions(state.sessions_since(), watermark, memory_ms);
-        progress.completed = progress.completed.max(state.completed());
+        progress
+            .sessions
+            .observe(unless_max(state.sessions_since()), watermark, memory_ms);
+        progress.written.complete(state.completed());
         self.emit(partition)
     }
 
@@ -363,10 +359,7 @@ impl Processor<'_> {
         }
         let config = &self.setup.config;
         let delay = closing_delay(config.rule.plan());
-        let written = partition
-            .progress
-            .emitted
-            .max(partition.progress.history_end);
+        let written = partition.progress.written.suppressed();
         for output in std::mem::take(&mut self.outputs) {
             if output.window.is_some()
                 && output.time.saturating_add(delay) <= written.max(self.closed(output.origin))

@@ -3,35 +3,16 @@
 //! All offsets of a group are in one partition, so they are consistent with each other after any loss. The state is fitted
 //! to them, and they are fitted to the logs.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
-use ottla_connect::time::iso_timestamp;
-use serde::{Deserialize, Serialize};
-
-use super::cluster::{EpochEnd, Source, bounds};
-use super::partition::Partitions;
-use super::setup::hash;
-use super::{Fault, Marks, Setup, Topic};
-
-/// Ottla skips at least 1,024 leader epochs when it recovers or moves a partition. It counts from the backup, and a task
-/// may have seen later elections.
-pub const SKIPPED_EPOCHS: i32 = 1 << 9;
-
-pub fn has_skipped_epochs(before: i32, now: i32) -> bool {
-    now.saturating_sub(before) >= SKIPPED_EPOCHS
-}
-
-/// A position in a log. The log was truncated if the leader epoch ends before the offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Anchor {
-    /// A hash of the topic id.
-    topic: u32,
-    epoch: i32,
-    offset: i64,
-}
-
-/// For the input, repartition and changelog topics. Stamps stand in for an offset in the changelog.
-pub type Anchors = [Option<Anchor>; 3];
+use super::draft::Recovered;
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::{EpochEnd, Source, bounds};
+use crate::sql::task::formats::epochs::{Anchor, has_skipped_epochs};
+use crate::sql::task::formats::marks::Marks;
+use crate::sql::task::progress::Progress;
+use crate::sql::task::setup::{Setup, hash};
+use crate::sql::topics::Topic;
 
 fn topics(setup: &Setup) -> impl Iterator<Item = (usize, &Topic)> {
     let topics = &setup.topics;
@@ -55,7 +36,7 @@ pub struct Finding {
     pub is_recovered_or_moved: bool,
 }
 
-/// The findings for each partition, in the order of [`Anchors`].
+/// The findings for each partition, in the order of the anchors.
 pub fn examine(
     setup: &Setup,
     indexes: &[i32],
@@ -102,20 +83,22 @@ pub fn examine(
 pub fn advance(
     setup: &Setup,
     source: &dyn Source,
-    partitions: &mut Partitions,
+    mut partitions: BTreeMap<i32, &mut Progress>,
 ) -> Result<(), Fault> {
     for (slot, Topic { name, .. }) in topics(setup).filter(|(slot, _)| *slot < 2) {
         let outdated = source
             .leader_epochs(name)
             .into_iter()
             .filter_map(|(index, read)| {
-                let anchor = partitions.get(&index)?.progress.anchors[slot]?;
+                let anchor = partitions.get(&index)?.anchors[slot]?;
                 (read > anchor.epoch).then_some((index, Some(anchor.epoch)))
             });
         let ends = setup.cluster.epoch_ends(name, &Vec::from_iter(outdated))?;
-        for (index, partition) in partitions.iter_mut() {
-            let progress = &mut partition.progress;
-            let offset = [progress.committed(), progress.repartition_next.unwrap_or(0)][slot];
+        for (index, progress) in &mut partitions {
+            let offset = [
+                progress.position.committed(),
+                progress.repartition.next().unwrap_or(0),
+            ][slot];
             let Some(anchor) = &mut progress.anchors[slot] else {
                 continue;
             };
@@ -137,7 +120,7 @@ pub fn advance(
 pub fn find_repartition_offsets(
     setup: &Setup,
     topic: &str,
-    partitions: &mut Partitions,
+    partitions: &mut BTreeMap<i32, Recovered>,
     is_recovering: bool,
 ) -> Result<(), Fault> {
     let committed = setup
@@ -147,83 +130,26 @@ pub fn find_repartition_offsets(
     let ranges = bounds(&*setup.cluster, topic, &indexes)?;
     for (partition, (index, (low, high))) in partitions.values_mut().zip(ranges) {
         let progress = &mut partition.progress;
-        if progress.repartition_next.is_none()
+        if progress.repartition.next().is_none()
             && let Some((offset @ 0.., metadata)) = committed.get(index as usize)
         {
-            progress.repartition_next = Some(*offset);
-            progress.unprocessed = serde_json::from_str(metadata).unwrap_or_default();
+            progress.repartition.resume(*offset, metadata);
         }
-        let next = *progress.repartition_next.get_or_insert(low);
+        let mut next = progress.repartition.next().unwrap_or(low);
         if is_recovering
             && progress
                 .recovery
                 .is_some_and(|recovery| recovery.loss.rebuilds())
         {
             // Records below the start were processed in commits that are lost.
-            progress.repartition_next = Some(next.min(high).max(low));
+            next = next.min(high).max(low);
         } else if !(low..=high).contains(&next) {
             return Err(Fault::permanent(format!(
                 "the connector needs offset {next} of {topic}-{index}, which has offsets {low} to {high}. Delete that \
                  topic and restart the connector to rebuild the state; the alerts of the missing records are lost"
             )));
         }
+        progress.repartition.seek(next);
     }
     Ok(())
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Loss {
-    /// From this offset on.
-    Input(i64),
-    Repartition(i64),
-    /// The changelog and the offsets end at different commits.
-    Commits,
-    /// An internal topic has skipped leader epochs. Says whether the state is rebuilt.
-    Possible(bool),
-}
-
-impl Loss {
-    pub fn rebuilds(self) -> bool {
-        self != Loss::Possible(false)
-    }
-}
-
-/// The last loss that a partition has found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recovery {
-    pub at: i64,
-    pub loss: Loss,
-    /// The number of the state's epoch after it.
-    pub epoch: u64,
-}
-
-impl Recovery {
-    pub fn describe(&self, setup: &Setup, index: i32) -> String {
-        let name = setup.name(index);
-        let what = match self.loss {
-            Loss::Input(offset) => {
-                format!("{name} was truncated, so the rule went back to offset {offset}")
-            }
-            Loss::Repartition(offset) => {
-                format!(
-                    "partition {index} of the repartition topic was truncated at offset {offset}"
-                )
-            }
-            Loss::Commits => {
-                format!("the changelog or the offsets of {name} lost their latest commits")
-            }
-            Loss::Possible(_) => {
-                format!("partition {index} of an internal topic was recovered or moved")
-            }
-        };
-        let state = match self.loss {
-            _ if !setup.config.rule.is_stateful() => "",
-            Loss::Possible(false) => {
-                ". The state was kept, which is right after a move. After a recovery it can lack events or count them \
-                 twice: set the rule's offsets back"
-            }
-            _ => ". The state was rebuilt from the input",
-        };
-        format!("{what} (found at {}){state}", iso_timestamp(self.at))
-    }
 }

@@ -8,14 +8,15 @@ use ottla_connect_sdk::base::{record_errors, secrets};
 use ottla_sql::engine::Origin;
 use ottla_sql::value::DataError;
 
-use super::checkpoint::Tally;
-use super::cluster::Outgoing;
 use super::process::{Halt, Processor};
-use super::{Fault, Setup};
 use crate::sql::decode::Rejection;
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::Outgoing;
+use crate::sql::task::formats::checkpoint::Tally;
+use crate::sql::task::setup::Setup;
 
 /// Stands for an input record that is not at hand.
-pub fn placeholder(topic: &str, origin: Origin, error: &str) -> RawRecord {
+fn placeholder(topic: &str, origin: Origin, error: &str) -> RawRecord {
     let Origin {
         partition,
         offset,

@@ -1,12 +1,14 @@
 //! What a task needs from the brokers and the clock. The model test supplies them from memory.
 
+pub mod merged;
+
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use ottla_connect::data::{RawHeader, RawRecord};
 use ottla_connect_sdk::base::job::ROUND;
 
-use super::Fault;
+use crate::sql::fault::Fault;
 
 /// The longest wait for an answer that the task cannot do without.
 pub const ASK_WAIT: Duration = Duration::from_secs(10);

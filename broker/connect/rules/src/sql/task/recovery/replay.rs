@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use ottla_connect::time::iso_timestamp;
 use ottla_sql::engine::Rule;
 
-use super::checkpoint::Checkpoint;
-use super::clock::Clock;
-use super::cluster::{ASK_WAIT, At, Scan, bounds};
-use super::partitioners::Partitioners;
-use super::{Fault, Marks, Setup, receive};
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::{ASK_WAIT, At, Scan, bounds};
+use crate::sql::task::formats::marks::Marks;
+use crate::sql::task::formats::repartition;
+use crate::sql::task::progress::{Position, Progress, unless_max};
+use crate::sql::task::setup::Setup;
 use crate::sql::topics::internal_name;
 
 /// ROWS and LAG can read events of any age. A rebuild needs no operator if the input covers this much.
 const ROWS_REQUIRED_MS: i64 = 86_400_000;
 
 /// How far the events that a state reads go back before its watermark.
-fn history_ms(rule: &Rule, floor: i64, sessions_since: i64) -> i64 {
-    let sessions = floor
-        .saturating_sub(sessions_since)
-        .clamp(0, rule.chain_limit_ms());
+fn history_ms(rule: &Rule, floor: i64, sessions_since: Option<i64>) -> i64 {
+    let sessions = sessions_since.map_or(0, |since| floor.saturating_sub(since));
+    let sessions = sessions.clamp(0, rule.chain_limit_ms());
     match rule.program().is_flow() {
         // The first row of a session can come from stages that read earlier events.
         true => rule.history_ms().saturating_add(sessions),
@@ -57,48 +57,52 @@ impl Log<'_> {
     }
 
     /// The first handled offset with a Kafka timestamp from `since` on, and whether earlier such records are deleted.
-    fn find(&self, progress: &Checkpoint, since: i64) -> Result<(i64, bool), Fault> {
+    fn find(&self, position: &Position, since: i64) -> Result<(i64, bool), Fault> {
         let found = (self.setup.cluster).offsets(
             &self.setup.config.input,
             &[self.index],
             At::Time(since),
             ASK_WAIT,
         )?;
-        let start = found.into_values().fold(progress.committed(), i64::min);
-        let start = start.max(progress.first).max(self.low);
-        let is_all_older = progress.newest != i64::MIN && progress.newest < since;
+        let start = found.into_values().fold(position.committed(), i64::min);
+        let start = start.max(position.first()).max(self.low);
+        let is_all_older = position.newest().is_some_and(|newest| newest < since);
         Ok((
             start,
-            start == self.low && self.low > progress.first && !is_all_older,
+            start == self.low && self.low > position.first() && !is_all_older,
         ))
     }
 
     /// Moves the position back to where the history begins that the statement reads at the watermark `floor`.
     pub fn rewind(
         &self,
-        progress: &mut Checkpoint,
+        progress: &mut Progress,
         floor: i64,
         accept_gap: bool,
     ) -> Result<(), Fault> {
-        let (setup, rule, until) = (self.setup, &self.setup.config.rule, progress.committed());
+        let (setup, rule, until) = (
+            self.setup,
+            &self.setup.config.rule,
+            progress.position.committed(),
+        );
         // The lead was measured on the events of the old statement.
-        let is_measured = progress.lead != i64::MIN && progress.content == Some(setup.content());
-        let lead = if is_measured {
-            progress.lead
-        } else {
-            progress.lead.max(0)
+        let lead = match progress.time.lead() {
+            Some(lead) if progress.layout.content == Some(setup.content()) => lead,
+            lead => lead.unwrap_or(0).max(0),
         };
         let since = |millis: i64| floor.saturating_sub(millis).saturating_sub(lead).max(0);
-        let history = history_ms(rule, floor, progress.sessions_since);
-        let (start, has_gap) =
-            self.find(progress, since(history.saturating_add(rule.grace_ms())))?;
+        let history = history_ms(rule, floor, progress.sessions.since());
+        let (start, has_gap) = self.find(
+            &progress.position,
+            since(history.saturating_add(rule.grace_ms())),
+        )?;
         let (group, name) = (&setup.group, self.name());
-        if has_gap && self.find(progress, since(history))?.1 {
+        if has_gap && self.find(&progress.position, since(history))?.1 {
             let required = since(match rule.history_ms() {
                 i64::MAX => rule.plan().history.millis.max(ROWS_REQUIRED_MS),
                 millis => millis,
             });
-            if !accept_gap && self.find(progress, required)?.1 {
+            if !accept_gap && self.find(&progress.position, required)?.1 {
                 return Err(Fault::permanent(format!(
                     "rebuilding the state needs the records of {name} since {}, but those before offset {} are deleted. \
                      Restore the previous statement. Or accept an incomplete history: stop the connector, set its \
@@ -111,21 +115,16 @@ impl Log<'_> {
                 "{group}: the history is incomplete: the records of {name} before offset {} are deleted",
                 self.low
             );
-            progress.incomplete_at = setup.cluster.now();
+            progress.rebuild.incomplete_at = Some(setup.cluster.now());
         }
-        if floor.saturating_sub(progress.sessions_since) > rule.chain_limit_ms()
-            && start > progress.first
+        if let Some(since) = progress.sessions.since()
+            && floor.saturating_sub(since) > rule.chain_limit_ms()
+            && start > progress.position.first()
         {
-            progress.chain_cut_at = Some(setup.cluster.now());
+            progress.rebuild.chain_cut_at = Some(setup.cluster.now());
         }
         tracing::info!("{group}: rebuilding the state from offsets {start} to {until} of {name}");
-        progress.replay_watermark = progress.replay_watermark.max(progress.watermark);
-        (progress.next, progress.replay_until) = (start, until);
-        progress.watermark = progress.replay_watermark;
-        if start < until {
-            (progress.watermark, progress.clock) = (i64::MIN, Clock::default());
-        }
-        progress.partitioners = Partitioners::ALL;
+        progress.replay_from(start);
         Ok(())
     }
 }
@@ -134,7 +133,9 @@ impl Log<'_> {
 pub fn has_history(setup: &Setup, marks: &Marks) -> Result<bool, Fault> {
     let (cluster, input, rule) = (&*setup.cluster, &setup.topics.input, &setup.config.rule);
     let starts = marks.iter().map(|(_, mark)| {
-        let sessions_since = mark.report.map_or(i64::MAX, |report| report.sessions_since);
+        let sessions_since = mark
+            .report
+            .and_then(|report| unless_max(report.sessions_since));
         mark.floor
             .saturating_sub(history_ms(rule, mark.floor, sessions_since))
     });
@@ -164,7 +165,7 @@ pub fn abandoned_events(setup: &Setup) -> Result<BTreeMap<i32, i64>, Fault> {
     let mut scan = Scan::new(cluster, &topic, &ranges.collect())?;
     let mut firsts = BTreeMap::new();
     while let Some(record) = scan.next(cluster)? {
-        for (upstream, offset) in receive::new_events(&receive::decode(&record)?) {
+        for (upstream, offset) in repartition::new_events(&repartition::read(&record)?) {
             let first = firsts.entry(upstream).or_insert(offset);
             *first = offset.min(*first);
         }

@@ -5,11 +5,12 @@ use ottla_connect::data::RawRecord;
 use ottla_sql::engine::{Event, Format};
 use ottla_sql::plan::{Stage, WindowKind};
 
-use super::checkpoint::Epoch;
-use super::cluster::{Outgoing, Sink};
 use super::partition::{Partition, Partitions};
-use super::repartition::{self, Item, Progress};
-use super::{Fault, Setup};
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::{Outgoing, Sink};
+use crate::sql::task::formats::checkpoint::Epoch;
+use crate::sql::task::formats::repartition::{self, Advance, Item};
+use crate::sql::task::setup::Setup;
 
 /// The outbox is sent when it holds this much for one target, or `TOTAL_BYTES` for all.
 const TARGET_BYTES: usize = 128 << 10;
@@ -21,7 +22,7 @@ const EXPIRY_STEP_MS: i64 = 1_000;
 struct Target {
     items: Vec<u8>,
     /// `None` until the target is told of this assignment and its epoch.
-    sent: Option<Progress>,
+    sent: Option<Advance>,
 }
 
 pub struct Outbox {
@@ -123,8 +124,8 @@ impl Outbox {
         let (watermark, progress) = (from.watermark(), &from.progress);
         let numbers = [
             watermark,
-            progress.horizon.max(watermark),
-            progress.replay_until,
+            progress.time.horizon().max(watermark),
+            progress.position.replay_until(),
             offset,
             offset,
         ];
@@ -133,7 +134,7 @@ impl Outbox {
 
     /// Sends each key's part of a partition's state to the partition that now gets its events.
     pub fn move_state(&mut self, sink: &mut dyn Sink, from: &mut Partition) -> Result<(), Fault> {
-        let progress = Progress {
+        let progress = Advance {
             watermark: i64::MIN,
             frontier: i64::MIN,
             is_loading: true,
@@ -151,7 +152,7 @@ impl Outbox {
         self.is_full
     }
 
-    fn is_news(&self, target: &Target, progress: Progress) -> bool {
+    fn is_news(&self, target: &Target, progress: Advance) -> bool {
         let cell = |time: i64| time.saturating_sub(self.offset).div_euclid(self.step);
         target.sent.is_none_or(|sent| {
             cell(progress.watermark) > cell(sent.watermark)
@@ -160,7 +161,7 @@ impl Outbox {
     }
 
     /// Whether a target needs a record, even without events.
-    pub fn has_news(&self, progress: Progress) -> bool {
+    pub fn has_news(&self, progress: Advance) -> bool {
         self.targets
             .iter()
             .any(|target| self.is_news(target, progress))
@@ -171,7 +172,7 @@ impl Outbox {
         &mut self,
         sink: &mut dyn Sink,
         from: &Partitions,
-        progress: Progress,
+        progress: Advance,
         to_all: bool,
     ) -> Result<(), Fault> {
         let upstreams = Vec::from_iter(from.keys().copied());

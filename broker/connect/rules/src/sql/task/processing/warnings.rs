@@ -6,10 +6,12 @@ use ottla_connect_sdk::base::problems::{
 };
 use ottla_sql::engine::Format;
 
-use super::chain::MAX_SENDERS;
-use super::checkpoint::{Checkpoint, Tally};
+use super::Task;
 use super::partition::Partition;
-use super::{Setup, Task};
+use crate::sql::task::formats::checkpoint::Tally;
+use crate::sql::task::progress::Progress;
+use crate::sql::task::setup::Setup;
+use crate::sql::task::time::chain::MAX_SENDERS;
 
 /// A past event is shown for this long.
 const SHOWN_MS: i64 = 86_400_000;
@@ -50,7 +52,7 @@ impl Task {
     }
 
     /// The number of such records and the position of the last one, unless that is older.
-    fn tally(&self, setup: &Setup, within_ms: i64, of: fn(&Checkpoint) -> Tally) -> Option<String> {
+    fn tally(&self, setup: &Setup, within_ms: i64, of: fn(&Progress) -> Tally) -> Option<String> {
         let tallies = self
             .partitions
             .values()
@@ -70,6 +72,7 @@ impl Task {
         all.extend(self.late(setup, SHOWN_MS));
         all.extend(self.skipped(setup, SHOWN_MS));
 
+        let is_recent = |at: Option<i64>| at.is_some_and(|at| now.saturating_sub(at) < SHOWN_MS);
         let mut first = |applies: &dyn Fn(&Partition) -> bool, text: &str| {
             let found = self
                 .partitions
@@ -78,11 +81,11 @@ impl Task {
             all.extend(found.map(|partition| format!("{} {text}", setup.name(partition.index))));
         };
         first(
-            &|partition| now.saturating_sub(partition.progress.incomplete_at) < SHOWN_MS,
+            &|partition| is_recent(partition.progress.rebuild.incomplete_at),
             "no longer had all the history that the statement reads when the state was built",
         );
         first(
-            &|partition| (partition.progress.chain_cut_at).is_some_and(|at| now - at < SHOWN_MS),
+            &|partition| is_recent(partition.progress.rebuild.chain_cut_at),
             "was replayed from within a long chain of one key's repeats or matches. That key's rows can be divided \
              differently than before the rebuild",
         );
@@ -96,7 +99,7 @@ impl Task {
             "or another partition of this task is unavailable: their end offsets cannot be listed",
         );
         first(
-            &|partition| partition.progress.clock.senders.names().len() >= MAX_SENDERS,
+            &|partition| partition.progress.time.clock.senders.names().len() >= MAX_SENDERS,
             &format!(
                 "is written by {MAX_SENDERS} or more rules. Its watermark waits for no further ones"
             ),
@@ -136,7 +139,7 @@ impl Task {
         }
         let loading = self.partitions.values().find_map(|partition| {
             let own = partition.progress.is_replaying().then_some(partition.index);
-            own.or(partition.progress.loading.first().copied())
+            own.or(partition.progress.repartition.loading())
         });
         if let Some(index) = loading.filter(|_| now - self.started_at > WAIT_MS) {
             all.push(format!(

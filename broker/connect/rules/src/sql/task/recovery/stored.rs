@@ -2,8 +2,9 @@
 
 use ottla_sql::engine::{Restore, Restored, State};
 
-use super::Setup;
-use super::checkpoint::{CHECKPOINT_KEY, Checkpoint, STATE_PREFIX};
+use crate::sql::task::formats::checkpoint::{CHECKPOINT_KEY, Checkpoint, STATE_PREFIX};
+use crate::sql::task::progress::Progress;
+use crate::sql::task::setup::Setup;
 
 pub struct Stored {
     pub(super) state: State,
@@ -18,6 +19,15 @@ impl Stored {
             state: State::new(&setup.config.rule, &setup.upstreams(index)),
             is_complete: true,
             checkpoint: None,
+        }
+    }
+
+    /// The state of a running partition, which has nothing uncommitted.
+    pub(in crate::sql::task) fn suspended(state: State, progress: &Progress) -> Stored {
+        Stored {
+            state,
+            is_complete: true,
+            checkpoint: Some(progress.checkpoint()),
         }
     }
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use ottla_connect::data::RawRecord;
 
-use super::cluster::{At, Cluster, EpochEnd, Source};
-use super::{Fault, Topic};
+use super::{At, Cluster, EpochEnd, Source};
+use crate::sql::fault::Fault;
+use crate::sql::topics::Topic;
 
 /// Joins the names of the topics. No topic's name has it.
 pub const SEPARATOR: &str = "+";

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use ottla_connect::data::{RawHeader, RawRecord};
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{At, Cluster, END_WAIT};
-use super::marks::Marks;
-use super::{Fault, SEPARATOR, Setup};
+use crate::sql::fault::Fault;
+use crate::sql::task::setup::Setup;
 
 /// Its value is `1,ROW_TIME,COMPLETED,OUTPUT_TOPIC,INPUT_TOPIC,GROUP`.
 const HEADER: &str = "__connect.sql.progress";
@@ -88,11 +87,11 @@ impl Senders {
     pub fn update(&mut self, reports: &Reports, quiet_ms: i64, now: i64) {
         self.0.retain(|name, sender| match reports.0.get(name) {
             Some(Watched {
-                progress: Progress::Gone,
+                progress: Upstream::Gone,
                 ..
             }) => false,
             Some(Watched {
-                progress: Progress::Hidden,
+                progress: Upstream::Hidden,
                 ..
             }) => {
                 if now.saturating_sub(sender.heard) >= quiet_ms {
@@ -102,7 +101,7 @@ impl Senders {
             }
             // A row that is newer than the report says more.
             Some(&Watched {
-                progress: Progress::At(completed),
+                progress: Upstream::At(completed),
                 asked,
                 changed,
                 ..
@@ -119,8 +118,8 @@ impl Senders {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
-    /// As in [`Sender::completed`].
+pub enum Upstream {
+    /// The time before which it has written its rows, or `i64::MAX` while it has nothing to do.
     At(i64),
     /// The ACLs hide it.
     Hidden,
@@ -129,7 +128,7 @@ enum Progress {
 
 #[derive(Clone, Copy, Debug)]
 struct Watched {
-    progress: Progress,
+    progress: Upstream,
     asked: i64,
     /// When the rule last committed, or had nothing to do.
     changed: i64,
@@ -142,8 +141,13 @@ pub struct Reports(BTreeMap<String, Watched>);
 
 impl Reports {
     /// Asks about each rule at most once a second, or once a minute if that is denied.
-    pub fn refresh<'a>(&mut self, cluster: &dyn Cluster, names: impl Iterator<Item = &'a String>) {
-        let (before, now) = (std::mem::take(&mut self.0), cluster.now());
+    pub fn refresh<'a>(
+        &mut self,
+        now: i64,
+        names: impl Iterator<Item = &'a String>,
+        ask: impl Fn(&str) -> Result<(Upstream, u64), Fault>,
+    ) {
+        let before = std::mem::take(&mut self.0);
         let mut may_ask = true;
         for name in names {
             if self.0.contains_key(name) {
@@ -151,21 +155,21 @@ impl Reports {
             }
             let mut watched = before.get(name).copied();
             let interval = |known: Watched| {
-                if known.progress == Progress::Hidden {
+                if known.progress == Upstream::Hidden {
                     60_000
                 } else {
                     1000
                 }
             };
             if may_ask && watched.is_none_or(|known| now - known.asked >= interval(known)) {
-                let answer = match ask(cluster, name) {
-                    Err(Fault::Fail(_)) => Ok((Progress::Hidden, 0)),
+                let answer = match ask(name) {
+                    Err(Fault::Fail(_)) => Ok((Upstream::Hidden, 0)),
                     answer => answer,
                 };
                 may_ask = answer.is_ok();
                 if let Ok((progress, stamp)) = answer {
                     let same = watched
-                        .filter(|known| known.stamp == stamp && progress != Progress::At(i64::MAX));
+                        .filter(|known| known.stamp == stamp && progress != Upstream::At(i64::MAX));
                     let changed = same.map_or(now, |known| known.changed);
                     watched = Some(Watched {
                         progress,
@@ -184,64 +188,19 @@ impl Reports {
         self.0.iter().filter_map(move |(name, watched)| {
             let (topic, group) = name.split_once(',')?;
             match watched.progress {
-                Progress::Hidden => Some(format!(
+                Upstream::Hidden => Some(format!(
                     "the input comes from the rule with group {group:?}, whose rows can be late after a pause. Allow \
                      Describe on that group and on topic {topic:?}"
                 )),
-                Progress::At(_) if now - watched.changed > STALLED_MS => Some(format!(
+                Upstream::At(_) if now - watched.changed > STALLED_MS => Some(format!(
                     "the watermark waits for up to {} minutes for the rule with group {group:?}, which writes the input \
                      and makes no progress",
                     PATIENCE_MS / 60_000
                 )),
-                Progress::At(_) | Progress::Gone => None,
+                Upstream::At(_) | Upstream::Gone => None,
             }
         })
     }
-}
-
-/// Also returns a number that changes with each commit.
-fn ask(cluster: &dyn Cluster, name: &str) -> Result<(Progress, u64), Fault> {
-    let (topics, group) = name.split_once(',').unwrap_or_default();
-    let mut all = (Progress::Gone, 0);
-    for topic in topics.split(SEPARATOR) {
-        all = match (all, ask_input(cluster, topic, group)?) {
-            ((Progress::At(a), first), (Progress::At(b), second)) => {
-                (Progress::At(a.min(b)), first ^ second)
-            }
-            (known, (Progress::Gone, _)) | (_, known) => known,
-        };
-    }
-    Ok(all)
-}
-
-fn ask_input(cluster: &dyn Cluster, topic: &str, group: &str) -> Result<(Progress, u64), Fault> {
-    let partitions = Vec::from_iter(0..cluster.partitions(topic)?);
-    let marks = Marks::fetch(cluster, group, topic, partitions.len() as i32, false)?;
-    if partitions
-        .iter()
-        .all(|index| marks.offset(*index).is_none())
-    {
-        return Ok((Progress::Gone, 0));
-    }
-    let reports = partitions.iter().map(|index| marks.report(*index));
-    let each = reports
-        .clone()
-        .map(|report| report.map_or(i64::MIN, |report| report.completed));
-    let mut completed = each.fold(i64::MAX, i64::min);
-    if reports
-        .clone()
-        .all(|report| report.is_some_and(|report| report.is_drained))
-    {
-        let ends = cluster.offsets(topic, &partitions, At::End, END_WAIT)?;
-        if ends
-            .iter()
-            .all(|(index, end)| marks.offset(*index) >= Some(*end))
-        {
-            completed = i64::MAX;
-        }
-    }
-    let stamp = marks.iter().fold(0, |all, (_, mark)| all ^ mark.stamp);
-    Ok((Progress::At(completed), stamp))
 }
 
 #[cfg(test)]

@@ -10,10 +10,12 @@ use std::time::Duration;
 use ottla_connect::data::RawRecord;
 use ottla_sql::engine::Format;
 
-use super::cluster::Source;
 use super::partition::{Partition, Partitions};
 use super::process::{Halt, Processor};
-use super::{Fault, Setup, progress_of};
+use super::progress_of;
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::Source;
+use crate::sql::task::setup::Setup;
 
 /// A poll ends after this many records or bytes, so that commits stay on time.
 const POLL_RECORDS: usize = 2000;
@@ -103,9 +105,13 @@ impl Feed {
             index, progress, ..
         } in partitions.values()
         {
-            starts.push((setup.topics.input.name.as_str(), *index, progress.next));
+            starts.push((
+                setup.topics.input.name.as_str(),
+                *index,
+                progress.position.next(),
+            ));
             if let (Some(topic), Some(next)) =
-                (&setup.topics.repartition, progress.repartition_next)
+                (&setup.topics.repartition, progress.repartition.next())
             {
                 starts.push((topic.name.as_str(), *index, next));
             }
@@ -286,7 +292,7 @@ impl Turns {
         partition.queue.records.shrink_to(POLL_RECORDS);
         partition.move_to(partition.queue.position);
         if !partition.queue.is_behind() {
-            partition.progress.clock.caught_up();
+            partition.progress.time.clock.caught_up();
         }
         let (time, has_backlog) = (partition.time(), partition.queue.has_backlog());
         if has_backlog && self.waits_for_arrivals {

@@ -4,18 +4,21 @@ use std::collections::BTreeMap;
 
 use ottla_sql::engine::{Input, State};
 
-use super::checkpoint::{CHECKPOINT_KEY, Checkpoint, STATE_PREFIX};
-use super::cluster::{GroupOffset, Outgoing, Sink};
 use super::feed::Queue;
-use super::marks::{Mark, Report};
 use super::watch::Activity;
-use super::{Fault, Setup};
+use crate::sql::fault::Fault;
+use crate::sql::task::cluster::{GroupOffset, Outgoing, Sink};
+use crate::sql::task::formats::checkpoint::{CHECKPOINT_KEY, STATE_PREFIX};
+use crate::sql::task::formats::marks::{Mark, Report};
+use crate::sql::task::progress::{Progress, unless_max};
+use crate::sql::task::recovery::draft::Recovered;
+use crate::sql::task::setup::Setup;
 
 pub type Partitions = BTreeMap<i32, Partition>;
 
 pub struct Partition {
     pub index: i32,
-    pub progress: Checkpoint,
+    pub progress: Progress,
     pub input: Input,
     pub queue: Queue,
     pub activity: Activity,
@@ -36,16 +39,15 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// `end` is the input's end offset.
-    pub fn new(
-        setup: &Setup,
-        index: i32,
-        progress: Checkpoint,
-        mut state: State,
-        end: i64,
-    ) -> Partition {
+    pub fn new(setup: &Setup, index: i32, recovered: Recovered) -> Partition {
+        let Recovered {
+            progress,
+            mut state,
+            end,
+            must_move,
+        } = recovered;
         let (rule, now) = (&setup.config.rule, setup.cluster.now());
-        state.set_id_scope(if progress.scoped {
+        state.set_id_scope(if progress.layout.scoped {
             &setup.topics.input.id
         } else {
             ""
@@ -53,13 +55,13 @@ impl Partition {
         Partition {
             index,
             input: Input::new(rule),
-            queue: Queue::new(progress.next, end, now),
+            queue: Queue::new(progress.position.next(), end, now),
             activity: Activity::new(end, now),
             progress,
             state,
             has_state: index < setup.shards(),
             frontiers: Vec::new(),
-            must_move: false,
+            must_move,
             is_spread: false,
             is_dirty: true,
             reported: None,
@@ -69,27 +71,22 @@ impl Partition {
 
     /// How far the input's event time has come.
     pub fn time(&self) -> i64 {
-        self.progress.clock.time()
+        self.progress.time.clock.time()
     }
 
     pub fn watermark(&self) -> i64 {
-        self.progress
-            .watermark
-            .max(self.time().saturating_sub(self.lateness_ms))
+        self.progress.time.watermark(self.lateness_ms)
+    }
+
+    /// Whether the watermark is beyond the committed one.
+    pub fn has_advanced(&self) -> bool {
+        self.progress.time.has_advanced(self.lateness_ms)
     }
 
     /// Records that all input below this offset is handled.
     #[inline]
     pub fn move_to(&mut self, next: i64) {
-        let progress = &mut self.progress;
-        if next <= progress.next {
-            return;
-        }
-        if progress.is_replaying() && next >= progress.replay_until {
-            progress.watermark = progress.watermark.max(progress.replay_watermark);
-        }
-        progress.next = next;
-        self.is_dirty = true;
+        self.is_dirty |= self.progress.move_to(next);
     }
 
     /// Whether partitions that are far ahead wait for this one. An idle one follows them at the next check.
@@ -101,24 +98,24 @@ impl Partition {
     pub fn report(&self, setup: &Setup) -> Report {
         let progress = &self.progress;
         Report {
-            scoped: progress.scoped,
-            epoch: progress.epoch,
-            content: progress.content,
+            scoped: progress.layout.scoped,
+            epoch: progress.rebuild.epoch(),
+            content: progress.layout.content,
             time: self.time(),
-            horizon: progress.horizon,
+            horizon: progress.time.horizon(),
             completed: self.completed(),
-            closed: progress.closed,
-            direct_partitions: progress.direct_partitions,
-            unanswered: progress.unanswered,
-            sessions_since: progress.sessions_since,
-            lead: progress.lead,
+            closed: progress.handover.closed,
+            direct_partitions: progress.handover.direct_partitions,
+            unanswered: progress.rebuild.unanswered().unwrap_or(i64::MAX),
+            sessions_since: progress.sessions.since().unwrap_or(i64::MAX),
+            lead: progress.time.lead().unwrap_or(i64::MIN),
             skipped: progress.skipped,
             anchors: progress.anchors,
             recovery: progress.recovery,
             outputs: progress.outputs,
             shape: setup.shape(),
-            job_floor: progress.job_floor,
-            is_reshaping: progress.is_reshaping,
+            job_floor: progress.handover.job_floor,
+            is_reshaping: progress.rebuild.is_reshaping(),
             is_spread: self.is_spread,
             is_behind: self.queue.is_behind(),
             is_awaited: self.is_awaited(setup),
@@ -129,7 +126,7 @@ impl Partition {
     /// The time before which this partition has written its rows.
     pub fn completed(&self) -> i64 {
         if self.has_state {
-            self.progress.completed
+            self.progress.written.completed()
         } else {
             i64::MAX
         }
@@ -137,7 +134,7 @@ impl Partition {
 
     /// The highest watermark that its settled state has had in any epoch.
     pub fn floor(&self) -> i64 {
-        self.progress.floor.max(if self.has_state {
+        self.progress.written.floor().max(if self.has_state {
             self.state.watermark()
         } else {
             self.watermark()
@@ -151,22 +148,23 @@ impl Partition {
         sink: &mut dyn Sink,
         offsets: &mut Vec<GroupOffset<'a>>,
     ) -> Result<(), Fault> {
-        let (topics, watermark, floor) = (&setup.topics, self.watermark(), self.floor());
-        let progress = &mut self.progress;
-        (progress.watermark, progress.lag) = (watermark, progress.clock.lag());
-        progress.floor = floor;
-        progress.unanswered = progress.answer_from.min(self.state.first_waiting());
+        let (topics, floor, progress) = (&setup.topics, self.floor(), &mut self.progress);
+        progress.time.save(self.lateness_ms);
+        progress.written.raise_floor(floor);
+        progress
+            .rebuild
+            .save(unless_max(self.state.first_waiting()));
         progress.stamp = rand::random();
         self.reported = Some(self.report(setup));
         let mut mark = Mark {
             partitions: 0,
             repartitions: setup.repartitions(),
             stamp: self.progress.stamp,
-            floor: self.progress.floor.max(self.progress.newest),
+            floor: floor.max(self.progress.position.newest().unwrap_or(floor)),
             report: self.reported,
         };
         if let Some(changelog) = &topics.changelog {
-            (mark.partitions, mark.floor) = (setup.shards(), self.progress.floor);
+            (mark.partitions, mark.floor) = (setup.shards(), floor);
             self.save_state(sink, &changelog.name)?;
         }
         let mut add = |topic, partition, offset, metadata| {
@@ -178,19 +176,19 @@ impl Partition {
             })
         };
         // This copy is used if the changelog is lost.
-        if let (Some(topic), Some(next)) = (&topics.repartition, self.progress.repartition_next) {
+        if let (Some(topic), Some(next)) = (&topics.repartition, self.progress.repartition.next()) {
             add(
                 topic.name.as_str(),
                 self.index,
                 next,
-                self.progress.encode_unprocessed(),
+                self.progress.repartition.metadata(),
             );
         }
         let (input, partition) = setup.locate(self.index);
         add(
             &input.name,
             partition,
-            self.progress.committed(),
+            self.progress.position.committed(),
             mark.encode(),
         );
         self.is_dirty = false;
@@ -212,7 +210,8 @@ impl Partition {
             change.key.insert(0, STATE_PREFIX);
             send(&change.key, change.value.as_deref())?;
         }
-        let json = serde_json::to_vec(&self.progress).expect("a checkpoint is valid JSON");
+        let json =
+            serde_json::to_vec(&self.progress.checkpoint()).expect("a checkpoint is valid JSON");
         send(CHECKPOINT_KEY, Some(&json))
     }
 }

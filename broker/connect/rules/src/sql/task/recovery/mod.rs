@@ -1,0 +1,9 @@
+//! Fits the stored state to the statement and the topics when a task starts.
+
+mod decide;
+pub mod draft;
+pub mod logs;
+pub mod reconcile;
+mod replay;
+mod reshape;
+pub mod stored;
