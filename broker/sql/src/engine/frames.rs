@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::changelog::{Changelog, PENDING, Place};
+use super::header::Retention;
 use super::keys::make_room;
 use super::packed::{Packed, allocation};
 use crate::expr::aggregate::{Accumulator, Aggregate, Kind};
@@ -13,6 +14,9 @@ use crate::value::{DataError, Datum, Row, Type};
 /// A frame of up to this many events is scanned. A longer one gets running accumulators, which stay
 /// until the key has half as many events.
 const SCAN: usize = 16;
+
+/// The id in a history entry that has no row.
+pub(super) const NO_ROW: u32 = u32::MAX;
 
 #[derive(Debug)]
 pub(super) struct Entry {
@@ -334,6 +338,23 @@ impl History {
             + allocation::<Running>(self.running.capacity())
             + running.sum::<usize>()
     }
+}
+
+/// The watermark at which a key's oldest entry expires, and the retention that decides it.
+pub(super) fn expiry(history: &History, retention: Retention) -> Option<(i64, i64)> {
+    let oldest = history.entries.front()?.time;
+    let after = |millis: i64| (oldest.saturating_add(millis).saturating_add(1), millis);
+    let by_range = after(retention.range);
+    if retention.rows == 0 {
+        return Some(by_range);
+    }
+    // An event at or after the watermark is placed after every entry up to the watermark.
+    let index = usize::try_from(retention.rows).unwrap_or(usize::MAX);
+    let by_rows = match history.entries.get(index) {
+        Some(successor) => after(retention.ttl).min((successor.time, retention.range)),
+        None => after(retention.ttl),
+    };
+    Some(by_range.max(by_rows))
 }
 
 /// The OVER calls of a stage.

@@ -5,6 +5,9 @@
 //! which reach it directly or through a repartition topic, and produces [`Output`] rows. Its
 //! [`Change`]s go to a compacted topic, from which [`Restore`] builds it again.
 //!
+//! A state delegates to one of two engines, `single` or `flow`, through the trait in `interface`. Neither uses the other.
+//! New operators go to `flow` only.
+//!
 //! A rule with several inputs numbers their partitions together: see [`Rule::index`].
 //!
 //! All times are milliseconds since the epoch.
@@ -16,26 +19,26 @@ mod flow;
 mod frames;
 mod header;
 mod input;
+mod interface;
 mod keys;
 mod lookups;
 mod output;
-mod over;
 mod packed;
-mod pane;
 mod record;
 mod restore;
-mod rows;
 mod rule;
+mod shape;
+mod single;
 mod state;
 mod values;
-mod windows;
 
 pub use changelog::{Change, MAX_CHANGE_BYTES};
 pub use error::StateError;
 pub use event::{Event, Origin};
 pub use input::{Accepted, Input};
+pub use interface::Timing;
 pub use lookups::Lookups;
 pub use output::{Failure, Output};
 pub use restore::{Restore, Restored};
 pub use rule::{Emit, Format, Rule, Settings};
-pub use state::{State, Timing};
+pub use state::State;

@@ -142,8 +142,8 @@ impl Restore {
             Restored::ShortHistory
         };
         let rows = self.row_segments()?;
-        let entries = std::iter::from_fn(|| next_segment(&mut self.entries));
-        state.load(header, entries, rows)?;
+        let mut entries = std::iter::from_fn(|| next_segment(&mut self.entries));
+        state.load(&header, &mut entries, rows)?;
         Ok((state, restored))
     }
 }

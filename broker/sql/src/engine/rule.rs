@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-use super::windows::Shape;
+use super::shape::Shape;
 use super::{Event, Origin, Output, StateError};
 use crate::plan::flow::{Flow, Operator, Target};
 use crate::plan::program::Derived;

@@ -34,8 +34,10 @@ use self::steps::Steps;
 use self::window::Grid;
 use super::changelog::{Changelog, StoredSegment};
 use super::event::USUAL_VALUES;
+use super::header::Header;
+use super::interface::{Commit, Context, Engine, Segments};
 use super::output::Emitter;
-use super::{Change, Event, Failure, Lookups, Origin, StateError};
+use super::{Event, Failure, Lookups, Origin, Rule, StateError, Timing};
 use crate::plan::flow::{self, Flow, Kind, Pipe, Step, Target, Wait};
 use crate::value::{DataError, Datum, Row};
 
@@ -172,9 +174,7 @@ pub(super) struct Runner {
     /// By scan, the rows whose remaining steps the next `settle` runs.
     deferred: Vec<Vec<Item>>,
     watermark: i64,
-    /// The rows that this watermark completes are not written again.
-    pub written: i64,
-    pub outage: Option<String>,
+    outage: Option<String>,
     journal: Journal,
     failures: Vec<Failure>,
 }
@@ -206,57 +206,10 @@ impl Runner {
             deferred: vec![Vec::new(); flow.scans.len()],
             flow: flow.clone(),
             watermark: i64::MIN,
-            written: i64::MIN,
             outage: None,
             journal: Journal::default(),
             failures: Vec::new(),
         }
-    }
-
-    /// Takes an event of [`read`]. Returns `false` if it is late for an operator.
-    pub fn offer(&mut self, event: Event, is_replayed: bool) -> Result<bool, DataError> {
-        let (mut values, mut is_on_time) = (event.values.into_iter(), true);
-        while values.len() > 0 {
-            let mut number = || match values.next() {
-                Some(Datum::Integer(number)) => number,
-                _ => -1,
-            };
-            let (scan, salt, count) = (
-                number() as usize,
-                number().cast_unsigned(),
-                number() as usize,
-            );
-            let pipe = self
-                .flow
-                .scans
-                .get(scan)
-                .map(|scan| (&scan.pipe, scan.pipe.immediate() == scan.pipe.steps.len()));
-            let fits = |(pipe, is_done): &(&Pipe, bool)| {
-                count <= values.len() && (!is_done || count == width(pipe))
-            };
-            let Some((&Pipe { target, .. }, is_done)) = pipe.filter(fits) else {
-                return Err(DataError::new(StateError::OtherRule.to_string()));
-            };
-            let mut row = Row::with_capacity(count + 1);
-            row.extend(values.by_ref().take(count));
-            let item = Item::new(
-                Tag {
-                    origin: event.origin,
-                    salt,
-                },
-                event.time,
-                row,
-            );
-            match target {
-                Target::Operator(index, side) if is_done => {
-                    is_on_time &= self.deliver(item, index, side)?
-                }
-                Target::Operator(..) if event.time < self.watermark => is_on_time = false,
-                Target::Sink(_) if is_replayed => {}
-                _ => self.deferred[scan].push(item),
-            }
-        }
-        Ok(is_on_time)
     }
 
     /// Returns `false` if the row is late.
@@ -311,21 +264,6 @@ impl Runner {
             .extend(out.failures.drain(..).filter(|_| !is_silent));
     }
 
-    /// Does all the work that a watermark has made due.
-    pub fn settle(&mut self, watermark: i64, emitter: &mut Emitter) -> Vec<Failure> {
-        let flow = self.flow.clone();
-        for (index, scan) in flow.scans.iter().enumerate() {
-            let out = &mut Out {
-                items: std::mem::take(&mut self.deferred[index]),
-                failures: Vec::new(),
-            };
-            self.send(&scan.pipe, scan.pipe.immediate(), out, false, emitter);
-        }
-        self.advance(&flow, watermark.min(self.written), true, emitter);
-        self.advance(&flow, watermark, false, emitter);
-        std::mem::take(&mut self.failures)
-    }
-
     fn advance(&mut self, flow: &Flow, watermark: i64, is_silent: bool, emitter: &mut Emitter) {
         if watermark <= self.watermark {
             return;
@@ -350,17 +288,87 @@ impl Runner {
             self.send(&plan.pipe, 0, out, is_silent, emitter);
         }
     }
+}
 
-    pub fn take_changes(&mut self, log: &mut Changelog) -> Vec<Change> {
-        self.journal
-            .take_changes(&mut self.stages, self.watermark, log)
+impl Engine for Runner {
+    /// Takes an event of [`read`]. Returns `false` if it is late for an operator.
+    fn add(&mut self, event: Event, timing: Timing, _: &mut Context) -> Result<bool, DataError> {
+        let (mut values, mut is_on_time) = (event.values.into_iter(), true);
+        while values.len() > 0 {
+            let mut number = || match values.next() {
+                Some(Datum::Integer(number)) => number,
+                _ => -1,
+            };
+            let (scan, salt, count) = (
+                number() as usize,
+                number().cast_unsigned(),
+                number() as usize,
+            );
+            let pipe = self
+                .flow
+                .scans
+                .get(scan)
+                .map(|scan| (&scan.pipe, scan.pipe.immediate() == scan.pipe.steps.len()));
+            let fits = |(pipe, is_done): &(&Pipe, bool)| {
+                count <= values.len() && (!is_done || count == width(pipe))
+            };
+            let Some((&Pipe { target, .. }, is_done)) = pipe.filter(fits) else {
+                return Err(DataError::new(StateError::OtherRule.to_string()));
+            };
+            let mut row = Row::with_capacity(count + 1);
+            row.extend(values.by_ref().take(count));
+            let item = Item::new(
+                Tag {
+                    origin: event.origin,
+                    salt,
+                },
+                event.time,
+                row,
+            );
+            match target {
+                Target::Operator(index, side) if is_done => {
+                    is_on_time &= self.deliver(item, index, side)?
+                }
+                Target::Operator(..) if event.time < self.watermark => is_on_time = false,
+                Target::Sink(_) if timing == Timing::Replayed => {}
+                _ => self.deferred[scan].push(item),
+            }
+        }
+        Ok(is_on_time)
     }
 
-    /// Fills a new runner from segments, oldest first.
-    pub fn load(
+    fn settle(&mut self, context: &mut Context) {
+        let (watermark, written) = (context.watermark, context.controls.written);
+        let (flow, emitter) = (self.flow.clone(), &mut context.emitter);
+        for (index, scan) in flow.scans.iter().enumerate() {
+            let out = &mut Out {
+                items: std::mem::take(&mut self.deferred[index]),
+                failures: Vec::new(),
+            };
+            self.send(&scan.pipe, scan.pipe.immediate(), out, false, emitter);
+        }
+        self.advance(&flow, watermark.min(written), true, emitter);
+        self.advance(&flow, watermark, false, emitter);
+        context.failures.extend(std::mem::take(&mut self.failures));
+    }
+
+    fn reset(&mut self, _: &Rule, _: bool) {
+        *self = Runner::new(&self.flow);
+    }
+
+    fn take_changes(&mut self, log: &mut Changelog) -> Option<Commit> {
+        let changes = self
+            .journal
+            .take_changes(&mut self.stages, self.watermark, log);
+        Some(Commit::from(changes))
+    }
+
+    fn load(
         &mut self,
-        segments: impl Iterator<Item = Result<StoredSegment, StateError>>,
+        _: &Header,
         watermark: i64,
+        entries: &mut Segments,
+        _: Vec<StoredSegment>,
         log: &mut Changelog,
     ) -> Result<(), StateError> {
         self.watermark = watermark;
@@ -368,7 +376,7 @@ impl Runner {
         self.stages
             .iter_mut()
             .for_each(|stage| stage.clock = stage.clock_at(watermark));
-        for segment in segments {
+        for segment in entries {
             self.journal.load(segment?, &mut self.stages, log)?;
         }
         for stage in &mut self.stages {
@@ -378,19 +386,21 @@ impl Runner {
         Ok(())
     }
 
-    /// The number of rows that wait for the watermark.
-    pub fn waiting(&self) -> usize {
+    fn waiting(&self) -> usize {
         self.stages.iter().map(|stage| stage.queue.rows()).sum()
     }
 
-    /// Whether a later watermark can give rows without further events.
-    pub fn is_pending(&self) -> bool {
+    fn has_pending_output(&self) -> bool {
         self.stages
             .iter()
             .any(|stage| stage.queue.rows() > 0 || stage.operator.is_pending())
     }
 
-    pub fn sessions_since(&mut self) -> i64 {
+    fn completed(&self, watermark: i64) -> i64 {
+        watermark.saturating_sub(self.flow.delay().max(self.flow.output_delay))
+    }
+
+    fn sessions_since(&mut self) -> i64 {
         let starts = self
             .stages
             .iter_mut()
@@ -398,19 +408,31 @@ impl Runner {
         starts.fold(i64::MAX, i64::min)
     }
 
-    pub fn keys(&self) -> usize {
-        self.stages.iter().map(|stage| stage.operator.keys()).sum()
+    fn outage(&self) -> Option<&str> {
+        self.outage.as_deref()
     }
 
-    pub fn unsaved_bytes(&self) -> usize {
-        self.journal.unsaved_bytes()
-    }
-
-    pub fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         let stages = self
             .stages
             .iter()
             .map(|stage| stage.operator.bytes() + stage.queue.bytes());
         stages.sum::<usize>() + self.journal.bytes()
+    }
+
+    fn unsaved_bytes(&self) -> usize {
+        self.journal.unsaved_bytes()
+    }
+
+    fn keys(&self) -> usize {
+        self.stages.iter().map(|stage| stage.operator.keys()).sum()
+    }
+
+    fn entries(&self) -> usize {
+        0
+    }
+
+    fn operations(&self) -> u64 {
+        0
     }
 }

@@ -7,7 +7,7 @@ use super::keyed::Logic;
 use crate::engine::StateError;
 use crate::engine::keys::make_room;
 use crate::engine::packed::allocation;
-use crate::engine::windows::Shape;
+use crate::engine::shape::Shape;
 use crate::expr::aggregate::Accumulator;
 use crate::plan::flow::{Aggregation, Span};
 use crate::value::binary::{put_signed, put_unsigned, take_signed};

@@ -6,14 +6,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
 
-use super::changelog::{Changelog, PENDING, Place, SEPARATE, Store, StoredSegment};
-use super::header::Series;
-use super::packed::allocation;
-use super::{Change, Event, Origin, Rule, StateError};
+use crate::engine::changelog::{Changelog, PENDING, Place, SEPARATE, Store, StoredSegment};
+use crate::engine::frames::NO_ROW;
+use crate::engine::header::Series;
+use crate::engine::packed::allocation;
+use crate::engine::{Change, Event, Origin, Rule, StateError};
 use crate::value::binary::{put_bytes, take_byte, take_bytes};
-
-/// The id in a history entry that has no row.
-pub(super) const NO_ROW: u32 = u32::MAX;
 
 /// Rows expire in groups of 256 milliseconds.
 const EXPIRY_MASK: i64 = 0xff;

@@ -3,74 +3,23 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use super::changelog::{Changelog, Place, Store};
-use super::keys::{Keys, make_room, release_room};
-use super::output::{Emitter, Subject};
-use super::packed::allocation;
+use super::load_entries;
 use super::pane::{Form, Pane, accumulators, merge};
-use super::{Event, Failure, StateError};
+use crate::engine::changelog::{Changelog, Place, Store, StoredSegment};
+use crate::engine::header::Header;
+use crate::engine::interface::{Commit, Context, Engine, Exporter, Segments};
+use crate::engine::keys::{Keys, make_room, release_room};
+use crate::engine::output::{Emitter, Subject};
+use crate::engine::packed::allocation;
+use crate::engine::shape::Shape;
+use crate::engine::{Event, Failure, Rule, StateError, Timing};
 use crate::expr::aggregate::Accumulator;
-use crate::plan::{Window, WindowKind};
+use crate::plan::Window;
 use crate::value::{DataError, Datum};
 
 type Panes = VecDeque<Pane>;
 
-/// TUMBLE is a HOP whose slide is its size.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Shape {
-    Hop { slide: i64, size: i64, offset: i64 },
-    Session { gap: i64 },
-}
-
 impl Shape {
-    pub fn of(kind: WindowKind) -> Shape {
-        match kind {
-            WindowKind::Tumble { size, offset } => Shape::Hop {
-                slide: size,
-                size,
-                offset,
-            },
-            WindowKind::Hop {
-                slide,
-                size,
-                offset,
-            } => Shape::Hop {
-                slide,
-                size,
-                offset,
-            },
-            WindowKind::Session { gap } => Shape::Session { gap },
-        }
-    }
-
-    /// The watermark that closes the first window with an event at this time. A session stays open
-    /// at its end, because an event at exactly that time extends it.
-    pub fn closes(self, time: i64) -> i64 {
-        match self {
-            Shape::Hop { slide, offset, .. } => {
-                let passed = time.saturating_sub(offset).rem_euclid(slide);
-                time.saturating_add(slide - passed)
-            }
-            Shape::Session { gap } => time.saturating_add(gap).saturating_add(1),
-        }
-    }
-
-    /// The watermark that closes the last window with an event at this time.
-    pub fn expires(self, time: i64) -> i64 {
-        match self {
-            Shape::Hop { slide, size, .. } => self.closes(time).saturating_add(size - slide),
-            Shape::Session { .. } => self.closes(time),
-        }
-    }
-
-    /// The watermark that closes the first open window with an event at this time.
-    pub fn closes_next(self, time: i64, watermark: i64) -> i64 {
-        match self.closes(time) {
-            first if first > watermark => first,
-            _ => self.closes(watermark),
-        }
-    }
-
     /// The panes that events from `first` to `last` belong to. If there is none, the empty range is
     /// where a new one goes.
     fn touched(self, panes: &Panes, first: i64, last: i64) -> Range<usize> {
@@ -116,8 +65,8 @@ impl Windows {
     }
 
     /// Adds an event to its open windows, and returns whether all of them are open. If the event is
-    /// behind the watermark, `close` must have been called with it.
-    pub fn process(&mut self, event: &Event, watermark: i64, log: &mut Changelog) -> bool {
+    /// behind the watermark, `settle` must have been called with it.
+    fn process(&mut self, event: &Event, watermark: i64, log: &mut Changelog) -> bool {
         self.operations += 1;
         let (shape, time) = (self.shape, event.time);
         if time < watermark && shape.expires(time) <= watermark {
@@ -151,52 +100,6 @@ impl Windows {
         time >= watermark || shape.closes(last) > watermark
     }
 
-    /// See [`super::State::sessions_since`].
-    pub fn sessions_since(&mut self) -> i64 {
-        if self.entries == 0 || matches!(self.shape, Shape::Hop { .. }) {
-            return i64::MAX;
-        }
-        if self.operations >= self.recount_at {
-            let slots = self.keys.slots();
-            self.recount_at = self.operations + slots.len() as u64;
-            let firsts = slots.filter_map(|slot| Some(self.keys.get(slot).1.front()?.first));
-            self.oldest = firsts.fold(i64::MAX, i64::min);
-        }
-        self.oldest
-    }
-
-    /// See [`super::State::export`].
-    pub fn export<E>(
-        &mut self,
-        mut send: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
-        for slot in self.keys.slots() {
-            let (key, panes) = self.keys.get(slot);
-            for pane in panes {
-                self.scratch.clear();
-                pane.encode(Form::Small, key, &pane.accumulators, &mut self.scratch);
-                send(key, &self.scratch)?;
-            }
-        }
-        Ok(())
-    }
-
-    pub fn import(
-        &mut self,
-        mut item: &[u8],
-        watermark: i64,
-        log: &mut Changelog,
-    ) -> Result<(), StateError> {
-        let (_, slot, range, mut pane) = self.decode(&mut item)?;
-        for _ in range.clone() {
-            pane.absorb(self.remove(slot, range.start), log);
-        }
-        log.changed(pane.place(slot));
-        self.insert(slot, range.start, pane);
-        self.trim(slot, watermark, log);
-        Ok(())
-    }
-
     /// Reads a pane, and finds its key's slot and the panes that it overlaps.
     fn decode(&mut self, input: &mut &[u8]) -> Result<(Form, u32, Range<usize>, Pane), StateError> {
         let (form, key, pane) = Pane::decode(&self.window, input)?;
@@ -227,27 +130,6 @@ impl Windows {
         self.heap += allocation::<Pane>(panes.capacity());
         self.entries -= 1;
         pane
-    }
-
-    /// Emits the windows that the watermark closes, ordered by their end and then by key.
-    pub fn close(
-        &mut self,
-        watermark: i64,
-        log: &mut Changelog,
-        emitter: &mut Emitter,
-    ) -> Vec<Failure> {
-        let mut failures = Vec::new();
-        while let Some((deadline, mut slots)) = self.keys.take_due(watermark) {
-            self.keys.sort(&mut slots);
-            for slot in slots {
-                self.operations += 1;
-                if emitter.output.is_some() {
-                    failures.extend(self.emit(slot, deadline, emitter).err());
-                }
-                self.trim(slot, deadline, log);
-            }
-        }
-        failures
     }
 
     /// Emits the window of a key that closes at the deadline. A session may have grown beyond it.
@@ -308,7 +190,7 @@ impl Windows {
     }
 
     /// Reads one entry of a segment. It replaces or extends the earlier versions of its pane.
-    pub fn load(
+    fn load_pane(
         &mut self,
         input: &mut &[u8],
         location: u32,
@@ -336,28 +218,117 @@ impl Windows {
         self.insert(slot, range.start, pane);
         Ok(())
     }
+}
 
-    /// Removes the loaded panes whose windows were already emitted.
-    pub fn loaded(&mut self, watermark: i64, log: &mut Changelog) {
-        for slot in self.keys.slots() {
-            self.trim(slot, watermark, log);
+impl Engine for Windows {
+    fn add(&mut self, event: Event, _: Timing, context: &mut Context) -> Result<bool, DataError> {
+        Ok(self.process(&event, context.watermark, context.log))
+    }
+
+    /// Emits the windows that the watermark closes, ordered by their end and then by key.
+    fn settle(&mut self, context: &mut Context) {
+        while let Some((deadline, mut slots)) = self.keys.take_due(context.watermark) {
+            self.keys.sort(&mut slots);
+            for slot in slots {
+                self.operations += 1;
+                if context.emitter.output.is_some() {
+                    let emitted = self.emit(slot, deadline, &mut context.emitter);
+                    context.failures.extend(emitted.err());
+                }
+                self.trim(slot, deadline, context.log);
+            }
         }
     }
 
-    pub fn keys(&self) -> usize {
+    fn reset(&mut self, _: &Rule, _: bool) {
+        *self = Windows::new(&self.window);
+    }
+
+    fn take_changes(&mut self, log: &mut Changelog) -> Option<Commit> {
+        Some(Commit::from(log.take(self)))
+    }
+
+    fn load(
+        &mut self,
+        _: &Header,
+        watermark: i64,
+        entries: &mut Segments,
+        rows: Vec<StoredSegment>,
+        log: &mut Changelog,
+    ) -> Result<(), StateError> {
+        if !rows.is_empty() {
+            return Err(StateError::damaged("a window's changelog has rows of OVER"));
+        }
+        load_entries(entries, log, |input, location, log| {
+            self.load_pane(input, location, log)
+        })?;
+        // This removes the panes whose windows were already emitted.
+        for slot in self.keys.slots() {
+            self.trim(slot, watermark, log);
+        }
+        Ok(())
+    }
+
+    fn export(&mut self, send: &mut Exporter) {
+        for slot in self.keys.slots() {
+            let (key, panes) = self.keys.get(slot);
+            for pane in panes {
+                self.scratch.clear();
+                pane.encode(Form::Small, key, &pane.accumulators, &mut self.scratch);
+                if !send(key, &self.scratch) {
+                    return;
+                }
+            }
+        }
+    }
+
+    fn import(
+        &mut self,
+        mut item: &[u8],
+        watermark: i64,
+        log: &mut Changelog,
+    ) -> Result<(), StateError> {
+        let (_, slot, range, mut pane) = self.decode(&mut item)?;
+        for _ in range.clone() {
+            pane.absorb(self.remove(slot, range.start), log);
+        }
+        log.changed(pane.place(slot));
+        self.insert(slot, range.start, pane);
+        self.trim(slot, watermark, log);
+        Ok(())
+    }
+
+    fn has_pending_output(&self) -> bool {
+        self.keys.len() > 0
+    }
+
+    fn sessions_since(&mut self) -> i64 {
+        if self.entries == 0 || matches!(self.shape, Shape::Hop { .. }) {
+            return i64::MAX;
+        }
+        if self.operations >= self.recount_at {
+            let slots = self.keys.slots();
+            self.recount_at = self.operations + slots.len() as u64;
+            let firsts = slots.filter_map(|slot| Some(self.keys.get(slot).1.front()?.first));
+            self.oldest = firsts.fold(i64::MAX, i64::min);
+        }
+        self.oldest
+    }
+
+    fn bytes(&self) -> usize {
+        self.heap + self.keys.bytes() + self.scratch.capacity()
+    }
+
+    fn keys(&self) -> usize {
         self.keys.len()
     }
 
-    pub fn entries(&self) -> usize {
+    fn entries(&self) -> usize {
         self.entries
     }
 
-    pub fn operations(&self) -> u64 {
+    fn operations(&self) -> u64 {
         self.operations
-    }
-
-    pub fn bytes(&self) -> usize {
-        self.heap + self.keys.bytes() + self.scratch.capacity()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Decides when the row of an event is evaluated, and evaluates it again after an earlier event has arrived.
 
 use super::{Histories, Stores};
+use crate::engine::frames::NO_ROW;
 use crate::engine::output::{Emitter, Subject};
-use crate::engine::rows::{NO_ROW, Rows, Status};
+use crate::engine::single::rows::{Rows, Status};
 use crate::engine::{Event, Failure};
 use crate::value::DataError;
 

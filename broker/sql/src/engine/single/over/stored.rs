@@ -5,10 +5,11 @@ use crate::engine::StateError;
 use crate::engine::changelog::{Changelog, PENDING, Place, Store};
 use crate::engine::error::narrow;
 use crate::engine::event::take_time;
-use crate::engine::frames::Entry;
+use crate::engine::frames::{Entry, NO_ROW};
+use crate::engine::interface::Exporter;
 use crate::engine::keys::make_room;
 use crate::engine::packed::Packed;
-use crate::engine::rows::{NO_ROW, Rows, Status};
+use crate::engine::single::rows::{Rows, Status};
 use crate::value::binary::{
     put_bytes, put_signed, put_unsigned, take_byte, take_bytes, take_signed, take_unsigned,
 };
@@ -99,11 +100,7 @@ impl Histories {
     }
 
     /// See [`crate::engine::State::export`].
-    pub fn export<E>(
-        &mut self,
-        rows: &Rows,
-        mut send: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
+    pub fn export(&mut self, rows: &Rows, send: &mut Exporter) {
         let item = &mut self.scratch;
         for slot in self.keys.slots() {
             let (key, history) = self.keys.get(slot);
@@ -115,16 +112,19 @@ impl Histories {
                 if let Some(row) = rows.of(entry.time, entry.row) {
                     row.encode(item);
                 }
-                send(key, item)?;
+                if !send(key, item) {
+                    return;
+                }
             }
         }
         for row in rows.queued(Status::Waiting) {
             item.clear();
             item.push(WAITING_ROW);
             row.encode(item);
-            send(&row.event().key, item)?;
+            if !send(&row.event().key, item) {
+                return;
+            }
         }
-        Ok(())
     }
 
     pub fn import(&mut self, mut item: &[u8], stores: &mut Stores) -> Result<(), StateError> {

@@ -1,18 +1,20 @@
 //! The state of OVER calls: one history for each key, shared by all frames.
 
+mod engine;
 mod evaluate;
 mod stored;
 
 use std::collections::BTreeMap;
 
+pub(super) use self::engine::OverEngine;
 use self::evaluate::Changed;
-use super::changelog::{Changelog, PENDING};
-use super::frames::{Calls, Entry, History};
-use super::header::Retention;
-use super::keys::{Keys, release_room};
-use super::packed::Packed;
 use super::rows::Rows;
-use super::{Event, Format, Rule};
+use crate::engine::changelog::{Changelog, PENDING};
+use crate::engine::frames::{Calls, Entry, History, expiry};
+use crate::engine::header::Retention;
+use crate::engine::keys::{Keys, release_room};
+use crate::engine::packed::Packed;
+use crate::engine::{Event, Format, Rule};
 use crate::plan::Over;
 
 /// Expiry is rounded up to this fraction of the retention, so that many keys share a timer.
@@ -33,7 +35,7 @@ pub(super) struct Histories {
     /// Whether events with one time are ordered by their records instead of by arrival.
     orders_ties: bool,
     /// The latest time of an event that may be missing.
-    pub expired: i64,
+    expired: i64,
     keys: Keys<History>,
     /// By slot.
     changed: BTreeMap<u32, Changed>,
@@ -152,36 +154,7 @@ impl Histories {
         self.keys.schedule(slot, time | ((1 << step) - 1));
     }
 
-    pub fn keys(&self) -> usize {
-        self.keys.len()
-    }
-
-    pub fn entries(&self) -> usize {
-        self.entries
-    }
-
-    pub fn operations(&self) -> u64 {
-        self.calls.work.operations
-    }
-
     pub fn bytes(&self) -> usize {
         self.heap + self.keys.bytes() + self.scratch.capacity()
     }
-}
-
-/// The watermark at which a key's oldest entry expires, and the retention that decides it.
-pub(super) fn expiry(history: &History, retention: Retention) -> Option<(i64, i64)> {
-    let oldest = history.entries.front()?.time;
-    let after = |millis: i64| (oldest.saturating_add(millis).saturating_add(1), millis);
-    let by_range = after(retention.range);
-    if retention.rows == 0 {
-        return Some(by_range);
-    }
-    // An event at or after the watermark is placed after every entry up to the watermark.
-    let index = usize::try_from(retention.rows).unwrap_or(usize::MAX);
-    let by_rows = match history.entries.get(index) {
-        Some(successor) => after(retention.ttl).min((successor.time, retention.range)),
-        None => after(retention.ttl),
-    };
-    Some(by_range.max(by_rows))
 }

@@ -1,9 +1,9 @@
 //! The aggregates of one key over one slide of a window, or over one session.
 
-use super::changelog::{Changelog, PENDING, Place, SEPARATE};
-use super::event::take_time;
-use super::packed::{Packed, allocation};
-use super::{Origin, StateError};
+use crate::engine::changelog::{Changelog, PENDING, Place, SEPARATE};
+use crate::engine::event::take_time;
+use crate::engine::packed::{Packed, allocation};
+use crate::engine::{Origin, StateError};
 use crate::expr::aggregate::Accumulator;
 use crate::plan::Window;
 use crate::value::Datum;
