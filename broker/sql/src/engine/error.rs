@@ -1,4 +1,4 @@
-//! The error for stored data that cannot be read.
+//! The errors that make a state unusable.
 
 use crate::value::DataError;
 
@@ -32,3 +32,8 @@ impl From<DataError> for StateError {
 pub(super) fn narrow<T: TryFrom<U>, U>(number: U) -> Result<T, StateError> {
     T::try_from(number).map_err(|_| StateError::damaged("a number is out of range"))
 }
+
+/// Why a remote model has not answered. Rows are missing, so the state and its output must be discarded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Outage(pub(super) String);

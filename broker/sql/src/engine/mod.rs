@@ -33,7 +33,7 @@ mod state;
 mod values;
 
 pub use changelog::{Change, MAX_CHANGE_BYTES};
-pub use error::StateError;
+pub use error::{Outage, StateError};
 pub use event::{Event, Origin};
 pub use input::{Accepted, Input};
 pub use interface::Timing;

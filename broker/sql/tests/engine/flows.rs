@@ -497,7 +497,11 @@ fn a_remote_model_gets_batches_that_are_bisected_to_a_refused_row() {
             Timing::Now,
         );
     }
-    let failures = task.state.advance(0, 1000, &task.lookups, &mut task.rows);
+    task.state.observe([(0, 1000)]);
+    let failures = task
+        .state
+        .try_settle(&task.lookups, &mut task.rows)
+        .unwrap();
     assert_eq!(
         Vec::from_iter(failures.iter().map(|failure| failure.origin.offset)),
         [11]
@@ -508,8 +512,15 @@ fn a_remote_model_gets_batches_that_are_bisected_to_a_refused_row() {
     );
     *model.is_down.lock().unwrap() = true;
     task.offer(&record("a", 600, 2000, "x", Some(5)), Timing::Now);
-    task.advance(3000);
-    assert_eq!(task.state.outage(), Some("model `m` is unavailable: down"));
+    task.state.observe([(0, 3000)]);
+    // The row stays lost after the model has recovered.
+    for _ in 0..2 {
+        let settled = task.state.try_settle(&task.lookups, &mut task.rows);
+        let cause = settled.unwrap_err().to_string();
+        assert_eq!(cause, "model `m` is unavailable: down");
+        assert_eq!(task.state.outage(), Some(cause.as_str()));
+        *model.is_down.lock().unwrap() = false;
+    }
 }
 
 /// Other ids would repeat alerts and rebuild the state after an upgrade.

@@ -303,6 +303,7 @@ impl<'a> Run<'a> {
             self.found(place, why)?;
         }
         let failures = if !self.setup.rule.program().is_flow() {
+            // Only a flow calls remote models, so there is no outage to report.
             self.state
                 .advance(place.partition, watermark, &self.lookups, &mut self.outputs)
         } else if self.counts.read.is_multiple_of(FLOW_BATCH) {
@@ -317,7 +318,7 @@ impl<'a> Run<'a> {
                 )
             });
             self.state.observe(watermarks);
-            self.state.settle(&self.lookups, &mut self.outputs)
+            self.settle()?
         } else {
             return Ok(());
         };
@@ -380,10 +381,12 @@ impl<'a> Run<'a> {
         }
     }
 
+    fn settle(&mut self) -> Result<Vec<Failure>, Stop> {
+        let settled = self.state.try_settle(&self.lookups, &mut self.outputs);
+        settled.map_err(|outage| Stop::Failed(outage.to_string()))
+    }
+
     fn write(&mut self, failures: Vec<Failure>) -> Result<(), Stop> {
-        if let Some(cause) = self.state.outage() {
-            return Err(Stop::Failed(cause.to_owned()));
-        }
         for output in self.outputs.drain(..) {
             self.counts.rows += 1;
             let is_true = self.score.closed(&output, self.destination.score(&output)?);
@@ -412,7 +415,9 @@ impl<'a> Run<'a> {
 
     /// Closes the remaining windows.
     pub fn finish(&mut self) -> Result<(), Stop> {
-        let failures = self.state.finish(&self.lookups, &mut self.outputs);
+        let ends = self.inputs.keys().map(|index| (*index, i64::MAX));
+        self.state.observe(ends);
+        let failures = self.settle()?;
         self.write(failures)
     }
 

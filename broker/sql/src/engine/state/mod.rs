@@ -8,7 +8,9 @@ use super::changelog::Changelog;
 use super::flow::Runner;
 use super::interface::{Context, Controls, Engine};
 use super::output::Emitter;
-use super::{Change, Event, Failure, Lookups, Origin, Output, Rule, StateError, Timing, single};
+use super::{
+    Change, Event, Failure, Lookups, Origin, Outage, Output, Rule, StateError, Timing, single,
+};
 use crate::value::{DataError, Datum};
 
 fn new_engine(rule: &Rule) -> Box<dyn Engine> {
@@ -20,7 +22,7 @@ fn new_engine(rule: &Rule) -> Box<dyn Engine> {
 
 /// Runs a rule's stage, and the steps after it, for the keys of one partition.
 ///
-/// `offer` takes events and `observe` watermarks. `settle` does the work that they have made due, and
+/// `offer` takes events and `observe` watermarks. `try_settle` does the work that they have made due, and
 /// must precede `take_changes`.
 #[derive(Debug)]
 pub struct State {
@@ -160,10 +162,25 @@ impl State {
 
     /// Closes windows, evaluates the rows that are due or have changed, and expires events. OVER does
     /// nothing while it has [`State::stale`] rows.
+    ///
+    /// With a remote model, use [`State::try_settle`]. This method, `advance` and `finish` do not report an outage.
     pub fn settle(&mut self, lookups: &Lookups, output: &mut Vec<Output>) -> Vec<Failure> {
         let (engine, mut context) = self.split(lookups, output);
         engine.settle(&mut context);
         std::mem::take(&mut self.failures)
+    }
+
+    /// Like `settle`, but fails if a remote model has not answered, in this call or an earlier one.
+    pub fn try_settle(
+        &mut self,
+        lookups: &Lookups,
+        output: &mut Vec<Output>,
+    ) -> Result<Vec<Failure>, Outage> {
+        let failures = self.settle(lookups, output);
+        match self.outage() {
+            Some(cause) => Err(Outage(cause.to_owned())),
+            None => Ok(failures),
+        }
     }
 
     /// On arrival, queued rows from this time on wait, because a backlog may hold earlier events.
@@ -211,7 +228,7 @@ impl State {
         self.controls.written = watermark;
     }
 
-    /// Why a remote model has not answered. Rows are then missing, so the state and its output must be discarded.
+    /// The text of the [`Outage`] that `try_settle` would return for the work so far.
     pub fn outage(&self) -> Option<&str> {
         self.engine.outage()
     }
