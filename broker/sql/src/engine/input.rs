@@ -21,8 +21,9 @@ pub enum Accepted {
 
 /// Reads one input partition.
 ///
-/// The connector and the backtest use [`Input::read`], and let [`super::State::offer`] decide what is late. The other
-/// methods keep a simple watermark, the greatest time minus the lateness, for [`super::State::process`].
+/// The connector uses [`Input::read`], keeps its own watermarks, and lets [`super::State::offer`] decide what is late.
+/// The backtest uses [`Input::accept`] and [`super::State::process`]. There a record is late if it is behind this
+/// partition's watermark, the greatest time minus the lateness.
 #[derive(Debug)]
 pub struct Input {
     rule: Rule,

@@ -1,4 +1,6 @@
-//! Runs a rule as a task does, with a simulated compacted topic as its changelog.
+//! Runs a rule with `accept` and `process`, as the backtest does, and with a simulated compacted topic as its changelog.
+//!
+//! The tests in `rows` and `flows` use the connector's `read` and `offer`, for which other records are late.
 
 use std::collections::BTreeMap;
 
