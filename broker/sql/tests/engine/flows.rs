@@ -1,5 +1,6 @@
 //! Rules with several stages, inputs and outputs. The cases are in `flows.txt`.
 
+mod cost;
 mod rebuilds;
 
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -18,6 +18,8 @@ struct Pairs {
     tested: [Vec<bool>; 2],
     /// Has the values of the new row.
     row: Row,
+    /// The pairs that were tested.
+    operations: u64,
 }
 
 impl Pairs {
@@ -36,6 +38,7 @@ impl Pairs {
             condition: condition.cloned(),
             tested,
             row: vec![Datum::Null; widths[0] + widths[1]],
+            operations: 0,
         }
     }
 
@@ -52,6 +55,7 @@ impl Pairs {
 
     /// Writes the pair of the new row and a kept one, if it satisfies the condition. Returns whether it counts as a match.
     fn pair(&mut self, item: &Item, other: Kept, out: &mut Out) -> bool {
+        self.operations += 1;
         let side = 1 - usize::from(item.side);
         let (columns, input) = (self.columns(side), &mut &*other.bytes);
         for (is_tested, value) in self.tested[side].iter().zip(&mut self.row[columns.clone()]) {
@@ -186,6 +190,14 @@ impl Logic for Interval {
         sides.iter().map(KeptRows::heap_size).sum()
     }
 
+    fn entries(sides: &[KeptRows; 2]) -> usize {
+        sides[0].count + sides[1].count
+    }
+
+    fn operations(&self) -> u64 {
+        self.pairs.operations
+    }
+
     fn encode(&self, sides: &[KeptRows; 2], out: &mut Vec<u8>) {
         sides.iter().for_each(|rows| rows.encode(out));
     }
@@ -291,6 +303,14 @@ impl Logic for Versioned {
 
     fn heap_size(version: &Option<Packed>) -> usize {
         version.as_ref().map_or(0, Packed::heap_size)
+    }
+
+    fn entries(version: &Option<Packed>) -> usize {
+        usize::from(version.is_some())
+    }
+
+    fn operations(&self) -> u64 {
+        self.pairs.operations
     }
 
     fn encode(&self, version: &Option<Packed>, out: &mut Vec<u8>) {

@@ -70,6 +70,14 @@ pub(super) trait Logic: Debug + Send + Sync {
 
     fn heap_size(value: &Self::Value) -> usize;
 
+    /// The number of rows, panes or partial matches in the value. It takes constant time, and is 0 for an empty one.
+    fn entries(value: &Self::Value) -> usize;
+
+    /// How often it has read or moved an entry, for all keys.
+    fn operations(&self) -> u64 {
+        0
+    }
+
     fn encode(&self, value: &Self::Value, out: &mut Vec<u8>);
 
     fn decode(&mut self, input: &mut &[u8]) -> Result<Self::Value, StateError>;
@@ -101,6 +109,10 @@ pub(super) trait Operator: Debug + Send + Sync {
 
     fn keys(&self) -> usize;
 
+    fn entries(&self) -> usize;
+
+    fn operations(&self) -> u64;
+
     fn is_pending(&self) -> bool;
 
     fn bytes(&self) -> usize;
@@ -115,6 +127,9 @@ pub(super) struct Keyed<L: Logic> {
     keys: Keys<L::Value>,
     scratch: Vec<u8>,
     heap: usize,
+    entries: usize,
+    /// The rows taken, the keys visited and the entries saved. The logic counts its own work.
+    operations: u64,
     pending: usize,
     /// No session starts before this time. It is made exact after as many updates as there are keys.
     oldest: i64,
@@ -130,6 +145,8 @@ impl<L: Logic + 'static> Keyed<L> {
             keys: Keys::default(),
             scratch: Vec::new(),
             heap: 0,
+            entries: 0,
+            operations: 0,
             pending: 0,
             oldest: i64::MAX,
             updates: 0,
@@ -141,14 +158,17 @@ impl<L: Logic> Keyed<L> {
     fn update<R>(&mut self, slot: u32, change: impl FnOnce(&mut L, &mut L::Value) -> R) -> R {
         let (logic, value) = (&mut self.logic, self.keys.get(slot).1);
         self.heap -= L::heap_size(value);
+        self.entries -= L::entries(value);
         self.pending -= usize::from(logic.is_pending(value));
         let result = change(logic, value);
         self.heap += L::heap_size(value);
+        self.entries += L::entries(value);
         self.pending += usize::from(logic.is_pending(value));
         self.oldest = logic
             .session_start(value)
             .map_or(self.oldest, |start| start.min(self.oldest));
         self.updates += 1;
+        self.operations += 1;
         result
     }
 
@@ -215,6 +235,7 @@ impl<L: Logic> Operator for Keyed<L> {
         out: &mut Out,
         mut journal: Option<&mut Vec<u8>>,
     ) -> bool {
+        self.operations += items.len() as u64;
         if let [item] = items {
             let key = self.key_of(item);
             return (item.time >= clock || self.logic.takes_late(item))
@@ -259,6 +280,7 @@ impl<L: Logic> Operator for Keyed<L> {
             return false;
         }
         let (key, value) = self.keys.get(slot);
+        self.operations += 1 + L::entries(value) as u64;
         if !L::is_empty(value) {
             begin_entry(self.number, KEY, key, journal);
             self.logic.encode(value, journal);
@@ -312,6 +334,14 @@ impl<L: Logic> Operator for Keyed<L> {
 
     fn keys(&self) -> usize {
         self.keys.len()
+    }
+
+    fn entries(&self) -> usize {
+        self.entries
+    }
+
+    fn operations(&self) -> u64 {
+        self.operations + self.logic.operations()
     }
 
     fn is_pending(&self) -> bool {

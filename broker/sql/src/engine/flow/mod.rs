@@ -429,10 +429,16 @@ impl Engine for Runner {
     }
 
     fn entries(&self) -> usize {
-        0
+        self.stages
+            .iter()
+            .map(|stage| stage.operator.entries())
+            .sum()
     }
 
     fn operations(&self) -> u64 {
-        0
+        let stages = self.stages.iter();
+        stages
+            .map(|stage| stage.operator.operations() + stage.queue.operations())
+            .sum()
     }
 }

@@ -68,7 +68,8 @@ impl Over {
         for (gather, index, frame) in &self.plan.gathers {
             let entries = history
                 .entries
-                .range(history.frame(position, *frame, ttl, true));
+                .range(history.frame(position, *frame, ttl, true))
+                .inspect(|_| self.calls.work.operations += 1);
             row.push(gather.result(
                 entries.map(|entry| entry.values.values().nth(*index).unwrap_or_default()),
             )?);
@@ -116,6 +117,14 @@ impl Logic for Over {
 
     fn heap_size(events: &Events) -> usize {
         events.heap + events.history.heap_size()
+    }
+
+    fn entries(events: &Events) -> usize {
+        events.history.entries.len()
+    }
+
+    fn operations(&self) -> u64 {
+        self.calls.work.operations
     }
 
     fn encode(&self, events: &Events, out: &mut Vec<u8>) {

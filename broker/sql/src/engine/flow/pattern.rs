@@ -71,6 +71,8 @@ pub(super) struct Matcher {
     values: Row,
     /// The first error of a condition for the new row.
     error: Option<DataError>,
+    /// The runs that were visited, and the rows that the aggregates of conditions have read.
+    operations: u64,
     /// Reused allocations.
     next: Vec<Run>,
     spare: Vec<Vec<u32>>,
@@ -97,6 +99,7 @@ impl Matcher {
             known: vec![None; plan.variables.len()],
             values: vec![Datum::Null; plan.navigations.len()],
             error: None,
+            operations: 0,
             next: Vec::new(),
             spare: Vec::new(),
             plan: plan.clone(),
@@ -127,6 +130,10 @@ impl Matcher {
         }
         let result = (0..self.reads[variable].0.len()).try_for_each(|position| {
             let index = self.reads[variable].0[position];
+            let navigation = &self.plan.navigations[index];
+            if matches!(navigation.reads, Reads::All(_)) {
+                self.operations += run.rows(navigation.variable).len() as u64;
+            }
             self.navigate(index, run, events)
                 .map(|value| self.values[index] = value)
         });
@@ -190,6 +197,7 @@ impl Matcher {
         make_room(&mut state.events);
         state.events.push_back(event);
         self.known.fill(None);
+        self.operations += 1 + state.runs.len() as u64;
         for run in state.runs.drain(..).chain([new]) {
             match run.is_complete {
                 true => self.next.push(run),
@@ -315,6 +323,7 @@ impl Logic for Matcher {
 
     fn expire(&mut self, state: &mut Matches, clock: i64, out: &mut Out) {
         while let Some(deadline) = self.times_out(state).filter(|deadline| *deadline <= clock) {
+            self.operations += state.runs.len() as u64;
             let time = state.events[0].time;
             state
                 .runs
@@ -354,6 +363,14 @@ impl Logic for Matcher {
         let lists =
             allocation::<Event>(state.events.capacity()) + allocation::<Run>(state.runs.capacity());
         state.heap.0 + state.heap.1 + lists
+    }
+
+    fn entries(state: &Matches) -> usize {
+        state.events.len() + state.runs.len()
+    }
+
+    fn operations(&self) -> u64 {
+        self.operations
     }
 
     fn encode(&self, state: &Matches, out: &mut Vec<u8>) {

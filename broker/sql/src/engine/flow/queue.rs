@@ -24,6 +24,8 @@ pub(super) struct Queue {
     unsaved: BTreeSet<i64>,
     rows: usize,
     heap: usize,
+    /// The rows that `pop` has examined.
+    operations: u64,
 }
 
 impl Queue {
@@ -45,6 +47,7 @@ impl Queue {
     /// Removes some of the earliest rows before `clock`, in time order. All rows with one time come together.
     pub fn pop(&mut self, clock: i64) -> Option<Vec<Item>> {
         let mut first = (self.buckets.first_entry()).filter(|first| *first.key() < clock)?;
+        self.operations += first.get().items.len() as u64;
         let mut due = if first.get().items.iter().all(|item| item.time < clock) {
             self.unsaved.remove(first.key());
             let items = first.remove().items;
@@ -74,6 +77,10 @@ impl Queue {
 
     pub fn rows(&self) -> usize {
         self.rows
+    }
+
+    pub fn operations(&self) -> u64 {
+        self.operations
     }
 
     pub fn bytes(&self) -> usize {

@@ -57,6 +57,10 @@ impl Logic for Rank {
         0
     }
 
+    fn entries(_: &()) -> usize {
+        0
+    }
+
     fn encode(&self, _: &(), _: &mut Vec<u8>) {}
 
     fn decode(&mut self, _: &mut &[u8]) -> Result<(), StateError> {
@@ -125,6 +129,10 @@ impl Logic for Count {
 
     fn heap_size(_: &Option<Counted>) -> usize {
         0
+    }
+
+    fn entries(counted: &Option<Counted>) -> usize {
+        usize::from(counted.is_some())
     }
 
     fn encode(&self, counted: &Option<Counted>, out: &mut Vec<u8>) {

@@ -114,6 +114,8 @@ pub(super) struct Window {
     plan: Aggregation,
     keys: usize,
     grid: Grid,
+    /// The panes that closing windows have read.
+    operations: u64,
 }
 
 impl Window {
@@ -122,6 +124,7 @@ impl Window {
             plan: plan.clone(),
             keys,
             grid: Grid::of(plan.span),
+            operations: 0,
         }
     }
 
@@ -238,6 +241,7 @@ impl Logic for Window {
             let count = state
                 .panes
                 .partition_point(|pane| self.grid.shape.closes(pane.last) <= deadline);
+            self.operations += count as u64;
             let latest = &state.panes[count.max(1) - 1];
             let bounds = match self.grid.start(deadline) {
                 Some(start) => [start, deadline],
@@ -293,6 +297,14 @@ impl Logic for Window {
 
     fn heap_size(state: &Panes) -> usize {
         state.heap + row_bytes(&state.key) + allocation::<Pane>(state.panes.capacity())
+    }
+
+    fn entries(state: &Panes) -> usize {
+        state.panes.len()
+    }
+
+    fn operations(&self) -> u64 {
+        self.operations
     }
 
     fn encode(&self, state: &Panes, out: &mut Vec<u8>) {

@@ -315,7 +315,7 @@ impl State {
         self.engine.keys()
     }
 
-    /// The number of stored events or panes. A flow does not count them, nor its operations.
+    /// The number of stored events, panes and partial matches, without the rows that wait.
     pub fn entries(&self) -> usize {
         self.engine.entries()
     }
