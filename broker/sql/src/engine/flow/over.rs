@@ -4,12 +4,10 @@ use super::item::{Item, Out, take_count};
 use super::keyed::{Logic, lazy_timer};
 use crate::engine::StateError;
 use crate::engine::changelog::PENDING;
-use crate::engine::frames::{Calls, Entry, History};
+use crate::engine::frames::{Calls, Entry, History, NO_ROW, expiry};
 use crate::engine::header::Retention;
 use crate::engine::keys::release_room;
-use crate::engine::over::expiry;
 use crate::engine::packed::Packed;
-use crate::engine::rows::NO_ROW;
 use crate::plan::flow::Frames;
 use crate::value::binary::{put_bytes, put_signed, put_unsigned, take_bytes, take_signed};
 use crate::value::{DataError, Row};
@@ -70,7 +68,8 @@ impl Over {
         for (gather, index, frame) in &self.plan.gathers {
             let entries = history
                 .entries
-                .range(history.frame(position, *frame, ttl, true));
+                .range(history.frame(position, *frame, ttl, true))
+                .inspect(|_| self.calls.work.operations += 1);
             row.push(gather.result(
                 entries.map(|entry| entry.values.values().nth(*index).unwrap_or_default()),
             )?);
@@ -118,6 +117,14 @@ impl Logic for Over {
 
     fn heap_size(events: &Events) -> usize {
         events.heap + events.history.heap_size()
+    }
+
+    fn entries(events: &Events) -> usize {
+        events.history.entries.len()
+    }
+
+    fn operations(&self) -> u64 {
+        self.calls.work.operations
     }
 
     fn encode(&self, events: &Events, out: &mut Vec<u8>) {
