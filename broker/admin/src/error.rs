@@ -198,3 +198,26 @@ impl std::ops::Deref for Warnings {
         &self.0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kafkas_error_codes_give_the_documented_exit_codes() {
+        assert_eq!(check("act", 0, None), Ok(()));
+        for (kind, codes) in [
+            (ErrorKind::Invalid, vec![17, 37, 38, 40, 44]),
+            // Kafka calls the two codes of an unknown topic retriable.
+            (ErrorKind::NotFound, vec![3, 100, 69, 91]),
+            (ErrorKind::Conflict, vec![36, 60, 68, 86]),
+            (ErrorKind::Unauthenticated, vec![58]),
+            (ErrorKind::Denied, vec![29, 30, 31, 53]),
+            (ErrorKind::Unavailable, vec![-1, 5, 6, 7, 8, 15, 19, 41]),
+        ] {
+            for code in codes {
+                assert_eq!(check("act", code, None).unwrap_err().kind, kind, "{code}");
+            }
+        }
+    }
+}

@@ -332,6 +332,7 @@ mod tests {
     use kafka_protocol::messages::describe_quorum_response::ReplicaState;
 
     use super::*;
+    use crate::testing::{broker, metadata};
 
     fn one_broker(
         directories: Result<Vec<DescribeLogDirsResult>>,
@@ -407,5 +408,39 @@ mod tests {
             health.problems,
             ["controller 3 is out of sync", "controller 4 is out of sync"]
         );
+    }
+
+    #[test]
+    fn a_partition_is_offline_unless_its_leader_responds() {
+        let (all, two): (&[i32], &[i32]) = (&[1, 2, 3], &[1, 2]);
+        let (offline, short) = ("1 partition is offline", "1 partition is under-replicated");
+        let (down, unreachable) = ("broker 3 is down", "broker 3 is unreachable");
+        for (live, responding, leader, in_sync, expected) in [
+            (all, all, Some(1), all, vec![]),
+            (all, all, Some(1), two, vec![short]),
+            (all, all, None, two, vec![offline]),
+            (two, two, Some(1), two, vec![down, short]),
+            (two, two, Some(3), all, vec![offline, down]),
+            (all, two, Some(1), all, vec![unreachable]),
+            (all, two, Some(3), all, vec![offline, unreachable]),
+        ] {
+            let directories = live.iter().map(|id| match responding.contains(id) {
+                true => Ok(Vec::new()),
+                false => Err(Error::unavailable("timed out")),
+            });
+            let metadata = metadata(live, &[(leader, in_sync)]);
+            let quorum = failed(ResponseError::UnsupportedVersion);
+            let health = assess(&metadata, directories.collect(), &[], quorum);
+            assert_eq!(health.problems, expected);
+            assert_eq!(health.healthy, expected.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_registered_broker_is_down_even_if_it_has_no_replica() {
+        let (metadata, registered) = (metadata(&[1], &[]), [broker(1), broker(4)]);
+        let quorum = failed(ResponseError::UnsupportedVersion);
+        let health = assess(&metadata, vec![Ok(Vec::new())], &registered, quorum);
+        assert_eq!(health.problems, ["broker 4 is down"]);
     }
 }

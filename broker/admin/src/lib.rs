@@ -21,6 +21,8 @@ pub mod problems;
 pub mod records;
 mod rights;
 pub mod schemas;
+#[cfg(test)]
+mod testing;
 #[doc(hidden)]
 pub mod tiers;
 pub mod topics;

@@ -113,4 +113,67 @@ mod tests {
     fn an_ipv6_host_is_spelled_as_the_authorizer_compares_it() {
         assert_eq!(host("FD00::1").unwrap(), "fd00:0:0:0:0:0:0:1");
     }
+
+    fn acls(text: &str) -> Result<Vec<Acl>> {
+        let words = Vec::from_iter(text.split(' '));
+        let rule = Rule {
+            principal: words[0].into(),
+            resource_type: ResourceType::parse(words[1])?,
+            name: words[2].into(),
+            prefixed: words[3] == "prefixed",
+            host: words[4].into(),
+            deny: words[5] == "deny",
+            operations: words[6..].iter().map(|word| word.to_string()).collect(),
+        };
+        rule.acls()
+    }
+
+    #[test]
+    fn a_rule_gives_one_acl_for_each_operation() {
+        let denial = |operation| Acl {
+            principal: "User:*".into(),
+            resource_type: ResourceType::Topic,
+            name: "shop.".into(),
+            pattern_type: PatternType::Prefixed,
+            host: "10.0.0.7".into(),
+            operation,
+            permission: Permission::Deny,
+        };
+        assert_eq!(
+            acls("* topic shop. prefixed ::ffff:10.0.0.7 deny read describe-configs").unwrap(),
+            [Operation::Read, Operation::DescribeConfigs].map(denial)
+        );
+        let grant = Acl {
+            principal: "User:a:b".into(),
+            resource_type: ResourceType::Group,
+            name: "*".into(),
+            pattern_type: PatternType::Literal,
+            host: "*".into(),
+            operation: Operation::All,
+            permission: Permission::Allow,
+        };
+        assert_eq!(
+            acls("User:a:b group * literal * allow All").unwrap(),
+            [grant]
+        );
+    }
+
+    #[test]
+    fn a_denial_that_would_match_no_request_is_refused() {
+        for (rule, cause) in [
+            ("a topic orders-* literal * deny read", "not a pattern"),
+            ("a topic * prefixed * deny read", "not a pattern"),
+            ("a topic  prefixed * deny read", "needs a resource name"),
+            ("a topic t literal * deny", "and operations"),
+            ("user:a topic t literal * deny read", "not a principal"),
+            ("User: topic t literal * deny read", "not a principal"),
+            ("a topic t literal gateway deny read", "not an IP address"),
+            ("a topic t literal 10.0.0.0/8 deny read", "not an IP"),
+            ("a group g literal * deny read write", "not an operation"),
+            ("a cluster c literal * deny read", "not an operation"),
+        ] {
+            let error = acls(rule).unwrap_err();
+            assert!(error.message.contains(cause), "{rule}: {error}");
+        }
+    }
 }

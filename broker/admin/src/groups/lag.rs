@@ -184,4 +184,17 @@ mod tests {
         assert_eq!((lag.total, lag.partitions[0].lag), (None, Some(7)));
         assert_eq!(*lag.warnings, ["down"]);
     }
+
+    #[test]
+    fn before_the_first_commit_lag_counts_from_where_the_member_started() {
+        let at = |offset| Offsets::from([(("t".to_owned(), 0), Ok(offset))]);
+        let (ends, starts) = (at(9), at(4));
+        let log = EndOffsets { ends, starts };
+        for (offset, started, expected) in [(None, 7, 2), (None, 1, 5), (Some(5), 7, 4)] {
+            let committed = Committed::from([("t".to_owned(), BTreeMap::from([(0, offset)]))]);
+            let started = StartOffsets::from([("t".to_owned(), BTreeMap::from([(0, started)]))]);
+            let lag = log.lag(CONSUMER, &committed, Some(&started));
+            assert_eq!(lag.total, Some(expected), "{offset:?}, {started:?}");
+        }
+    }
 }

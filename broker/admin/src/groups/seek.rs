@@ -1,6 +1,6 @@
 //! Resets offsets in two steps: a plan with absolute offsets, and its application.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -129,37 +129,48 @@ pub async fn plan_seek(
         .into_iter()
         .zip(&partitions)
     {
-        let (start, end) = range.into_inner();
-        let current_offset = current_offset(&found, key);
-        let wanted = match target {
-            Target::Start => start,
-            Target::End => end,
-            Target::Time(_) => at_time[key],
-            Target::Offset(offset) => offset,
-            Target::Shift(by) => current_offset
-                .ok_or_else(|| nothing_to_shift(key))?
-                .saturating_add(by),
-        };
-        let (new_offset, note) = match target {
-            _ if wanted < start => (start, Some("limited to the start")),
-            _ if wanted > end => (end, Some("limited to the end")),
-            Target::Time(_) if wanted == end => (end, Some("no record since that time")),
-            _ => (wanted, None),
-        };
-        changes.push(Change {
-            topic: key.0.clone(),
-            partition: key.1,
-            current_offset,
-            new_offset,
-            new_lag: end.saturating_sub(new_offset),
-            note: note.map(str::to_owned),
-        });
+        let current = current_offset(&found, key);
+        changes.push(plan_change(key, current, range, target, &at_time)?);
     }
     Ok(Plan {
         group: name.to_owned(),
         exists: found.is_some(),
         active: found.is_some_and(|found| found.group.state != EMPTY),
         changes,
+    })
+}
+
+/// `at_time` has the offsets of a [`Target::Time`].
+fn plan_change(
+    key: &TopicPartition,
+    current_offset: Option<i64>,
+    range: RangeInclusive<i64>,
+    target: Target,
+    at_time: &BTreeMap<TopicPartition, i64>,
+) -> Result<Change> {
+    let (start, end) = range.into_inner();
+    let wanted = match target {
+        Target::Start => start,
+        Target::End => end,
+        Target::Time(_) => at_time[key],
+        Target::Offset(offset) => offset,
+        Target::Shift(by) => current_offset
+            .ok_or_else(|| nothing_to_shift(key))?
+            .saturating_add(by),
+    };
+    let (new_offset, note) = match target {
+        _ if wanted < start => (start, Some("limited to the start")),
+        _ if wanted > end => (end, Some("limited to the end")),
+        Target::Time(_) if wanted == end => (end, Some("no record since that time")),
+        _ => (wanted, None),
+    };
+    Ok(Change {
+        topic: key.0.clone(),
+        partition: key.1,
+        current_offset,
+        new_offset,
+        new_lag: end.saturating_sub(new_offset),
+        note: note.map(str::to_owned),
     })
 }
 
@@ -178,14 +189,7 @@ pub async fn apply_seek(cluster: &Cluster, plan: &Plan) -> Result<()> {
         .collect();
     let ranges = ranges(cluster, &partitions).await?;
     for ((change, key), range) in plan.changes.iter().zip(&partitions).zip(ranges) {
-        // An interrupted attempt may have set the new offset already.
-        let expected = [change.current_offset, Some(change.new_offset)];
-        if !expected.contains(&current_offset(&found, key)) {
-            return Err(outdated(key, "the group's offset has changed"));
-        }
-        if !range.contains(&change.new_offset) {
-            return Err(outdated(key, "the new offset is out of range"));
-        }
+        check_change(key, current_offset(&found, key), range, change)?;
     }
     commit::write(
         cluster,
@@ -193,6 +197,24 @@ pub async fn apply_seek(cluster: &Cluster, plan: &Plan) -> Result<()> {
         found.is_some_and(|found| found.group.kind == SHARE),
     )
     .await
+}
+
+/// Fails if the group's offset or the log has changed so that the plan is out of date.
+fn check_change(
+    key: &TopicPartition,
+    current_offset: Option<i64>,
+    range: RangeInclusive<i64>,
+    change: &Change,
+) -> Result<()> {
+    // An interrupted attempt may have set the new offset already.
+    let expected = [change.current_offset, Some(change.new_offset)];
+    if !expected.contains(&current_offset) {
+        return Err(outdated(key, "the group's offset has changed"));
+    }
+    if !range.contains(&change.new_offset) {
+        return Err(outdated(key, "the new offset is out of range"));
+    }
+    Ok(())
 }
 
 fn current_offset(found: &Option<Snapshot>, (topic, partition): &TopicPartition) -> Option<i64> {
@@ -279,6 +301,63 @@ mod tests {
                 prop_assert_eq!(selection.topic, "orders");
                 prop_assert!(selection.partitions.unwrap().iter().all(|number| *number >= 0));
             }
+        }
+    }
+
+    /// The log has the offsets 10 to 19, and `time` is the offset that a broker returns for a time.
+    fn planned(current: Option<i64>, target: Target, time: i64) -> Result<Change> {
+        let key = ("t".to_owned(), 0);
+        let at_time = BTreeMap::from([(key.clone(), time)]);
+        plan_change(&key, current, 10..=20, target, &at_time)
+    }
+
+    #[test]
+    fn a_new_offset_is_limited_to_the_log_with_a_note() {
+        let (start, end) = (Some("limited to the start"), Some("limited to the end"));
+        for (target, time, offset, note) in [
+            (Target::Start, 0, 10, None),
+            (Target::End, 0, 20, None),
+            (Target::Offset(10), 0, 10, None),
+            (Target::Offset(20), 0, 20, None),
+            (Target::Offset(9), 0, 10, start),
+            (Target::Offset(21), 0, 20, end),
+            (Target::Shift(1), 0, 16, None),
+            (Target::Shift(-2), 0, 13, None),
+            (Target::Shift(i64::MIN), 0, 10, start),
+            (Target::Shift(i64::MAX), 0, 20, end),
+            (Target::Time(5), 12, 12, None),
+            (Target::Time(5), 20, 20, Some("no record since that time")),
+        ] {
+            let change = planned(Some(15), target, time).unwrap();
+            let found = (change.new_offset, change.new_lag, change.note.as_deref());
+            assert_eq!(found, (offset, 20 - offset, note), "{target:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_shift_needs_a_committed_offset() {
+        assert_eq!(planned(None, Target::End, 0).unwrap().new_offset, 20);
+        let error = planned(None, Target::Shift(1), 0).unwrap_err();
+        assert!(error.message.contains("no offset to shift"), "{error}");
+    }
+
+    #[test]
+    fn a_plan_can_be_repeated_but_not_applied_after_other_changes() {
+        let conflict = Err(ErrorKind::Conflict);
+        for (planned_at, current, range, expected) in [
+            (Some(15), Some(15), 10..=20, Ok(())),
+            (Some(15), Some(12), 10..=20, Ok(())),
+            (None, None, 12..=99, Ok(())),
+            (Some(15), Some(16), 10..=20, conflict),
+            (Some(15), None, 10..=20, conflict),
+            (None, Some(15), 10..=20, conflict),
+            (Some(15), Some(15), 13..=20, conflict),
+            (Some(15), Some(15), 0..=11, conflict),
+        ] {
+            let change = planned(planned_at, Target::Offset(12), 0).unwrap();
+            let checked = check_change(&("t".into(), 0), current, range.clone(), &change);
+            let found = checked.map_err(|error| error.kind);
+            assert_eq!(found, expected, "{planned_at:?}, {current:?}, {range:?}");
         }
     }
 }

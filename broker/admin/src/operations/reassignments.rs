@@ -371,3 +371,63 @@ async fn unfinished<'a>(cluster: &Cluster, moves: &'a [Move]) -> Result<Option<&
         })
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ErrorKind, testing};
+
+    /// Broker 9 is down.
+    fn racks() -> Metadata {
+        let mut metadata = testing::metadata(&[1, 2, 3, 4, 5, 6], &[]);
+        for (broker, rack) in metadata.brokers.iter_mut().zip("aabbcc".chars()) {
+            broker.rack = Some(rack.to_string());
+        }
+        metadata
+    }
+
+    /// Broker 6 is drained.
+    fn resize(current: &[i32], factor: usize) -> Result<Vec<i32>> {
+        let loads = BTreeMap::from([(1, 5), (2, 0), (3, 7), (4, 3), (5, 9)]);
+        resized(&racks(), &loads, current, factor)
+    }
+
+    #[test]
+    fn replicas_are_added_in_unused_racks_and_then_on_the_emptiest_brokers() {
+        for (current, expected) in [
+            (vec![1], vec![1, 4]),
+            (vec![1], vec![1, 4, 5]),
+            (vec![3, 1], vec![3, 1, 5]),
+            (vec![3, 1], vec![3, 1, 5, 2]),
+            (vec![2, 1], vec![2, 1, 4]),
+            (vec![6, 9], vec![6, 9, 2]),
+        ] {
+            assert_eq!(resize(&current, expected.len()).unwrap(), expected);
+        }
+        let error = resize(&[1], 6).unwrap_err();
+        assert!(error.message.contains("only 5 can hold them"), "{error}");
+    }
+
+    #[test]
+    fn a_lower_factor_keeps_running_replicas_in_distinct_racks_and_in_their_order() {
+        for (current, expected) in [
+            (vec![3, 1, 5], vec![3]),
+            (vec![1, 2, 3], vec![1, 3]),
+            (vec![9, 2, 1], vec![2, 1]),
+            (vec![2, 1, 4, 3], vec![2, 1, 4]),
+            (vec![9, 2, 1], vec![9, 2, 1]),
+        ] {
+            assert_eq!(resize(&current, expected.len()).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn named_replicas_must_be_distinct_and_new_ones_must_run() {
+        let kind = |current: &[i32], new: &[i32]| {
+            checked(&racks(), current, new).map_err(|error| error.kind)
+        };
+        assert_eq!(kind(&[1, 9], &[9, 4]), Ok(vec![9, 4]));
+        assert_eq!(kind(&[1, 2], &[1, 9]), Err(ErrorKind::NotFound));
+        assert_eq!(kind(&[1, 2, 3], &[1, 4, 1]), Err(ErrorKind::Invalid));
+    }
+}

@@ -132,3 +132,92 @@ fn unescape(found: &Captures) -> Vec<u8> {
     let quoted = [&b"\""[..], &found[0], &b"\""[..]].concat();
     serde_json::from_slice(&quoted).map_or_else(|_| found[0].to_vec(), String::into_bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use ottla_connect::data::RawHeader;
+
+    use super::*;
+    use crate::testing::record;
+
+    /// The offsets that match, and the warnings. The keys are `k0`, `k1` and so on.
+    async fn search(
+        values: &[Option<&'static str>],
+        text: &str,
+        condition: &str,
+    ) -> (Vec<i64>, Vec<String>) {
+        let mut filter = Filter::new(Decoder::new(None), text, condition).unwrap();
+        let mut found = Vec::new();
+        for (offset, value) in (0_i64..).zip(values) {
+            let key = Bytes::from(format!("k{offset}"));
+            let mut record = record(offset, Some(key), value.map(Bytes::from));
+            for value in ["earlier".to_owned(), format!("app{offset}")] {
+                let (key, value) = ("source".to_owned(), Some(Bytes::from(value)));
+                record.headers.push(RawHeader { key, value });
+            }
+            if filter.select(&record).await.is_some() {
+                found.push(offset);
+            }
+        }
+        (found, filter.warnings())
+    }
+
+    #[tokio::test]
+    async fn text_is_found_in_any_part_whatever_its_case_and_json_escapes() {
+        let values = [
+            Some("MÜLLER a.c"),
+            Some(r#"{"name":"M\u00fcller \ud83d\ude00"}"#),
+            Some(r#"{"json":"{\"name\":\"M\\u00fcller\"}"}"#),
+            Some(r"not JSON: M\u00fcller abc"),
+            None,
+        ];
+        for (text, expected) in [
+            ("", vec![0, 1, 2, 3, 4]),
+            ("müller", vec![0, 1, 2]),
+            ("\u{1f600}", vec![1]),
+            ("a.c", vec![0]),
+            ("K4", vec![4]),
+            ("app3", vec![3]),
+            ("source", vec![0, 1, 2, 3, 4]),
+        ] {
+            assert_eq!(search(&values, text, "").await.0, expected, "{text}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_condition_reads_fields_and_the_parts_of_a_record() {
+        let values = [
+            Some(r#"{"id":9007199254740992,"card":{"country":"FR"}}"#),
+            Some(r#"{"id":9007199254740993,"card":{"country":"DE"}}"#),
+            Some(r#"{"id":5,"card":{"country":"DE"}}"#),
+            None,
+        ];
+        for (text, condition, expected) in [
+            ("", "id = 9007199254740993", vec![1]),
+            ("", "_key <> 'k1' AND card.country = 'DE'", vec![2]),
+            ("", "_headers.source = 'app2' -- the last", vec![2]),
+            ("", "_offset < 2 AND _partition = 2", vec![0, 1]),
+            ("", "_timestamp < TIMESTAMP '2026-03-01 12:00:00'", vec![]),
+            ("", "_value IS NULL", vec![3]),
+            ("", "id IS NULL", vec![3]),
+            ("fr", "id > 5", vec![0]),
+        ] {
+            let (found, warnings) = search(&values, text, condition).await;
+            assert_eq!(found, expected, "{condition}");
+            assert!(warnings.is_empty(), "{condition}: {warnings:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_search_says_what_it_could_not_test() {
+        let values = [r#"{"amount":5}"#, "text", r#"{"amount":"many"}"#].map(Some);
+        let (found, warnings) = search(&values, "", "amount > 1").await;
+        assert_eq!(found, [0]);
+        let expected = "2 records that it cannot test, first at partition 2, offset 1";
+        assert!(warnings[0].contains(expected), "{warnings:?}");
+        let (_, warnings) = search(&values[..1], "", "Amount > 1").await;
+        let expected = "no record has the column `Amount`; did you mean `amount`?";
+        assert_eq!(warnings, [expected]);
+    }
+}

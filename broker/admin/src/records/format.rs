@@ -114,3 +114,51 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
         .map(|pair| Some((digit(pair.first()?)? * 16 + digit(pair.get(1)?)?) as u8))
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_have_the_bytes_of_kafkas_serializers() {
+        for (format, text, bytes) in [
+            (DataFormat::Text, " a ", &b" a "[..]),
+            (DataFormat::Hex, "00ff", b"\0\xff"),
+            (DataFormat::Base64, "AP8=", b"\0\xff"),
+            (DataFormat::Int16, "-2", b"\xff\xfe"),
+            (DataFormat::Int32, "258", b"\0\0\x01\x02"),
+            (
+                DataFormat::Int64,
+                "9007199254740993",
+                b"\0\x20\0\0\0\0\0\x01",
+            ),
+            (DataFormat::Float32, "0.1", b"\x3d\xcc\xcc\xcd"),
+            (DataFormat::Float32, "-Infinity", b"\xff\x80\0\0"),
+            (DataFormat::Float64, "-2.5", b"\xc0\x04\0\0\0\0\0\0"),
+        ] {
+            let (text, bytes) = (Bytes::from(text), Bytes::from_static(bytes));
+            assert_eq!(format.encode(text.clone()), Ok(bytes.clone()));
+            assert_eq!(format.decode(&bytes), Ok(text));
+        }
+    }
+
+    #[test]
+    fn a_value_is_refused_rather_than_rounded_or_shortened() {
+        for (format, text, cause) in [
+            (DataFormat::Int16, "32768", "fits 16 bits"),
+            (DataFormat::Int32, "1.5", "a whole number"),
+            (DataFormat::Float32, "16777217", "would round"),
+            (DataFormat::Float32, "1e39", "would round"),
+            (DataFormat::Float32, "1e-46", "would round"),
+            (DataFormat::Float64, "9007199254740993", "would round"),
+            (DataFormat::Hex, "00f", "pairs of hexadecimal digits"),
+            (DataFormat::Hex, "+f", "pairs of hexadecimal digits"),
+            (DataFormat::Base64, "A", "not Base64"),
+        ] {
+            let error = format.encode(Bytes::from(text)).unwrap_err();
+            assert!(error.contains(cause), "{text}: {error}");
+        }
+        let error = DataFormat::Int32.decode(&Bytes::from("12345")).unwrap_err();
+        assert_eq!(error, "it has 5 bytes, not 4");
+    }
+}

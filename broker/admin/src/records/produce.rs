@@ -463,3 +463,7 @@ async fn new_sequence(cluster: &Cluster, topic: &str) -> Result<Sequence> {
     })
     .await
 }
+
+#[cfg(test)]
+#[path = "produce_tests.rs"]
+mod tests;

@@ -153,3 +153,34 @@ impl Bound {
             .collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::record;
+
+    #[test]
+    fn a_time_range_includes_its_start_and_excludes_its_end() {
+        let times = [None, Some(9), Some(10), Some(19), Some(20)];
+        for (start, end, expected) in [
+            (Bound::Start, Bound::End, &times[..]),
+            (Bound::Offset(10), Bound::Offset(20), &times[..]),
+            (Bound::Time(10), Bound::End, &times[2..]),
+            (Bound::Start, Bound::Time(20), &times[1..4]),
+            (Bound::Time(10), Bound::Time(20), &times[2..4]),
+        ] {
+            let selection = Selection {
+                start,
+                end,
+                ..Selection::all("t")
+            };
+            let found = times.into_iter().filter(|&timestamp| {
+                selection.is_in_time(&RawRecord {
+                    timestamp,
+                    ..record(0, None, None)
+                })
+            });
+            assert_eq!(Vec::from_iter(found), expected, "{start:?} to {end:?}");
+        }
+    }
+}

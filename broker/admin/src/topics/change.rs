@@ -311,3 +311,29 @@ fn only<T>(mut results: Vec<T>) -> Result<T> {
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_is_sent_again_only_if_it_had_no_effect() {
+        for (code, expected) in [
+            (ResponseError::NotController, (2, true)),
+            (ResponseError::ThrottlingQuotaExceeded, (2, true)),
+            (ResponseError::RequestTimedOut, (1, false)),
+            (ResponseError::TopicAlreadyExists, (1, false)),
+        ] {
+            let mut attempts = 0;
+            let attempt = || {
+                attempts += 1;
+                std::future::ready(match attempts {
+                    1 => Err(Error::with_code(code, "")),
+                    _ => Ok(()),
+                })
+            };
+            let is_ok = submit(attempt).await.is_ok();
+            assert_eq!((attempts, is_ok), expected, "{code}");
+        }
+    }
+}

@@ -128,3 +128,48 @@ fn is_same(a: &Producer, b: &Producer) -> bool {
     (&a.topic, a.partition, a.transaction_start_offset)
         == (&b.topic, b.partition, b.transaction_start_offset)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_that_its_coordinator_will_end_is_not_hanging() {
+        let producer = Producer {
+            topic: "t".into(),
+            partition: 1,
+            producer_id: 7,
+            producer_epoch: 0,
+            last_sequence: 0,
+            last_timestamp: None,
+            transaction_start_offset: Some(42),
+            coordinator_epoch: 0,
+        };
+        for (producer_id, state, topic, partition, expected) in [
+            (7, "Ongoing", "t", 1, true),
+            (7, "Ongoing", "t", 0, false),
+            (7, "Ongoing", "other", 1, false),
+            (8, "Ongoing", "t", 1, false),
+            (7, "PrepareCommit", "t", 0, true),
+            (7, "PrepareAbort", "t", 0, true),
+            (8, "PrepareCommit", "t", 1, false),
+        ] {
+            let transaction = Transaction {
+                transactional_id: "id".into(),
+                state: state.into(),
+                coordinator: 1,
+                producer_id,
+                // Ending a transaction can raise the epoch before the markers are written.
+                producer_epoch: 1,
+                timeout_ms: 60_000,
+                start_time: Some(0),
+                partitions: vec![(topic.into(), partition)],
+            };
+            assert_eq!(
+                will_end(&transaction, &producer),
+                expected,
+                "{transaction:?}"
+            );
+        }
+    }
+}

@@ -5,6 +5,8 @@ mod export;
 mod import;
 mod line;
 mod table;
+#[cfg(test)]
+mod tests;
 
 pub use export::{Export, ExportUpdate, FileFormat};
 pub use import::{Import, Keep};
