@@ -166,3 +166,65 @@ fn logins(own: &Settings, connector: &Props, worker: &Props) -> Result<Logins, S
         _ => Ok(logins),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Entries are `key=value`, with spaces between them.
+    fn props(text: &str) -> Props {
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        pairs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect()
+    }
+
+    fn read(connector: &str, worker: &str) -> Result<Logins, String> {
+        let connector = props(&format!("kafka.topic=t {connector}"));
+        let worker = props(&format!("ottla.ingest.listeners=http://:8084 {worker}"));
+        let config = Config::read(&connector, &worker).map_err(|error| error.message)?;
+        Ok(config.logins)
+    }
+
+    #[test]
+    fn a_missing_or_empty_login_does_not_leave_a_source_open() {
+        for (keys, cause) in [
+            ("", "nobody could write"),
+            ("http.auth.none=false", "nobody could write"),
+            ("http.auth.users=;", "nobody could write"),
+            ("http.auth.token=", "is empty"),
+            (
+                "http.auth.token=a http.auth.firehose.access.key=",
+                "is empty",
+            ),
+            ("http.auth.aws.access.key.id=a", "must both be set"),
+            (
+                "http.auth.none=true http.auth.token=a",
+                "cannot be combined",
+            ),
+            ("http.auth.users=alice", "the worker has no users"),
+            (
+                "http.auth.token=a kafka.topic=__consumer_offsets",
+                "internal",
+            ),
+        ] {
+            let message = read(keys, "").map(drop).unwrap_err();
+            assert!(message.contains(cause), "{keys}: {message}");
+        }
+        assert!(read("http.auth.none=true", "").unwrap().is_open);
+    }
+
+    #[test]
+    fn users_can_come_from_any_login_of_the_listener() {
+        for worker in [
+            "ottla.ingest.username=a",
+            "ottla.ingest.password.file=/users",
+            "ottla.ingest.scram.enable=true",
+            "ottla.ingest.oauth.jwks.url=file:///keys",
+            "ottla.ingest.listeners.https.ssl.client.auth=required",
+        ] {
+            let logins = read("http.auth.users=User:alice;CN=bob,O=shop;", worker).unwrap();
+            assert_eq!(logins.users, ["alice", "CN=bob,O=shop"]);
+            assert!(!logins.is_open);
+        }
+        assert!(read("http.auth.users=a", "ottla.rest.username=a").is_err());
+    }
+}

@@ -175,3 +175,75 @@ fn canonical(request: &Parts, signed: &str) -> Sha256 {
     }
     hash.chain_update(format!("\n{signed}\n"))
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::http::Request;
+
+    use super::*;
+
+    /// The target, the headers and the body of a request that botocore has signed with the key `id` and `secret`.
+    const REQUEST: &str = "/ingest/a%20b?z=1&a=2\n\
+        host: 127.0.0.1:8084\n\
+        x-amz-date: 20260131T235959Z\n\
+        x-amz-meta: a   b\n\
+        x-amz-target: Kinesis_20131202.PutRecord\n\
+        authorization: AWS4-HMAC-SHA256 Credential=id/20260131/eu-west-1/kinesis/aws4_request, \
+        SignedHeaders=host;x-amz-date;x-amz-meta;x-amz-target, \
+        Signature=dc3e9e2fd0bd800cd182a81cb405e4571c4382f1fa4e057342e210135a371626\n\n\
+        {\"StreamName\":\"t\"}";
+    const SIGNED_MS: i64 = 1_769_903_999_000;
+
+    fn check(request: &str, secret: &str, now_ms: i64) -> Result<(), Refusal> {
+        let (head, body) = request.split_once("\n\n").unwrap();
+        let mut lines = head.lines();
+        let mut builder = Request::post(lines.next().unwrap());
+        for line in lines {
+            let (name, value) = line.split_once(": ").unwrap();
+            builder = builder.header(name, value);
+        }
+        let (parts, ()) = builder.body(()).unwrap().into_parts();
+        let key = Some(("id".to_owned(), secret.to_owned()));
+        Signature::read(&parts, "kinesis", &key, now_ms)?.verify(body.as_bytes())
+    }
+
+    #[test]
+    fn an_sdks_signature_is_valid_for_fifteen_minutes_in_both_directions() {
+        let http2 = format!("http://127.0.0.1:8084{REQUEST}").replace("host: 127.0.0.1:8084\n", "");
+        for skew_ms in [0, 900_000, -900_000] {
+            assert_eq!(check(REQUEST, "secret", SIGNED_MS + skew_ms), Ok(()));
+            assert_eq!(check(&http2, "secret", SIGNED_MS + skew_ms), Ok(()));
+        }
+        for (skew_ms, words) in [
+            (900_001, "Signature expired"),
+            (-900_001, "Signature not yet current"),
+        ] {
+            let refusal = check(REQUEST, "secret", SIGNED_MS + skew_ms).unwrap_err();
+            assert!(refusal.message.starts_with(words), "{refusal:?}");
+        }
+    }
+
+    #[test]
+    fn a_signature_covers_the_whole_request() {
+        for (signed, sent, cause) in [
+            ("\"t\"", "\"u\"", "does not match"),
+            ("PutRecord", "PutRecords", "does not match"),
+            ("a%20b", "other", "does not match"),
+            ("z=1", "z=2", "does not match"),
+            (":8084", ":8085", "does not match"),
+            ("235959Z", "235958Z", "does not match"),
+            ("/kinesis/", "/firehose/", "scope must be"),
+            ("/20260131/", "/20260130/", "scope must be"),
+            (";x-amz-target,", ",", "x-amz-target must be signed"),
+            ("=host;", "=", "host must be signed"),
+            ("=host;", "=host;host;", "without duplicates"),
+            ("=id/", "=other/", "access key ID is not"),
+            ("authorization:", "other:", "has no AWS Signature"),
+        ] {
+            let refusal = check(&REQUEST.replace(signed, sent), "secret", SIGNED_MS).unwrap_err();
+            assert!(refusal.message.contains(cause), "{sent}: {refusal:?}");
+        }
+        let refusal = check(REQUEST, "other", SIGNED_MS).unwrap_err();
+        assert_eq!(refusal.reason, Reason::BadSignature);
+    }
+}

@@ -24,6 +24,7 @@ use super::sigv4::Signature;
 use super::writer::{Position, Written};
 
 const DELIVERY: (&str, &str) = ("x-amz-firehose-request-id", "id");
+const PUT_RECORD: (&str, &str) = ("x-amz-target", "Kinesis_20131202.PutRecord");
 const PUT_RECORDS: (&str, &str) = ("x-amz-target", "Kinesis_20131202.PutRecords");
 const PUT_BATCH: (&str, &str) = ("x-amz-target", "Firehose_20150804.PutRecordBatch");
 const CBOR_ONE: (&str, &str) = ("x-amz-target", "Kinesis_20131202.PutRecord cbor");
@@ -94,6 +95,105 @@ fn delivery(data: &[Vec<u8>]) -> Vec<u8> {
     json!({"requestId": "id", "records": records})
         .to_string()
         .into_bytes()
+}
+
+#[test]
+fn lines_lose_only_their_byte_order_marks_and_line_ends() {
+    let body = "\u{feff}{\"a\": 1.10}\r\n\r\n \n\u{feff}{}\n{\"b\":\"\u{2028}\"}";
+    let all = records(LINES, &format(false, None), body.as_bytes()).unwrap();
+    let values = Vec::from_iter(all.into_iter().map(|record| record.value));
+    assert_eq!(values, ["{\"a\": 1.10}", "{}", "{\"b\":\"\u{2028}\"}"]);
+}
+
+#[test]
+fn one_bad_line_refuses_the_request_and_is_named() {
+    let compressed = gzip(b"{}");
+    for (body, why) in [
+        (
+            &b"{}\n\n{\"a\":}"[..],
+            "line 3: invalid JSON: expected value at column 6.",
+        ),
+        (b"{}\n[{}]", "line 2: not a JSON object"),
+        (b"{}{}", "line 1: invalid JSON: trailing characters"),
+        (b"{\n\"a\":1}", "line 1: invalid JSON"),
+        (b"{\"a\":\"\xe9\"}", "line 1: invalid UTF-8 at column 7"),
+        (b"\xff\xfe{\0}\0", "the body is UTF-16"),
+        (&compressed[..], "the body is gzip"),
+    ] {
+        let refusal = records(LINES, &format(false, None), body).unwrap_err();
+        assert_eq!(refusal.reason, Reason::Invalid);
+        assert!(refusal.message.starts_with(why), "{why}: {refusal:?}");
+    }
+}
+
+#[test]
+fn the_partition_key_is_the_key_unless_a_field_is() {
+    let data = r#"{"card":"c"}"#;
+    let item = json!({"Data": STANDARD.encode(data), "PartitionKey": "k"});
+    let one = json!({"StreamName": "t", "Data": STANDARD.encode(data), "PartitionKey": "k"});
+    let by_arn = json!({"StreamARN": "arn:aws:kinesis:r:1:stream/t", "Records": [item]});
+    let firehose = json!({"DeliveryStreamName": "t", "Record": item});
+    let put_firehose = ("x-amz-target", "Firehose_20150804.PutRecord");
+    for (header, body, field, key) in [
+        (PUT_RECORD, &one, None, Some("k")),
+        (PUT_RECORD, &one, Some("card"), Some("c")),
+        (PUT_RECORDS, &by_arn, None, Some("k")),
+        (put_firehose, &firehose, None, None),
+    ] {
+        let all = records(header, &format(false, field), body.to_string().as_bytes()).unwrap();
+        let found = Vec::from_iter(all.into_iter().map(|record| (record.key, record.value)));
+        assert_eq!(found, [(key.map(Bytes::from), Bytes::from(data))], "{body}");
+    }
+}
+
+#[test]
+fn a_put_is_refused_whole_for_another_stream_or_one_bad_record() {
+    let valid = r#"{"StreamName":"t","Records":[{"Data":"","PartitionKey":"a"},{"Data":"eA==","PartitionKey":"b"}]}"#;
+    let read = |from: &str, to: &str| {
+        let body = valid.replace(from, to);
+        records(PUT_RECORDS, &format(false, None), body.as_bytes())
+    };
+    let key = |length: usize| format!("\"{}\"", "é".repeat(length));
+    assert_eq!(read("\"b\"", &key(256)).unwrap().len(), 2);
+    let (empty, long) = (key(0), key(257));
+    for (from, to, why) in [
+        (r#""t""#, r#""u""#, "and not u"),
+        (r#""t""#, r#""t","StreamARN":"stream/u""#, "and not u"),
+        ("StreamName", "Stream", "names no stream"),
+        ("Records", "records", "has no record"),
+        (r#""b""#, empty.as_str(), "records[1]: PartitionKey"),
+        (r#""b""#, long.as_str(), "records[1]: PartitionKey"),
+        ("eA==", "{}", "records[1]: the data is not base64"),
+        ("eA==", "84mawg==", "records[1]: aggregated records"),
+    ] {
+        let refusal = read(from, to).unwrap_err();
+        assert!(refusal.message.contains(why), "{why}: {refusal:?}");
+    }
+}
+
+/// Firehose drops a batch after status 413, and the SDKs retry only status 503.
+#[test]
+fn each_protocol_tells_its_callers_whether_to_retry() {
+    for (reason, statuses, code) in [
+        (Reason::Invalid, [400, 400, 400], "InvalidArgument"),
+        (Reason::TooLarge, [413, 400, 400], "InvalidArgument"),
+        (Reason::NotFound, [404, 404, 400], "ResourceNotFound"),
+        (
+            Reason::Unauthenticated,
+            [401, 401, 400],
+            "UnrecognizedClient",
+        ),
+        (Reason::BadSignature, [401, 401, 400], "InvalidSignature"),
+        (Reason::TooSlow, [408, 408, 503], "ServiceUnavailable"),
+        (Reason::Unavailable, [503, 503, 503], "ServiceUnavailable"),
+    ] {
+        let answers = [LINES, DELIVERY, PUT_BATCH]
+            .map(|header| protocol(header).answer(Err(reason.because("why")), 0));
+        let found = answers.each_ref().map(|answer| answer.status().as_u16());
+        assert_eq!(found, statuses, "{reason:?}");
+        let named = answers[2].headers()["x-amzn-errortype"].to_str().unwrap();
+        assert_eq!(named, format!("{code}Exception"));
+    }
 }
 
 #[test]
@@ -361,7 +461,7 @@ proptest! {
 
     #[test]
     fn any_body_is_refused_or_gives_valid_records(body in bodies()) {
-        for header in [LINES, DELIVERY, PUT_RECORDS, PUT_BATCH, CBOR_ONE, CBOR_RECORDS, ("x-amz-target", "Kinesis_20131202.PutRecord")] {
+        for header in [LINES, DELIVERY, PUT_RECORDS, PUT_BATCH, CBOR_ONE, CBOR_RECORDS, PUT_RECORD] {
             for format in [format(false, None), format(true, None), format(false, Some("a.b"))] {
                 for record in records(header, &format, &body).unwrap_or_default() {
                     if format.is_cloudwatch || format.key_field.is_some() {

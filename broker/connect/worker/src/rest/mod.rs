@@ -16,6 +16,8 @@ mod review;
 mod rights;
 mod routes;
 pub mod settings;
+#[cfg(test)]
+mod tests;
 mod topics;
 
 use std::sync::Arc;

@@ -149,3 +149,28 @@ pub async fn lag(Held(api): Held<Api>, Path(name): Path<String>) -> Answer {
     })
     .await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_is_a_whole_number_or_its_text() {
+        for (partition, offset, expected) in [
+            ("1", "9007199254740993", Some((1, 9_007_199_254_740_993))),
+            ("\"1\"", "\"20\"", Some((1, 20))),
+            ("1", "1.5", None),
+            ("1", "null", None),
+            ("1", "\"\"", None),
+            ("4294967297", "20", None),
+        ] {
+            let text = format!(
+                r#"{{"partition":{{"kafka_topic":"t","kafka_partition":{partition}}},"offset":{{"kafka_offset":{offset}}}}}"#
+            );
+            let entry = serde_json::from_str::<Entry>(&text).ok();
+            let found =
+                entry.map(|e| (e.partition.kafka_partition, e.offset.unwrap().kafka_offset));
+            assert_eq!(found, expected, "{text}");
+        }
+    }
+}

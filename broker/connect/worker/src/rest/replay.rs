@@ -47,3 +47,32 @@ pub async fn replay(Held(api): Held<Api>, Path(name): Path<String>, body: Bytes)
     })
     .await
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_connect::errors::replay::Bound;
+
+    use super::*;
+
+    #[test]
+    fn a_mistyped_selection_does_not_replay_every_letter() {
+        assert_eq!(selection(b""), Ok(Selection::default()));
+        let body = r#"{"from":"5","to":"2026-03-01T12:00Z","where":["a=b","c~d"]}"#;
+        let expected = Selection {
+            from: Some(Bound::Offset(5)),
+            to: Some(Bound::TimeMs(1_772_366_400_000)),
+            conditions: vec!["a=b".parse().unwrap(), "c~d".parse().unwrap()],
+        };
+        assert_eq!(selection(body.as_bytes()), Ok(expected));
+        for (right, wrong) in [
+            ("from", "form"),
+            ("5", "5th"),
+            ("T12", " at 12"),
+            ("c~d", "c"),
+            ("]}", ""),
+        ] {
+            let body = body.replace(right, wrong);
+            assert!(selection(body.as_bytes()).is_err(), "{body}");
+        }
+    }
+}

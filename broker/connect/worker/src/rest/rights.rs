@@ -220,6 +220,9 @@ fn references(value: &str) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use ottla_connect::config::providers::{Lookup, Providers};
+    use ottla_security::Principal;
+    use ottla_security::acl::rights::Grants;
+    use ottla_security::acl::{CLUSTER_NAME, Operation, ResourceType, Rule};
 
     use super::*;
 
@@ -254,6 +257,121 @@ mod tests {
             let text = String::from_iter((0..6).map(|place| PARTS[number / 6usize.pow(place) % 6]));
             let props = Props::from_iter([("key".to_owned(), text.clone())]);
             assert!(providers.resolve(&props, &Found(&text)).is_ok(), "{text}");
+        }
+    }
+
+    /// Entries are `key=value`, with spaces between them.
+    fn props(text: &str) -> Props {
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        pairs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect()
+    }
+
+    /// Each ACL on a topic is for a prefix.
+    fn rights(acls: &[(&str, Operation)]) -> Rights {
+        let mut grants = Grants::new(Principal::user("carol"));
+        for &(name, operation) in acls {
+            let resource_type = match name {
+                CLUSTER_NAME => ResourceType::Cluster,
+                _ => ResourceType::Topic,
+            };
+            grants.insert(Rule {
+                resource_type,
+                name,
+                prefixed: name != CLUSTER_NAME,
+                principal: "User:carol",
+                host: "*",
+                operation,
+                allow: true,
+            });
+        }
+        Rights::new(Arc::new(grants), [127, 0, 0, 1].into())
+    }
+
+    fn team() -> Rights {
+        rights(&[
+            ("shop.", Operation::All),
+            ("connector:audit", Read),
+            ("secret:env:SHOP_", Read),
+            ("secret:file:/shop/", Read),
+        ])
+    }
+
+    #[test]
+    fn a_path_needs_a_right_on_its_connector_or_on_the_cluster() {
+        let monitor = rights(&[(CLUSTER_NAME, Describe)]);
+        let administrator = rights(&[(CLUSTER_NAME, Alter)]);
+        for (request, expected) in [
+            ("GET /", [true, true]),
+            ("POST /connectors", [true, true]),
+            ("GET /connector-plugins", [true, true]),
+            ("GET /connectors/shop.a/status", [true, false]),
+            ("DELETE /connectors/shop.a", [true, false]),
+            ("DELETE /connectors/shop%2Ea", [true, false]),
+            ("GET /connectors/audit/config", [true, false]),
+            ("PUT /connectors/audit/pause", [false, false]),
+            ("GET /connectors/bank", [false, false]),
+            ("POST /connectors/bank/models/shop.a", [false, false]),
+            ("GET /metrics", [false, true]),
+            ("GET /admin/loggers", [false, true]),
+            ("PUT /admin/loggers/root", [false, false]),
+        ] {
+            let (method, path) = request.split_once(' ').unwrap();
+            let allows = |user: &Rights| check_path(user, method == "GET", path).is_ok();
+            assert_eq!([allows(&team()), allows(&monitor)], expected, "{request}");
+            assert!(allows(&administrator), "{request}");
+        }
+    }
+
+    #[test]
+    fn a_team_can_use_only_its_own_secrets_and_key_files() {
+        for (entry, is_allowed) in [
+            ("topics.dir=${topic}", true),
+            ("password=${env:SHOP_DB}", true),
+            ("password=${env:BANK_DB}", false),
+            ("topics.dir=a${env:SHOP_DB}b${env:BANK_DB}", false),
+            ("password=${file:/shop/db:password}", true),
+            ("password=${file:/shop/../bank/db:password}", false),
+            ("https.ssl.keystore.location=", true),
+            ("https.ssl.keystore.location= /shop/a.p12", true),
+            ("https.ssl.keystore.location=/bank/a.p12", false),
+            ("https.ssl.keystore.location=/shop/../bank/a.p12", false),
+            ("producer.override.ssl.key.location=/bank/key", false),
+            ("connection.sslkey=/bank/key", false),
+            ("connection.url=jdbc:postgresql:a?sslkey=/shop/key", true),
+            ("connection.url=jdbc:postgresql:a?sslkey=/bank/key", false),
+            ("consumer.override.bootstrap.servers=127.0.0.1:1", false),
+        ] {
+            let (key, value) = entry.split_once('=').unwrap();
+            let checked = check_value(&team(), key, value);
+            assert_eq!(checked.is_ok(), is_allowed, "{entry}: {checked:?}");
+        }
+    }
+
+    #[test]
+    fn a_sink_without_its_own_converter_would_use_the_workers_registry_login() {
+        let password = "value.converter.basic.auth.user.info=worker:secret";
+        let store = "key.converter.schema.registry.ssl.keystore.location=/worker.p12";
+        let own_login = "S3Sink value.converter=Avro value.converter.basic.auth.user.info=a:b";
+        for (worker, connector, expected) in [
+            (password, "S3Sink", true),
+            (password, "S3Sink key.converter=Avro", true),
+            (store, "S3Sink value.converter=Avro", true),
+            (password, "S3Sink value.converter=Avro", false),
+            (password, own_login, false),
+            (password, "Sql", false),
+            (password, "HttpSource", false),
+            (
+                "value.converter=Avro ssl.key.password=secret",
+                "S3Sink",
+                false,
+            ),
+        ] {
+            let config = props(&format!("connector.class={connector}"));
+            assert_eq!(
+                inherits_login(&props(worker), &config),
+                expected,
+                "{worker}, {connector}"
+            );
         }
     }
 }

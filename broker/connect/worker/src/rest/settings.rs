@@ -213,3 +213,76 @@ fn advertised(
     };
     Ok((if is_tls { "https" } else { "http" }, id))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Entries are `key=value`, with spaces between them.
+    fn props(text: &str) -> Props {
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        pairs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect()
+    }
+
+    fn read(keys: &str) -> HttpSettings {
+        let converters = "key.converter=StringConverter value.converter=StringConverter";
+        HttpSettings::read(&props(&format!("{converters} {keys}"))).unwrap()
+    }
+
+    #[test]
+    fn a_prefix_with_its_own_key_store_inherits_no_tls_key() {
+        for (keys, expected) in [
+            ("", Some("plain")),
+            ("rest.ssl.client.auth=required", Some("plain")),
+            ("rest.ssl.key.password=rest", Some("rest")),
+            (
+                "rest.ssl.key.password=rest admin.ssl.key.password=admin",
+                Some("admin"),
+            ),
+            ("rest.ssl.keystore.location=a", None),
+            ("rest.ssl.key.password=rest admin.ssl.keystore.key=a", None),
+        ] {
+            let worker = props(&format!("ssl.key.password=plain {keys}"));
+            let found = ssl_keys(&worker, &["admin.", "rest."])("ssl.key.password");
+            assert_eq!(found.as_deref(), expected, "{keys}");
+        }
+    }
+
+    #[test]
+    fn a_listener_without_tls_is_open_or_takes_passwords_in_the_clear() {
+        let address = Some("0.0.0.0:8083");
+        for (keys, has_login) in [
+            ("", false),
+            ("ottla.rest.username=a ottla.rest.password=b", true),
+            ("ottla.metrics.username=a ottla.metrics.password=b", false),
+            // It protects only https:// listeners.
+            ("listeners.https.ssl.client.auth=required", false),
+        ] {
+            let http = read(keys);
+            assert_eq!(http.is_secured(), has_login, "{keys}");
+            assert_eq!(http.open_listener(), address.filter(|_| !has_login));
+            assert_eq!(http.cleartext_listener(), address.filter(|_| has_login));
+        }
+    }
+
+    #[test]
+    fn other_workers_get_the_listeners_address_unless_another_is_advertised() {
+        for (keys, expected) in [
+            ("listeners=HTTP://a:1,http://b:2", "a:1"),
+            ("listeners=http://[::1]:1", "[::1]:1"),
+            ("listeners=http://a:1 rest.advertised.port=2", "a:2"),
+            ("listeners=http://a:1 rest.advertised.listener=https", "a:1"),
+            ("rest.advertised.host.name=b", "b:8083"),
+            ("rest.advertised.host.name=fd00::1", "[fd00::1]:8083"),
+            ("rest.host.name=b rest.port=2", "b:2"),
+            ("rest.host.name=b rest.port=2 listeners=http://a:1", "a:1"),
+        ] {
+            assert_eq!(
+                read(keys).advertised,
+                ("http", expected.to_owned()),
+                "{keys}"
+            );
+        }
+        assert_ne!(read("").advertised.1, "0.0.0.0:8083");
+    }
+}

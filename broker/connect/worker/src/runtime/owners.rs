@@ -82,3 +82,31 @@ pub fn is_secured(worker: &Props) -> bool {
         }
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_with_any_login_or_tls_for_kafka_is_secured() {
+        for (key, value, expected) in [
+            ("security.protocol", "plaintext ", false),
+            ("security.protocol", "SASL_PLAINTEXT", true),
+            ("consumer.security.protocol", "SSL", true),
+            ("ottla.rest.password", "secret", true),
+            ("ottla.rest.password.file", "/users", true),
+            ("ottla.rest.oauth.jwks.url", "file:///keys", true),
+            ("ottla.rest.oauth.issuers", "[{}]", true),
+            ("ottla.rest.scram.enable", "true", true),
+            ("ottla.rest.scram.enable", "False", false),
+            ("rest.extension.classes", "BasicAuth", true),
+            ("rest.extension.classes", "", false),
+            ("listeners.https.ssl.client.auth", "required", true),
+            ("listeners.https.ssl.client.auth", "none", false),
+            ("ottla.metrics.password", "secret", false),
+        ] {
+            let worker = Props::from([(key.to_owned(), value.to_owned())]);
+            assert_eq!(is_secured(&worker), expected, "{key}={value}");
+        }
+    }
+}

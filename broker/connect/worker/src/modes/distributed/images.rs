@@ -101,3 +101,105 @@ pub fn statuses(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, channel};
+
+    use ottla_connect::cluster::Unit;
+
+    use super::*;
+
+    const FIRST: &str = r#"{"properties":{"topics":"first"}}"#;
+    const SECOND: &str = r#"{"properties":{"topics":"second"}}"#;
+
+    fn record(offset: i64, key: &'static str, value: &'static str) -> Followed<'static> {
+        Followed::Record(offset, key, Some(value.as_bytes()))
+    }
+
+    /// The orders since the last call, except `Look`.
+    fn received(orders: &Receiver<Order>) -> Vec<String> {
+        let described = orders.try_iter().filter_map(|order| match order {
+            Order::Restart(restart) => Some(format!("restart {}", restart.connector)),
+            Order::Reverted(names) => Some(format!("reverted {}", names.join(" "))),
+            Order::RewriteStatuses => Some("rewrite".to_owned()),
+            _ => None,
+        });
+        described.collect()
+    }
+
+    #[test]
+    fn a_starting_worker_acts_only_on_the_whole_topic_and_repeats_no_restart() {
+        let shared = Arc::new(Shared::new());
+        let ((to_runner, orders), (to_starter, ready)) = (channel(), channel());
+        let mut follow = configs(shared.clone(), to_runner, to_starter);
+        follow(record(0, "connector-a", FIRST));
+        follow(record(1, "restart-connector-a", "{}"));
+        assert!(shared.configs().names().is_empty() && ready.try_recv().is_err());
+        follow(Followed::CaughtUp);
+        assert_eq!(ready.try_recv(), Ok(Ok(())));
+        assert_eq!(shared.configs().names(), ["a"]);
+        assert!(received(&orders).is_empty());
+
+        // A write waits for this offset, so an invalid record must not hold it back.
+        follow(record(2, "connector-b", "not JSON"));
+        assert_eq!(*shared.read.borrow(), 3);
+        assert!(matches!(orders.try_recv(), Ok(Order::Look)));
+        follow(record(3, "restart-connector-a", "{}"));
+        assert_eq!(received(&orders), ["restart a"]);
+    }
+
+    #[test]
+    fn after_a_truncation_connectors_keep_running_and_lost_changes_are_named() {
+        let shared = Arc::new(Shared::new());
+        let (to_runner, orders) = channel();
+        let mut follow = configs(shared.clone(), to_runner, channel().0);
+        let surviving = || {
+            let keys = [
+                "connector-deleted",
+                "connector-edited",
+                "connector-paused",
+                "connector-same",
+            ];
+            (0..)
+                .zip(keys)
+                .map(|(offset, key)| record(offset, key, FIRST))
+        };
+        surviving().for_each(&mut follow);
+        follow(Followed::CaughtUp);
+        follow(record(4, "connector-created", FIRST));
+        follow(record(5, "connector-edited", SECOND));
+        follow(record(6, "target-state-paused", r#"{"state":"PAUSED"}"#));
+        follow(Followed::Record(7, "connector-deleted", None));
+
+        follow(Followed::Truncated);
+        surviving().for_each(&mut follow);
+        let names = || shared.configs().names().join(" ");
+        assert_eq!(names(), "created edited paused same");
+        assert_eq!(*shared.read.borrow(), 0);
+        follow(Followed::CaughtUp);
+        assert_eq!(names(), "deleted edited paused same");
+        assert_eq!(*shared.read.borrow(), 4);
+        assert_eq!(
+            received(&orders),
+            ["reverted created edited paused deleted"]
+        );
+    }
+
+    #[test]
+    fn statuses_that_a_truncation_has_lost_are_written_again() {
+        let shared = Arc::new(Shared::new());
+        let (to_runner, orders) = channel();
+        let mut follow = statuses(shared.clone(), to_runner, channel().0);
+        let is_known = || shared.statuses().get(&Unit::Task("a".into(), 0)).is_some();
+        follow(Followed::CaughtUp);
+        let status = r#"{"state":"RUNNING","worker_id":"w:1","generation":1}"#;
+        follow(record(0, "status-task-a-0", status));
+        follow(Followed::Truncated);
+        assert!(is_known());
+        assert!(received(&orders).is_empty());
+        follow(Followed::CaughtUp);
+        assert!(!is_known());
+        assert_eq!(received(&orders), ["rewrite"]);
+    }
+}

@@ -255,3 +255,44 @@ impl<'a> Check<'a> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_connect::data::RawHeader;
+
+    use super::*;
+
+    /// Timestamps order the records of different partitions, so a wrong one could let a letter overwrite a newer value.
+    #[test]
+    fn a_letter_is_judged_at_its_records_position_and_never_by_the_time_of_its_own_topic() {
+        let header = |(name, value): (&str, &'static str)| RawHeader {
+            key: format!("__connect.errors.{name}"),
+            value: Some(value.into()),
+        };
+        let origin = [("topic", "orders"), ("partition", "2"), ("offset", "7")];
+        for (timestamp_type, kept, expected) in [
+            (TimestampType::CreateTime, None, Some(900)),
+            (TimestampType::LogAppendTime, None, None),
+            (TimestampType::CreateTime, Some("5"), Some(5)),
+            (TimestampType::LogAppendTime, Some("5"), Some(5)),
+        ] {
+            let kept = kept.map(|time| ("ottla.timestamp", time));
+            let letter = RawRecord {
+                topic: "dead".into(),
+                partition: 0,
+                offset: 1,
+                timestamp: Some(900),
+                timestamp_type,
+                key: None,
+                value: None,
+                headers: origin.into_iter().chain(kept).map(header).collect(),
+            };
+            let record = original(&letter).unwrap();
+            assert_eq!(
+                (&*record.topic, record.partition, record.offset),
+                ("orders", 2, 7)
+            );
+            assert_eq!(record.timestamp, expected, "{timestamp_type:?}, {kept:?}");
+        }
+    }
+}

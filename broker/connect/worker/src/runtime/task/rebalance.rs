@@ -47,6 +47,26 @@ pub struct Opening {
     pub fresh: bool,
 }
 
+impl Opening {
+    /// `end` is where the committed leader epoch ends now, if an earlier leader had it and the brokers have answered.
+    fn rewind(&mut self, end: Option<i64>) {
+        let committed = &mut self.assigned.committed;
+        let retained = self.source.start_offset < Some(committed.offset);
+        if let Some(end) = end.filter(|end| retained && *end < committed.offset) {
+            committed.offset = end;
+            self.source.intact_end = Some(end);
+            self.epoch = None;
+            self.source.resumed = false;
+            self.source.replaced = Some(Replaced::Truncated);
+        } else if !committed.metadata.starts_with(MARK_PREFIX) {
+            // A plan reaches beyond the committed offset.
+            self.source.intact_end = end;
+        } else if end.is_some() || self.epoch.is_some() && self.epoch == self.source.leader_epoch {
+            self.source.intact_end = Some(committed.offset);
+        }
+    }
+}
+
 /// An offset to commit, with the leader epoch of the last record that was read.
 pub type Progress = (TopicPartition, Commit, Option<i32>);
 
@@ -321,23 +341,8 @@ impl Context {
         });
         let ends = lock(&self.sources).epoch_ends(&epochs.collect::<Vec<_>>());
         for opening in openings {
-            let committed = &mut opening.assigned.committed;
-            let end = ends.get(&opening.assigned.partition);
-            let retained = opening.source.start_offset < Some(committed.offset);
-            if let Some(end) = end.filter(|end| retained && **end < committed.offset) {
-                committed.offset = *end;
-                opening.source.intact_end = Some(*end);
-                opening.epoch = None;
-                opening.source.resumed = false;
-                opening.source.replaced = Some(Replaced::Truncated);
-            } else if !committed.metadata.starts_with(MARK_PREFIX) {
-                // A plan reaches beyond the committed offset.
-                opening.source.intact_end = end.copied();
-            } else if end.is_some()
-                || opening.epoch.is_some() && opening.epoch == opening.source.leader_epoch
-            {
-                opening.source.intact_end = Some(committed.offset);
-            }
+            let end = ends.get(&opening.assigned.partition).copied();
+            opening.rewind(end);
         }
     }
 
@@ -358,6 +363,80 @@ impl Context {
         {
             let end = ends.get(&assigned.partition).copied();
             source.intact_end = source.intact_end.max(end);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Offset 10 was committed in leader epoch 3.
+    fn opening(metadata: &str, leader_epoch: i32, start_offset: i64) -> Opening {
+        Opening {
+            assigned: Assigned {
+                partition: TopicPartition {
+                    topic: "t".into(),
+                    partition: 0,
+                },
+                committed: Commit {
+                    offset: 10,
+                    metadata: metadata.to_owned(),
+                },
+                cluster_id: None,
+            },
+            source: Source {
+                leader_epoch: Some(leader_epoch),
+                start_offset: Some(start_offset),
+                resumed: true,
+                ..Source::default()
+            },
+            epoch: Some(3),
+            fresh: false,
+        }
+    }
+
+    #[test]
+    fn a_sink_goes_back_only_if_its_leader_epoch_ends_before_its_offset() {
+        for (start, end, offset) in [
+            (0, Some(9), 9),
+            (0, Some(0), 0),
+            (0, Some(10), 10),
+            (0, Some(15), 10),
+            (0, None, 10),
+            // Retention has deleted the epoch, so its end shows nothing.
+            (10, Some(7), 10),
+        ] {
+            let mut opening = opening("", 4, start);
+            opening.rewind(end);
+            let is_rewound = offset < 10;
+            assert_eq!(opening.assigned.committed.offset, offset, "{end:?}");
+            assert_eq!(
+                opening.source.replaced,
+                is_rewound.then_some(Replaced::Truncated)
+            );
+            assert_eq!(
+                (opening.epoch.is_none(), !opening.source.resumed),
+                (is_rewound, is_rewound)
+            );
+        }
+    }
+
+    #[test]
+    fn records_count_as_intact_only_as_far_as_the_brokers_confirm_it() {
+        for (metadata, leader_epoch, end, expected) in [
+            ("a plan", 4, Some(15), Some(15)),
+            ("a plan", 4, Some(7), Some(7)),
+            ("a plan", 4, None, None),
+            (MARK_PREFIX, 4, Some(15), Some(10)),
+            (MARK_PREFIX, 4, Some(7), Some(7)),
+            (MARK_PREFIX, 4, None, None),
+            (MARK_PREFIX, 3, None, Some(10)),
+        ] {
+            let mut opening = opening(metadata, leader_epoch, 0);
+            opening.rewind(end);
+            let found = opening.source.intact_end;
+            assert_eq!(found, expected, "{metadata}, {leader_epoch}, {end:?}");
         }
     }
 }

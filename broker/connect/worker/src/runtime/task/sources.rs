@@ -133,3 +133,53 @@ impl Sources {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each response is a cluster id and the id of topic `t`, either of which can be empty.
+    fn after(responses: &str) -> Sources {
+        let mut sources = Sources::new(None);
+        sources.topic_ids.insert("t".into(), String::new());
+        for response in responses.split(' ') {
+            let (cluster, topic) = response.split_once('/').unwrap();
+            let given = |id: &str| (!id.is_empty()).then(|| id.to_owned());
+            let topic_ids = given(topic).map(|id| ("t".to_owned(), id));
+            sources.compare(&Described {
+                cluster_id: given(cluster),
+                topic_ids: topic_ids.into_iter().collect(),
+                ..Described::default()
+            });
+        }
+        sources
+    }
+
+    #[test]
+    fn only_another_id_shows_that_a_topic_or_the_cluster_has_changed() {
+        for (responses, moved, recreated) in [
+            ("c/a c/a", false, false),
+            ("/ c/ c/a /a", false, false),
+            ("c/a c/ c/a", false, false),
+            ("c/a c/ c/b", false, true),
+            ("c/ c/a c/b c/a", false, true),
+            ("c/a d/a c/a", true, false),
+        ] {
+            let sources = after(responses);
+            let found = (sources.moved, sources.recreated.contains("t"));
+            assert_eq!(found, (moved, recreated), "{responses}");
+            assert_eq!(sources.has_changed(), moved || recreated);
+        }
+    }
+
+    #[test]
+    fn a_recreated_topic_is_reported_once() {
+        let mut sources = after("c/a c/b");
+        assert!(sources.take_recreated().contains("t"));
+        sources.compare(&Described {
+            topic_ids: HashMap::from([("t".to_owned(), "b".to_owned())]),
+            ..Described::default()
+        });
+        assert!(!sources.has_changed());
+    }
+}

@@ -141,3 +141,28 @@ pub fn is_stopped(commands: &Receiver<Control>, wait: Duration, paused: &mut boo
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_between_two_runs_are_not_lost() {
+        for (sent, expected) in [
+            (vec![], (false, true)),
+            (vec![Control::Resume], (false, false)),
+            (vec![Control::Resume, Control::Pause], (false, true)),
+            (vec![Control::Resume, Control::Stop], (true, false)),
+        ] {
+            let (sender, commands) = mpsc::channel();
+            for command in sent {
+                sender.send(command).unwrap();
+            }
+            let mut paused = true;
+            let stops = is_stopped(&commands, Duration::ZERO, &mut paused);
+            assert_eq!((stops, paused), expected);
+            drop(sender);
+            assert!(is_stopped(&commands, Duration::ZERO, &mut paused));
+        }
+    }
+}
