@@ -20,6 +20,7 @@ pub mod settings;
 mod tests;
 mod topics;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::extract::{Path, Query, State as Held};
@@ -47,7 +48,7 @@ use rights::Caller;
 const BODY_BYTES_MAX: usize = files::MAX_FILE_BYTES;
 
 type Answer = Result<Response, RestError>;
-type Arguments = Query<std::collections::HashMap<String, String>>;
+type Arguments = Query<HashMap<String, String>>;
 
 /// As Kafka Connect says what is wrong.
 pub struct RestError {
@@ -412,14 +413,19 @@ async fn restart_task(Held(api): Held<Api>, Path((name, task)): Path<(String, u3
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
+/// In any letter case, as in Kafka Connect: Python's HTTP clients send `True`.
+fn flag(query: &HashMap<String, String>, key: &str) -> Option<bool> {
+    query.get(key)?.to_ascii_lowercase().parse().ok()
+}
+
 /// KIP-745: alone it restarts the connector, which has nothing of its own to restart here.
 async fn restart(
     Held(api): Held<Api>,
     Path(name): Path<String>,
     Query(query): Arguments,
 ) -> Answer {
-    let flag = |key: &str| query.get(key).is_some_and(|v| v == "true");
-    let (tasks, failed) = (flag("includeTasks"), flag("onlyFailed"));
+    let is_on = |key: &str| flag(&query, key) == Some(true);
+    let (tasks, failed) = (is_on("includeTasks"), is_on("onlyFailed"));
     let info = blocking(move || {
         let what = Restart::Connector {
             include_tasks: tasks,
@@ -456,7 +462,7 @@ async fn plugins(Query(query): Arguments) -> Answer {
     let version = env!("CARGO_PKG_VERSION");
     let plugin = |class: &str, kind: PluginKind| json!({"class": class, "type": kind.name(), "version": version});
     let mut all: Vec<Value> = Class::all().map(|c| plugin(c.name(), c.kind())).collect();
-    if query.get("connectorsOnly").is_some_and(|v| v == "false") {
+    if flag(&query, "connectorsOnly") == Some(false) {
         let groups = [
             (connector::CONVERTERS, PluginKind::Converter),
             (connector::HEADER_CONVERTERS, PluginKind::HeaderConverter),

@@ -29,3 +29,16 @@ fn a_body_cannot_name_another_connector_than_the_path() {
     let message = read("bank").unwrap_err();
     assert!(message.contains("(bank) doesn't match"), "{message}");
 }
+
+#[test]
+fn a_flag_of_a_query_can_have_any_letter_case() {
+    for (value, expected) in [
+        ("true", Some(true)),
+        ("True", Some(true)),
+        ("FALSE", Some(false)),
+        ("", None),
+    ] {
+        let query = HashMap::from([("includeTasks".to_owned(), value.to_owned())]);
+        assert_eq!(flag(&query, "includeTasks"), expected, "{value}");
+    }
+}
