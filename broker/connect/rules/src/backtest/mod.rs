@@ -29,6 +29,8 @@ mod run;
 mod score;
 mod sort;
 mod terminal;
+#[cfg(test)]
+mod tests;
 mod topic;
 
 use std::process::ExitCode;

@@ -198,3 +198,25 @@ impl Labels {
         text
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_is_a_truth_value_in_any_usual_spelling() {
+        for (texts, expected) in [
+            ("1,1.0,true,TRUE,t, Yes ,Y", Ok(Some(true))),
+            ("0,0.0,false,F,No,n", Ok(Some(false))),
+            (", ", Ok(None)),
+            ("2,-1,0.5,maybe,null,NaN", Err(())),
+        ] {
+            for text in texts.split(',') {
+                let label = parse_label(&Datum::text(text));
+                assert_eq!(label.map_err(drop), expected, "{text:?}");
+            }
+        }
+        assert_eq!(parse_label(&Datum::Null), Ok(None));
+        assert_eq!(parse_label(&Datum::Integer(1)), Ok(Some(true)));
+    }
+}

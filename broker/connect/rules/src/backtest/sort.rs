@@ -184,3 +184,53 @@ impl Read for Run<'_> {
         Ok(length)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn describe(record: &Record) -> String {
+        let body = match &record.body {
+            Ok(Body::Json(json)) => format!("{json:?}"),
+            Ok(Body::Row(values)) => format!("{values:?}"),
+            Err(why) => why.clone(),
+        };
+        format!("{:?} {body}", record.place)
+    }
+
+    #[test]
+    fn the_order_and_the_records_do_not_depend_on_the_memory() {
+        let row = [Datum::Integer(-7), Datum::Null, Datum::Boolean(true)];
+        let mut records = Vec::new();
+        for offset in 0..60_i64 {
+            let place = Place {
+                partition: i32::from(offset % 7 < 3),
+                offset,
+                line: offset as u64 + 1,
+                timestamp: (offset % 4 > 0).then_some(offset - 2),
+            };
+            let body = match offset % 3 {
+                0 => Ok(Body::Json(b"{}")),
+                1 => Ok(Body::Row(&row)),
+                _ => Err(format!("record {offset} is bad")),
+            };
+            records.push(((offset * 7 % 5 - 2, offset % 2), Record { place, body }));
+        }
+        let mut sorted = Vec::from_iter(&records);
+        sorted.sort_by_key(|(key, record)| (*key, record.place.partition));
+        let expected = Vec::from_iter(sorted.iter().map(|(_, record)| describe(record)));
+        // A run for each record, several records in a run, and no temporary file.
+        for memory in [1, 1000, 1 << 20] {
+            let (mut sorter, mut found) = (Sorter::new(memory), Vec::new());
+            for (key, record) in &records {
+                sorter.push(*key, record).unwrap();
+            }
+            let drained = sorter.drain(&mut |record| {
+                found.push(describe(&record));
+                Ok(())
+            });
+            drained.unwrap();
+            assert_eq!(found, expected, "{memory}");
+        }
+    }
+}

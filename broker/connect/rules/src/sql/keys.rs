@@ -412,3 +412,121 @@ fn check_key_field(declared: Option<&str>, program: &Program) -> Result<(), Prob
     );
     Err(problem("sql.key.field", message))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLAIN: &str = "INSERT INTO alerts SELECT card FROM t";
+    const OVER: &str = "INSERT INTO alerts SELECT COUNT(*) \
+        OVER (PARTITION BY card ORDER BY ts ROWS 2 PRECEDING) AS n FROM t";
+    const LOOKUP: &str =
+        "INSERT INTO alerts SELECT t.card FROM t JOIN blocked AS b ON t.card = b.card";
+    const JOIN: &str = "INSERT INTO alerts SELECT t.card FROM t JOIN u ON t.card = u.card \
+        AND u.ts BETWEEN t.ts AND t.ts + INTERVAL '1' MINUTE";
+
+    /// Keys are `key=value`, with spaces between them. The last value of a key applies.
+    fn configure(sql: &str, keys: &str) -> Result<Config, Problem> {
+        let given = keys.split(' ').filter_map(|pair| pair.split_once('='));
+        let all = [("name", "rule"), ("topics", "t"), ("sql", sql)];
+        let all = all.into_iter().chain(given);
+        Config::of(&all.map(|(k, v)| (k.to_owned(), v.to_owned())).collect())
+    }
+
+    #[test]
+    fn each_table_has_its_name_or_the_configured_topic() {
+        let renamed = "topics=in sql.table.blocked.topic=cards sql.table.alerts.topic=out";
+        for (sql, keys, sources, output) in [
+            (LOOKUP, "", ["t", "blocked"], "alerts"),
+            (LOOKUP, renamed, ["in", "cards"], "out"),
+            (JOIN, "topics=u,t", ["t", "u"], "alerts"),
+            (JOIN, "topics=t,v sql.table.u.topic=v", ["t", "v"], "alerts"),
+        ] {
+            let config = configure(sql, keys).unwrap();
+            assert_eq!(Vec::from_iter(config.sources()), sources, "{keys}");
+            assert_eq!(config.output, output);
+        }
+    }
+
+    #[test]
+    fn a_rule_that_would_use_the_wrong_topic_is_refused() {
+        let own_input = "because that is its input";
+        for (sql, keys, cause) in [
+            (PLAIN, "topics=alerts", own_input),
+            (PLAIN, "sql.table.alerts.topic=t", own_input),
+            (PLAIN, "sql.late.topic=t", own_input),
+            (PLAIN, "errors.deadletterqueue.topic.name=t", own_input),
+            (JOIN, "topics=t,u sql.late.topic=u", own_input),
+            (PLAIN, "sql.late.topic=a/b", "is not a topic name"),
+            ("SELECT card FROM t", "", "has no output topic"),
+            (PLAIN, "topics=t,u", "name one topic"),
+            (PLAIN, "topics.regex=t.*", "name them in topics"),
+            (PLAIN, "sql.table.t.topic=u", "is configured by topics"),
+            (LOOKUP, "sql.table.blokced.topic=cards", "has no table"),
+            (JOIN, "", "Set topics=t,u"),
+            (JOIN, "topics=t,u,v", "Set topics=t,u"),
+            (JOIN, "sql.table.u.topic=t", "read the same topic"),
+        ] {
+            let problem = configure(sql, keys).map(drop).unwrap_err();
+            assert!(problem.message.contains(cause), "{keys}: {problem}");
+        }
+    }
+
+    #[test]
+    fn only_the_statements_own_key_saves_the_repartitioning() {
+        let refused = Err("sql.key.field");
+        for (sql, keys, expected) in [
+            (OVER, "", Ok(None)),
+            (OVER, "sql.key.field=card", Ok(Some("card"))),
+            (PLAIN, "sql.key.field=user", Ok(None)),
+            (OVER, "sql.key.field=user", refused),
+            (JOIN, "topics=t,u sql.key.field=card", refused),
+        ] {
+            let config = configure(sql, keys);
+            let found = match &config {
+                Ok(config) => Ok(config.key_field.as_deref()),
+                Err(problem) => Err(problem.key.as_str()),
+            };
+            assert_eq!(found, expected, "{keys}");
+        }
+    }
+
+    #[test]
+    fn rows_wait_for_the_watermark_only_in_a_format_that_stores_them() {
+        for (sql, keys, expected) in [
+            (OVER, "sql.state.format=1", Ok(false)),
+            (OVER, "sql.emit=IN-ORDER", Ok(true)),
+            (JOIN, "topics=t,u", Ok(true)),
+            (
+                OVER,
+                "sql.emit=in-order sql.state.format=1",
+                Err("sql.emit"),
+            ),
+            (JOIN, "topics=t,u sql.state.format=1", Err("sql")),
+            (JOIN, "topics=t,u sql.emit=on-arrival", Err("sql.emit")),
+        ] {
+            let config = configure(sql, keys);
+            let found = match &config {
+                Ok(config) => Ok(config.rule.waits_for_watermark()),
+                Err(problem) => Err(problem.key.as_str()),
+            };
+            assert_eq!(found, expected, "{keys}");
+        }
+    }
+
+    #[test]
+    fn zero_disables_the_idle_timeout_but_not_the_time_to_live() {
+        for (keys, expected) in [
+            ("", (i64::MAX, Some(10_000), false)),
+            ("sql.state.ttl.ms=0 sql.idle.timeout.ms=0", (0, None, false)),
+            ("sql.time.unit=SECONDS", (i64::MAX, Some(10_000), true)),
+        ] {
+            let config = configure(PLAIN, keys).unwrap();
+            let found = config.rule.settings();
+            assert_eq!(
+                (found.ttl_ms, found.idle_timeout_ms, found.epoch_seconds),
+                expected
+            );
+        }
+    }
+}

@@ -6,6 +6,8 @@
 mod command;
 mod frames;
 mod search;
+#[cfg(test)]
+mod tests;
 
 use ottla_connect::config::{HIDDEN, Props};
 use ottla_connect::data::RawRecord;

@@ -60,3 +60,75 @@ impl Newest {
         (self.this_pass.len() + self.last_pass.len()) * size_of::<([u64; 2], (i64, i32))>()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_connect::data::TimestampType;
+
+    use super::*;
+
+    fn offer(newest: &mut Newest, key: &str, (partition, time): (i32, i64)) -> bool {
+        let record = RawRecord {
+            topic: "t".into(),
+            partition,
+            offset: 0,
+            timestamp: Some(time),
+            timestamp_type: TimestampType::CreateTime,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+        };
+        newest.accepts(key.as_bytes(), &record)
+    }
+
+    #[test]
+    fn offsets_order_a_partition_and_timestamps_order_different_ones() {
+        let mut newest = Newest::default();
+        for (version, expected) in [
+            ((1, 50), true),
+            ((1, 40), true),
+            ((0, 30), false),
+            ((0, 35), false),
+            ((0, 40), false),
+            ((2, 40), true),
+            ((0, 41), true),
+            ((2, 40), false),
+        ] {
+            assert_eq!(offer(&mut newest, "k", version), expected, "{version:?}");
+        }
+    }
+
+    #[test]
+    fn keys_are_compared_as_rows_and_with_all_their_digits() {
+        let (long, next) = (
+            r#"{"id":100000000000000000001}"#,
+            r#"{"id":100000000000000000002}"#,
+        );
+        for (first, second, is_same) in [
+            ("a", "\"a\"", true),
+            (r#"{"a":1,"b":2}"#, r#"{ "b": 2, "a": 1 }"#, true),
+            (long, r#"{"id": 100000000000000000001}"#, true),
+            (long, next, false),
+            (r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#, false),
+            ("a", "A", false),
+        ] {
+            let mut newest = Newest::default();
+            assert!(offer(&mut newest, first, (0, 50)));
+            assert_eq!(
+                !offer(&mut newest, second, (1, 40)),
+                is_same,
+                "{first}, {second}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_record_is_remembered_until_the_next_pass_is_complete() {
+        let mut newest = Newest::default();
+        offer(&mut newest, "k", (0, 50));
+        newest.complete_pass();
+        assert!(!offer(&mut newest, "k", (1, 40)));
+        newest.complete_pass();
+        assert!(offer(&mut newest, "k", (1, 40)));
+    }
+}

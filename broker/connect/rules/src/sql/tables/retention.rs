@@ -83,3 +83,39 @@ fn expiry(config: &ConfigResource) -> Option<String> {
         ))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use rdkafka::admin::{ConfigEntry, ConfigSource, OwnedResourceSpecifier};
+
+    use super::*;
+
+    #[test]
+    fn rows_can_expire_only_with_the_delete_policy_and_a_limit() {
+        for (values, expires) in [
+            (["compact", "1000", "1000"], false),
+            (["delete", "1000", "-1"], true),
+            (["compact,delete", "-1", "0"], true),
+            (["delete", "-1", "-1"], false),
+            (["delete", "9223372036854775807", "-1"], false),
+        ] {
+            let names = ["cleanup.policy", "retention.ms", "retention.bytes"];
+            let entries = names
+                .into_iter()
+                .zip(values)
+                .map(|(name, value)| ConfigEntry {
+                    name: name.to_owned(),
+                    value: Some(value.to_owned()),
+                    source: ConfigSource::DynamicTopic,
+                    is_read_only: false,
+                    is_default: false,
+                    is_sensitive: false,
+                });
+            let config = ConfigResource {
+                specifier: OwnedResourceSpecifier::Topic("t".into()),
+                entries: entries.collect(),
+            };
+            assert_eq!(expiry(&config).is_some(), expires, "{values:?}");
+        }
+    }
+}
