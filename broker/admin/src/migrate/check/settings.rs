@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_proto::config::definitions::broker::{self, Recognised};
 use ottla_proto::config::definitions::{Effect, topic};
-use ottla_proto::config::{ConfigProblem, ServerConfig, Support, topic_setting_support};
+use ottla_proto::config::{ServerConfig, Support, topic_setting_support};
 use ottla_security::sasl::Mechanism;
 
 use crate::migrate::report::Finding;
@@ -166,16 +166,21 @@ fn shown<'a>(key: &str, value: &'a str) -> &'a str {
 
 /// What `ottla config check` says against one setting on its own.
 fn refusal(key: &str, value: &str) -> Option<String> {
-    let errors = ServerConfig::load(None, [], &[format!("{key}={value}")]).err()?;
-    // Other errors arise only because related keys have their defaults here.
-    let is_refusal = |problem: &ConfigProblem| {
-        problem.text.starts_with(&format!("{key}=")) || problem.text.contains("not supported")
+    let error = |key: &str| {
+        let mut errors = ServerConfig::load(None, [], &[format!("{key}={value}")]).err()?;
+        // Warnings come first.
+        errors.0.pop().map(|problem| problem.text)
     };
-    errors
-        .0
-        .into_iter()
-        .find(is_refusal)
-        .map(|problem| problem.text)
+    let is_refused = match broker::recognise(key) {
+        // Related keys have their defaults here, and must not count. A value for a listener that does not exist is
+        // checked by itself and compared with no other.
+        Recognised::Known(def) | Recognised::PerListener(def) => {
+            error(&format!("listener.name.unused.{}", def.name)).is_some()
+        }
+        Recognised::NotBuilt(_) => true,
+        Recognised::Foreign(_) | Recognised::Unknown => false,
+    };
+    error(key).filter(|_| is_refused)
 }
 
 fn of_broker(key: &str, value: &str) -> Verdict {
@@ -353,6 +358,35 @@ mod tests {
             assert!(finding.message.contains(text), "{finding:?}");
         }
         assert!(!format!("{found:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn a_setting_is_refused_only_on_its_own_account() {
+        for (key, value, expected) in [
+            ("num.partitions", "0", Some("must be at least 1")),
+            (
+                "listener.name.a.num.partitions",
+                "0",
+                Some("must be at least 1"),
+            ),
+            (
+                "delegation.token.secret.key",
+                HIDDEN,
+                Some("delegation tokens"),
+            ),
+            ("sasl.unheard.of", "x", Some("unknown SASL setting")),
+            ("sasl.unheard.of", "false", None),
+            ("num.partitions", "3", None),
+            // It exceeds the default of group.max.session.timeout.ms, which the source may have raised too.
+            ("group.min.session.timeout.ms", "99999999", None),
+        ] {
+            match (refusal(key, value), expected) {
+                (Some(text), Some(end)) => {
+                    assert!(text.starts_with(key) && text.ends_with(end), "{text}")
+                }
+                (found, _) => assert_eq!(found.as_deref(), expected, "{key}={value}"),
+            }
+        }
     }
 
     #[test]
