@@ -60,12 +60,36 @@ pub struct ChainReport {
 pub struct Broken {
     pub sequence: u64,
     pub why: String,
+    pub damage: Damage,
+}
+
+/// The kinds of damage for which the report has advice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    /// A manifest or an object does not exist.
+    Missing,
+    UnknownKey,
+    Other,
 }
 
 impl Broken {
-    fn at(sequence: u64, why: impl ToString) -> Broken {
-        let why = why.to_string();
-        Broken { sequence, why }
+    fn at(sequence: u64, fault: Fault) -> Broken {
+        let damage = match fault {
+            Fault::ManifestMissing { .. } | Fault::ObjectMissing { .. } | Fault::CutOff => {
+                Damage::Missing
+            }
+            Fault::UnknownKey(_) => Damage::UnknownKey,
+            _ => Damage::Other,
+        };
+        Broken::new(sequence, damage, fault.to_string())
+    }
+
+    fn new(sequence: u64, damage: Damage, why: String) -> Broken {
+        Broken {
+            sequence,
+            why,
+            damage,
+        }
     }
 }
 
@@ -163,11 +187,11 @@ impl Walk<'_> {
         progress.skip_expired(sequence);
         match progress.link(sequence, &file) {
             Ok(entries) => self.read_objects(progress, sequence, entries).await,
-            Err(why) => {
+            Err(broken) => {
                 self.only_name(&file);
                 // What was read before comes first.
                 let earlier = progress.finish(0).await?;
-                Ok(Some(earlier.unwrap_or(Broken { sequence, why })))
+                Ok(Some(earlier.unwrap_or(broken)))
             }
         }
     }
@@ -225,14 +249,15 @@ impl Progress<'_> {
     }
 
     /// Checks the next manifest, and returns the objects that it lists.
-    fn link(&mut self, sequence: u64, file: &File) -> Result<Vec<ObjectEntry>, String> {
+    fn link(&mut self, sequence: u64, file: &File) -> Result<Vec<ObjectEntry>, Broken> {
+        let broken = |fault: Fault| Broken::at(sequence, fault);
         let File::Bytes(file) = file else {
-            return Err(ManifestError::TooLarge.to_string());
+            return Err(broken(ManifestError::TooLarge.into()));
         };
         let expected = self.check.expected();
         if sequence != expected {
             let found = sequence;
-            return Err(Fault::ManifestMissing { expected, found }.to_string());
+            return Err(broken(Fault::ManifestMissing { expected, found }));
         }
         let report = &mut self.report;
         let found = hex(&Sha256::digest(file));
@@ -242,23 +267,25 @@ impl Progress<'_> {
             .of(&report.topic, report.partition, sequence);
         if let Some(kept) = kept.filter(|kept| *kept != found) {
             let kept = kept.to_owned();
-            return Err(Fault::OtherHead { kept, found }.to_string());
+            return Err(broken(Fault::OtherHead { kept, found }));
         }
-        let manifest = self.check.link(file).map_err(|fault| fault.to_string())?;
+        let manifest = self.check.link(file).map_err(broken)?;
         if let Some((time_ms, attested)) = self.attested.contradicts(sequence, &found) {
-            return Err(format!(
+            let why = format!(
                 "it has been replaced: its SHA-256 is {found}, but the checkpoint of {} has {attested}",
                 iso_timestamp(time_ms)
-            ));
+            );
+            return Err(Broken::new(sequence, Damage::Other, why));
         }
         let scheme = Scheme::of(&manifest.algorithm);
         if self.policy.verifier().is_none() {
             report.unchecked_signatures |= !manifest.signature.is_empty();
         } else if scheme < report.scheme {
-            return Err(format!(
+            let why = format!(
                 "its signature was downgraded: it is signed with {scheme}, but the previous manifest with {}",
                 report.scheme
-            ));
+            );
+            return Err(Broken::new(sequence, Damage::Other, why));
         }
         report.scheme = scheme;
         if manifest.is_rewind() {
@@ -318,7 +345,7 @@ impl Progress<'_> {
         };
         let time = iso_timestamp(time_ms);
         let why = format!("it is missing although the checkpoint of {time} covers it: {lost}");
-        Some(Broken::at(next, why))
+        Some(Broken::new(next, Damage::Missing, why))
     }
 
     fn into_report(self, broken: Option<Broken>) -> ChainReport {

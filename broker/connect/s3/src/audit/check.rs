@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use ottla_connect::audit::{
-    Checkpoint, CheckpointError, Keyring, MANIFESTS, Scheme, Verifier, parse_checkpoint_name,
-    parse_manifest_name,
+    Checkpoint, CheckpointError, Fault, Keyring, MANIFESTS, Scheme, Verifier,
+    parse_checkpoint_name, parse_manifest_name,
 };
 
 use super::Meter;
@@ -157,6 +157,7 @@ async fn add_bucket(
             Err(error) => report.bad_checkpoints.add(format!("{name}: {error}")),
             Ok(checkpoint) => {
                 if let Err(fault) = evidence.add(&checkpoint, Origin::Bucket, policy) {
+                    report.checkpoint_has_unknown_key |= matches!(fault, Fault::UnknownKey(_));
                     report.bad_checkpoints.add(format!("{name}: {fault}"));
                 }
                 archives.insert(checkpoint.archive);

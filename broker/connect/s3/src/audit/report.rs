@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use ottla_connect::audit::manifest_name;
 
-use super::chain::ChainReport;
+use super::chain::{ChainReport, Damage};
 use super::heads::Heads;
 use super::verdict::Verdict;
 
@@ -17,6 +17,8 @@ pub struct Report {
     /// Files among the manifests that are none.
     pub strange: Findings,
     pub bad_checkpoints: Findings,
+    /// Whether one of them is signed with a key that the auditor lacks.
+    pub checkpoint_has_unknown_key: bool,
     /// Objects that a manifest should list.
     pub unlisted: Findings,
     /// Names of objects at offsets that no chain claims to cover.
@@ -77,11 +79,8 @@ impl Report {
     }
 
     pub fn has_unknown_key(&self) -> bool {
-        let broken = self.chains.iter().filter_map(|chain| chain.broken.as_ref());
-        let mut findings = broken
-            .map(|broken| &broken.why)
-            .chain(&self.bad_checkpoints.shown);
-        findings.any(|finding| finding.ends_with("\" is not known"))
+        let mut broken = self.chains.iter().filter_map(|chain| chain.broken.as_ref());
+        self.checkpoint_has_unknown_key || broken.any(|broken| broken.damage == Damage::UnknownKey)
     }
 
     fn broken_chains(&self) -> usize {

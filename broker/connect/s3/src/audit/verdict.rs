@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_connect::audit::Scheme;
 use ottla_connect::time::iso_timestamp;
 
-use super::chain::ChainReport;
+use super::chain::{ChainReport, Damage};
 use super::check::Policy;
 use super::evidence::{Attested, Evidence};
 use super::report::Report;
@@ -103,7 +103,7 @@ impl Judge<'_> {
         }
         if let Some(broken) = &chain.broken {
             let hint = "if a lifecycle rule expires this archive, pass its age with --retention";
-            let lacks_start = chain.proof.objects == 0 && broken.why.contains("is missing");
+            let lacks_start = chain.proof.objects == 0 && broken.damage == Damage::Missing;
             let notes = &mut self.report.notes;
             if lacks_start && self.policy.retention_ms.is_none() && !notes.iter().any(|n| n == hint)
             {

@@ -10,9 +10,6 @@ use ottla_connect::sink::{Assigned, Passed, Report, SinkError, TopicPartition};
 use super::{POLL_MS, S3Sink};
 use crate::connector::buffer::Share;
 
-/// In every error that has a remedy for a plan.
-const UNFINISHED: &str = "has an unfinished upload";
-
 /// What has arrived from beyond the end of a plan.
 pub(super) enum Waiting {
     Record(Box<SinkRecord>),
@@ -145,12 +142,13 @@ impl Earlier {
     pub fn explain(&self, error: SinkError) -> SinkError {
         let (SinkError::Fatal(mut error) | SinkError::Retriable(mut error)) = error;
         let stuck = self.sink.open.iter().find(|(_, partition)| partition.stuck);
-        if let Some((name, _)) = stuck.filter(|_| !error.message.contains(UNFINISHED)) {
+        let has_remedy = self.sink.failure.as_ref().is_some_and(|f| f.has_remedy);
+        if let Some((name, _)) = stuck.filter(|_| !has_remedy) {
             error.message = format!(
-                "{}-{} {UNFINISHED} to bucket {} that the previous configuration planned, and it failed. Remove the \
-                 cause, or discard the plan: stop the connector, move the plan's objects that no manifest names out \
-                 of the previous directory, set the offset to the committed value or after the last manifest (PATCH \
-                 /connectors/NAME/offsets), and resume it. The cause: {}",
+                "{}-{} has an unfinished upload to bucket {} that the previous configuration planned, and it failed. \
+                 Remove the cause, or discard the plan: stop the connector, move the plan's objects that no manifest \
+                 names out of the previous directory, set the offset to the committed value or after the last manifest \
+                 (PATCH /connectors/NAME/offsets), and resume it. The cause: {}",
                 name.topic, name.partition, self.sink.bucket.name, error.message
             );
         }

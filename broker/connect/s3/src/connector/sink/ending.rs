@@ -17,6 +17,8 @@ const STOP_OBJECTS_MAX: usize = 200;
 
 pub(super) struct Failure {
     error: SinkError,
+    /// Whether the error says what to do about an unfinished upload.
+    pub has_remedy: bool,
     /// Set by the first flush after it.
     deadline_ms: Option<i64>,
 }
@@ -31,6 +33,7 @@ impl S3Sink {
     pub(super) fn fail(&mut self, error: SinkError) {
         self.failure.get_or_insert(Failure {
             error,
+            has_remedy: false,
             deadline_ms: None,
         });
     }
@@ -43,7 +46,16 @@ impl S3Sink {
                 partition.withdraw();
             }
         }
-        self.fail(segment_error(name, error));
+        self.failure.get_or_insert(Failure {
+            error: segment_error(name, error),
+            has_remedy: matches!(
+                error,
+                SegmentError::Changed { .. }
+                    | SegmentError::Lost { .. }
+                    | SegmentError::Moved { .. }
+            ),
+            deadline_ms: None,
+        });
     }
 
     /// It also waits for inherited plans that do fit the configuration. Otherwise two partitions with plans of two
