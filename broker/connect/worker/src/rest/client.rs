@@ -6,11 +6,13 @@ use ottla_base::problems::Problem;
 use ottla_client::Backoff;
 use ottla_connect::config::Props;
 use ottla_connect::config::files::InitialState;
+use ottla_connect_sdk::base::error::WorkerError;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub use super::archive_client::{ArchiveSink, archive_sinks};
 pub use super::config_json;
+use super::replay::ANOTHER_REPLAY;
 use super::review::changed_keys;
 pub use super::review::{Finding, Review};
 pub use crate::runtime::flow::Flow;
@@ -280,21 +282,81 @@ impl<'a> Connector<'a> {
         let deadline = Instant::now() + REBALANCE_WAIT;
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         loop {
-            match self
+            let sent = self
                 .worker
-                .request(method.clone(), path, query, body.as_ref())
-                .await
-            {
-                Err(error) if is_rebalance(&error) && Instant::now() < deadline => {}
+                .request(method.clone(), path, query, body.as_ref());
+            let conflict = match sent.await {
+                Err(error) if error.status == Some(409) => error,
                 result => return result,
+            };
+            // Kafka Connect's API has no code for a name that is taken.
+            if path == ["connectors"] && self.config().await.is_ok() {
+                let message = WorkerError::Exists(self.name.to_owned()).to_string();
+                return Err(RestError {
+                    message,
+                    ..conflict
+                });
+            }
+            if conflict.code == Some(ANOTHER_REPLAY) || Instant::now() >= deadline {
+                return Err(conflict);
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 }
 
-fn is_rebalance(error: &RestError) -> bool {
-    let is_lasting =
-        error.message.ends_with("already exists") || error.message.starts_with("Another replay");
-    error.status == Some(409) && !is_lasting
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use axum::Json;
+    use axum::http::StatusCode;
+
+    use super::*;
+
+    /// A worker that rejects the first change with status 409 and this code, and accepts the next.
+    async fn worker(has_connector: bool, code: i64, message: &'static str) -> RestClient {
+        let has_rejected = Arc::new(AtomicBool::new(false));
+        let respond = move |method: axum::http::Method, _body: String| {
+            let status = match method.is_safe() {
+                true if has_connector => StatusCode::OK,
+                true => StatusCode::NOT_FOUND,
+                false if has_rejected.swap(true, Ordering::Relaxed) => StatusCode::OK,
+                false => StatusCode::CONFLICT,
+            };
+            std::future::ready((
+                status,
+                Json(json!({"error_code": code, "message": message})),
+            ))
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let routes = axum::Router::new().fallback(respond);
+        tokio::spawn(async { axum::serve(listener, routes).await });
+        RestClient::new(&url, &|_| None).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_creation_is_retried_unless_the_connector_exists() {
+        let config = Props::new();
+        let free = worker(false, 409, "a rebalance already exists").await;
+        let created = Connector::new(&free, "c").create(&config, InitialState::Running);
+        created.await.unwrap();
+
+        let taken = worker(true, 409, "any words").await;
+        let created = Connector::new(&taken, "c").create(&config, InitialState::Running);
+        let error = created.await.unwrap_err();
+        assert_eq!(error.status, Some(409));
+        assert_eq!(error.message, "Connector c already exists");
+    }
+
+    #[tokio::test]
+    async fn a_replay_is_retried_unless_another_one_is_running() {
+        for (code, is_retried) in [(409, true), (ANOTHER_REPLAY, false)] {
+            let worker = worker(true, code, "Another replay").await;
+            let replayed = Connector::new(&worker, "c").replay(&json!({})).await;
+            assert_eq!(replayed.is_ok(), is_retried, "{code}");
+        }
+    }
 }

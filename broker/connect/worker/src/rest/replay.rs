@@ -5,14 +5,20 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State as Held};
+use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use ottla_connect::errors::replay::Selection;
+use ottla_connect_sdk::base::error::WorkerError;
 use serde::Deserialize;
+use serde_json::json;
 
 use super::{Answer, Api, RestError, blocking};
 
 /// An answer comes after this, whether it is done or not: whoever asked asks again.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
+
+/// The `error_code` of status 409 if another replay is running. Clients retry only a rebalance.
+pub(super) const ANOTHER_REPLAY: i64 = 40901;
 
 /// All as text, as the command line has it.
 #[derive(Default, Deserialize)]
@@ -40,10 +46,14 @@ fn selection(body: &[u8]) -> Result<Selection, String> {
 pub async fn replay(Held(api): Held<Api>, Path(name): Path<String>, body: Bytes) -> Answer {
     let selection = selection(&body).map_err(RestError::bad)?;
     blocking(move || {
-        let progress = api
-            .replays
-            .step(&api.herder, &name, selection, ANSWER_WAIT)?;
-        Ok(Json(progress).into_response())
+        match api.replays.step(&api.herder, &name, selection, ANSWER_WAIT) {
+            // A replay needs no group, so this is its only conflict.
+            Err(WorkerError::Rebalancing(why)) => {
+                let body = json!({"error_code": ANOTHER_REPLAY, "message": why});
+                Ok((StatusCode::CONFLICT, Json(body)).into_response())
+            }
+            progress => Ok(Json(progress?).into_response()),
+        }
     })
     .await
 }
