@@ -53,6 +53,8 @@ pub struct LoadError {
     pub message: String,
     /// Whether the model may be valid, and could not be read now.
     pub is_transient: bool,
+    /// Whether S3 has rejected the credentials or their permissions.
+    pub is_denial: bool,
 }
 
 impl LoadError {
@@ -60,6 +62,7 @@ impl LoadError {
         LoadError {
             message,
             is_transient: true,
+            is_denial: false,
         }
     }
 }
@@ -69,6 +72,7 @@ impl From<String> for LoadError {
         LoadError {
             message,
             is_transient: false,
+            is_denial: false,
         }
     }
 }
@@ -78,6 +82,7 @@ impl From<ottla_budget::Refusal> for LoadError {
         LoadError {
             message: refusal.to_string(),
             is_transient: refusal.is_transient(),
+            is_denial: false,
         }
     }
 }

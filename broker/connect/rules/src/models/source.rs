@@ -108,13 +108,19 @@ impl From<Failed> for LoadError {
         LoadError {
             message: failed.reason,
             is_transient: !failed.permanent,
+            is_denial: false,
         }
     }
 }
 
 async fn download(client: Client, url: Url, signer: Signer) -> Result<File, LoadError> {
     let mut request = Request::new(Method::GET, url);
-    signer.sign(&mut request, Bytes::new()).await?;
+    let signed = signer.sign(&mut request, Bytes::new()).await;
+    signed.map_err(|error| LoadError {
+        message: error.message,
+        is_transient: !error.permanent,
+        is_denial: error.is_denial,
+    })?;
     let mut response = client.execute(request).await.map_err(Failed::http)?;
     if response.status() != 200 {
         return Err(refusal(response).await);
@@ -139,5 +145,6 @@ async fn refusal(mut response: Response) -> LoadError {
     LoadError {
         message: format!("status {status}{}{hint}", network::error_code(code)),
         is_transient: aws::is_transient(status, code.unwrap_or_default()),
+        is_denial: aws::is_denial(status, code.unwrap_or_default()),
     }
 }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::SinkError;
+use ottla_connect_sdk::base::denial::{Denial, KafkaCause};
 use ottla_connect_sdk::clients::brokers::BrokerError;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
@@ -23,6 +24,11 @@ impl Fault {
         Fault::Fail(ConnectError::new(ErrorKind::Connect, message))
     }
 
+    /// As [`Fault::fail`], because an ACL is missing.
+    pub fn denied(message: impl Into<String>) -> Fault {
+        Fault::Fail(Denial::Kafka.mark(ConnectError::new(ErrorKind::Connect, message)))
+    }
+
     /// A failure that needs an operator.
     pub fn permanent(message: impl Into<String>) -> Fault {
         let (SinkError::Fatal(error) | SinkError::Retriable(error)) = SinkError::permanent(message);
@@ -31,18 +37,18 @@ impl Fault {
 
     /// `what` completes "failed to".
     pub fn kafka(what: impl Display, error: &KafkaError) -> Fault {
-        let message = format!("failed to {what}: {error}");
-        match is_lasting(error) {
-            true => Fault::fail(message),
-            false => Fault::Retry(message),
-        }
+        Fault::of(what, error, is_lasting(error))
     }
 
     /// `what` completes "failed to".
     pub fn broker(what: impl Display, error: &BrokerError) -> Fault {
+        Fault::of(what, error, error.is_denied())
+    }
+
+    fn of(what: impl Display, error: &(impl KafkaCause + Display), is_lasting: bool) -> Fault {
         let message = format!("failed to {what}: {error}");
-        match error.is_denied() {
-            true => Fault::fail(message),
+        match is_lasting {
+            true => Fault::Fail(error.classify(ConnectError::new(ErrorKind::Connect, message))),
             false => Fault::Retry(message),
         }
     }
@@ -77,4 +83,29 @@ pub fn is_lasting(error: &KafkaError) -> bool {
                 | Code::UnsupportedFeature
         )
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_acl_is_a_denial() {
+        for (code, expected) in [
+            (
+                RDKafkaErrorCode::TopicAuthorizationFailed,
+                Some(Denial::Kafka),
+            ),
+            (RDKafkaErrorCode::MessageSizeTooLarge, None),
+        ] {
+            let fault = Fault::kafka(
+                "write to accessdenied",
+                &KafkaError::MessageProduction(code),
+            );
+            let Fault::Fail(mut error) = fault else {
+                panic!("{code} is retried");
+            };
+            assert_eq!(Denial::take(&mut error), expected);
+        }
+    }
 }

@@ -48,7 +48,7 @@ pub struct Topic {
 impl Topic {
     fn find(described: &Described, name: &str) -> Result<Topic, Fault> {
         if described.denied.contains(name) {
-            return Err(Fault::fail(format!(
+            return Err(Fault::denied(format!(
                 "not authorized to describe topic {name}"
             )));
         }

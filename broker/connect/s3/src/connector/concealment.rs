@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use object_store::path::Path;
 use ottla_connect::config::Props;
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::base::denial::Denial;
 use regex::Regex;
 
 const HIDDEN: &str = "[name hidden; see errors.log.include.messages]";
@@ -37,6 +38,9 @@ impl Concealment {
     }
 
     pub fn error(self, key: &str, mut error: ConnectError) -> ConnectError {
+        if let Some(denial) = Denial::take(&mut error) {
+            return denial.mark(self.error(key, error));
+        }
         error.message = self.text(key, &error.message);
         error.cause = error.cause.map(|cause| Box::new(self.error(key, *cause)));
         error

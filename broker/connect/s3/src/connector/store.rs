@@ -12,9 +12,10 @@ use object_store::{
 use ottla_connect::audit::hex;
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
-use ottla_connect_sdk::clients::aws::{had_no_effect, is_permanent};
+use ottla_connect_sdk::base::denial::Denial;
+use ottla_connect_sdk::clients::aws::{had_no_effect, is_denied, is_permanent};
 use ottla_connect_sdk::clients::egress_policy::{is_refused, trace};
-use ottla_connect_sdk::clients::http::{Pauses, Retries};
+use ottla_connect_sdk::clients::http::{Pauses, RequestError, Retries};
 
 use super::digest;
 use super::tags::Tagging;
@@ -224,13 +225,13 @@ impl Bucket {
                 AlreadyExists { .. } | Precondition { .. } => match self.head_once(&path).await {
                     Ok(found) => return Ok(Created::Exists { sha256, found }),
                     Err(NotFound { .. }) => {
-                        "conflict with a concurrent upload of the same name".into()
+                        RequestError::new("conflict with a concurrent upload of the same name")
                     }
                     Err(error @ PermissionDenied { .. }) => {
-                        return Err(failed(format!(
+                        return Err(Denial::Destination.mark(failed(format!(
                             "object {key} may already exist, and checking it needs s3:GetObject and s3:ListBucket: {}",
                             trace(&error)
-                        )));
+                        ))));
                     }
                     Err(error) => later_or_never(key, error)?,
                 },
@@ -241,7 +242,7 @@ impl Bucket {
                 }
                 error => later_or_never(key, error)?,
             };
-            self.pause(&mut pauses, key, &why).await?;
+            self.pause(&mut pauses, key, why).await?;
         }
         Err(failed(format!("object {key}: the upload was withdrawn")))
     }
@@ -257,16 +258,21 @@ impl Bucket {
                 Ok(found) => return Ok(Some(found)),
                 Err(NotFound { .. } | PermissionDenied { .. }) => return Ok(None),
                 Err(error) => {
-                    self.pause(&mut pauses, key, &later_or_never(key, error)?)
+                    self.pause(&mut pauses, key, later_or_never(key, error)?)
                         .await?
                 }
             }
         }
     }
 
-    async fn pause(&self, pauses: &mut Pauses, key: &str, why: &str) -> Result<(), ConnectError> {
-        let [key, why] = [key, why].map(|text| self.concealment.text(key, text));
-        pause(pauses, &key, &why).await
+    async fn pause(
+        &self,
+        pauses: &mut Pauses,
+        key: &str,
+        why: RequestError,
+    ) -> Result<(), ConnectError> {
+        let why = why.map(|text| self.concealment.text(key, text));
+        pause(pauses, &self.concealment.text(key, key), why).await
     }
 
     async fn head_once(&self, path: &Path) -> object_store::Result<Stored> {
@@ -301,23 +307,91 @@ fn path(key: &str) -> Result<Path, ConnectError> {
     Path::parse(key).map_err(|e| failed(format!("object {key}: {e}")))
 }
 
-pub(super) async fn pause(pauses: &mut Pauses, key: &str, why: &str) -> Result<(), ConnectError> {
+pub(super) async fn pause(
+    pauses: &mut Pauses,
+    key: &str,
+    why: RequestError,
+) -> Result<(), ConnectError> {
     let who = format!("object {key}");
     let waited = pauses.wait(&who, why, Duration::ZERO).await;
     waited.map_err(|e| failed(e.to_string()))
 }
 
-/// The text of a transient error. A permanent one fails the task: it is never a record's fault.
+/// The cause of a retry. A permanent error fails the task: it is never a record's fault.
 pub(super) fn later_or_never(
     key: &str,
     error: object_store::Error,
-) -> Result<String, ConnectError> {
+) -> Result<RequestError, ConnectError> {
     let text = trace(&error);
     if is_refused(&error) {
         return Err(ConnectError::config(format!("object {key}: {text}")));
     }
     if is_permanent(&error) {
-        return Err(failed(format!("object {key}: {text}")));
+        let failure = failed(format!("object {key}: {text}"));
+        return Err(Denial::Destination.mark_if(is_denied(&error), failure));
     }
-    Ok(text)
+    let summary = without_body(&text).to_owned();
+    Ok(RequestError::with_summary(text, summary))
+}
+
+/// object_store has the status and the body of most responses only in its message, as `status code: STATUS: BODY`.
+fn without_body(text: &str) -> &str {
+    let after_status = text.split_once("status code: ");
+    match after_status.and_then(|(_, rest)| rest.split_once(": ")) {
+        Some((_, body)) => &text[..text.len() - body.len() - ": ".len()],
+        None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::StatusCode;
+    use object_store::ObjectStoreExt;
+    use ottla_connect::config::Props;
+    use ottla_connect::config::classes::Vendor;
+
+    use super::*;
+
+    /// What an upload to the bucket `accessdenied` leads to, if the server responds with this status and error code.
+    async fn upload(status: u16, code: &str) -> Result<RequestError, ConnectError> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let body = format!("<Error><Code>{code}</Code><Key>card 4111</Key></Error>");
+        let response = (StatusCode::from_u16(status).unwrap(), body);
+        let routes = axum::Router::new().fallback(move || std::future::ready(response.clone()));
+        tokio::spawn(async { axum::serve(listener, routes).await });
+        let keys = [
+            ("name", "c"),
+            ("connector.class", "S3Sink"),
+            ("format.class", "JsonFormat"),
+            ("flush.size", "3"),
+            ("store.url", &*url),
+            ("s3.bucket.name", "accessdenied"),
+            ("aws.access.key.id", "x"),
+            ("aws.secret.access.key", "y"),
+        ];
+        let props = Props::from_iter(keys.map(|(k, v)| (k.to_owned(), v.to_owned())));
+        let settings = crate::connector::settings(Vendor::Confluent, &props).unwrap();
+        let bucket = Bucket::of(Vendor::Confluent, &settings, &Default::default()).unwrap();
+        let (store, path) = (bucket.store(), Path::from("key"));
+        let put = store.put(&path, PutPayload::from_static(b"x")).await;
+        later_or_never("key", put.unwrap_err())
+    }
+
+    #[tokio::test]
+    async fn a_buckets_name_does_not_make_a_failure_a_denial() {
+        let mut missing = upload(404, "NoSuchBucket").await.unwrap_err();
+        assert!(missing.message.contains("accessdenied"), "{missing}");
+        assert_eq!(Denial::take(&mut missing), None);
+        let mut denied = upload(403, "AccessDenied").await.unwrap_err();
+        assert_eq!(Denial::take(&mut denied), Some(Denial::Destination));
+    }
+
+    #[tokio::test]
+    async fn the_summary_of_a_server_error_has_its_status_and_no_body() {
+        let error = upload(503, "SlowDown").await.unwrap();
+        assert!(error.shown(true).contains("card 4111"), "{error}");
+        let summary = error.shown(false);
+        assert!(summary.ends_with("503 Service Unavailable"), "{summary}");
+    }
 }

@@ -1,6 +1,7 @@
 //! Errors, secrets, the spool directory and the system clock.
 
 pub mod arguments;
+pub mod denial;
 pub mod error;
 pub mod job;
 pub mod masking;

@@ -98,7 +98,7 @@ pub const STATE_NEAR_LIMIT: Kind = Kind {
     remedy: "Raise sql.state.max.bytes or tasks.max, or shorten the statement's windows or sql.state.ttl.ms.",
 };
 
-/// Errors of the Kafka clients and of the destinations reach the worker only as text.
+/// Phrases in the traces of workers that report no problems. Their releases are fixed, and so are these.
 const KAFKA_DENIALS: [&str; 5] = [
     "authorization failed",
     "authorizationfailed",
@@ -119,26 +119,68 @@ const DESTINATION_DENIALS: [&str; 10] = [
     "accessdenied",
 ];
 
-/// The kind of denial that an error reports, if any.
-pub fn denial(error: &str) -> Option<Kind> {
-    let error = error.to_ascii_lowercase();
-    let has = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
-    if error.contains("tolerance exceeded") {
+/// The kind of a failure that a worker of an earlier release, or Kafka Connect, has reported with only a trace.
+pub fn kind_of_foreign_trace(trace: &str) -> Kind {
+    let trace = trace.to_ascii_lowercase();
+    let has = |phrases: &[&str]| phrases.iter().any(|phrase| trace.contains(phrase));
+    if trace.contains("tolerance exceeded") {
         // The rest can quote a record.
-        None
-    } else if has(&DESTINATION_DENIALS) && !error.contains("authentication with the brokers") {
-        Some(DESTINATION_DENIED)
+        TASK_FAILED
+    } else if has(&DESTINATION_DENIALS) && !trace.contains("authentication with the brokers") {
+        DESTINATION_DENIED
+    } else if has(&KAFKA_DENIALS) {
+        KAFKA_DENIED
     } else {
-        has(&KAFKA_DENIALS).then_some(KAFKA_DENIED)
+        TASK_FAILED
     }
 }
 
-/// The problem of a task that has failed with this error.
-pub fn of_failure(error: &str) -> Problem {
-    denial(error).unwrap_or(TASK_FAILED).because(error)
+/// Adds the problem of a failed task, unless its problems have a failure already.
+pub fn add_failure(problems: &mut Vec<Problem>, kind: Kind, task: u32, trace: Option<&str>) {
+    let failures = [TASK_FAILED, KAFKA_DENIED, DESTINATION_DENIED];
+    let is_failure = |problem: &Problem| failures.iter().any(|kind| kind.is(problem));
+    if !problems.iter().any(is_failure) {
+        let trace = trace.unwrap_or("the cause is unknown");
+        let problem = kind.because(trace.trim_end().replace('\n', ". "));
+        problems.push(problem.in_part(format!("task {task}")));
+    }
 }
 
-pub fn is_failure(problem: &Problem) -> bool {
-    let kinds = [TASK_FAILED, KAFKA_DENIED, DESTINATION_DENIED];
-    kinds.iter().any(|kind| kind.is(problem))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_foreign_trace_is_classified_by_its_phrases() {
+        for (trace, expected) in [
+            ("http.url: status 403 no", DESTINATION_DENIED),
+            ("consumer: Broker: Topic authorization failed", KAFKA_DENIED),
+            (
+                "Authentication with the brokers failed: status 401",
+                KAFKA_DENIED,
+            ),
+            (
+                "Tolerance exceeded in error handler: AccessDenied",
+                TASK_FAILED,
+            ),
+            ("no broker responds", TASK_FAILED),
+        ] {
+            assert_eq!(kind_of_foreign_trace(trace), expected, "{trace}");
+        }
+    }
+
+    #[test]
+    fn a_reported_failure_is_not_classified_again() {
+        let trace = "topic accessdenied is invalid\nCaused by: its name\n";
+        let mut problems = vec![RECORDS_DROPPED.because("one")];
+        add_failure(&mut problems, TASK_FAILED, 2, Some(trace));
+        add_failure(&mut problems, kind_of_foreign_trace(trace), 2, Some(trace));
+        assert_eq!(problems.len(), 2);
+        assert!(TASK_FAILED.is(&problems[1]));
+        assert_eq!(
+            problems[1].cause,
+            "topic accessdenied is invalid. Caused by: its name"
+        );
+        assert_eq!(problems[1].part.as_deref(), Some("task 2"));
+    }
 }

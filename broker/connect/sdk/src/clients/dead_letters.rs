@@ -12,6 +12,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::FutureRecord;
 use tokio::runtime::Handle;
 
+use crate::base::denial::KafkaCause;
 use crate::clients::client::{KafkaConfig, Producer};
 use crate::clients::kafka::idempotent;
 
@@ -118,7 +119,8 @@ impl DeadLetters {
                     outcome => outcome,
                 };
                 sent.map_err(|error| {
-                    ConnectError::retriable(format!("dead letter topic {}: {error}", letter.topic))
+                    let message = format!("dead letter topic {}: {error}", letter.topic);
+                    error.classify(ConnectError::retriable(message))
                 })?;
             }
             Ok::<(), ConnectError>(())

@@ -24,6 +24,8 @@ const REDSHIFT_ROW_ERRORS: [&str; 4] = [
     "cannot insert a null value",
     "value too long",
 ];
+/// S3 has denied a COPY.
+const REDSHIFT_DENIALS: [&str; 2] = [",status 403,", ",error accessdenied"];
 /// The source files of PostgreSQL that report bad text of a value as a syntax error or an internal error.
 const VALUE_PARSERS: [&str; 5] = [
     "hstore_io.c",
@@ -45,11 +47,13 @@ pub enum Failure {
         message: String,
     },
     Fatal(String),
+    /// As `Fatal`, because of the credentials or their privileges.
+    Denied(String),
 }
 
 impl From<tokio_postgres::Error> for Failure {
     fn from(error: tokio_postgres::Error) -> Failure {
-        let denied = |why: &str| Failure::Fatal(format!("the database denied access: {why}"));
+        let denied = |why: &str| Failure::Denied(format!("the database denied access: {why}"));
         let Some(reported) = error.as_db_error() else {
             // The client tells its kinds of errors only in words.
             return match error.to_string().as_str() {
@@ -64,6 +68,7 @@ impl From<tokio_postgres::Error> for Failure {
             let message = message.to_ascii_lowercase();
             code == "XX000" && phrases.iter().any(|phrase| message.contains(phrase))
         };
+        let rejected = format!("the database rejected a statement: {described}");
         let of_row = || Failure::Row {
             code: code.to_owned(),
             message: message.to_owned(),
@@ -81,7 +86,8 @@ impl From<tokio_postgres::Error> for Failure {
             _ if reported.routine() == Some("exec_stmt_raise") => of_row(),
             _ if of_redshift(&REDSHIFT_ROW_ERRORS) => of_row(),
             _ if of_redshift(&REDSHIFT_CONFLICTS) => Failure::Transient(described),
-            _ => Failure::Fatal(format!("the database rejected a statement: {described}")),
+            _ if of_redshift(&REDSHIFT_DENIALS) => Failure::Denied(rejected),
+            _ => Failure::Fatal(rejected),
         }
     }
 }
@@ -262,4 +268,34 @@ impl Drop for Session {
 /// The columns of a row of a query that has at least `N`. NULL is empty.
 pub fn columns<const N: usize>(row: &SimpleQueryRow) -> [&str; N] {
     std::array::from_fn(|index| row.try_get(index).ok().flatten().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    /// The failure of a login to a server that responds with this error.
+    async fn login(code: &str, message: &str) -> Failure {
+        let (client, mut server) = tokio::io::duplex(1024);
+        let fields = format!("SFATAL\0C{code}\0M{message}\0\0");
+        server.write_u8(b'E').await.unwrap();
+        server.write_u32(4 + fields.len() as u32).await.unwrap();
+        server.write_all(fields.as_bytes()).await.unwrap();
+        let mut config = tokio_postgres::Config::new();
+        config.user("ann");
+        match config.connect_raw(client, tokio_postgres::NoTls).await {
+            Ok(_) => panic!("the login has succeeded"),
+            Err(error) => error.into(),
+        }
+    }
+
+    #[tokio::test]
+    async fn the_sqlstate_decides_whether_a_failure_is_a_denial() {
+        let refused = login("28P01", "password authentication failed").await;
+        assert!(matches!(refused, Failure::Denied(_)), "{refused:?}");
+        let missing = login("3D000", "database \"accessdenied\" does not exist").await;
+        assert!(matches!(missing, Failure::Fatal(_)), "{missing:?}");
+    }
 }

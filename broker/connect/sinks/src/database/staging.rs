@@ -120,6 +120,7 @@ impl Staging {
                 trace(&error)
             );
             match aws::is_permanent(&error) || is_refused(&error) {
+                true if aws::is_denied(&error) => Failure::Denied(why),
                 true => Failure::Fatal(why),
                 false => Failure::Transient(why),
             }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_connect::error::{ConnectError, ErrorKind};
+use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::clients::egress_policy::Guard;
-use ottla_connect_sdk::clients::http::Pauses;
+use ottla_connect_sdk::clients::http::{Pauses, RequestError};
 
 use super::batch::{Batch, Line};
 use super::config::Config;
@@ -73,6 +74,10 @@ impl Writer {
                 Ok(done) => return Ok(done),
                 Err(Failure::Transient(why) | Failure::Locked(why)) => why,
                 Err(Failure::Fatal(why)) => return self.stale_or(job, failed(why)).await,
+                Err(Failure::Denied(why)) => {
+                    let error = Denial::Destination.mark(failed(why));
+                    return self.stale_or(job, error).await;
+                }
                 Err(Failure::Row { code, .. }) => {
                     let why = format!(
                         "the database rejected a transaction with SQLSTATE {code}, but none of its rows. See its log"
@@ -81,7 +86,11 @@ impl Writer {
                 }
             };
             let waited = pauses
-                .wait(&self.config.connector, &why, Duration::ZERO)
+                .wait(
+                    &self.config.connector,
+                    RequestError::new(&why),
+                    Duration::ZERO,
+                )
                 .await;
             waited.map_err(|exhausted| failed(exhausted.to_string()))?;
         }
@@ -105,7 +114,11 @@ impl Writer {
             match Session::connect(&self.config, &self.guard).await {
                 Err(Failure::Transient(why)) => {
                     let waited = pauses
-                        .wait(&self.config.connector, &why, Duration::ZERO)
+                        .wait(
+                            &self.config.connector,
+                            RequestError::new(&why),
+                            Duration::ZERO,
+                        )
                         .await;
                     waited.map_err(|_| Failure::Transient(why))?;
                 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use ottla_connect::data::{RawRecord, SinkRecord};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::{BadRecord, SinkError};
-use ottla_connect_sdk::clients::http::{Cluster, Pauses, Retries, typed};
+use ottla_connect_sdk::base::denial::Denial;
+use ottla_connect_sdk::clients::http::{Cluster, Pauses, RequestError, Retries, typed};
 use ottla_connect_sdk::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 use reqwest::Method;
 
@@ -111,9 +112,11 @@ impl Destination for Invoker {
                 }
                 Verdict::Retry(why) => why,
                 Verdict::Fatal(why) => return Err(self.failure(&why)),
+                Verdict::Denied(why) => return Err(Denial::Destination.mark(self.failure(&why))),
             };
             parts.push_front(part);
-            let waited = pauses.wait(&self.connector, &why, retry_after).await;
+            let why = RequestError::new(why);
+            let waited = pauses.wait(&self.connector, why, retry_after).await;
             waited.map_err(|exhausted| self.failure(&exhausted.to_string()))?;
         }
         outcome.refused.extend(suspects.into_iter().map(bad_record));
@@ -131,6 +134,7 @@ impl Invoker {
             .send(Method::POST, &path, headers, event.into());
         match self.retries.requests.attempt(bytes, sent).await {
             Ok(answer) => (verdict(&answer), answer.retry_after()),
+            Err(error) if error.is_denial => (Verdict::Denied(error.to_string()), Duration::ZERO),
             Err(error) if error.permanent => (Verdict::Fatal(error.to_string()), Duration::ZERO),
             Err(error) => (Verdict::Retry(error.to_string()), Duration::ZERO),
         }

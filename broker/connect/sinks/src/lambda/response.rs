@@ -1,6 +1,6 @@
 //! What Lambda's response says about an invocation.
 
-use ottla_connect_sdk::clients::aws::is_transient;
+use ottla_connect_sdk::clients::aws::{is_denial, is_transient};
 use ottla_connect_sdk::clients::http::Answer;
 use serde::Deserialize;
 use serde_json::Value;
@@ -29,6 +29,8 @@ pub enum Verdict {
     Retry(String),
     /// No invocation can succeed until something else changes.
     Fatal(String),
+    /// As `Fatal`, because of the credentials or their permissions.
+    Denied(String),
 }
 
 /// The fields of interest in any response body. The rest of a function's result is not kept in memory.
@@ -89,6 +91,10 @@ fn of_rejection(answer: &Answer, body: &Body) -> Verdict {
     if is_transient(status, &code) || status == 409 {
         return Verdict::Retry(reason);
     }
+    let fatal = match is_denial(status, &code) {
+        true => Verdict::Denied,
+        false => Verdict::Fatal,
+    };
     let hint = match (status, code.as_str()) {
         (413, _) => return Verdict::TooLarge(reason),
         (_, "ResourceNotFoundException") => {
@@ -101,9 +107,9 @@ fn of_rejection(answer: &Answer, body: &Body) -> Verdict {
         (_, "InvalidSignatureException") => "check the secret key and the worker's clock",
         (_, "UnrecognizedClientException") => "check the AWS credentials",
         (_, "") => "this is not a Lambda error; check aws.lambda.endpoint",
-        _ => return Verdict::Fatal(reason),
+        _ => return fatal(reason),
     };
-    Verdict::Fatal(format!("{reason} ({hint})"))
+    fatal(format!("{reason} ({hint})"))
 }
 
 /// The start of the text, on one line.
@@ -168,7 +174,14 @@ mod tests {
             body,
         );
         let expected = "HTTP 403: InvalidSignatureException: No match. (check the secret key and the worker's clock)";
-        assert_eq!(found, Verdict::Fatal(expected.into()));
+        assert_eq!(found, Verdict::Denied(expected.into()));
+    }
+
+    #[test]
+    fn a_functions_name_does_not_make_a_failure_a_denial() {
+        let body = r#"{"message":"Function not found: accessdenied"}"#;
+        let found = of(404, (ERROR_TYPE, "ResourceNotFoundException"), body);
+        assert!(matches!(found, Verdict::Fatal(_)), "{found:?}");
     }
 
     proptest! {
@@ -187,7 +200,7 @@ mod tests {
                 let reason = match of(status, (header, &code), body) {
                     Verdict::Succeeded => panic!("a success"),
                     Verdict::Failed { kind, detail } => kind + &detail,
-                    Verdict::TooLarge(why) | Verdict::Retry(why) | Verdict::Fatal(why) => why,
+                    Verdict::TooLarge(why) | Verdict::Retry(why) | Verdict::Fatal(why) | Verdict::Denied(why) => why,
                 };
                 prop_assert!(reason.chars().count() < 800 && !reason.contains(char::is_control));
             }

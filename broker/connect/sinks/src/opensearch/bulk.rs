@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ottla_connect::data::RawRecord;
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::BadRecord;
-use ottla_connect_sdk::clients::http::{Cluster, Pauses, Retries, typed};
+use ottla_connect_sdk::clients::http::{Cluster, Pauses, RequestError, Retries, typed};
 use ottla_connect_sdk::sinks::in_flight::Permit;
 use reqwest::Method;
 use serde_json::json;
@@ -79,9 +79,9 @@ pub struct Bulk {
 enum Tried {
     Answered(Vec<ItemResult>),
     /// All of them, later.
-    Later(String),
+    Later(RequestError),
     /// The server has too much to do for all of it at once.
-    TooMuch(String),
+    TooMuch(RequestError),
     /// Too many bytes, or one of them is nothing that the server can read: in smaller requests.
     Smaller(String),
 }
@@ -128,7 +128,7 @@ impl Bulk {
                     left.extend(later);
                     if failed > 0 {
                         retried = true;
-                        self.pause(&mut pauses, &why).await?;
+                        self.pause(&mut pauses, why).await?;
                     } else {
                         pauses.reset();
                         most = (2 * most).min(bound);
@@ -136,12 +136,12 @@ impl Bulk {
                 }
                 Tried::Later(why) => {
                     retried = true;
-                    self.pause(&mut pauses, &why).await?;
+                    self.pause(&mut pauses, why).await?;
                 }
                 // It may be more than the server ever takes at once.
                 Tried::TooMuch(why) => {
                     most = now.len().div_ceil(2);
-                    self.pause(&mut pauses, &why).await?;
+                    self.pause(&mut pauses, why).await?;
                 }
                 Tried::Smaller(why) if now.len() == 1 => {
                     let item = &batch.items[now[0]];
@@ -174,18 +174,18 @@ impl Bulk {
                 match self.retries.requests.attempt(0, prepared).await {
                     Prepared::Ready => break,
                     Prepared::Refused(why) => {
-                        refused.push((target, why));
+                        refused.push((target, why.to_string()));
                         break;
                     }
-                    Prepared::Later(why) => self.pause(pauses, &why).await?,
-                    Prepared::Never(why) => return Err(fatal(why)),
+                    Prepared::Later(why) => self.pause(pauses, why).await?,
+                    Prepared::Never(why) => return Err(why.into_failure()),
                 }
             }
         }
         Ok(refused)
     }
 
-    pub async fn pause(&self, pauses: &mut Pauses, why: &str) -> Result<(), ConnectError> {
+    pub async fn pause(&self, pauses: &mut Pauses, why: RequestError) -> Result<(), ConnectError> {
         let waited = pauses.wait(&self.connector, why, Duration::ZERO).await;
         waited.map_err(|e| fatal(e.to_string()))
     }
@@ -206,18 +206,23 @@ impl Bulk {
             .send(Method::POST, response::PATH, typed(TYPE), body);
         let answer = match self.retries.requests.attempt(bytes, sent).await {
             Ok(answer) => answer,
-            Err(unanswered) if unanswered.permanent => return Err(fatal(unanswered.to_string())),
-            Err(unanswered) => return Ok(Tried::Later(unanswered.to_string())),
+            Err(unanswered) if unanswered.permanent => {
+                return Err(RequestError::from(unanswered).into_failure());
+            }
+            Err(unanswered) => return Ok(Tried::Later(unanswered.into())),
         };
         let temporary = || answer.error().is_some_and(|(kind, _)| passes(&kind));
         match answer.status {
-            200 => Ok(response::read(&answer, items).map_or_else(Tried::Later, Tried::Answered)),
-            400 | 403 if temporary() => Ok(Tried::Later(answer.reason())),
+            200 => Ok(match response::read(&answer, items) {
+                Ok(results) => Tried::Answered(results),
+                Err(why) => Tried::Later(RequestError::new(why)),
+            }),
+            400 | 403 if temporary() => Ok(Tried::Later(RequestError::of(&answer))),
             400 | 413 => Ok(Tried::Smaller(answer.reason())),
-            429 => Ok(Tried::TooMuch(answer.reason())),
-            403 if is_throttled(&answer) => Ok(Tried::TooMuch(answer.reason())),
-            408 | 409 | 500.. => Ok(Tried::Later(answer.reason())),
-            _ => Err(fatal(format!("bulk request: {}", answer.reason()))),
+            429 => Ok(Tried::TooMuch(RequestError::of(&answer))),
+            403 if is_throttled(&answer) => Ok(Tried::TooMuch(RequestError::of(&answer))),
+            408 | 409 | 500.. => Ok(Tried::Later(RequestError::of(&answer))),
+            _ => Err(RequestError::of(&answer).at("bulk request").into_failure()),
         }
     }
 
@@ -229,7 +234,7 @@ impl Bulk {
         loop {
             match self.try_once(body.clone(), 1).await? {
                 Tried::Answered(_) => return Ok(()),
-                Tried::Later(why) | Tried::TooMuch(why) => self.pause(pauses, &why).await?,
+                Tried::Later(why) | Tried::TooMuch(why) => self.pause(pauses, why).await?,
                 Tried::Smaller(why) => {
                     return Err(fatal(format!(
                         "the server rejects every bulk request: {why}"
@@ -247,9 +252,9 @@ impl Bulk {
         results: Vec<ItemResult>,
         retried: bool,
         outcome: &mut Outcome,
-    ) -> Result<(Vec<usize>, String), ConnectError> {
+    ) -> Result<(Vec<usize>, RequestError), ConnectError> {
         let mut again = Vec::new();
-        let mut why = String::new();
+        let mut why = RequestError::default();
         // An older change must not come after a newer one: what follows it is written again too.
         let mut reordered = HashSet::new();
         for (i, result) in items.iter().zip(results) {
@@ -265,18 +270,15 @@ impl Bulk {
             match found {
                 Verdict::Bad => outcome.bad.push(bad(item, result.reason())),
                 Verdict::Never => {
-                    return Err(fatal(format!(
-                        "index {}: {}",
-                        target.index,
-                        result.reason()
-                    )));
+                    let error = result.error().at(format!("index {}", target.index));
+                    return Err(error.into_failure());
                 }
                 Verdict::Again | Verdict::Gone => {
                     if found == Verdict::Gone {
                         self.indices.forget(target);
                         self.mappings.forget(target);
                     }
-                    why = result.reason();
+                    why = result.error();
                     reordered.extend(ordered);
                     again.push(*i);
                 }

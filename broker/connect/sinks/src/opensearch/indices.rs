@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_connect::data::SchemaRef;
 use ottla_connect_sdk::clients::egress_policy::path_part;
-use ottla_connect_sdk::clients::http::{Answer, Cluster, typed};
+use ottla_connect_sdk::clients::http::{Answer, Cluster, RequestError, typed};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -43,9 +43,9 @@ pub enum Kind {
 pub enum Prepared {
     Ready,
     /// There can be no such index: its records are bad.
-    Refused(String),
-    Later(String),
-    Never(String),
+    Refused(RequestError),
+    Later(RequestError),
+    Never(RequestError),
 }
 
 pub struct Indices {
@@ -74,9 +74,9 @@ struct Schemas {
 
 /// Why a request did not do what it should.
 pub enum Failed {
-    Later(String),
-    Refused(String),
-    Never(String),
+    Later(RequestError),
+    Refused(RequestError),
+    Never(RequestError),
 }
 
 impl Indices {
@@ -302,7 +302,7 @@ async fn extend_template(
         };
         if is_written {
             let why = format!("index template {name} was changed by another writer");
-            return Err(Failed::Later(why));
+            return Err(Failed::Later(RequestError::new(why)));
         }
         fields::add(&mut body["template"]["mappings"], &missing);
         let put = ask(cluster, Method::PUT, &path, body.to_string().into()).await?;
@@ -318,7 +318,8 @@ async fn get(cluster: &Cluster, what: &str, name: &str, path: &str) -> Result<Va
     if !found.is_success() {
         return Err(failure(what, name, &found));
     }
-    serde_json::from_slice(&found.body).map_err(|e| Failed::Later(format!("{what} {name}: {e}")))
+    serde_json::from_slice(&found.body)
+        .map_err(|e| Failed::Later(RequestError::new(format!("{what} {name}: {e}"))))
 }
 
 /// An index template, unless there is one of its name.
@@ -341,13 +342,13 @@ async fn template(cluster: &Cluster, name: &str, body: &str) -> Result<(), Faile
 async fn ask(cluster: &Cluster, method: Method, path: &str, body: Bytes) -> Result<Answer, Failed> {
     let answer = cluster.send(method, path, typed(TYPE), body).await;
     answer.map_err(|e| match e.permanent {
-        true => Failed::Never(e.to_string()),
-        false => Failed::Later(e.to_string()),
+        true => Failed::Never(e.into()),
+        false => Failed::Later(e.into()),
     })
 }
 
 fn failure(what: &str, name: &str, answer: &Answer) -> Failed {
-    let why = format!("{what} {name}: {}", answer.reason());
+    let why = RequestError::of(answer).at(format!("{what} {name}"));
     let (kind, reason) = answer.error().unwrap_or_default();
     match answer.status {
         404 | 408 | 409 | 429 | 500.. => Failed::Later(why),

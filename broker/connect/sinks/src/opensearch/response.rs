@@ -1,6 +1,6 @@
 //! The items of a bulk response, and what each one means for its record.
 
-use ottla_connect_sdk::clients::http::Answer;
+use ottla_connect_sdk::clients::http::{Answer, RequestError};
 use serde::Deserialize;
 
 use super::indices::passes;
@@ -120,6 +120,10 @@ impl ItemResult {
             format!("{}: {}", e.kind, e.reason.as_deref().unwrap_or_default())
         });
         format!("status {} {text}", self.status)
+    }
+
+    pub fn error(&self) -> RequestError {
+        RequestError::response(self.status, self.reason())
     }
 
     /// The version that a conflict names. The reason begins with the id, which may contain any text.

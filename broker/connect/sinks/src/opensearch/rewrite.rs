@@ -8,12 +8,12 @@ use ottla_connect::data::RawRecord;
 use ottla_connect::error::ConnectError;
 use ottla_connect::sink::BadRecord;
 use ottla_connect_sdk::clients::egress_policy::path_part;
-use ottla_connect_sdk::clients::http::{Answer, Pauses, typed};
+use ottla_connect_sdk::clients::http::{Answer, Pauses, RequestError, typed};
 use ottla_connect_sdk::sinks::in_flight::Permit;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::bulk::{Batch, Bulk, Conflict, Item, fatal};
+use super::bulk::{Batch, Bulk, Conflict, Item};
 use super::document::{Documents, Version};
 use super::indices::is_throttled;
 
@@ -97,7 +97,7 @@ async fn sources(bulk: &Bulk, conflicts: &[&Conflict]) -> Result<Vec<Value>, Con
                 .map(|doc| source(doc).unwrap_or_default())
                 .collect());
         };
-        bulk.pause(&mut pauses, kind).await?;
+        bulk.pause(&mut pauses, RequestError::new(kind)).await?;
     }
 }
 
@@ -130,13 +130,15 @@ async fn read(
         );
         let why = match bulk.retries.requests.attempt(body.len(), sent).await {
             Ok(answer) if matches!(answer.status, 408 | 429 | 500..) || is_throttled(&answer) => {
-                answer.reason()
+                RequestError::of(&answer)
             }
             Ok(answer) => return Ok(answer),
-            Err(unanswered) if unanswered.permanent => return Err(fatal(unanswered.to_string())),
-            Err(unanswered) => unanswered.to_string(),
+            Err(unanswered) if unanswered.permanent => {
+                return Err(RequestError::from(unanswered).into_failure());
+            }
+            Err(unanswered) => unanswered.into(),
         };
-        bulk.pause(pauses, &why).await?;
+        bulk.pause(pauses, why).await?;
     }
 }
 

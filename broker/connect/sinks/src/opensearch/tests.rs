@@ -7,6 +7,7 @@ use axum::routing::post;
 use ottla_connect::data::{RawRecord, SchemaAndValue, SinkRecord, TimestampType};
 use ottla_connect::rotate::Commit;
 use ottla_connect::sink::{Assigned, SinkError, Source, TopicPartition};
+use ottla_connect_sdk::base::denial::Denial;
 use serde_json::Value;
 
 use super::mock::{Shared, bulk, mget};
@@ -228,6 +229,25 @@ async fn a_refused_request_is_the_records_fault_only_if_others_are_accepted() {
             (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
             (found, _) => panic!("{found:?}, not {expected:?}"),
         }
+    }
+}
+
+#[tokio::test]
+async fn the_status_decides_whether_a_failure_is_a_denial() {
+    let item = r#"{"items":[{"index":{"status":403,"error":{"type":"security_exception"}}}]}"#;
+    for (refusal, expected) in [
+        ((401, ""), Some(Denial::Destination)),
+        ((200, item), Some(Denial::Destination)),
+        ((405, "index accessdenied: security_exception"), None),
+    ] {
+        let mut world = World::new(&[]).await;
+        world.index.lock().unwrap().refusals = vec![refusal];
+        world.log.push(("k".into(), Some(1)));
+        world.open(0);
+        world.read(1);
+        let (SinkError::Fatal(mut error) | SinkError::Retriable(mut error)) =
+            world.settle().await.unwrap_err();
+        assert_eq!(Denial::take(&mut error), expected, "{error}");
     }
 }
 

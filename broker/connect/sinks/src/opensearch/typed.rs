@@ -14,7 +14,7 @@ use ottla_connect::converter::{read_json, write_plain_json};
 use ottla_connect::data::{Notation, Schema, SchemaRef, Semantic, Struct, Type, Value};
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::clients::egress_policy::path_part;
-use ottla_connect_sdk::clients::http::{Pauses, typed};
+use ottla_connect_sdk::clients::http::{Pauses, RequestError, typed};
 use reqwest::Method;
 use serde_json::Value as Json;
 
@@ -206,15 +206,18 @@ impl Bulk {
                 Ok(answer) => {
                     let passes =
                         matches!(answer.status, 408 | 429 | 500..) || is_throttled(&answer);
-                    (answer.reason(), !passes)
+                    (RequestError::of(&answer), !passes)
                 }
-                Err(unanswered) => (unanswered.to_string(), unanswered.permanent),
+                Err(unanswered) => {
+                    let is_permanent = unanswered.permanent;
+                    (unanswered.into(), is_permanent)
+                }
             };
-            let why = format!("mapping of {}: {why}", target.index);
+            let why = why.at(format!("mapping of {}", target.index));
             if is_permanent {
-                return Err(fatal(why));
+                return Err(why.into_failure());
             }
-            self.pause(pauses, &why).await?;
+            self.pause(pauses, why).await?;
         };
         let indexes: HashMap<String, Json> = serde_json::from_slice(&answer.body)
             .map_err(|error| fatal(format!("mapping of {}: {error}", target.index)))?;
@@ -225,8 +228,10 @@ impl Bulk {
             loop {
                 match write_mapping(&self.cluster, &target.index).await {
                     Ok(mapping) => break mapping,
-                    Err(Failed::Later(why)) => self.pause(pauses, &why).await?,
-                    Err(Failed::Refused(why) | Failed::Never(why)) => return Err(fatal(why)),
+                    Err(Failed::Later(why)) => self.pause(pauses, why).await?,
+                    Err(Failed::Refused(why) | Failed::Never(why)) => {
+                        return Err(why.into_failure());
+                    }
                 }
             }
         };

@@ -10,7 +10,8 @@ use futures_util::future::join_all;
 use ottla_connect::data::{RawRecord, SinkRecord};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::{BadRecord, SinkError};
-use ottla_connect_sdk::clients::http::{Cluster, Pauses, Retries, typed};
+use ottla_connect_sdk::base::denial::Denial;
+use ottla_connect_sdk::clients::http::{Cluster, Pauses, RequestError, Retries, typed};
 use ottla_connect_sdk::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 use reqwest::Method;
 
@@ -96,7 +97,10 @@ impl Destination for Publisher {
                     Verdict::Expired(why) if expired_rounds < EXPIRED_RETRIES => {
                         (retry, is_expired) = (Some(why), true);
                     }
-                    Verdict::Expired(why) | Verdict::Fatal(why) => return Err(self.failure(&why)),
+                    Verdict::Expired(why) | Verdict::Denied(why) => {
+                        return Err(Denial::Destination.mark(self.failure(&why)));
+                    }
+                    Verdict::Fatal(why) => return Err(self.failure(&why)),
                 }
             }
             expired_rounds = if is_expired { expired_rounds + 1 } else { 0 };
@@ -105,7 +109,8 @@ impl Destination for Publisher {
                 pauses.reset();
             }
             if let Some(why) = retry {
-                let waited = pauses.wait(&self.connector, &why, Duration::ZERO).await;
+                let why = RequestError::new(why);
+                let waited = pauses.wait(&self.connector, why, Duration::ZERO).await;
                 waited.map_err(|exhausted| self.failure(&exhausted.to_string()))?;
             }
         }
@@ -148,6 +153,7 @@ impl Publisher {
         let sent = self.endpoint.send(Method::POST, "", headers, body);
         match self.retries.requests.attempt(0, sent).await {
             Ok(answer) => verdicts(&answer, batch.len()),
+            Err(error) if error.is_denial => vec![Verdict::Denied(error.to_string()); batch.len()],
             Err(error) if error.permanent => vec![Verdict::Fatal(error.to_string()); batch.len()],
             Err(error) => vec![Verdict::Retry(error.to_string()); batch.len()],
         }

@@ -1,6 +1,6 @@
 //! What SNS's response says about each message of a request.
 
-use ottla_connect_sdk::clients::aws::{element, is_transient};
+use ottla_connect_sdk::clients::aws::{element, is_denial, is_transient};
 use ottla_connect_sdk::clients::http::Answer;
 
 const REASON_CHARS_MAX: usize = 300;
@@ -26,6 +26,8 @@ pub enum Verdict {
     Expired(String),
     /// No message can be published until something else changes.
     Fatal(String),
+    /// As `Fatal`, because of the credentials or their permissions.
+    Denied(String),
 }
 
 /// One verdict for each message. A single message was sent with Publish, and several with PublishBatch, where an
@@ -70,7 +72,7 @@ fn of_request(status: u16, body: &str, messages: usize) -> Verdict {
     match status == 413 || CONTENT_CODES.contains(&error.code) {
         true if messages > 1 => Verdict::SendAlone,
         true => Verdict::Rejected(reason),
-        false => Verdict::Fatal(reason),
+        false => error.fatal(status, reason),
     }
 }
 
@@ -144,7 +146,14 @@ impl<'a> Error<'a> {
             }
             _ => return None,
         };
-        Some(Verdict::Fatal(format!("{reason} ({hint})")))
+        Some(self.fatal(status, format!("{reason} ({hint})")))
+    }
+
+    fn fatal(&self, status: u16, reason: String) -> Verdict {
+        match is_denial(status, self.code) {
+            true => Verdict::Denied(reason),
+            false => Verdict::Fatal(reason),
+        }
     }
 }
 
@@ -202,7 +211,10 @@ mod tests {
             (429, "Throttled", "", 1, "Retry"),
             (500, "InternalError", "", 1, "Retry"),
             (403, "ExpiredToken", "", 1, "Expired"),
-            (400, "KMSAccessDenied", "", 1, "Fatal"),
+            (400, "KMSAccessDenied", "", 1, "Denied"),
+            (403, "AuthorizationError", "", 1, "Denied"),
+            (403, "", "", 1, "Denied"),
+            (404, "NotFound", "topic accessdenied", 1, "Fatal"),
             (400, "Unheard", "", 1, "Fatal"),
             (301, "", "", 1, "Fatal"),
         ] {
@@ -238,7 +250,8 @@ mod tests {
                     match verdict {
                         Verdict::Published => prop_assert_eq!(status / 100, 2),
                         Verdict::SendAlone => prop_assert!(messages > 1),
-                        Verdict::Retry(why) | Verdict::Rejected(why) | Verdict::Expired(why) | Verdict::Fatal(why) => {
+                        Verdict::Retry(why) | Verdict::Rejected(why) | Verdict::Expired(why) | Verdict::Fatal(why)
+                        | Verdict::Denied(why) => {
                             prop_assert!(why.chars().count() < 500 && !why.contains(char::is_control));
                         }
                     }

@@ -7,7 +7,7 @@ use ottla_connect::data::{RawRecord, SinkRecord};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::BadRecord;
 use ottla_connect_sdk::base::system::now_ms;
-use ottla_connect_sdk::clients::http::{Answer, Cluster, Pauses, Retries};
+use ottla_connect_sdk::clients::http::{Answer, Cluster, Pauses, RequestError, Retries};
 use ottla_connect_sdk::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue, LOCATION};
@@ -180,13 +180,18 @@ impl Delivery {
                         Verdict::Refused => return Ok(End::Refused(why)),
                         Verdict::RefusedAt(index) => return Ok(End::RefusedAt(index, why)),
                         Verdict::Never => return Err(never(&answer, &why)),
-                        Verdict::Again => (why, answer.retry_after()),
+                        Verdict::Again => (
+                            RequestError::response(answer.status, why),
+                            answer.retry_after(),
+                        ),
                     }
                 }
-                Err(unanswered) if unanswered.permanent => return Err(fatal(unanswered)),
-                Err(unanswered) => (unanswered.to_string(), std::time::Duration::ZERO),
+                Err(unanswered) if unanswered.permanent => {
+                    return Err(RequestError::from(unanswered).into_failure());
+                }
+                Err(unanswered) => (unanswered.into(), std::time::Duration::ZERO),
             };
-            let waited = pauses.wait(&self.connector, &why, asked).await;
+            let waited = pauses.wait(&self.connector, why, asked).await;
             waited.map_err(|exhausted| fatal(format!("http.url: {exhausted}")))?;
         }
     }
@@ -214,11 +219,13 @@ fn never(answer: &Answer, why: &str) -> ConnectError {
         ),
         _ => format!("http.url: {why}"),
     };
-    fatal(message)
+    RequestError::response(answer.status, message).into_failure()
 }
 
 #[cfg(test)]
 mod tests {
+    use ottla_connect_sdk::base::denial::Denial;
+
     use super::*;
 
     #[test]
@@ -259,6 +266,23 @@ mod tests {
             for status in statuses {
                 assert_eq!(verdict(*status), expected, "{status}");
             }
+        }
+    }
+
+    #[test]
+    fn a_body_does_not_make_a_failure_a_denial() {
+        for (status, expected) in [(403, Some(Denial::Destination)), (404, None)] {
+            let answer = Answer {
+                status,
+                headers: HeaderMap::new(),
+                body: "no hook accessdenied".into(),
+            };
+            let mut error = never(&answer, &answer.reason());
+            assert_eq!(Denial::take(&mut error), expected);
+            assert_eq!(
+                error.to_string(),
+                format!("http.url: status {status} no hook accessdenied")
+            );
         }
     }
 }

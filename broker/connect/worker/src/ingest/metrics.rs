@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use ottla_base::time::now_ms;
-use ottla_connect_sdk::base::problems::{self, Problem, RECENT, WRITES_FAILING};
+use ottla_connect_sdk::base::problems::{KAFKA_DENIED, Problem, RECENT, WRITES_FAILING};
 use ottla_connect_sdk::base::secrets;
 
 use super::memory::Budget;
@@ -58,7 +58,10 @@ impl Metrics {
     pub(super) fn note_write(&self, connector: &str, failure: Option<&Refusal>) {
         let failure = failure.map(|refusal| {
             let since_ms = self.problem(connector).and_then(|before| before.since_ms);
-            let kind = problems::denial(&refusal.message).unwrap_or(WRITES_FAILING);
+            let kind = match refusal.is_denial {
+                true => KAFKA_DENIED,
+                false => WRITES_FAILING,
+            };
             let cause = format!("requests are refused: {}", secrets::hide(&refusal.message));
             let problem = kind.because(cause).since(since_ms.unwrap_or_else(now_ms));
             (Instant::now(), problem)

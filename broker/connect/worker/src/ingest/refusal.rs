@@ -66,6 +66,7 @@ impl Reason {
         Refusal {
             reason: self,
             message: message.to_string().chars().take(MESSAGE_CHARS).collect(),
+            is_denial: false,
         }
     }
 }
@@ -74,6 +75,8 @@ impl Reason {
 pub struct Refusal {
     pub reason: Reason,
     pub message: String,
+    /// The brokers' ACLs do not let the connector write.
+    pub is_denial: bool,
 }
 
 impl From<ottla_budget::Refusal> for Refusal {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::base::denial::KafkaCause;
 use ottla_connect_sdk::clients::client::{Client, KafkaConfig, Reporter};
 use rdkafka::ClientContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -216,7 +217,10 @@ impl Writer {
             Some(MessageTimedOut) => Reason::Unavailable.because(format_args!(
                 "the brokers did not acknowledge the records for the topic {topic} within http.write.timeout.ms"
             )),
-            _ => Reason::Unavailable.because(format_args!("failed to write to the topic {topic}: {error}")),
+            _ => Refusal {
+                is_denial: error.is_denial(),
+                ..Reason::Unavailable.because(format_args!("failed to write to the topic {topic}: {error}"))
+            },
         }
     }
 }

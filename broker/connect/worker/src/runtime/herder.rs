@@ -32,13 +32,11 @@ impl Info {
                 .extend(worker.ingest_metrics().problem(&self.name));
         }
         for task in &mut self.tasks {
-            // It could not be started, is still closing its clients, or runs on a worker of an earlier release.
-            let is_unexplained = !task.problems.iter().any(problems::is_failure);
-            if task.state == State::Failed.name() && is_unexplained {
-                let trace = task.trace.as_deref().unwrap_or("the cause is unknown");
-                let problem = problems::of_failure(&trace.trim_end().replace('\n', ". "));
-                task.problems
-                    .push(problem.in_part(format!("task {}", task.id)));
+            // Only the failures of other software lack a problem: an earlier release, or Kafka Connect.
+            if task.state == State::Failed.name() {
+                let trace = task.trace.as_deref();
+                let kind = problems::kind_of_foreign_trace(trace.unwrap_or_default());
+                problems::add_failure(&mut task.problems, kind, task.id, trace);
             }
         }
         let (name, subject_type) = (self.name.clone(), subject_type(&self.config));

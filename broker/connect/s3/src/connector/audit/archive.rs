@@ -118,7 +118,7 @@ impl Archive {
                 _ => {}
             }
             let why = later_or_never(path.as_ref(), error)?;
-            pause(&mut pauses, path.as_ref(), &why).await?;
+            pause(&mut pauses, path.as_ref(), why).await?;
         }
     }
 }

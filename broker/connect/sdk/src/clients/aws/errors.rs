@@ -12,6 +12,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpResponseBody, HttpService,
 };
+use ottla_client::http::Failed;
 use reqwest::{Method, StatusCode};
 
 use crate::clients::egress_policy::{Guard, GuardedClient, is_refused, trace};
@@ -49,6 +50,8 @@ const PERMANENT_CONFLICTS: &[&str] = &[
 pub struct AwsError {
     pub message: String,
     pub permanent: bool,
+    /// The credentials or their permissions were rejected.
+    pub is_denial: bool,
 }
 
 impl AwsError {
@@ -56,6 +59,14 @@ impl AwsError {
         AwsError {
             message: message.into(),
             permanent: true,
+            is_denial: false,
+        }
+    }
+
+    pub fn transient(message: impl Into<String>) -> AwsError {
+        AwsError {
+            permanent: false,
+            ..AwsError::permanent(message)
         }
     }
 
@@ -65,6 +76,7 @@ impl AwsError {
             .unwrap_or_else(|| AwsError {
                 message: trace(error),
                 permanent: is_refused(error),
+                is_denial: false,
             })
     }
 
@@ -95,6 +107,16 @@ impl AwsError {
         AwsError {
             message,
             permanent: !is_transient(status.as_u16(), code.unwrap_or_default()),
+            is_denial: is_denial(status.as_u16(), code.unwrap_or_default()),
+        }
+    }
+}
+
+impl From<AwsError> for Failed {
+    fn from(error: AwsError) -> Failed {
+        Failed {
+            permanent: error.permanent,
+            ..Failed::new(error.message)
         }
     }
 }
@@ -115,6 +137,20 @@ fn cause<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a
 /// Whether a retry may fix a response with this HTTP status and error code.
 pub fn is_transient(status: u16, code: &str) -> bool {
     matches!(status, 408 | 429 | 500 | 502..) || TRANSIENT_CODES.contains(&code)
+}
+
+/// Whether a response with this HTTP status and error code rejects the credentials or their permissions.
+pub fn is_denial(status: u16, code: &str) -> bool {
+    // Services qualify the code, as in `KMSAccessDenied` and `AccessDeniedException`.
+    let is_denied = code == "AuthorizationError" || code.contains("AccessDenied");
+    (matches!(status, 401 | 403) || is_denied) && !is_transient(status, code)
+}
+
+/// [`is_denial`] for the error of a request, or of getting credentials.
+pub fn is_denied(error: &object_store::Error) -> bool {
+    use object_store::Error::{PermissionDenied, Unauthenticated};
+    matches!(error, PermissionDenied { .. } | Unauthenticated { .. })
+        || cause::<AwsError>(error).is_some_and(|error| error.is_denial)
 }
 
 /// Whether no retry can fix the error of a request, or of getting credentials.
@@ -223,5 +259,29 @@ impl HttpService for Classifying {
             .and_then(|region| region.to_str().ok());
         let error = AwsError::from_response(status, &body, region);
         Err(HttpError::new(HttpErrorKind::Unknown, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_and_the_code_decide_whether_a_response_is_a_denial() {
+        for (status, code, expected) in [
+            (403, "AccessDenied", true),
+            (403, "", true),
+            (401, "", true),
+            (400, "KMS.AccessDeniedException", true),
+            (403, "RequestThrottled", false),
+            (404, "NoSuchBucket", false),
+            (400, "InvalidBucketName", false),
+        ] {
+            let body =
+                format!("<Code>{code}</Code><Message>bucket accessdenied: HTTP 403</Message>");
+            let status = StatusCode::from_u16(status).unwrap();
+            let error = object_store::Error::from(AwsError::from_response(status, &body, None));
+            assert_eq!(is_denied(&error), expected, "{status} {code}");
+        }
     }
 }

@@ -35,8 +35,10 @@ use tracing::instrument::WithSubscriber;
 
 use super::egress_policy::Guard;
 use environment::Environment;
-use errors::AwsError;
-pub use errors::{AwsConnector, Service, element, had_no_effect, is_permanent, is_transient};
+pub use errors::{
+    AwsConnector, AwsError, Service, element, had_no_effect, is_denial, is_denied, is_permanent,
+    is_transient,
+};
 use session::Refreshing;
 use source::Source;
 use sts::Caller;

@@ -175,10 +175,7 @@ impl Issuer for Counter {
         let (requests, is_down) = &mut *self.0.lock().unwrap();
         requests.push(Instant::now());
         if *is_down {
-            return Err(AwsError {
-                message: "unavailable".into(),
-                permanent: false,
-            });
+            return Err(AwsError::transient("unavailable"));
         }
         Ok(Session {
             credential: checked(&requests.len().to_string(), "secret", None).unwrap(),

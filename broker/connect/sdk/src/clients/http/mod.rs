@@ -2,6 +2,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
+//! | `error.rs` | why a request has failed, with and without the response's body |
 //! | `nodes.rs` | a service with one or more nodes: the next one takes over for one that does not answer |
 //! | `requests.rs` | requests that take too long, for the status |
 //! | `retry.rs` | pauses between tries |
@@ -10,6 +11,7 @@
 //!
 //! Which hosts may be asked is in [`crate::clients::egress_policy`].
 
+mod error;
 mod nodes;
 mod requests;
 mod retry;
@@ -18,6 +20,7 @@ pub mod tls;
 
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 
+pub use error::RequestError;
 pub use nodes::{Cluster, Connection, basic};
 pub use ottla_client::http::{Answer, exchange};
 pub use requests::Requests;

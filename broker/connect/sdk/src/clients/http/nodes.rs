@@ -11,6 +11,7 @@ use reqwest::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, 
 use reqwest::{Method, Url};
 
 use super::sigv4::Signer;
+use crate::clients::aws::AwsError;
 
 /// A node that did not answer is left out this long, doubled each time.
 const AWAY_FIRST: Duration = Duration::from_millis(500);
@@ -28,6 +29,30 @@ pub struct Unanswered {
     reason: String,
     /// The request was not sent, and a retry does not help.
     pub permanent: bool,
+    /// The source of the AWS credentials has denied them.
+    pub is_denial: bool,
+}
+
+/// As [`Unanswered`], for any node.
+struct NoAnswer {
+    error: Failed,
+    is_denial: bool,
+}
+
+impl From<Failed> for NoAnswer {
+    fn from(error: Failed) -> NoAnswer {
+        let is_denial = false;
+        NoAnswer { error, is_denial }
+    }
+}
+
+impl From<AwsError> for NoAnswer {
+    fn from(error: AwsError) -> NoAnswer {
+        NoAnswer {
+            is_denial: error.is_denial,
+            error: error.into(),
+        }
+    }
 }
 
 struct Health {
@@ -128,7 +153,7 @@ impl Cluster {
                 }
                 Ok(answer)
             }
-            Err(error) => {
+            Err(NoAnswer { error, is_denial }) => {
                 health.leave();
                 if error.timed_out {
                     let longest = READ_LAST.max(self.read_first).as_millis() as u64;
@@ -140,6 +165,7 @@ impl Cluster {
                     node: node.name.clone(),
                     reason: error.reason,
                     permanent: error.permanent,
+                    is_denial,
                 })
             }
         }
@@ -152,7 +178,7 @@ impl Cluster {
         path: &str,
         mut headers: HeaderMap,
         body: Bytes,
-    ) -> Result<Answer, Failed> {
+    ) -> Result<Answer, NoAnswer> {
         let url = match path {
             "" => node.url.clone(),
             path => {
@@ -181,7 +207,7 @@ impl Cluster {
         if let Some(signer) = &self.signer {
             signer.sign(&mut request, body).await?;
         }
-        exchange(&self.client, request, ANSWER_BYTES_MAX).await
+        Ok(exchange(&self.client, request, ANSWER_BYTES_MAX).await?)
     }
 }
 

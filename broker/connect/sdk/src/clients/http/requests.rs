@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::error::RequestError;
 use crate::base::problems::{DESTINATION_UNAVAILABLE, Problem};
 use crate::base::system::now_ms;
 
@@ -24,7 +25,7 @@ struct Open {
     began: Instant,
     patience: Duration,
     /// Of the last attempt. `None` for an attempt that is under way.
-    error: Option<String>,
+    error: Option<RequestError>,
 }
 
 /// Keeps a request in [`Requests`] until it is dropped.
@@ -46,11 +47,11 @@ impl Requests {
     }
 
     /// Notes a failed attempt of a request that `began` then.
-    pub(super) fn failed(self: &Arc<Self>, began: Instant, error: &str) -> Tracked {
+    pub(super) fn failed(self: &Arc<Self>, began: Instant, error: RequestError) -> Tracked {
         self.track(Open {
             began,
             patience: RETRIED_FOR,
-            error: Some(error.to_owned()),
+            error: Some(error),
         })
     }
 
@@ -69,13 +70,10 @@ impl Requests {
         let open = self.open();
         let overdue = open.values().filter(|r| r.began.elapsed() >= r.patience);
         let oldest = overdue.min_by_key(|request| (request.error.is_none(), request.began))?;
-        let cause = match oldest.error.as_deref() {
+        let cause = match &oldest.error {
             None => "the destination does not respond".to_owned(),
             Some(error) => {
-                let shown = match error.find("status ").filter(|_| !shows_records) {
-                    Some(at) => error.get(..at + "status 500".len()).unwrap_or_default(),
-                    None => error,
-                };
+                let shown = error.shown(shows_records);
                 format!("requests to the destination fail: {shown}")
             }
         };
@@ -87,5 +85,28 @@ impl Requests {
 impl Drop for Tracked {
     fn drop(&mut self) {
         self.requests.open().remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_quotes_a_body_only_if_records_may_be_shown() {
+        let requests = Arc::new(Requests::default());
+        let tracked = requests.track(Open {
+            began: Instant::now(),
+            patience: Duration::ZERO,
+            error: Some(RequestError::response(503, "busy with card 4111".into())),
+        });
+        let cause = |shows_records| requests.problem(shows_records).unwrap().cause;
+        assert_eq!(
+            cause(true),
+            "requests to the destination fail: busy with card 4111"
+        );
+        assert_eq!(cause(false), "requests to the destination fail: status 503");
+        drop(tracked);
+        assert!(requests.problem(true).is_none());
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use ottla_client::Backoff;
 use ottla_connect::config::Settings;
 
+use super::error::RequestError;
 use super::requests::{Requests, Tracked};
 
 /// Longest pause that a server may ask for.
@@ -78,11 +79,16 @@ impl Pauses {
     }
 
     /// Waits before the next try, no shorter than the server `asked` for. `who` and `why` are for the log.
-    pub async fn wait(&mut self, who: &str, why: &str, asked: Duration) -> Result<(), Exhausted> {
+    pub async fn wait(
+        &mut self,
+        who: &str,
+        why: RequestError,
+        asked: Duration,
+    ) -> Result<(), Exhausted> {
         if self.failed >= self.retries.most {
             return Err(Exhausted {
                 most: self.retries.most,
-                why: why.to_owned(),
+                why: why.to_string(),
             });
         }
         if self.failed % SAY_EVERY == 1 {

@@ -5,9 +5,8 @@
 use bytes::Bytes;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{HttpRequest, HttpRequestBody};
-use ottla_client::http::Failed;
 
-use crate::clients::aws;
+use crate::clients::aws::{self, AwsError};
 
 pub struct Signer {
     pub credentials: AwsCredentialProvider,
@@ -16,21 +15,23 @@ pub struct Signer {
 }
 
 impl Signer {
-    pub async fn sign(&self, request: &mut reqwest::Request, body: Bytes) -> Result<(), Failed> {
+    pub async fn sign(&self, request: &mut reqwest::Request, body: Bytes) -> Result<(), AwsError> {
         let credential = self.credentials.get_credential().await;
-        let credential = credential.map_err(|e| Failed {
+        let credential = credential.map_err(|e| AwsError {
+            message: format!("AWS credentials: {e}"),
             permanent: aws::is_permanent(&e),
-            ..Failed::new(format!("AWS credentials: {e}"))
+            is_denial: aws::is_denied(&e),
         })?;
         let mut signed = HttpRequest::new(HttpRequestBody::from(body));
         *signed.method_mut() = request.method().clone();
         let uri = request.url().as_str().parse();
-        *signed.uri_mut() =
-            uri.map_err(|_| Failed::new(format!("{} cannot be signed", request.url().path())))?;
+        *signed.uri_mut() = uri.map_err(|_| {
+            AwsError::transient(format!("{} cannot be signed", request.url().path()))
+        })?;
         *signed.headers_mut() = request.headers().clone();
         AwsAuthorizer::new(&credential, &self.service, &self.region)
             .try_authorize(&mut signed, None)
-            .map_err(|e| Failed::new(format!("AWS signature: {e}")))?;
+            .map_err(|e| AwsError::transient(format!("AWS signature: {e}")))?;
         *request.headers_mut() = std::mem::take(signed.headers_mut());
         Ok(())
     }

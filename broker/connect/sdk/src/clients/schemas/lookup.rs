@@ -9,7 +9,7 @@ use tokio::task::AbortHandle;
 
 use crate::base::secrets;
 use crate::clients::certificates::lock;
-use crate::clients::http::{Answer, Pauses, Retries};
+use crate::clients::http::{Answer, Pauses, RequestError, Retries};
 
 /// How long a caller waits for a running lookup.
 const WAIT: Duration = Duration::from_millis(50);
@@ -59,7 +59,7 @@ impl Retrier {
             let cause = secrets::hide(&outage.cause).replace(char::is_control, " ");
             *lock(&self.cause) = Some(cause.clone());
             if pauses
-                .wait(&self.owner, &cause, outage.retry_after)
+                .wait(&self.owner, RequestError::new(cause), outage.retry_after)
                 .await
                 .is_err()
             {

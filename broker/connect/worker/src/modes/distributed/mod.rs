@@ -38,6 +38,7 @@ use ottla_connect::config::tables::DISTRIBUTED;
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::base::problems::{KAFKA_DENIED, add_failure};
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::kafka::{Role, client_config, worker_keys};
 use ottla_connect_sdk::clients::login;
@@ -309,22 +310,24 @@ impl Herder for Distributed {
         let tasks = (0..connector.task_count()).map(|id| {
             let unit = Unit::Task(name.to_owned(), id);
             let mut status = of(&unit);
+            let local = self.shared.tasks().get(&unit).cloned();
+            let mut problems = match &local {
+                Some(task) => task.problems.clone(),
+                None => statuses.problems(&unit).to_vec(),
+            };
             // A worker that the brokers refuse has stopped its tasks, and cannot write that to the status topic.
             if refusal.is_some() && status.worker_id == self.id {
                 status.state = State::Failed.name().into();
                 status.trace.clone_from(&refusal);
+                add_failure(&mut problems, KAFKA_DENIED, id, refusal.as_deref());
             }
-            let local = self.shared.tasks().get(&unit).cloned();
             TaskInfo {
                 id,
                 state: status.state,
                 trace: status.trace,
                 worker_id: status.worker_id,
                 counts: local.as_ref().map(|task| task.counts),
-                problems: match &local {
-                    Some(task) => task.problems.clone(),
-                    None => statuses.problems(&unit).to_vec(),
-                },
+                problems,
                 warnings: local
                     .map_or_else(|| statuses.warnings(&unit).to_vec(), |task| task.warnings),
             }

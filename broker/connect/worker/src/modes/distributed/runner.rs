@@ -9,7 +9,7 @@ use ottla_connect::cluster::configs::{Restart, Target};
 use ottla_connect::cluster::statuses::{self, Status};
 use ottla_connect::cluster::{Entry, Unit};
 use ottla_connect::config::Props;
-use ottla_connect_sdk::base::problems::TASK_UNASSIGNED;
+use ottla_connect_sdk::base::problems::{TASK_FAILED, TASK_UNASSIGNED, add_failure};
 use ottla_connect_sdk::base::secrets;
 use tokio::sync::oneshot;
 
@@ -53,6 +53,7 @@ pub enum Order {
 struct Running {
     /// None: it could not be started, for this reason.
     task: Result<Task, String>,
+    index: u32,
     config: Props,
     paused: bool,
 }
@@ -61,13 +62,17 @@ impl Running {
     fn status(&self) -> task::Status {
         match &self.task {
             Ok(task) => task.status(),
-            Err(why) => task::Status {
-                state: State::Failed,
-                trace: Some(why.clone()),
-                warnings: Vec::new(),
-                problems: Vec::new(),
-                counts: Counts::default(),
-            },
+            Err(why) => {
+                let mut problems = Vec::new();
+                add_failure(&mut problems, TASK_FAILED, self.index, Some(why.as_str()));
+                task::Status {
+                    state: State::Failed,
+                    trace: Some(why.clone()),
+                    warnings: Vec::new(),
+                    problems,
+                    counts: Counts::default(),
+                }
+            }
         }
     }
 
@@ -214,6 +219,7 @@ impl Runner {
         });
         Running {
             task,
+            index: *index,
             config,
             paused,
         }

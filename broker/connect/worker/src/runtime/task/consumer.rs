@@ -9,6 +9,7 @@ use ottla_client::Backoff;
 use ottla_connect::data::RawRecord;
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::base::denial::KafkaCause;
 use ottla_connect_sdk::clients::brokers::{BrokerError, Brokers};
 use ottla_connect_sdk::clients::client::Client;
 use ottla_connect_sdk::clients::native;
@@ -91,7 +92,7 @@ pub enum Committed {
 /// A record, with the leader epoch under which it was appended.
 pub type Polled = (RawRecord, Option<i32>);
 
-fn failure(message: impl ToString) -> ConnectError {
+pub(super) fn failure(message: impl ToString) -> ConnectError {
     ConnectError::new(ErrorKind::Connect, message.to_string())
 }
 
@@ -184,7 +185,12 @@ impl TaskConsumer {
     }
 
     /// Notes a failed request. If the task cannot work without it, `needed` fails the task once that has lasted.
-    fn block(&mut self, why: String, needed: bool) -> Result<(), ConnectError> {
+    fn block(
+        &mut self,
+        why: String,
+        cause: &dyn KafkaCause,
+        needed: bool,
+    ) -> Result<(), ConnectError> {
         let now = Instant::now();
         if self.blocked.is_none() {
             tracing::warn!("{}: waiting for the brokers: {why}", self.group);
@@ -193,15 +199,15 @@ impl TaskConsumer {
         self.blocked = Some((since, now + self.backoff.next_delay()));
         self.blocked_by.clone_from(&why);
         match now - since > BLOCKED_MAX {
-            true => Err(failure(why)),
+            true => Err(cause.classify(failure(why))),
             false => Ok(()),
         }
     }
 
     fn unanswered(&mut self, error: &BrokerError, needed: bool) -> Result<(), ConnectError> {
         match error.is_denied() {
-            true => Err(failure(format!("consumer: {error}"))),
-            false => self.block(error.to_string(), needed),
+            true => Err(error.classify(failure(format!("consumer: {error}")))),
+            false => self.block(error.to_string(), error, needed),
         }
     }
 
@@ -239,7 +245,7 @@ impl TaskConsumer {
                 }
                 Err(error) => {
                     self.next_look = self.next_look.map(|_| Instant::now() + LOOK);
-                    return self.block(format!("could not list topics: {error}"), first);
+                    return self.block(format!("could not list topics: {error}"), &error, first);
                 }
             },
         };
@@ -255,7 +261,9 @@ impl TaskConsumer {
             let applied = policy.apply(&self.inner, &self.group, &topics, is_added, joined);
             match applied {
                 Ok(starts) => history.starts = starts,
-                Err(error @ StartError::Client(_)) => return self.block(error.to_string(), true),
+                Err(ref error @ StartError::Client(ref cause)) => {
+                    return self.block(error.to_string(), cause, true);
+                }
                 Err(error) => return Err(failure(error)),
             }
             *lock(&self.last_subscription) = Some(self.wanted.clone());
@@ -308,13 +316,13 @@ impl TaskConsumer {
     /// The task's failure, if the consumer cannot recover from this error.
     fn fatal(&self, error: &KafkaError) -> Option<ConnectError> {
         if let Some((code, reason)) = self.inner.client().fatal_error() {
-            return Some(failure(format!("consumer: {code}: {reason}")));
+            return Some(code.classify(failure(format!("consumer: {code}: {reason}"))));
         }
         error.rdkafka_error_code().filter(|c| FATAL.contains(c))?;
-        Some(failure(match error {
+        Some(error.classify(failure(match error {
             KafkaError::ConsumerCommit(_) => format!("failed to commit offsets: {error}"),
             _ => format!("consumer: {error}: {}", lock(&self.inner.context().reason)),
-        }))
+        })))
     }
 
     /// `None` if no record came in time, or an event came instead.

@@ -33,8 +33,11 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{ErrorHandler, Pipeline};
 use ottla_connect::sink::SinkTask;
+use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::base::job::Job;
-use ottla_connect_sdk::base::problems::{DESTINATION_UNAVAILABLE, Problem};
+use ottla_connect_sdk::base::problems::{
+    DESTINATION_UNAVAILABLE, KAFKA_DENIED, Problem, TASK_FAILED, add_failure,
+};
 use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::credentials::Credentials;
@@ -180,12 +183,18 @@ impl Task {
 
     pub fn status(&self) -> Status {
         let seen = self.status.lock().expect("no panic while it is held");
-        let mut status = seen.clone();
+        let (mut status, mut kind) = (seen.clone(), TASK_FAILED);
         if let Some(trace) = &*self.refusal.lock().expect("no panic while it is held") {
             (status.state, status.trace) = (State::Failed, Some(trace.clone()));
             status.warnings.clear();
+            kind = KAFKA_DENIED;
         }
         status.problems = self.monitor.list(status.state);
+        if status.state == State::Failed {
+            // The monitor knows no failure of a run that is still closing its clients, or has no thread.
+            let trace = status.trace.as_deref();
+            add_failure(&mut status.problems, kind, self.monitor.index, trace);
+        }
         // Kafka Connect's tools show only the trace.
         let mut problems = status.problems.iter();
         if let Some(problem) = problems.find(|problem| DESTINATION_UNAVAILABLE.is(problem)) {
@@ -241,7 +250,7 @@ fn run_on(
         *refusal.lock().expect("no panic while it is held") = None;
         status.counts.partitions = 0;
         status.warnings.clear();
-        let error = match ended {
+        let mut error = match ended {
             Ok(Ended::Stopped) => {
                 status.state = State::Unassigned;
                 status.trace = None;
@@ -253,11 +262,13 @@ fn run_on(
             }
             Err(error) => error,
         };
-        let error = secrets::hide_error(error);
+        // Hiding secrets can change any cause, including the markers that these two look for.
+        let kind = Denial::take(&mut error).map_or(TASK_FAILED, Denial::kind);
         let pause = restarts.after(&error, began.elapsed());
+        let error = secrets::hide_error(error);
         let then = pause.map_or("".into(), |p| format!("; restarting it in {p:.1?}"));
         tracing::error!("task {connector}-{index} failed: {error}{then}");
-        spec.monitor.fail(&error);
+        spec.monitor.fail(kind, &error);
         status.state = State::Failed;
         status.trace = Some(error.trace());
         drop(status);
@@ -345,6 +356,28 @@ mod tests {
         task.stop_wait = Duration::from_millis(20);
         Task::stop_all(vec![task]);
         assert!(release.send(()).is_ok(), "the thread is still blocked");
+    }
+
+    #[tokio::test]
+    async fn the_kind_of_a_failure_does_not_depend_on_its_text() {
+        let error = ConnectError::config("topic accessdenied: authorization failed");
+        for (failure, expected) in [
+            (error.clone(), "task_failed"),
+            (Denial::Kafka.mark(error.clone()), "kafka_denied"),
+            (
+                Denial::Destination.mark(error.clone()),
+                "destination_denied",
+            ),
+        ] {
+            let task = start(move || Err(failure.clone()));
+            while !task.thread.as_ref().expect("a thread").is_finished() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            let status = task.status();
+            let kinds = Vec::from_iter(status.problems.iter().map(|p| p.kind.as_str()));
+            assert_eq!(kinds, [expected]);
+            assert_eq!(status.trace, Some(error.trace()));
+        }
     }
 
     #[tokio::test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ottla_base::problems::Problems;
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::base::problems::{
-    self, KAFKA_DENIED, Kind, Problem, RECENT, RECORDS_LOST, REGISTRY_UNAVAILABLE, TASK_BLOCKED,
+    KAFKA_DENIED, Kind, Problem, RECENT, RECORDS_LOST, REGISTRY_UNAVAILABLE, TASK_BLOCKED,
 };
 use ottla_connect_sdk::base::system::now_ms;
 use ottla_connect_sdk::clients::http::Requests;
@@ -29,7 +29,7 @@ const ROUND_MAX: Duration = Duration::from_secs(20);
 const RECOVERED_AFTER: Duration = Duration::from_secs(15);
 
 pub struct Monitor {
-    index: u32,
+    pub(super) index: u32,
     requests: Arc<Requests>,
     shows_records: bool,
     /// Only a connector's first task has one.
@@ -128,9 +128,8 @@ impl Monitor {
         self.reported.replace(found());
     }
 
-    pub(super) fn fail(&self, error: &ConnectError) {
-        self.failure
-            .replace([problems::of_failure(&error.to_string())]);
+    pub(super) fn fail(&self, kind: Kind, error: &ConnectError) {
+        self.failure.replace([kind.because(error.to_string())]);
     }
 
     /// Whether the brokers have denied the last run.

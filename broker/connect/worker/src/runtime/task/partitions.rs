@@ -43,9 +43,7 @@ impl Running<'_> {
                     tracing::info!("{name}: {} partitions revoked", partitions.len());
                     self.revoked(partitions, lost)?;
                 }
-                Event::Failed(message) => {
-                    return Err(ConnectError::new(ErrorKind::Connect, message));
-                }
+                Event::Failed(error) => return Err(error),
             }
         }
         Ok(())

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use ottla_connect::error::ConnectError;
 use ottla_connect::rotate::Commit;
 use ottla_connect::sink::{Assigned, Replaced, Source, TopicPartition};
+use ottla_connect_sdk::base::denial::KafkaCause;
 use ottla_connect_sdk::clients::client::Reporter;
 use ottla_connect_sdk::clients::group_offsets::partition_of;
 use ottla_connect_sdk::clients::mark::{MARK_PREFIX, Mark};
@@ -19,6 +21,7 @@ use rdkafka::statistics::Statistics;
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset, TopicPartitionList};
 
+use super::consumer::failure;
 use super::sources::Sources;
 
 /// Longest wait for an answer of the brokers.
@@ -34,7 +37,7 @@ pub enum Event {
         /// Another task may have had them already.
         lost: bool,
     },
-    Failed(String),
+    Failed(ConnectError),
 }
 
 /// A newly assigned partition.
@@ -114,13 +117,13 @@ impl ConsumerContext for Context {
             };
             let assigned = self.openings(consumer, list).and_then(|openings| {
                 let done = starts(&openings).and_then(|starts| assign(&starts));
-                done.map(|()| openings).map_err(|e| e.to_string())
+                done.map(|()| openings).map_err(failure)
             });
             assigned.map_or_else(
-                |message| {
+                |error| {
                     // The client cannot leave the group before the callback has assigned something.
                     let _ = assign(&TopicPartitionList::new());
-                    Event::Failed(message)
+                    Event::Failed(error)
                 },
                 Event::Assigned,
             )
@@ -211,7 +214,7 @@ impl Context {
         &self,
         consumer: &BaseConsumer<Self>,
         list: &TopicPartitionList,
-    ) -> Result<Vec<Opening>, String> {
+    ) -> Result<Vec<Opening>, ConnectError> {
         let partitions: Vec<_> = list.elements().iter().map(partition_of).collect();
         if partitions.is_empty() {
             return Ok(Vec::new());
@@ -219,11 +222,13 @@ impl Context {
         // The ids come first: if a topic is re-created after this, the next confirmation notices it.
         let topics = partitions.iter().map(|tp| tp.topic.clone()).collect();
         let described = lock(&self.sources).watch(&topics);
-        let described = described.map_err(|e| format!("failed to read topic ids: {e}"))?;
+        let described =
+            described.map_err(|e| e.classify(failure(format!("failed to read topic ids: {e}"))))?;
         if lock(&self.sources).has_changed() {
             return Ok(Vec::new());
         }
-        let wrong = |e: KafkaError| format!("failed to read committed offsets: {e}");
+        let wrong =
+            |e: KafkaError| e.classify(failure(format!("failed to read committed offsets: {e}")));
         let stored = consumer.committed_offsets(list.clone(), ASK_WAIT);
         let stored = stored.map_err(wrong)?;
         let cluster_id = described.cluster_id.clone();
@@ -297,19 +302,20 @@ impl Context {
         consumer: &BaseConsumer<Self>,
         tp: &TopicPartition,
         source: &Source,
-    ) -> Result<i64, String> {
+    ) -> Result<i64, ConnectError> {
         let name = format!("{}-{}", tp.topic, tp.partition);
         if self.policy.requires_offset() {
-            return Err(format!(
+            return Err(failure(format!(
                 "{name} has no committed offset, and auto.offset.reset is none"
-            ));
+            )));
         }
         if let Some(low) = source.start_offset {
             return Ok(low);
         }
         let lows = list_offsets(consumer, [tp].into_iter(), Offset::Beginning, ASK_WAIT);
-        let low = lows.map_err(|e| format!("{name}: {e}"))?.remove(tp);
-        low.ok_or_else(|| format!("{name}: the broker named no log start offset"))
+        let mut lows = lows.map_err(|e| e.classify(failure(format!("{name}: {e}"))))?;
+        let low = lows.remove(tp);
+        low.ok_or_else(|| failure(format!("{name}: the broker named no log start offset")))
     }
 
     /// If the committed leader epoch now ends below the committed offset, the log was truncated there.

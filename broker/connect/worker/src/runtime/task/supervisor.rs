@@ -8,6 +8,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use ottla_connect::error::{ConnectError, ErrorKind};
+use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::clients::credentials::Credentials;
 use ottla_connect_sdk::clients::login::{Verdict, refused};
 use tokio::runtime::Handle;
@@ -62,7 +63,7 @@ impl<'a> Supervisor<'a> {
             match self.credentials.verdict(self.runtime) {
                 Verdict::NotRefused => break,
                 Verdict::Pending => wait = CHECK_EVERY,
-                Verdict::Refused(cause) => return Err(refused(&cause)),
+                Verdict::Refused(cause) => return Err(Denial::Kafka.mark(refused(&cause))),
             }
         }
         let (forward, forwarded) = mpsc::channel();
@@ -72,7 +73,7 @@ impl<'a> Supervisor<'a> {
                 let ended = self.watch(commands, &forward, is_over);
                 *lock(refusal) = ended.as_ref().err().map(ConnectError::trace);
                 let _ = forward.send(Control::Stop);
-                ended
+                ended.map_err(|refused| Denial::Kafka.mark(refused))
             };
             let thread = std::thread::Builder::new().name("supervisor".into());
             let watcher = thread.spawn_scoped(scope, watch).map_err(|error| {

@@ -6,6 +6,7 @@ use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::errors::Pipeline;
 use ottla_connect::transform::Chain;
 use ottla_connect_rules::sql;
+use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::base::job::Idle;
 use ottla_connect_sdk::clients::converters::{self, Context};
 use ottla_connect_sdk::sinks::context::{JobContext, Surroundings};
@@ -27,7 +28,10 @@ pub fn work(class: Class, job: JobContext, around: Surroundings, loader: Loader)
             let models = loader.load(&job.props, around.shows_records);
             let models = models.map_err(|error| match error.is_transient {
                 true => ConnectError::retriable(error.message),
-                false => ConnectError::new(ErrorKind::Connect, error.message),
+                false => {
+                    let failure = ConnectError::new(ErrorKind::Connect, error.message);
+                    Denial::Destination.mark_if(error.is_denial, failure)
+                }
             })?;
             sql::start(job.clone(), models, pipeline, context)
         })),
