@@ -5,7 +5,7 @@ use std::fmt::Display;
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::SinkError;
 use ottla_connect_sdk::base::denial::{Denial, KafkaCause};
-use ottla_connect_sdk::clients::brokers::BrokerError;
+use ottla_connect_sdk::clients::brokers::{AdminError, BrokerError};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 #[derive(Debug)]
@@ -43,6 +43,12 @@ impl Fault {
     /// `what` completes "failed to".
     pub fn broker(what: impl Display, error: &BrokerError) -> Fault {
         Fault::of(what, error, error.is_denied())
+    }
+
+    /// `what` completes "failed to".
+    pub fn admin(what: impl Display, error: &AdminError) -> Fault {
+        let may_pass = matches!(error, AdminError::Missing | AdminError::Unavailable(_));
+        Fault::of(what, error, !may_pass)
     }
 
     fn of(what: impl Display, error: &(impl KafkaCause + Display), is_lasting: bool) -> Fault {

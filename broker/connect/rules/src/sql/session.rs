@@ -158,8 +158,8 @@ impl Session {
             && !must_repartition
             && !Marks::fetch(&cluster, &group, &input.name, input.partitions, false)
                 .is_ok_and(|marks| marks.need_repartitioning());
-        let admin = context.kafka.admin.admin();
-        let admin = admin.map_err(|error| Fault::kafka("create an admin client", &error))?;
+        let admin = Brokers::admin(&context.kafka.admin, context.runtime.clone());
+        let admin = admin.map_err(|error| Fault::admin("create an admin client", &error))?;
         let topics = Topics::prepare(
             context,
             &config,

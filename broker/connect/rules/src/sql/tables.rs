@@ -15,6 +15,7 @@ use ottla_connect_sdk::base::job::{Counts, ROUND};
 use ottla_connect_sdk::base::record_errors::WITHHELD;
 use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::base::system::now_ms;
+use ottla_connect_sdk::clients::brokers::Brokers;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::converters;
 use ottla_connect_sdk::sinks::context::JobContext;
@@ -76,9 +77,9 @@ impl Tables {
     ) -> Result<Tables, Fault> {
         let mut tables = Vec::new();
         if !topics.is_empty() {
-            let admin = context.kafka.admin.admin();
+            let admin = Brokers::admin(&context.kafka.admin, context.runtime.clone());
             let admin =
-                Arc::new(admin.map_err(|error| Fault::kafka("create an admin client", &error))?);
+                Arc::new(admin.map_err(|error| Fault::admin("create an admin client", &error))?);
             for (table, topic) in rule.plan().lookups.iter().zip(topics) {
                 let source = &table.source;
                 tables.push(Table {

@@ -7,12 +7,8 @@ use std::time::Duration;
 
 use ottla_connect::audit::hex;
 use ottla_connect::sink::TopicPartition;
-use ottla_connect_sdk::clients::brokers::{Brokers, Described};
-use ottla_connect_sdk::clients::client::Admin;
+use ottla_connect_sdk::clients::brokers::{AdminError, Brokers, Described, NewTopic};
 use ottla_connect_sdk::sinks::context::JobContext;
-use rdkafka::admin::{AdminOptions, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::{Offset, TopicPartitionList};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 
@@ -94,7 +90,7 @@ pub struct Topics {
 
 struct Wanted<'a> {
     partitions: i32,
-    replication_factor: i32,
+    replication_factor: i16,
     /// Only internal topics have any.
     configs: &'a [(&'a str, &'a str)],
 }
@@ -147,7 +143,7 @@ impl Topics {
         inputs: Vec<Topic>,
         is_keyed: bool,
         brokers: &mut Brokers,
-        admin: &Admin,
+        admin: &Brokers,
     ) -> Result<Topics, Fault> {
         let (input, is_stateful) = (merge(&inputs), config.rule.is_stateful());
         let changelog = is_stateful.then(|| internal_name(group, "changelog"));
@@ -156,7 +152,7 @@ impl Topics {
 
         let wanted = |partitions, configs| Wanted {
             partitions,
-            replication_factor: config.replication_factor,
+            replication_factor: config.replication_factor as i16,
             configs,
         };
         let targets = config.rule.targets().iter();
@@ -168,7 +164,7 @@ impl Topics {
             let mut topic = wanted(1, &[]);
             let key = "errors.deadletterqueue.topic.replication.factor";
             if context.props.contains_key(key) {
-                topic.replication_factor = policy.dead_letter_replication_factor.into();
+                topic.replication_factor = policy.dead_letter_replication_factor;
             }
             written.insert(name, topic);
         }
@@ -262,106 +258,79 @@ impl Topics {
     }
 }
 
-fn admin_options() -> AdminOptions {
-    let options = AdminOptions::new().request_timeout(Some(ADMIN_WAIT));
-    options.operation_timeout(Some(ADMIN_WAIT / 2))
-}
-
-fn create(admin: &Admin, runtime: &Handle, name: &str, wanted: &Wanted<'_>) -> Result<(), Fault> {
-    let failed = |error: KafkaError| Fault::kafka(format_args!("create topic {name}"), &error);
-    let replication = TopicReplication::Fixed(wanted.replication_factor);
-    let topic = NewTopic::new(name, wanted.partitions, replication);
-    let topic = topic.set("max.message.bytes", RECORD_BYTES_MAX);
-    let topic = wanted
-        .configs
-        .iter()
-        .fold(topic, |topic, (key, value)| topic.set(key, value));
-    let results = runtime.block_on(admin.create_topics([&topic], &admin_options()));
-    match results.map_err(failed)?.pop() {
-        Some(Err((_, code))) if code != RDKafkaErrorCode::TopicAlreadyExists => {
-            Err(failed(KafkaError::Global(code)))
-        }
-        _ => Ok(()),
+fn create(admin: &Brokers, runtime: &Handle, name: &str, wanted: &Wanted<'_>) -> Result<(), Fault> {
+    let mut configs = wanted.configs.to_vec();
+    configs.push(("max.message.bytes", RECORD_BYTES_MAX));
+    let topic = NewTopic {
+        name,
+        partitions: wanted.partitions,
+        replication_factor: wanted.replication_factor,
+        configs: &configs,
+    };
+    match runtime.block_on(admin.ensure_topic(&topic, ADMIN_WAIT)) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(Fault::admin(format_args!("create topic {name}"), &error)),
     }
 }
 
 /// Checks an existing internal topic. Returns whether partitions had to be added.
 fn adopt(
-    admin: &Admin,
+    admin: &Brokers,
     runtime: &Handle,
     topic: &Topic,
     wanted: &Wanted<'_>,
 ) -> Result<bool, Fault> {
     let name = topic.name.as_str();
-    let failed = |error: KafkaError| Fault::kafka(format_args!("check topic {name}"), &error);
-    let resource = ResourceSpecifier::Topic(name);
-    let results = runtime.block_on(admin.describe_configs([&resource], &admin_options()));
-    for result in results.map_err(failed)? {
-        let found = result.map_err(|code| failed(KafkaError::Global(code)))?;
-        for &(key, needed) in wanted
-            .configs
-            .iter()
-            .filter(|config| **config != SEGMENT_BYTES)
-        {
-            // The client reports a refused request as an empty configuration.
-            let Some(value) = found.get(key).and_then(|entry| entry.value.as_deref()) else {
-                return Err(Fault::fail(format!(
-                    "failed to read {key} of topic {name}; the connector needs the DescribeConfigs permission on it"
-                )));
-            };
-            if value != needed {
-                return Err(Fault::fail(format!(
-                    "topic {name} has {key}={value}, which could lose state. Set {key}={needed} on the topic"
-                )));
-            }
+    let found = runtime.block_on(admin.topic_configs(name, ADMIN_WAIT));
+    let found = found.map_err(|error| match error {
+        AdminError::Denied(_) => Fault::denied(format!(
+            "failed to read cleanup.policy of topic {name}; the connector needs the DescribeConfigs permission on it"
+        )),
+        error => Fault::admin(format_args!("check topic {name}"), &error),
+    })?;
+    let required = wanted.configs.iter();
+    for &(key, needed) in required.filter(|config| **config != SEGMENT_BYTES) {
+        let Some(value) = found.get(key) else {
+            return Err(Fault::fail(format!(
+                "the brokers do not report {key} of topic {name}"
+            )));
+        };
+        if value != needed {
+            return Err(Fault::fail(format!(
+                "topic {name} has {key}={value}, which could lose state. Set {key}={needed} on the topic"
+            )));
         }
     }
     if !wanted.must_grow(topic) {
         return Ok(false);
     }
-    let failed = |error| {
-        Fault::kafka(
-            format_args!("add partitions to topic {name}, which needs the Alter permission"),
-            &error,
-        )
-    };
-    let more = NewPartitions::new(name, wanted.partitions as usize);
-    let results = runtime.block_on(admin.create_partitions([&more], &admin_options()));
-    match results.map_err(failed)?.pop() {
-        // Another task has added them.
-        Some(Err((_, code))) if code != RDKafkaErrorCode::InvalidPartitions => {
-            Err(failed(KafkaError::Global(code)))
-        }
-        _ => Ok(true),
-    }
+    let added = runtime.block_on(admin.add_partitions(name, wanted.partitions, ADMIN_WAIT));
+    added.map(|()| true).map_err(|error| {
+        let what = format!("add partitions to topic {name}, which needs the Alter permission");
+        Fault::admin(what, &error)
+    })
 }
 
 /// Deletes processed repartition records without blocking the task.
 pub struct Purger {
-    admin: Admin,
+    admin: Arc<Brokers>,
     /// Whether the last request failed. Only the first of several failures is logged.
     is_failing: Arc<AtomicBool>,
 }
 
 impl Purger {
-    pub fn new(admin: Admin) -> Purger {
+    pub fn new(admin: Brokers) -> Purger {
         Purger {
-            admin,
+            admin: Arc::new(admin),
             is_failing: Arc::default(),
         }
     }
 
     pub fn delete(&self, runtime: &Handle, topic: &str, below: &[(i32, i64)]) {
-        let mut list = TopicPartitionList::new();
-        for (partition, offset) in below {
-            let _ = list.add_partition_offset(topic, *partition, Offset::Offset(*offset));
-        }
-        let request = self.admin.delete_records(&list, &admin_options());
-        let (topic, is_failing) = (topic.to_owned(), self.is_failing.clone());
+        let (admin, is_failing) = (self.admin.clone(), self.is_failing.clone());
+        let (topic, below) = (topic.to_owned(), below.to_vec());
         runtime.spawn(async move {
-            let outcome = request.await;
-            let outcome =
-                outcome.and_then(|list| list.elements().iter().try_for_each(|e| e.error()));
+            let outcome = admin.delete_records(&topic, &below, ADMIN_WAIT).await;
             let was_failing = is_failing.swap(outcome.is_err(), Ordering::Relaxed);
             if let (Err(error), false) = (outcome, was_failing) {
                 tracing::warn!(

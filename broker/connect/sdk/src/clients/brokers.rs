@@ -1,4 +1,7 @@
-//! Blocking requests that the `rdkafka` crate does not offer: topic ids, leader epochs and a group's history.
+//! Requests that librdkafka does not offer, or whose errors it drops. Those in this file block: topic ids, leader epochs
+//! and a group's history.
+
+mod admin;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::RangeInclusive;
@@ -25,6 +28,7 @@ use ottla_client::{Backoff, Config, Connection, Failover, Router, metadata_reque
 use ottla_connect::sink::TopicPartition;
 use tokio::runtime::Handle;
 
+pub use self::admin::{AdminError, NewTopic};
 use super::client::KafkaConfig;
 
 /// Timeout of each step of a request.
@@ -59,13 +63,17 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// A router with the addresses and credentials of this client.
-pub fn router(client: &KafkaConfig, failover: Failover) -> Result<Router, String> {
-    let config = Config {
+fn config(client: &KafkaConfig) -> Result<Config, String> {
+    Ok(Config {
         client_id: client.client_id(),
         security: client.security()?,
         max_response_bytes: RESPONSE_BYTES_MAX,
-    };
+    })
+}
+
+/// A router with the addresses and credentials of this client.
+pub fn router(client: &KafkaConfig, failover: Failover) -> Result<Router, String> {
+    let config = config(client)?;
     Ok(Router::new(client.servers(), config, failover, WAIT))
 }
 

@@ -7,11 +7,10 @@
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ottla_client::Security;
 use rdkafka::ClientConfig;
-use rdkafka::admin::AdminClient;
 use rdkafka::client::ClientContext;
 use rdkafka::config::FromClientConfigAndContext;
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
@@ -23,7 +22,9 @@ use super::certificates::lock;
 use super::login::{Login, Verdict};
 use super::native;
 
-pub type Admin = Client<AdminClient<Reporter>>;
+/// librdkafka's default `socket.timeout.ms`.
+const REQUEST_TIMEOUT_MS: u64 = 60_000;
+
 pub type Consumer = Client<BaseConsumer<Reporter>>;
 pub type Producer = Client<FutureProducer<Reporter>>;
 
@@ -82,8 +83,10 @@ impl KafkaConfig {
         self.config.remove(key);
     }
 
-    pub fn admin(&self) -> KafkaResult<Admin> {
-        self.create(self.reporter())
+    /// The client's `request.timeout.ms`.
+    pub fn request_timeout(&self) -> Duration {
+        let given = self.get("socket.timeout.ms").and_then(|ms| ms.parse().ok());
+        Duration::from_millis(given.unwrap_or(REQUEST_TIMEOUT_MS))
     }
 
     pub fn consumer(&self) -> KafkaResult<Consumer> {
@@ -111,8 +114,8 @@ impl KafkaConfig {
             let failed = |e| KafkaError::ClientCreation(format!("failed to start a thread: {e}"));
             tokens.add(inner.clone()).map_err(failed)?;
         }
-        // Admin clients report no errors, nor does a client that has no token.
-        lock(&self.trouble).is_suspected = true;
+        // A client that has no token reports no errors.
+        self.request_probe();
         Ok(Client {
             inner,
             login,
@@ -139,6 +142,11 @@ impl KafkaConfig {
     /// `HOST:PORT` of each bootstrap server.
     pub fn servers(&self) -> Vec<String> {
         addresses(self.get("bootstrap.servers").unwrap_or_default())
+    }
+
+    /// Has the next [`KafkaConfig::verdict`] check the login.
+    pub(super) fn request_probe(&self) {
+        lock(&self.trouble).is_suspected = true;
     }
 
     pub(super) fn is_secured(&self) -> bool {
@@ -213,7 +221,7 @@ impl ClientContext for Reporter {
 
 impl ConsumerContext for Reporter {}
 
-/// A consumer, producer or admin client of the `rdkafka` crate.
+/// A consumer or producer of the `rdkafka` crate.
 pub struct Client<T> {
     inner: Arc<T>,
     login: Option<Arc<Login>>,
@@ -246,12 +254,6 @@ impl<T> Drop for Client<T> {
 /// The client types that [`KafkaConfig::create`] supports.
 pub trait Native: Send + Sync + 'static {
     fn set_token(&self, token: &str, extensions: &[String]);
-}
-
-impl<C: ClientContext + 'static> Native for AdminClient<C> {
-    fn set_token(&self, token: &str, extensions: &[String]) {
-        native::set_token(self.inner(), token, extensions);
-    }
 }
 
 impl<C: ConsumerContext + 'static> Native for BaseConsumer<C> {

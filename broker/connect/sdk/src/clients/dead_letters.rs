@@ -6,17 +6,16 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_connect::error::ConnectError;
 use ottla_connect::errors::DeadLetter;
-use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::FutureRecord;
 use tokio::runtime::Handle;
 
 use crate::base::denial::KafkaCause;
+use crate::clients::brokers::{Brokers, NewTopic};
 use crate::clients::client::{KafkaConfig, Producer};
 use crate::clients::kafka::idempotent;
 
-const LOOKUP_WAIT: Duration = Duration::from_secs(10);
 /// A dead letter that is not acknowledged by then has failed.
 const SEND_WAIT: Duration = Duration::from_secs(120);
 /// The client library's own bound is 1,000,000 bytes, which is less than a record of Kafka's default size with the
@@ -56,27 +55,21 @@ impl DeadLetters {
         runtime: Handle,
     ) -> Result<DeadLetters, ConnectError> {
         let wrong = |e: KafkaError| ConnectError::config(format!("dead letters: {e}"));
-        let admin = admin.admin().map_err(wrong)?;
-        let new = NewTopic::new(topic, 1, TopicReplication::Fixed(replication.into()));
-        let new = new.set("max.message.bytes", LETTER_BYTES_MAX);
-        let new = configs.iter().fold(new, |new, (k, v)| new.set(k, v));
-        let made = runtime.block_on(admin.create_topics([&new], &AdminOptions::new()));
-        let exists = || {
-            let metadata = admin.inner().fetch_metadata(Some(topic), LOOKUP_WAIT);
-            metadata.is_ok_and(|found| found.topics().iter().any(|t| t.error().is_none()))
+        let mut configs = configs.to_vec();
+        configs.push(("max.message.bytes", LETTER_BYTES_MAX));
+        let new = NewTopic {
+            name: topic,
+            partitions: 1,
+            replication_factor: replication,
+            configs: &configs,
         };
-        for result in made.map_err(wrong)? {
-            match result {
-                Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
-                // A topic that exists needs no right to create it.
-                Err((_, RDKafkaErrorCode::TopicAuthorizationFailed)) if exists() => {}
-                Err((topic, code)) => {
-                    return Err(ConnectError::config(format!(
-                        "dead letter topic {topic}: {code}"
-                    )));
-                }
-            }
-        }
+        let ensured = Brokers::admin(admin, runtime.clone()).and_then(|brokers| {
+            runtime.block_on(brokers.ensure_topic(&new, admin.request_timeout()))
+        });
+        ensured.map_err(|error| {
+            let message = format!("dead letter topic {topic}: {error}");
+            error.classify(ConnectError::config(message))
+        })?;
         if producer.get("message.max.bytes").is_none() {
             producer.set("message.max.bytes", LETTER_BYTES_MAX);
         }

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use ottla_connect::config::Props;
 use ottla_connect::sink::TopicPartition;
-use rdkafka::admin::AdminOptions;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
@@ -123,11 +122,11 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// Does it once the group has no members.
 fn once_empty(mut work: impl FnMut() -> Result<(), KafkaError>) -> Result<(), String> {
-    use RDKafkaErrorCode::{NonEmptyGroup, RebalanceInProgress, UnknownMemberId};
+    use RDKafkaErrorCode::{RebalanceInProgress, UnknownMemberId};
     let began = Instant::now();
     loop {
         let Err(error) = work() else { return Ok(()) };
-        let members = [NonEmptyGroup, RebalanceInProgress, UnknownMemberId];
+        let members = [RebalanceInProgress, UnknownMemberId];
         let busy = error
             .rdkafka_error_code()
             .is_some_and(|c| members.contains(&c));
@@ -173,7 +172,7 @@ pub fn alter(
 pub fn reset(worker: &Props, connector: &Props, runtime: &Handle) -> Result<(), String> {
     let keys = client_keys(Role::Admin, worker, connector).map_err(|e| e.to_string())?;
     let config = client_config(Role::Admin, &keys).map_err(|e| e.to_string())?;
-    let admin = config.admin().map_err(|e| e.to_string())?;
+    let admin = Brokers::admin(&config, runtime.clone()).map_err(|e| e.to_string())?;
     let consumer = client_keys(Role::Consumer, worker, connector).map_err(|e| e.to_string())?;
     let group = group(&consumer, connector);
     let client = client(worker, connector)?;
@@ -187,16 +186,8 @@ pub fn reset(worker: &Props, connector: &Props, runtime: &Handle) -> Result<(), 
         .into_iter()
         .filter(|(_, mark)| !mark.is_empty() && mark != MARK_PREFIX);
     let marks: Vec<_> = marks.collect();
-    once_empty(|| {
-        let deleted = admin.delete_groups(&[&group], &AdminOptions::new());
-        for result in runtime.block_on(deleted)? {
-            match result {
-                Ok(_) | Err((_, RDKafkaErrorCode::GroupIdNotFound)) => {}
-                Err((_, code)) => return Err(KafkaError::Global(code)),
-            }
-        }
-        Ok(())
-    })?;
+    let deleted = runtime.block_on(admin.delete_group(&group, LEAVE_WAIT));
+    deleted.map_err(|e| format!("failed to delete group {group}: {e}"))?;
     if marks.is_empty() {
         return Ok(());
     }

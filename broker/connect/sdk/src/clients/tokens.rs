@@ -1,6 +1,6 @@
 //! Keeps the OAUTHBEARER token of librdkafka clients current.
 //!
-//! Tokens are pushed to the clients. librdkafka's own refresh event needs a client that is polled, which admin clients
+//! Tokens are pushed to the clients. librdkafka's own refresh event needs a client that is polled, which some
 //! are not, and the `rdkafka` crate drops the SASL extensions from it.
 
 use std::io;

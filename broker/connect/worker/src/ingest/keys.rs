@@ -73,7 +73,7 @@ pub fn check(connector: &Props, worker: &Props) -> Result<(), ConnectError> {
 pub struct Config {
     pub topic: String,
     pub partitions: i32,
-    pub replication: i32,
+    pub replication: i16,
     pub format: Format,
     pub write_wait: Duration,
     pub logins: Logins,
@@ -101,7 +101,7 @@ impl Config {
         Ok(Config {
             topic: topic.to_owned(),
             partitions: own.long(PARTITIONS) as i32,
-            replication: own.long(REPLICATION) as i32,
+            replication: own.long(REPLICATION) as i16,
             format: Format {
                 is_cloudwatch: own.required_text(FORMAT) == CLOUDWATCH,
                 key_field: key_field.map(str::to_owned),

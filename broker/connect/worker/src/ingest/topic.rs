@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use ottla_connect::config::Props;
 use ottla_connect::error::ConnectError;
-use ottla_connect_sdk::clients::brokers::Brokers;
+use ottla_connect_sdk::base::denial::{Denial, KafkaCause};
+use ottla_connect_sdk::clients::brokers::{Brokers, NewTopic};
 use ottla_connect_sdk::sinks::context::KafkaClients;
-use rdkafka::admin::{AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
-use rdkafka::error::RDKafkaErrorCode;
 use tokio::runtime::Handle;
 
 use super::keys::Config;
@@ -23,12 +22,9 @@ const DEFAULT_BATCH_LIMIT: usize = (1 << 20) + 12;
 
 /// The topic's `max.message.bytes`, if the brokers respond and the ACLs show it. Blocks for a bounded time.
 pub fn batch_limit(topic: &str, kafka: &KafkaClients, runtime: &Handle) -> Option<usize> {
-    let admin = kafka.admin.admin().ok()?;
-    let options = AdminOptions::new().request_timeout(Some(DESCRIBE_WAIT));
-    let resource = ResourceSpecifier::Topic(topic);
-    let described = runtime.block_on(admin.describe_configs([&resource], &options));
-    let config = described.ok()?.pop()?.ok()?;
-    config.get(BATCH_LIMIT)?.value.as_ref()?.parse().ok()
+    let admin = Brokers::admin(&kafka.admin, runtime.clone()).ok()?;
+    let configs = runtime.block_on(admin.topic_configs(topic, DESCRIBE_WAIT));
+    configs.ok()?.get(BATCH_LIMIT)?.parse().ok()
 }
 
 /// Blocks for a bounded time. An existing topic needs no permission to create topics.
@@ -48,12 +44,14 @@ pub fn prepare(
     // Each attempt asks the next bootstrap server.
     let others = 1..kafka.producer.servers().len();
     let described = others.fold(describe(), |described, _| described.or_else(|_| describe()));
-    let described = described.map_err(|error| failed(&error))?;
+    let described = described.map_err(|error| error.classify(failed(&error)))?;
+    if described.denied.contains(topic) {
+        let why = "the connector's login or owner lacks the ACL to write to it";
+        return Err(Denial::Kafka.mark(failed(&why)));
+    }
     if !described.unknown.contains(topic) {
         return match described.leaders.is_empty() {
-            true => Err(failed(
-                &"it has no leader, or the connector's login or owner lacks the ACL to write to it",
-            )),
+            true => Err(failed(&"it has no leader")),
             false => Ok(()),
         };
     }
@@ -65,23 +63,19 @@ pub fn prepare(
             "it does not exist, and the worker has {CREATION}=false"
         )));
     }
-    let admin = kafka.admin.admin().map_err(|error| failed(&error))?;
     let needed = config.format.record_bytes + FRAMING_BYTES;
     let limit = needed.to_string();
-    let mut new = NewTopic::new(
-        topic,
-        config.partitions,
-        TopicReplication::Fixed(config.replication),
-    );
-    if needed > DEFAULT_BATCH_LIMIT {
-        new = new.set(BATCH_LIMIT, &limit);
-    }
-    let options = AdminOptions::new().request_timeout(Some(CREATE_WAIT));
-    let results = runtime.block_on(admin.create_topics([&new], &options));
-    match results.map_err(|error| failed(&error))?.pop() {
-        Some(Err((_, code))) if code != RDKafkaErrorCode::TopicAlreadyExists => Err(failed(
-            &format_args!("it does not exist, and creating it failed: {code}"),
-        )),
-        _ => Ok(()),
-    }
+    let raised = (needed > DEFAULT_BATCH_LIMIT).then_some((BATCH_LIMIT, limit.as_str()));
+    let new = NewTopic {
+        name: topic,
+        partitions: config.partitions,
+        replication_factor: config.replication,
+        configs: raised.as_slice(),
+    };
+    let ensured = Brokers::admin(&kafka.admin, runtime.clone())
+        .and_then(|admin| runtime.block_on(admin.ensure_topic(&new, CREATE_WAIT)));
+    ensured.map(drop).map_err(|error| {
+        let why = format!("it does not exist, and creating it failed: {error}");
+        error.classify(failed(&why))
+    })
 }

@@ -1,5 +1,6 @@
 //! Delivers the security events of a separate worker to the topic in `ottla.rest.audit.topic`, at least once.
 
+use std::error::Error;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
@@ -7,13 +8,13 @@ use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_connect::config::tables::rest::AUDIT_TOPIC;
 use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::clients::brokers::{AdminError, Brokers, NewTopic};
 use ottla_connect_sdk::clients::client::{KafkaConfig, Producer};
 use ottla_connect_sdk::clients::kafka::{Role, client_config, worker_keys};
 use ottla_proto::limits::{AUDIT_FLUSH_WAIT_MS, AUDIT_WINDOW_MS};
 use ottla_security::http::{AuditQueues, Hooks};
-use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
-use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::producer::{FutureRecord, Producer as _};
+use rdkafka::error::KafkaError;
+use rdkafka::producer::FutureRecord;
 use tokio::runtime::Handle;
 
 use super::listener::Listening;
@@ -135,7 +136,7 @@ impl Delivery {
     }
 
     /// Sends batches until the queue is empty or one fails.
-    fn deliver(&mut self, partition: usize) -> KafkaResult<()> {
+    fn deliver(&mut self, partition: usize) -> Result<(), Box<dyn Error>> {
         loop {
             let records = self.queues.front(partition, &self.worker);
             if records.is_empty() {
@@ -144,13 +145,8 @@ impl Delivery {
             let producer = match self.producer.take().filter(|p| !p.is_outdated()) {
                 Some(producer) => producer,
                 None => {
-                    let is_new = self.create_topic()?;
-                    let producer = self.producer_config.producer()?;
-                    self.partitions = match is_new {
-                        true => self.queues.partitions(),
-                        false => self.count_partitions(&producer)?,
-                    };
-                    producer
+                    self.partitions = self.ensure_topic()? as usize;
+                    self.producer_config.producer()?
                 }
             };
             let mut deliveries = Vec::new();
@@ -170,43 +166,33 @@ impl Delivery {
         }
     }
 
-    fn count_partitions(&self, producer: &Producer) -> KafkaResult<usize> {
-        let metadata = producer
-            .client()
-            .fetch_metadata(Some(&self.topic), RETRY_MAX)?;
-        let topic = metadata.topics().first();
-        match topic.and_then(|topic| topic.error()) {
-            Some(code) => Err(KafkaError::MetadataFetch(code.into())),
-            None => Ok(topic.map_or(0, |topic| topic.partitions().len()).max(1)),
-        }
-    }
-
-    /// Returns whether the topic is new. A refusal is not an error: the worker needs no right to create a topic that exists.
-    fn create_topic(&self) -> KafkaResult<bool> {
-        use RDKafkaErrorCode::{
-            ClusterAuthorizationFailed, TopicAlreadyExists, TopicAuthorizationFailed,
+    /// Returns the number of partitions.
+    fn ensure_topic(&self) -> Result<i32, Box<dyn Error>> {
+        let new = NewTopic {
+            name: &self.topic,
+            partitions: self.queues.partitions() as i32,
+            replication_factor: -1,
+            configs: &[
+                ("cleanup.policy", "delete"),
+                ("retention.ms", RETENTION_MS),
+                ("retention.bytes", RETENTION_BYTES),
+                ("segment.bytes", RETENTION_BYTES),
+            ],
         };
-        let admin = self.admin_config.admin()?;
-        let partitions = self.queues.partitions() as i32;
-        let new = NewTopic::new(&self.topic, partitions, TopicReplication::Fixed(-1))
-            .set("cleanup.policy", "delete")
-            .set("retention.ms", RETENTION_MS)
-            .set("retention.bytes", RETENTION_BYTES)
-            .set("segment.bytes", RETENTION_BYTES);
-        let options = AdminOptions::new();
-        let results = self
-            .runtime
-            .block_on(admin.create_topics([&new], &options))?;
-        for result in results {
-            match result {
-                Ok(_) => return Ok(true),
-                Err((
-                    _,
-                    TopicAlreadyExists | TopicAuthorizationFailed | ClusterAuthorizationFailed,
-                )) => {}
-                Err((_, code)) => return Err(KafkaError::AdminOp(code)),
-            }
+        let admin = Brokers::admin(&self.admin_config, self.runtime.clone())?;
+        let ensured = admin.ensure_topic(&new, self.admin_config.request_timeout());
+        let cause = match self.runtime.block_on(ensured) {
+            Ok(Some(partitions)) => return Ok(partitions),
+            Ok(None) => "not authorized to describe the topic".to_owned(),
+            Err(AdminError::Denied(why)) => why,
+            Err(error) => return Err(error.into()),
+        };
+        // The producer may have another login, which sees the topic.
+        let mut brokers = Brokers::admin(&self.producer_config, self.runtime.clone())?;
+        let described = brokers.describe([new.name].into_iter())?;
+        match described.partition_counts.get(new.name) {
+            Some(&partitions) => Ok(partitions.max(1)),
+            None => Err(cause.into()),
         }
-        Ok(false)
     }
 }

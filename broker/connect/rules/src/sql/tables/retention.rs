@@ -1,11 +1,11 @@
 //! Watches whether the brokers can delete the rows of a lookup topic.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
-use ottla_connect_sdk::clients::client::Admin;
-use rdkafka::admin::{AdminOptions, ConfigResource, ResourceSpecifier};
+use ottla_connect_sdk::clients::brokers::{AdminError, Brokers};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
@@ -23,23 +23,16 @@ pub struct Retention {
 }
 
 impl Retention {
-    pub fn watch(admin: Arc<Admin>, topic: String, runtime: &Handle) -> Retention {
+    pub fn watch(admin: Arc<Brokers>, topic: String, runtime: &Handle) -> Retention {
         let (sender, checks) = mpsc::sync_channel(1);
         let task = runtime.spawn(async move {
-            let options = AdminOptions::new().request_timeout(Some(ANSWER_WAIT));
-            let resources = [ResourceSpecifier::Topic(&topic)];
             let mut warning = None;
             loop {
                 let mut pause = CHECK_EVERY;
-                match admin
-                    .describe_configs(&resources, &options)
-                    .await
-                    .as_deref()
-                {
-                    // The client reports a refused request as an empty configuration.
-                    Ok([Ok(config)]) if config.entries.is_empty() => pause = REFUSED_CHECK_EVERY,
-                    Ok([Ok(config)]) => warning = expiry(config),
-                    _ => {}
+                match admin.topic_configs(&topic, ANSWER_WAIT).await {
+                    Ok(configs) => warning = expiry(&configs),
+                    Err(AdminError::Denied(_)) => pause = REFUSED_CHECK_EVERY,
+                    Err(_) => {}
                 }
                 let _ = sender.try_send(warning.clone());
                 tokio::time::sleep(pause).await;
@@ -72,8 +65,8 @@ impl Drop for Retention {
     }
 }
 
-fn expiry(config: &ConfigResource) -> Option<String> {
-    let value = |key: &str| config.get(key)?.value.as_deref();
+fn expiry(configs: &BTreeMap<String, String>) -> Option<String> {
+    let value = |key: &str| configs.get(key);
     let policy = value("cleanup.policy").filter(|policy| policy.contains("delete"))?;
     ["retention.ms", "retention.bytes"].into_iter().find_map(|key| {
         let limit: i64 = value(key)?.parse().ok()?;

@@ -1,18 +1,21 @@
 //! Writes checkpoints to the bucket and to the checkpoint topic.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_connect::audit::{CHECKPOINT_VERSION, Checkpoint, DEFAULT_CHECKPOINT_TOPIC, Head};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::TopicPartition;
+use ottla_connect_sdk::base::denial::KafkaCause;
+use ottla_connect_sdk::clients::brokers::{AdminError, Brokers, NewTopic};
 use ottla_connect_sdk::clients::client::{Consumer, Producer};
 use ottla_connect_sdk::sinks::context::KafkaClients;
-use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::FutureRecord;
+use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OnceCell};
 
 use super::Audit;
@@ -38,6 +41,12 @@ pub enum Published {
     Everywhere,
     /// The cause is logged, and a retry may succeed.
     Incomplete,
+}
+
+/// Why a checkpoint is not in the topic.
+enum Unsent {
+    Topic(AdminError),
+    Producer(KafkaError),
 }
 
 pub struct Publisher {
@@ -87,15 +96,22 @@ impl Publisher {
                 self.send(&key, &bytes)
             );
             stored?;
-            if let Err(error) = sent {
-                let message = format!("checkpoint topic {}: {error}", self.topic());
+            let about_topic =
+                |error: &dyn Display| format!("checkpoint topic {}: {error}", self.topic());
+            let message = match sent {
+                Ok(()) => continue,
                 // A connector that never asked for the default topic keeps running without the permission for it.
-                if is_permanent(&error) && self.audit.checkpoint_topic.is_some() {
-                    return Err(ConnectError::new(ErrorKind::Connect, message));
+                Err(Unsent::Producer(error))
+                    if is_permanent(&error) && self.audit.checkpoint_topic.is_some() =>
+                {
+                    let failure = ConnectError::new(ErrorKind::Connect, about_topic(&error));
+                    return Err(error.classify(failure));
                 }
-                tracing::warn!("{connector}: the checkpoint is only in the bucket: {message}");
-                outcome = Published::Incomplete;
-            }
+                Err(Unsent::Producer(error)) => about_topic(&error),
+                Err(Unsent::Topic(error)) => about_topic(&error),
+            };
+            tracing::warn!("{connector}: the checkpoint is only in the bucket: {message}");
+            outcome = Published::Incomplete;
         }
         Ok(outcome)
     }
@@ -161,47 +177,58 @@ impl Publisher {
     }
 
     /// After an error the producer is dropped, so that the next attempt creates a deleted topic again.
-    async fn send(&self, key: &str, checkpoint: &[u8]) -> KafkaResult<()> {
+    async fn send(&self, key: &str, checkpoint: &[u8]) -> Result<(), Unsent> {
         let (Some(kafka), false) = (&self.kafka, self.topic().is_empty()) else {
             return Ok(());
         };
         let mut slot = self.producer.lock().await;
         let producer = match slot.take() {
             Some(producer) => producer,
-            None => self.connect(kafka).await?,
+            None => {
+                self.ensure_topic(kafka).await.map_err(Unsent::Topic)?;
+                new_producer(kafka).map_err(Unsent::Producer)?
+            }
         };
         let record = FutureRecord::to(self.topic()).key(key).payload(checkpoint);
         let sent = tokio::time::timeout(SEND_WAIT, producer.send(record, SEND_WAIT)).await;
         let timed_out = KafkaError::MessageProduction(RDKafkaErrorCode::MessageTimedOut);
-        sent.map_err(|_| timed_out)?.map_err(|(error, _)| error)?;
+        let sent = sent.map_err(|_| Unsent::Producer(timed_out))?;
+        sent.map_err(|(error, _)| Unsent::Producer(error))?;
         *slot = Some(producer);
         Ok(())
     }
 
-    async fn connect(&self, kafka: &KafkaClients) -> KafkaResult<Producer> {
-        let admin = kafka.admin.admin()?;
-        let topic = NewTopic::new(self.topic(), 1, TopicReplication::Fixed(-1))
-            .set("cleanup.policy", "compact")
-            .set("max.message.bytes", RECORD_BYTES_MAX);
-        let options = AdminOptions::new().request_timeout(Some(REQUEST_WAIT));
-        for result in admin.create_topics([&topic], &options).await? {
-            match result {
-                Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
-                // The topic may exist although this principal may not create it.
-                Err((name, code)) => {
-                    tracing::info!("checkpoint topic {name} was not created: {code}")
-                }
+    async fn ensure_topic(&self, kafka: &KafkaClients) -> Result<(), AdminError> {
+        let admin = Brokers::admin(&kafka.admin, Handle::current())?;
+        let topic = NewTopic {
+            name: self.topic(),
+            partitions: 1,
+            replication_factor: -1,
+            configs: &[
+                ("cleanup.policy", "compact"),
+                ("max.message.bytes", RECORD_BYTES_MAX),
+            ],
+        };
+        match admin.ensure_topic(&topic, REQUEST_WAIT).await {
+            // The producer may have another login. Its error decides whether the task fails.
+            Err(error @ (AdminError::Denied(_) | AdminError::Rejected(_))) => {
+                tracing::info!("checkpoint topic {} was not created: {error}", topic.name);
+                Ok(())
             }
+            ensured => ensured.map(drop),
         }
-        let mut config = kafka.producer.clone();
-        config
-            .set("acks", "all")
-            .set("linger.ms", "0")
-            .set("message.max.bytes", RECORD_BYTES_MAX)
-            // An automatically created topic would expire the checkpoints.
-            .set("allow.auto.create.topics", "false");
-        config.producer()
     }
+}
+
+fn new_producer(kafka: &KafkaClients) -> KafkaResult<Producer> {
+    let mut config = kafka.producer.clone();
+    config
+        .set("acks", "all")
+        .set("linger.ms", "0")
+        .set("message.max.bytes", RECORD_BYTES_MAX)
+        // An automatically created topic would expire the checkpoints.
+        .set("allow.auto.create.topics", "false");
+    config.producer()
 }
 
 fn is_permanent(error: &KafkaError) -> bool {

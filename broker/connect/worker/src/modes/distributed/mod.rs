@@ -39,6 +39,7 @@ use ottla_connect::config::{Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::base::error::WorkerError;
 use ottla_connect_sdk::base::problems::{KAFKA_DENIED, add_failure};
+use ottla_connect_sdk::clients::brokers::Brokers;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::kafka::{Role, client_config, worker_keys};
 use ottla_connect_sdk::clients::login;
@@ -96,7 +97,7 @@ fn wanted(own: &Settings, topic: &'static str, what: &'static str) -> Wanted {
         key,
         name: own.text(key).unwrap_or_default().to_owned(),
         partitions: partitions as i32,
-        replication: own.long(&format!("{topic}.storage.replication.factor")) as i32,
+        replication: own.long(&format!("{topic}.storage.replication.factor")) as i16,
         what,
         single,
     }
@@ -135,8 +136,8 @@ impl Distributed {
         // The client needs a group, although it assigns partitions by hand and commits nothing. The worker's own
         // group needs no further ACL.
         consumer.set("group.id", own.text("group.id").unwrap_or_default());
-        let admin = config(Role::Admin)?.admin().map_err(client)?;
-        let looker = config(Role::Admin)?.consumer().map_err(client)?;
+        let admin = Brokers::admin(&config(Role::Admin)?, runtime.clone());
+        let admin = admin.map_err(|error| WorkerError::Client(error.to_string()))?;
         let mut producer = config(Role::Producer)?;
         producer
             .set("acks", "all")
@@ -152,9 +153,9 @@ impl Distributed {
         let offsets = wanted(&own, "offset", "source connector offsets");
         let states = wanted(&own, "status", "connector and task statuses");
         let ensured = runtime.block_on(async {
-            offsets.ensure(&admin, &looker).await?;
-            configs.ensure(&admin, &looker).await?;
-            states.ensure(&admin, &looker).await
+            offsets.ensure(&admin).await?;
+            configs.ensure(&admin).await?;
+            states.ensure(&admin).await
         });
         let state_partitions = ensured.map_err(WorkerError::Other)?;
 

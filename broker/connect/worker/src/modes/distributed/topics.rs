@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use ottla_base::supervisor;
 use ottla_client::Backoff;
 use ottla_connect::cluster::Entry;
-use ottla_connect_sdk::clients::client::{Admin, Client, Consumer, KafkaConfig, Producer};
+use ottla_connect_sdk::clients::brokers::{AdminError, Brokers, NewTopic};
+use ottla_connect_sdk::clients::client::{Client, Consumer, KafkaConfig, Producer};
 use ottla_connect_sdk::clients::native;
-use rdkafka::admin::{AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
@@ -36,7 +36,7 @@ pub struct Wanted {
     pub name: String,
     /// -1: as the broker makes them.
     pub partitions: i32,
-    pub replication: i32,
+    pub replication: i16,
     /// What is in it.
     pub what: &'static str,
     pub single: bool,
@@ -44,11 +44,11 @@ pub struct Wanted {
 
 impl Wanted {
     /// Makes the topic if it is missing; what is there must be compacted. Its number of partitions.
-    pub async fn ensure(&self, admin: &Admin, client: &Consumer) -> Result<i32, String> {
+    pub async fn ensure(&self, admin: &Brokers) -> Result<i32, String> {
         let began = Instant::now();
         let mut backoff = Backoff::new(LOOK_AGAIN / 2, LOOK_AGAIN * 4);
         loop {
-            match self.try_ensure(admin, client).await {
+            match self.try_ensure(admin).await {
                 Err(Trouble::Passing(why)) if began.elapsed() < START_WAIT => {
                     tracing::warn!("topic {} is not ready, retrying: {why}", self.name);
                     tokio::time::sleep(backoff.next_delay()).await;
@@ -59,60 +59,30 @@ impl Wanted {
         }
     }
 
-    async fn try_ensure(&self, admin: &Admin, client: &Consumer) -> Result<i32, Trouble> {
-        let passing = |e: KafkaError| Trouble::Passing(format!("{}: {e}", self.name));
-        let options = AdminOptions::new().request_timeout(Some(ASK_WAIT));
-        let new = NewTopic::new(
-            &self.name,
-            self.partitions,
-            TopicReplication::Fixed(self.replication),
-        )
-        .set("cleanup.policy", "compact");
-        let made = admin.create_topics([&new], &options).await;
-        let mut may_create = true;
-        for result in made.map_err(passing)? {
-            match result {
-                Ok(_) => tracing::info!("created topic {} for {}", self.name, self.what),
-                Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
-                // As in Kafka Connect, the worker needs no right to create a topic that exists.
-                Err((
-                    _,
-                    RDKafkaErrorCode::TopicAuthorizationFailed
-                    | RDKafkaErrorCode::ClusterAuthorizationFailed,
-                )) => {
-                    may_create = false;
-                }
-                Err((_, code)) if is_passing(code) => {
-                    return Err(Trouble::Passing(code.to_string()));
-                }
-                Err((_, code)) => {
-                    return Err(Trouble::Wrong(format!(
-                        "Topic '{}' of '{}' cannot be created: {code}",
-                        self.name, self.key
-                    )));
-                }
+    async fn try_ensure(&self, admin: &Brokers) -> Result<i32, Trouble> {
+        let new = NewTopic {
+            name: &self.name,
+            partitions: self.partitions,
+            replication_factor: self.replication,
+            configs: &[("cleanup.policy", "compact")],
+        };
+        let partitions = match admin.ensure_topic(&new, ASK_WAIT).await {
+            Ok(Some(partitions)) => partitions,
+            Ok(None) | Err(AdminError::Denied(_)) => {
+                return Err(Trouble::Wrong(format!(
+                    "The worker is not authorized to use or create topic '{}' of '{}'. Check the brokers' ACLs",
+                    self.name, self.key
+                )));
             }
-        }
-        let metadata = client
-            .fetch_metadata(Some(&self.name), ASK_WAIT)
-            .map_err(passing)?;
-        let partitions = metadata
-            .topics()
-            .first()
-            .map_or(0, |t| t.partitions().len());
-        if partitions == 0 && !may_create {
-            return Err(Trouble::Wrong(format!(
-                "The worker is not authorized to use or create topic '{}' of '{}'. Check the brokers' ACLs",
-                self.name, self.key
-            )));
-        }
-        self.check_policy(admin, &options, may_create).await?;
-        if partitions == 0 {
-            return Err(Trouble::Passing(format!(
-                "{} has no partitions yet",
-                self.name
-            )));
-        }
+            Err(AdminError::Rejected(why)) => {
+                return Err(Trouble::Wrong(format!(
+                    "Topic '{}' of '{}' cannot be created: {why}",
+                    self.name, self.key
+                )));
+            }
+            Err(error) => return Err(Trouble::Passing(format!("{}: {error}", self.name))),
+        };
+        self.check_policy(admin).await?;
         if self.single && partitions != 1 {
             return Err(Trouble::Wrong(format!(
                 "Topic '{}' supplied via the '{}' property is required to have a single partition in order \
@@ -120,50 +90,31 @@ impl Wanted {
                 self.name, self.key, self.what
             )));
         }
-        Ok(partitions as i32)
+        Ok(partitions)
     }
 
-    async fn check_policy(
-        &self,
-        admin: &Admin,
-        options: &AdminOptions,
-        may_create: bool,
-    ) -> Result<(), Trouble> {
-        let topic = ResourceSpecifier::Topic(&self.name);
-        let described = admin.describe_configs([&topic], options).await;
-        let described = described.map_err(|e| Trouble::Passing(e.to_string()))?;
-        for resource in described {
-            let resource = resource.map_err(|code| Trouble::Passing(code.to_string()))?;
-            // The client library drops the resource's error, and then has no entries.
-            if !may_create && resource.entries.is_empty() {
-                tracing::warn!(
-                    "not authorized to check that topic {} is compacted",
-                    self.name
-                );
-                continue;
+    async fn check_policy(&self, admin: &Brokers) -> Result<(), Trouble> {
+        let name = &self.name;
+        let configs = match admin.topic_configs(name, ASK_WAIT).await {
+            Ok(configs) => configs,
+            Err(AdminError::Denied(_)) => {
+                tracing::warn!("not authorized to check that topic {name} is compacted");
+                return Ok(());
             }
-            let entry = resource
-                .entry_map()
-                .get("cleanup.policy")
-                .map(|e| e.value.clone());
-            // Kafka says nothing of a topic that it has made a moment ago.
-            let Some(policy) = entry.flatten() else {
-                let why = format!(
-                    "the brokers do not report the cleanup.policy of {} yet",
-                    self.name
-                );
-                return Err(Trouble::Passing(why));
-            };
-            if policy != "compact" {
-                return Err(Trouble::Wrong(format!(
-                    "Topic '{}' supplied via the '{}' property is required to have 'cleanup.policy=compact' \
-                     to guarantee consistency and durability of {}, but found the topic currently has \
-                     'cleanup.policy={policy}'.",
-                    self.name, self.key, self.what
-                )));
-            }
+            Err(error) => return Err(Trouble::Passing(format!("{name}: {error}"))),
+        };
+        match configs.get("cleanup.policy").map(String::as_str) {
+            Some("compact") => Ok(()),
+            Some(policy) => Err(Trouble::Wrong(format!(
+                "Topic '{name}' supplied via the '{}' property is required to have 'cleanup.policy=compact' \
+                 to guarantee consistency and durability of {}, but found the topic currently has \
+                 'cleanup.policy={policy}'.",
+                self.key, self.what
+            ))),
+            None => Err(Trouble::Passing(format!(
+                "the brokers do not report the cleanup.policy of {name} yet"
+            ))),
         }
-        Ok(())
     }
 }
 
@@ -171,19 +122,6 @@ enum Trouble {
     /// Brokers that are not there yet.
     Passing(String),
     Wrong(String),
-}
-
-fn is_passing(code: RDKafkaErrorCode) -> bool {
-    use RDKafkaErrorCode::{
-        BrokerTransportFailure, NotController, OperationTimedOut, RequestTimedOut,
-    };
-    [
-        NotController,
-        RequestTimedOut,
-        OperationTimedOut,
-        BrokerTransportFailure,
-    ]
-    .contains(&code)
 }
 
 /// Replaces a client whose certificates have changed, or which has failed for good.

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use ottla_connect::error::ConnectError;
+use ottla_connect_sdk::clients::brokers::{AdminError, Brokers};
 use ottla_connect_sdk::clients::client::KafkaConfig;
-use rdkafka::admin::{AdminOptions, ResourceSpecifier};
-use rdkafka::error::KafkaError;
 use tokio::runtime::Handle;
 
 const ASK_WAIT: Duration = Duration::from_secs(30);
@@ -13,18 +12,17 @@ const ASK_WAIT: Duration = Duration::from_secs(30);
 /// An error if one of these topics is compacted. Brokers that do not say are only warned about: they may not allow
 /// the question.
 pub fn refuse(admin: &KafkaConfig, runtime: &Handle, topics: &[&str]) -> Result<(), ConnectError> {
-    let policies = match policies(admin, runtime, topics) {
-        Ok(policies) => policies,
-        Err(error) => {
-            tracing::warn!(
-                "could not check whether {} are compacted: {error}",
-                topics.join(", ")
-            );
-            return Ok(());
-        }
+    let unchecked = |topics: &[&str], error: AdminError| {
+        let topics = topics.join(", ");
+        tracing::warn!("could not check whether {topics} are compacted: {error}");
+        Ok(())
     };
-    for (topic, policy) in topics.iter().zip(policies) {
-        match policy {
+    let admin = match Brokers::admin(admin, runtime.clone()) {
+        Ok(admin) => admin,
+        Err(error) => return unchecked(topics, error),
+    };
+    for (index, topic) in topics.iter().enumerate() {
+        match policy(&admin, runtime, topic) {
             Ok(policy) if compacts(&policy) => {
                 return Err(ConnectError::config(format!(
                     "topic {topic} has cleanup.policy={policy}: ottla.audit.enable must account for every \
@@ -33,6 +31,10 @@ pub fn refuse(admin: &KafkaConfig, runtime: &Handle, topics: &[&str]) -> Result<
                 )));
             }
             Ok(_) => {}
+            // The other topics would fail in the same way.
+            Err(error @ (AdminError::Login(_) | AdminError::Unavailable(_))) => {
+                return unchecked(&topics[index..], error);
+            }
             Err(error) => tracing::warn!("could not check whether {topic} is compacted: {error}"),
         }
     }
@@ -41,29 +43,17 @@ pub fn refuse(admin: &KafkaConfig, runtime: &Handle, topics: &[&str]) -> Result<
 
 /// Also true if the brokers do not say.
 pub fn may_be(admin: &KafkaConfig, runtime: &Handle, topic: &str) -> bool {
-    let policies = policies(admin, runtime, &[topic]);
-    !matches!(policies.as_deref(), Ok([Ok(policy)]) if !compacts(policy))
+    let admin = Brokers::admin(admin, runtime.clone());
+    let found = admin.and_then(|admin| policy(&admin, runtime, topic));
+    found.ok().is_none_or(|policy| compacts(&policy))
 }
 
 fn compacts(policy: &str) -> bool {
     policy.split(',').any(|p| p.trim() == "compact")
 }
 
-/// Values of `cleanup.policy`, in the order of the topics.
-fn policies(
-    admin: &KafkaConfig,
-    runtime: &Handle,
-    topics: &[&str],
-) -> Result<Vec<Result<String, String>>, KafkaError> {
-    let admin = admin.admin()?;
-    let asked: Vec<_> = topics.iter().map(|t| ResourceSpecifier::Topic(t)).collect();
-    let options = AdminOptions::new().request_timeout(Some(ASK_WAIT));
-    let answers = runtime.block_on(admin.describe_configs(&asked, &options))?;
-    let policies = answers.into_iter().map(|answer| {
-        let resource = answer.map_err(|code| code.to_string())?;
-        let policy = resource.get("cleanup.policy");
-        let policy = policy.and_then(|entry| entry.value.clone());
-        policy.ok_or_else(|| "it has no cleanup.policy".to_owned())
-    });
-    Ok(policies.collect())
+fn policy(admin: &Brokers, runtime: &Handle, topic: &str) -> Result<String, AdminError> {
+    let mut configs = runtime.block_on(admin.topic_configs(topic, ASK_WAIT))?;
+    let policy = configs.remove("cleanup.policy");
+    policy.ok_or_else(|| AdminError::Rejected("it has no cleanup.policy".into()))
 }
