@@ -38,6 +38,8 @@ use ottla_connect::config::tables::DISTRIBUTED;
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::base::error::WorkerError;
+use ottla_connect_sdk::base::problems::{KAFKA_DENIED, add_failure};
+use ottla_connect_sdk::clients::brokers::Brokers;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::kafka::{Role, client_config, worker_keys};
 use ottla_connect_sdk::clients::login;
@@ -95,7 +97,7 @@ fn wanted(own: &Settings, topic: &'static str, what: &'static str) -> Wanted {
         key,
         name: own.text(key).unwrap_or_default().to_owned(),
         partitions: partitions as i32,
-        replication: own.long(&format!("{topic}.storage.replication.factor")) as i32,
+        replication: own.long(&format!("{topic}.storage.replication.factor")) as i16,
         what,
         single,
     }
@@ -134,8 +136,8 @@ impl Distributed {
         // The client needs a group, although it assigns partitions by hand and commits nothing. The worker's own
         // group needs no further ACL.
         consumer.set("group.id", own.text("group.id").unwrap_or_default());
-        let admin = config(Role::Admin)?.admin().map_err(client)?;
-        let looker = config(Role::Admin)?.consumer().map_err(client)?;
+        let admin = Brokers::admin(&config(Role::Admin)?, runtime.clone());
+        let admin = admin.map_err(|error| WorkerError::Client(error.to_string()))?;
         let mut producer = config(Role::Producer)?;
         producer
             .set("acks", "all")
@@ -151,9 +153,9 @@ impl Distributed {
         let offsets = wanted(&own, "offset", "source connector offsets");
         let states = wanted(&own, "status", "connector and task statuses");
         let ensured = runtime.block_on(async {
-            offsets.ensure(&admin, &looker).await?;
-            configs.ensure(&admin, &looker).await?;
-            states.ensure(&admin, &looker).await
+            offsets.ensure(&admin).await?;
+            configs.ensure(&admin).await?;
+            states.ensure(&admin).await
         });
         let state_partitions = ensured.map_err(WorkerError::Other)?;
 
@@ -309,22 +311,24 @@ impl Herder for Distributed {
         let tasks = (0..connector.task_count()).map(|id| {
             let unit = Unit::Task(name.to_owned(), id);
             let mut status = of(&unit);
+            let local = self.shared.tasks().get(&unit).cloned();
+            let mut problems = match &local {
+                Some(task) => task.problems.clone(),
+                None => statuses.problems(&unit).to_vec(),
+            };
             // A worker that the brokers refuse has stopped its tasks, and cannot write that to the status topic.
             if refusal.is_some() && status.worker_id == self.id {
                 status.state = State::Failed.name().into();
                 status.trace.clone_from(&refusal);
+                add_failure(&mut problems, KAFKA_DENIED, id, refusal.as_deref());
             }
-            let local = self.shared.tasks().get(&unit).cloned();
             TaskInfo {
                 id,
                 state: status.state,
                 trace: status.trace,
                 worker_id: status.worker_id,
                 counts: local.as_ref().map(|task| task.counts),
-                problems: match &local {
-                    Some(task) => task.problems.clone(),
-                    None => statuses.problems(&unit).to_vec(),
-                },
+                problems,
                 warnings: local
                     .map_or_else(|| statuses.warnings(&unit).to_vec(), |task| task.warnings),
             }
