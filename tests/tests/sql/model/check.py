@@ -63,6 +63,42 @@ def guaranteed_ids(scenario: Scenario, acknowledged: list[int] | None) -> set[in
     return guaranteed
 
 
+def late_times(topics: Json, rule: Rule) -> dict[tuple[str, str], list[int]]:
+    """When each record was written to the late topic."""
+    times = collections.defaultdict(list)
+    for *_, at, key, value in topics[f"{rule.name}_late"]:
+        times[key, value].append(at)
+    return times
+
+
+def is_replayed(scenario: Scenario, rule: Rule, record: Json, row: Json | None) -> bool:
+    """Whether a rebuild began after the record could have been processed, and before the row was written."""
+    processed = record["late_at"] or record["at"]
+    return any(processed < at + notice_ms(scenario) and (not row or at <= row["written"]) for at in rule.rebuilds)
+
+
+def variants(inputs: list[Json], doubtful: list[Json]) -> Iterator[list[Json]]:
+    """The records that are not late, with a few of the doubtful ones added or removed, or all of them but a few."""
+    few = 3 if len(doubtful) <= 7 else 1
+    sizes = (size for size in range(len(doubtful), 0, -1) if min(size, len(doubtful) - size) <= few)
+    for size in sizes:
+        for choice in itertools.combinations(map(id, doubtful), size):
+            yield [row for row in inputs if row["late"] == (id(row) in choice)]
+
+
+def number_ties(events: list[Json], key: str) -> list[Json]:
+    seen: collections.Counter[tuple[object, int]] = collections.Counter()
+    for event in events:
+        event["tie"] = seen[event[key], event["ts"]]
+        seen[event[key], event["ts"]] += 1
+    return events
+
+
+def lacks_events(row: Json, wanted: Json) -> bool:
+    """Whether COUNT and SUM of a RANGE frame are those of a part of its events. All arguments are positive."""
+    return bool(0 < row["n"] < wanted["n"] and row["n"] <= row["x"] <= wanted["x"] - (wanted["n"] - row["n"]))
+
+
 class Check:
     def __init__(self, database: duckdb.DuckDBPyConnection, scenario: Scenario, rule: Rule, topics: Json) -> None:
         self.database, self.scenario, self.rule = database, scenario, rule
@@ -70,26 +106,25 @@ class Check:
         self.kind, self.key = self.statements[0].kind, self.statements[0].key
         self.counts: collections.Counter[str] = collections.Counter()
         self.outputs = [parse(value) | {"written": at} for _, _, at, _, value in topics[f"{rule.name}_out"]]
-        self.unmatched = collections.Counter((key, value) for *_, key, value in topics[f"{rule.name}_late"])
+        self.unmatched = late_times(topics, rule)
         self.inputs = []
         for partition, offset, at, key, value in topics[rule.input]:
-            is_late = self.unmatched[key, value] > 0
-            self.unmatched[key, value] -= is_late
-            self.inputs.append(parse(value) | {"_partition": partition, "_offset": offset, "at": at, "late": is_late})
+            late_at = self.unmatched[key, value].pop() if self.unmatched[key, value] else None
+            row = parse(value) | {"_partition": partition, "_offset": offset, "at": at}
+            self.inputs.append(row | {"late": late_at is not None, "late_at": late_at})
         self.inputs.sort(key=lambda row: (row["ts"], row["at"], place(row)))
         self.by_place = {place(row): row for row in self.inputs}
         # By key, the records outside the guarantee.
         self.strays: dict[object, list[Json]] = collections.defaultdict(list)
         self.by_key: dict[object, list[Json]] = collections.defaultdict(list)
         for row in self.inputs:
-            earlier = self.by_key[row[self.key]]
-            row["tie"] = earlier[-1]["tie"] + 1 if earlier and earlier[-1]["ts"] == row["ts"] else 0
-            earlier.append(row)
+            self.by_key[row[self.key]].append(row)
 
     def identity(self, row: Json) -> Identity:
         return (row[self.key], row["window_start"], row["window_end"]) if self.kind in WINDOWS else place(row)
 
     def expect(self, statement: Statement, events: list[Json]) -> dict[Identity, Json]:
+        events = number_ties(events, self.key)
         table = f"SELECT unnest(from_json('{json.dumps(events)}', '{json.dumps([COLUMNS])}'), recursive := true)"
         result = self.database.execute(f"WITH events AS ({table}) {statement.for_duckdb()}")
         names = [column[0] for column in result.description]
@@ -97,7 +132,7 @@ class Check:
         return {self.identity(row): row for row in rows}
 
     def problems(self, guaranteed: set[int]) -> Iterator[str]:
-        for record in +self.unmatched:
+        for record in filter(self.unmatched.get, self.unmatched):
             yield f"the late topic has a changed or repeated record: {record}"
         for row in self.inputs:
             row["guaranteed"] = row["id"] in guaranteed
@@ -120,30 +155,30 @@ class Check:
             else:
                 yield f"repeated: {row}"
         for identity in sorted(found.keys() | expected[0].keys()):
-            self.counts["rows"] += 1
-            is_unordered = identity in unordered
-            if identity not in expected[0]:
-                problem: str | None = f"unexpected: {found[identity]}"
-            else:
-                problem = self.compare(found.get(identity), [rows[identity] for rows in expected], is_unordered)
-            if problem is None:
+            self.counts.update(["rows", f"rows of {self.kind}"])
+            written, is_unordered = found.get(identity), identity in unordered
+            self.counts["answered out of order"] += is_unordered and written is not None
+            problem = self.compare(written, [rows.get(identity) for rows in expected], is_unordered)
+            if problem is None or self.is_explained(identity, written, is_unordered):
                 continue
             reason = self.exemption(identity)
-            if is_unordered and identity not in found:
+            if is_unordered and written is None:
                 reason = reason or self.why_final(self.by_place[identity])
             if reason:
-                self.counts[f"exempt: {reason}"] += 1
+                self.counts.update([f"exempt: {reason}", f"exempt rows of {self.kind}"])
             else:
                 yield problem
 
-    def compare(self, row: Json | None, versions: list[Json], is_unordered: bool) -> str | None:
+    def compare(self, row: Json | None, versions: list[Json | None], is_unordered: bool) -> str | None:
         """A written row must fit its version of the statement. A row is missing if every version raises it."""
         if row is None:
-            return f"missing: {versions[-1]}" if all(version["alerts"] for version in versions) else None
+            return f"missing: {versions[-1]}" if all(version and version["alerts"] for version in versions) else None
         wanted, statement = versions[row["v"]], self.statements[row["v"]]
-        if is_unordered and (statement.is_on_arrival or self.may_be_open(self.by_place[place(row)])):
-            # It may have been answered before an earlier event arrived, which can only raise `n`.
-            self.counts["answered out of order"] += 1
+        if wanted is None:
+            return f"unexpected: {row}"
+        may_lack_events = is_unordered and (statement.is_on_arrival or self.may_be_open(self.by_place[place(row)]))
+        if may_lack_events and (self.kind != "RANGE" or lacks_events(row, wanted)):
+            # It was answered before an earlier event arrived, which can only raise `n`.
             wanted = wanted | {"x": row["x"], "n": min(row["n"], wanted["n"])}
             wanted["alerts"] |= statement.condition == "non-monotone condition"
         return None if wanted.items() <= (row | {"alerts": True}).items() else f"wrong: {row} instead of {wanted}"
@@ -177,8 +212,8 @@ class Check:
                     places.add((partition, offset))
         return places
 
-    def exemption(self, identity: Identity) -> str | None:
-        """Why a row has no single right value. Each reason needs a record outside the guarantee that it reads."""
+    def strays_of(self, identity: Identity) -> list[Json]:
+        """The records outside the guarantee that a row reads."""
         millis = self.statements[-1].millis
         if self.kind in WINDOWS:
             key, start, end = identity
@@ -189,20 +224,36 @@ class Check:
                 times = [other["ts"] for other in self.by_key[key] if other["ts"] < last and other["guaranteed"]]
                 first = min(first, [-NEVER, *times][-self.statements[-1].rows :][0])
         else:
+            return []
+        return [stray for stray in self.strays[key] if first <= stray["ts"] <= last]
+
+    def doubt(self, stray: Json, identity: Identity, row: Json | None) -> str | None:
+        """Why the late topic does not tell whether a row has read this record."""
+        if stray["late"] and is_replayed(self.scenario, self.rule, stray, row):
+            return "a rebuild reads the records that were late"
+        if stray["late"] and self.kind == "HOP" and stray["ts"] < identity[2] - self.statements[-1].millis:
+            return "a late record counts in the HOP windows that are still open"
+        until, moved_at = self.rule.format_1_until, min(self.scenario.grown_at, self.scenario.spread_at)
+        if stray["at"] < until and moved_at < until + notice_ms(self.scenario):
+            return "format 1 rebuilds in order to repartition, without the records behind the watermark"
+        return None
+
+    def is_explained(self, identity: Identity, row: Json | None, is_unordered: bool) -> bool:
+        """Whether the row, or its absence, is exact for some choice of the doubtful records."""
+        doubts = [(stray, doubt) for stray in self.strays_of(identity) if (doubt := self.doubt(stray, identity, row))]
+        for events in variants(self.inputs, [stray for stray, _ in doubts]):
+            versions = [self.expect(statement, events).get(identity) for statement in self.statements]
+            if self.compare(row, versions, is_unordered) is None:
+                self.counts[f"explained: {doubts[0][1]}"] += 1
+                return True
+        return False
+
+    def exemption(self, identity: Identity) -> str | None:
+        """Why a row has no single right value. Each reason needs a record outside the guarantee that it reads."""
+        if all(stray["late"] for stray in self.strays_of(identity)):
             return None
-        for stray in self.strays[key]:
-            if not first <= stray["ts"] <= last:
-                continue
-            if stray["at"] < self.rule.format_1_until and min(
-                self.scenario.grown_at, self.scenario.spread_at
-            ) < self.rule.format_1_until + notice_ms(self.scenario):
-                return "format 1 rebuilds in order to repartition, without the records behind the watermark"
-            if stray["late"] and self.rule.rebuilds:
-                return "a rebuild reads the records that were late"
-            if stray["late"] and self.kind == "HOP" and stray["ts"] <= last - millis:
-                return "a late record counts in the HOP windows that are still open"
-            if not stray["late"] and self.kind == "SESSION":
-                return "a record cannot join a closed session"
-            if not stray["late"] and len({statement.in_order for statement in self.statements}) > 1:
-                return "on arrival, a record is accepted behind rows that were written in order"
+        if self.kind == "SESSION":
+            return "a record cannot join a closed session"
+        if len({statement.in_order for statement in self.statements}) > 1:
+            return "on arrival, a record is accepted behind rows that were written in order"
         return None

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 
 import duckdb
-from check import Identity, notice_ms, parse
+from check import Identity, is_replayed, lacks_events, late_times, notice_ms, parse, variants
 from flow import SEQUENCES, Flow
 from scenario import NEVER, Json, Rule, Scenario
 
@@ -47,18 +47,18 @@ class FlowCheck:
         self.kind, self.millis = self.flows[-1].kind, self.flows[-1].millis
         self.counts: collections.Counter[str] = collections.Counter()
         self.outputs = [parse(value) | {"written": at} for _, _, at, _, value in topics[f"{rule.name}_out"]]
-        self.unmatched = collections.Counter((key, value) for *_, key, value in topics[f"{rule.name}_late"])
+        self.unmatched = late_times(topics, rule)
         records = [
             (at, partition, table, offset, key, value)
             for table, topic in zip("ab", scenario.inputs, strict=False)
             for partition, offset, at, key, value in topics[topic]
         ]
         self.inputs: list[Json] = []
-        for place, (at, _, table, _, key, value) in enumerate(sorted(records)):
-            is_late = self.unmatched[key, value] > 0
-            self.unmatched[key, value] -= is_late
+        for place, (at, partition, table, offset, key, value) in enumerate(sorted(records)):
+            late_at = self.unmatched[key, value].pop() if self.unmatched[key, value] else None
             row = parse(value) if value else json.loads(key) | {"ts": at}
-            self.inputs.append(row | {"table": table, "place": place, "late": is_late})
+            row |= {"table": table, "place": place, "partition": partition, "offset": offset, "at": at}
+            self.inputs.append(row | {"late": late_at is not None, "late_at": late_at})
         self.inputs.sort(key=lambda row: row["ts"])
         # When the rule begins to read other tables, or gets another number of stages.
         edits = itertools.pairwise(zip(rule.versions, self.flows, strict=True))
@@ -66,14 +66,14 @@ class FlowCheck:
         # The repartition topic of the former inputs can have spare partitions, which an added one puts to use.
         self.reshaped += [scenario.grown_at] * bool(self.reshaped)
 
-    def expect(self, flow: Flow) -> dict[Identity, Json]:
-        a, b = ([row for row in self.inputs if row["table"] == table and not row["late"]] for table in "ab")
+    def expect(self, flow: Flow, events: list[Json]) -> dict[Identity, Json]:
+        a, b = ([row for row in events if row["table"] == table] for table in "ab")
         if self.kind in SEQUENCES:
             cards = [[row for row in a if row["card"] == card] for card in {row["card"] for row in a}]
             if self.kind == "deduplication":
-                a = [row for events in cards for row in firsts(events, flow.millis)]
+                a = [row for card in cards for row in firsts(card, flow.millis)]
             else:
-                a = [row for events in cards for row in matches(events, flow.millis, self.kind != "pattern")]
+                a = [row for card in cards for row in matches(card, flow.millis, self.kind != "pattern")]
         types = TYPES if self.kind in SEQUENCES else {name: TYPES[name] for name in TYPES.keys() - {"n", "other"}}
         tables = ", ".join(
             f"{name} AS (SELECT unnest(from_json('{json.dumps(rows)}', '{json.dumps([types])}'), recursive := true))"
@@ -85,7 +85,7 @@ class FlowCheck:
         return {identity(row): row for row in rows}
 
     def problems(self, guaranteed: set[int]) -> Iterator[str]:
-        for record in +self.unmatched:
+        for record in filter(self.unmatched.get, self.unmatched):
             yield f"the late topic has a changed or repeated record: {record}"
         for row in self.inputs:
             row["guaranteed"] = row["id"] in guaranteed
@@ -94,56 +94,85 @@ class FlowCheck:
             was_unread = row["table"] == "b" and any("b" not in flow.tables for flow in self.flows)
             if row["late"] and row["guaranteed"] and not was_unread:
                 yield f"late within the guarantee: {row}"
-        expected = [self.expect(flow) for flow in self.flows]
+        expected = [self.expect(flow, [row for row in self.inputs if not row["late"]]) for flow in self.flows]
         found: dict[Identity, list[Json]] = collections.defaultdict(list)
         for row in self.outputs:
             found[identity(row)].append(row)
         for key in sorted(found.keys() | expected[0].keys()):
             self.counts.update(["rows", f"rows of {self.kind}"])
-            problem = self.compare(found[key], [rows.get(key) for rows in expected])
-            reason = problem and self.exemption(*key[2:])
-            if reason:
-                self.counts[f"exempt: {reason}"] += 1
-            elif problem:
-                yield problem
+            yield from self.repeats(found[key])
+            for written in found[key] or [None]:
+                problem = self.compare(written, [rows.get(key) for rows in expected])
+                if problem is None or self.is_explained(key, written):
+                    continue
+                if reason := self.exemption(*key[2:], written):
+                    self.counts.update([f"exempt: {reason}", f"exempt rows of {self.kind}"])
+                else:
+                    yield problem
 
-    def compare(self, rows: list[Json], versions: list[Json | None]) -> str | None:
-        """A written row must fit its version of the statement. A row is missing if every version raises it."""
-        if not rows:
-            return f"missing: {versions[-1]}" if all(row and row["alerts"] for row in versions) else None
+    def repeats(self, rows: list[Json]) -> Iterator[str]:
+        """After an edit of its inputs or stages, a rule writes the rows after its lowest watermark again."""
         for earlier, later in itertools.pairwise(sorted(rows, key=lambda row: row["written"])):
             window = range(earlier["written"] - notice_ms(self.scenario), later["written"] + 1)
-            if not any(at in window for at in self.reshaped):
-                return f"repeated: {later}"
-            self.counts["repeated by an edit of the inputs or stages"] += 1
-        for row in rows:
-            wanted = versions[row["v"]]
-            if wanted is None:
-                return f"unexpected: {row}"
-            if not self.flows[row["v"]].is_on_arrival and not wanted.items() <= (row | {"alerts": True}).items():
-                return f"wrong: {row} instead of {wanted}"
+            if any(at in window for at in self.reshaped):
+                self.counts["repeated by an edit of the inputs or stages"] += 1
+            else:
+                yield f"repeated: {later}"
+
+    def compare(self, row: Json | None, versions: list[Json | None]) -> str | None:
+        """A written row must fit its version of the statement. A row is missing if every version raises it."""
+        if row is None:
+            return f"missing: {versions[-1]}" if all(version and version["alerts"] for version in versions) else None
+        wanted = versions[row["v"]]
+        if wanted is None:
+            return f"unexpected: {row}"
+        if self.flows[row["v"]].is_on_arrival and self.is_unordered(row) and lacks_events(row, wanted):
+            wanted = wanted | {"n": row["n"], "x": row["x"]}
+        return None if wanted.items() <= (row | {"alerts": True}).items() else f"wrong: {row} instead of {wanted}"
+
+    def is_unordered(self, row: Json) -> bool:
+        """Whether an event of the row's frame can arrive after its own."""
+        frame = [it for it in self.read(row["card"], row["ts"]) if row["ts"] - self.millis <= it["ts"] <= row["ts"]]
+        (own,) = (event for event in frame if event["id"] == row["id"])
+        return any(event["partition"] != own["partition"] or event["offset"] > own["offset"] for event in frame)
+
+    def read(self, card: str, ts: int) -> list[Json]:
+        """The records on which a row can depend."""
+        first = -NEVER if self.kind in UNBOUNDED else ts - 3 * self.millis
+        near = [row for row in self.inputs if first <= row["ts"] <= ts + self.millis]
+        return [row for row in near if row["card"] == card or self.kind in ACROSS_CARDS]
+
+    def doubt(self, record: Json, row: Json | None) -> str | None:
+        """Why the late topic does not tell whether a row has read this record."""
+        if is_replayed(self.scenario, self.rule, record, row):
+            if record["late"]:
+                return "a rebuild reads the records that were late"
+            if not record["guaranteed"]:
+                return "a rebuild can find a record late that was not"
+        if record["late"] and self.kind == "CUMULATE over UNNEST":
+            return "a late record counts in the CUMULATE windows that are still open"
+        if record["late"] and self.kind == "versioned join" and record["table"] == "b":
+            return "a late version applies to later rows"
         return None
 
-    def exemption(self, card: str, ts: int) -> str | None:
+    def is_explained(self, key: Identity, row: Json | None) -> bool:
+        """Whether the row, or its absence, is exact for some choice of the doubtful records."""
+        doubts = [(record, doubt) for record in self.read(*key[2:]) if (doubt := self.doubt(record, row))]
+        for events in variants(self.inputs, [record for record, _ in doubts]):
+            if self.compare(row, [self.expect(flow, events).get(key) for flow in self.flows]) is None:
+                self.counts[f"explained: {doubts[0][1]}"] += 1
+                return True
+        return False
+
+    def exemption(self, card: str, ts: int, row: Json | None) -> str | None:
         """Why a row has no single right value."""
-        first = -NEVER if self.kind in UNBOUNDED else ts - 3 * self.millis
-        read = [row for row in self.inputs if first <= row["ts"] <= ts + self.millis]
-        read = [row for row in read if row["card"] == card or self.kind in ACROSS_CARDS]
-        late = [row for row in read if row["late"]]
-        if late and self.rule.rebuilds:
-            return "a rebuild reads the records that were late"
-        if self.rule.rebuilds and not all(row["guaranteed"] for row in read):
-            return "a rebuild can find a record late that was not"
-        if late and self.kind == "CUMULATE over UNNEST":
-            return "a late record counts in the CUMULATE windows that are still open"
-        if self.kind == "versioned join" and any(row["table"] == "b" for row in late):
-            return "a late version applies to later rows"
-        if self.kind in ("pattern", "deduplication") and self.rule.rebuilds:
+        rebuilds = [at for at in self.rule.rebuilds if not row or at <= row["written"]]
+        if self.kind in ("pattern", "deduplication") and rebuilds:
             # No gap of the duration separates these events.
             start = ts
-            for row in reversed(self.inputs):
-                if row["card"] == card and start - self.millis < row["ts"] < start:
-                    start = row["ts"]
-            if start < ts and start + 8 * self.millis < self.rule.rebuilds[-1] + notice_ms(self.scenario):
+            for event in reversed(self.inputs):
+                if event["card"] == card and start - self.millis < event["ts"] < start:
+                    start = event["ts"]
+            if start < ts and start + 8 * self.millis < rebuilds[-1] + notice_ms(self.scenario):
                 return "a rebuild follows a chain of matches or repeats for eight of its periods"
         return None

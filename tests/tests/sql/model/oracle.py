@@ -9,6 +9,7 @@ from check import Check, guaranteed_ids
 from check_flow import FlowCheck
 from flow import FLOWS
 from scenario import Json, Scenario
+from statement import OVER, WINDOWS
 
 
 class Oracle:
@@ -43,16 +44,18 @@ class Oracle:
     def coverage(self) -> Json:
         """What the seeds that have passed contain, and what they lack to be a meaningful test."""
         counts = self.counts
-        exempt = sum(count for name, count in counts.items() if name.startswith("exempt"))
         needs = dict(self.features) | {
             "late records": counts["late"],
             "rows answered out of order": counts["answered out of order"],
             "85% of the records within the guarantee": counts["guaranteed"] > 0.85 * counts["records"],
-            "99% of the rows compared": exempt < 0.01 * counts["rows"],
             "rebuilds that repeat under 0.1% of the rows": counts["repeated by a rebuild without rows"]
             < 0.001 * counts["rows"],
+            "edits that repeat under 20% of the rows": counts["repeated by an edit of the inputs or stages"]
+            < 0.2 * counts["rows of changing inputs"],
         }
-        needs |= {f"rows of {kind}": counts[f"rows of {kind}"] for kind in FLOWS}
+        for kind in (*FLOWS, *OVER, *WINDOWS, "stateless"):
+            rows, exempt = counts[f"rows of {kind}"], counts[f"exempt rows of {kind}"]
+            needs[f"rows of {kind}, 99% of them compared"] = exempt < 0.01 * rows
         return {"features": self.features, "counts": counts, "lacking": [name for name in needs if not needs[name]]}
 
 
