@@ -39,7 +39,7 @@ pub(super) const APIS: &[Api] = &[
             ]),
         ]),
     api(19, "CreateTopics")
-        .version_range(4, 7)
+        .version_range(2, 7)
         .flexible_since(5)
         .of(&[
             int32("ThrottleTimeMs"),

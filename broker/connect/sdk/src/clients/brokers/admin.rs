@@ -213,7 +213,7 @@ impl Brokers {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![creatable])
             .with_timeout_ms(timeout_ms(wait));
-        let response = self.ask_controller(controller, 4..=7, &request).await?;
+        let response = self.ask_controller(controller, 2..=7, &request).await?;
         let result = only(response.topics)?;
         if result.error_code != ResponseError::TopicAlreadyExists.code() {
             check(result.error_code, result.error_message.as_deref())?;
