@@ -139,6 +139,10 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     ("broker/connect/rules/src", "models sql backtest"),
     (
+        "broker/connect/rules/src/sql/task",
+        "cluster setup time formats progress recovery processing",
+    ),
+    (
         "broker/raft/src",
         "disk model format partition transport log replication group tasks node",
     ),
@@ -385,10 +389,11 @@ fn upward_imports_are_found() {
 fn directories_import_only_lower_layers() {
     let mut wrong = Vec::new();
     for (directory, layers) in LAYERS {
-        let (directory, layers) = (
-            root().join(directory),
-            Vec::from_iter(layers.split_whitespace()),
-        );
+        // The modules from the crate's root to the directory.
+        let above = directory.split_once("/src").expect("sources").1;
+        let above = Vec::from_iter(above.split('/').skip(1));
+        let directory = root().join(directory);
+        let layers = Vec::from_iter(layers.split_whitespace());
         let mut sources = Vec::new();
         files(&directory, "rs", &mut sources);
         for source in &sources {
@@ -398,7 +403,7 @@ fn directories_import_only_lower_layers() {
                 .with_extension("");
             let parts = relative.iter().filter_map(|part| part.to_str());
             let module: Vec<&str> = parts.filter(|part| *part != "mod").collect();
-            if module == ["main"] || module == ["lib"] {
+            if module.is_empty() || module == ["main"] || module == ["lib"] {
                 continue;
             }
             assert!(
@@ -406,8 +411,9 @@ fn directories_import_only_lower_layers() {
                 "{} is in no layer",
                 source.display()
             );
-            for path in imports(&module, &read(source)) {
-                if !may_import(&layers, &module, &path) {
+            for path in imports(&[&above[..], &module].concat(), &read(source)) {
+                let is_inside = path.len() > above.len() && path[..above.len()] == above[..];
+                if is_inside && !may_import(&layers, &module, &path[above.len()..]) {
                     wrong.push(format!(
                         "{} imports crate::{}",
                         source.display(),

@@ -79,8 +79,6 @@ fn expiry(configs: &BTreeMap<String, String>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use rdkafka::admin::{ConfigEntry, ConfigSource, OwnedResourceSpecifier};
-
     use super::*;
 
     #[test]
@@ -93,21 +91,8 @@ mod tests {
             (["delete", "9223372036854775807", "-1"], false),
         ] {
             let names = ["cleanup.policy", "retention.ms", "retention.bytes"];
-            let entries = names
-                .into_iter()
-                .zip(values)
-                .map(|(name, value)| ConfigEntry {
-                    name: name.to_owned(),
-                    value: Some(value.to_owned()),
-                    source: ConfigSource::DynamicTopic,
-                    is_read_only: false,
-                    is_default: false,
-                    is_sensitive: false,
-                });
-            let config = ConfigResource {
-                specifier: OwnedResourceSpecifier::Topic("t".into()),
-                entries: entries.collect(),
-            };
+            let config = names.map(String::from).into_iter();
+            let config = BTreeMap::from_iter(config.zip(values.map(String::from)));
             assert_eq!(expiry(&config).is_some(), expires, "{values:?}");
         }
     }

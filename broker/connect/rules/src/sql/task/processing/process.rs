@@ -330,10 +330,9 @@ impl Processor<'_> {
         }
         let waiting = state.waiting();
         state.set_written(progress.written.suppressed());
-        let failures = state.settle(self.lookups, &mut self.outputs);
-        if let Some(cause) = state.outage() {
-            return Err(Fault::Retry(cause.to_owned()));
-        }
+        let failures = state
+            .try_settle(self.lookups, &mut self.outputs)
+            .map_err(|outage| Fault::Retry(outage.to_string()))?;
         partition.is_dirty |= state.waiting() != waiting || !failures.is_empty();
         if !self.setup.config.rule.has_windows()
             || state.watermark() > progress.written.suppressed()
