@@ -95,6 +95,10 @@ pub(super) trait Engine: Debug + Send + Sync {
         self.add(event, timing, context)
     }
 
+    fn offer_late(&mut self, _: Event, _: &mut Context) -> Result<(), DataError> {
+        Ok(())
+    }
+
     fn settle(&mut self, context: &mut Context);
 
     /// Settles if that can make an event with this time late. The verdict must not depend on when the caller last settled.

@@ -94,6 +94,9 @@ pub(super) trait Operator: Debug + Send + Sync {
         journal: Option<&mut Vec<u8>>,
     ) -> bool;
 
+    /// Whether a row behind the clock can still have an effect.
+    fn takes_late(&self, item: &Item) -> bool;
+
     /// Runs the timers up to the clock.
     fn fire(&mut self, clock: i64, out: &mut Out);
 
@@ -228,6 +231,10 @@ impl<L: Logic> Keyed<L> {
 }
 
 impl<L: Logic> Operator for Keyed<L> {
+    fn takes_late(&self, item: &Item) -> bool {
+        self.logic.takes_late(item)
+    }
+
     fn run(
         &mut self,
         items: &mut [Item],

@@ -212,6 +212,58 @@ impl Runner {
         }
     }
 
+    /// Takes an event of [`read`]. Returns `false` if it is late for an operator.
+    fn take(&mut self, event: Event, timing: Timing, is_late: bool) -> Result<bool, DataError> {
+        let (mut values, mut is_on_time) = (event.values.into_iter(), true);
+        while values.len() > 0 {
+            let mut number = || match values.next() {
+                Some(Datum::Integer(number)) => number,
+                _ => -1,
+            };
+            let (scan, salt, count) = (
+                number() as usize,
+                number().cast_unsigned(),
+                number() as usize,
+            );
+            let pipe = self
+                .flow
+                .scans
+                .get(scan)
+                .map(|scan| (&scan.pipe, scan.pipe.immediate() == scan.pipe.steps.len()));
+            let fits = |(pipe, is_done): &(&Pipe, bool)| {
+                count <= values.len() && (!is_done || count == width(pipe))
+            };
+            let Some((&Pipe { target, .. }, is_done)) = pipe.filter(fits) else {
+                return Err(DataError::new(StateError::OtherRule.to_string()));
+            };
+            let mut row = Row::with_capacity(count + 1);
+            row.extend(values.by_ref().take(count));
+            let mut item = Item::new(
+                Tag {
+                    origin: event.origin,
+                    salt,
+                },
+                event.time,
+                row,
+            );
+            if is_late && let Target::Operator(index, side) = target {
+                item.side = side;
+                if !is_done || !self.stages[index].operator.takes_late(&item) {
+                    continue;
+                }
+            }
+            match target {
+                Target::Operator(index, side) if is_done => {
+                    is_on_time &= self.deliver(item, index, side)?
+                }
+                Target::Operator(..) if event.time < self.watermark => is_on_time = false,
+                Target::Sink(_) if timing == Timing::Replayed => {}
+                _ => self.deferred[scan].push(item),
+            }
+        }
+        Ok(is_on_time)
+    }
+
     /// Returns `false` if the row is late.
     fn deliver(&mut self, mut item: Item, index: usize, side: u8) -> Result<bool, DataError> {
         (item.time, item.side) = (item.row[0].to_timestamp()?, side);
@@ -291,50 +343,13 @@ impl Runner {
 }
 
 impl Engine for Runner {
-    /// Takes an event of [`read`]. Returns `false` if it is late for an operator.
     fn add(&mut self, event: Event, timing: Timing, _: &mut Context) -> Result<bool, DataError> {
-        let (mut values, mut is_on_time) = (event.values.into_iter(), true);
-        while values.len() > 0 {
-            let mut number = || match values.next() {
-                Some(Datum::Integer(number)) => number,
-                _ => -1,
-            };
-            let (scan, salt, count) = (
-                number() as usize,
-                number().cast_unsigned(),
-                number() as usize,
-            );
-            let pipe = self
-                .flow
-                .scans
-                .get(scan)
-                .map(|scan| (&scan.pipe, scan.pipe.immediate() == scan.pipe.steps.len()));
-            let fits = |(pipe, is_done): &(&Pipe, bool)| {
-                count <= values.len() && (!is_done || count == width(pipe))
-            };
-            let Some((&Pipe { target, .. }, is_done)) = pipe.filter(fits) else {
-                return Err(DataError::new(StateError::OtherRule.to_string()));
-            };
-            let mut row = Row::with_capacity(count + 1);
-            row.extend(values.by_ref().take(count));
-            let item = Item::new(
-                Tag {
-                    origin: event.origin,
-                    salt,
-                },
-                event.time,
-                row,
-            );
-            match target {
-                Target::Operator(index, side) if is_done => {
-                    is_on_time &= self.deliver(item, index, side)?
-                }
-                Target::Operator(..) if event.time < self.watermark => is_on_time = false,
-                Target::Sink(_) if timing == Timing::Replayed => {}
-                _ => self.deferred[scan].push(item),
-            }
-        }
-        Ok(is_on_time)
+        self.take(event, timing, false)
+    }
+
+    fn offer_late(&mut self, event: Event, context: &mut Context) -> Result<(), DataError> {
+        self.settle_before(event.time, context);
+        self.take(event, Timing::Now, true).map(drop)
     }
 
     fn settle(&mut self, context: &mut Context) {

@@ -100,6 +100,19 @@ impl State {
         engine.offer(event, timing, &mut context)
     }
 
+    /// Takes an event that is late for the state which this one replaces, whatever its own watermark is. Only a flow uses
+    /// it, as it uses any late event: in windows, as a table's version, and in outputs without state.
+    pub fn offer_late(
+        &mut self,
+        event: Event,
+        lookups: &Lookups,
+        output: &mut Vec<Output>,
+    ) -> Result<(), DataError> {
+        (self.rule.check_width(&event)).map_err(|error| DataError::new(error.to_string()))?;
+        let (engine, mut context) = self.split(lookups, output);
+        engine.offer_late(event, &mut context)
+    }
+
     fn split<'a>(
         &'a mut self,
         lookups: &'a Lookups,

@@ -286,7 +286,7 @@ impl Processor<'_> {
         }
         // A state that was rebuilt or moved does not know yet which results are final.
         let written = progress.written.emitted().max(closed);
-        let mut is_late = false;
+        partition.state.set_written(progress.written.suppressed());
         if !is_replayed
             && (partition.state.watermark() < written || progress.repartition.loading().is_some())
         {
@@ -295,20 +295,17 @@ impl Processor<'_> {
             } else {
                 rule.grace_ms()
             };
-            is_late = rule.completion(time).0.saturating_add(grace) <= written;
-        }
-        // A flow still takes the event, which may be a table's version. It writes no row of that time again.
-        if is_late && !rule.program().is_flow() {
-            return Ok(false);
+            if rule.completion(time).0.saturating_add(grace) <= written {
+                (partition.state).offer_late(event, self.lookups, &mut self.outputs)?;
+                return Ok(false);
+            }
         }
         let timing = match self.outbox {
             _ if is_replayed && progress.rebuild.is_history(time, closed) => Timing::Replayed,
             Some(_) => Timing::Queued,
             None => Timing::Now,
         };
-        partition.state.set_written(progress.written.suppressed());
-        let is_on_time = (partition.state).offer(event, timing, self.lookups, &mut self.outputs)?;
-        Ok(is_on_time && !is_late)
+        (partition.state).offer(event, timing, self.lookups, &mut self.outputs)
     }
 
     /// Writes the rows and windows that are due. It must precede a commit.
