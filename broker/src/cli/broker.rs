@@ -1,6 +1,8 @@
 //! `ottla broker`: looks after the brokers of a running cluster, as any Kafka client could: by Metadata,
 //! ListPartitionReassignments, DescribeConfigs, IncrementalAlterConfigs and UnregisterBroker.
 
+mod replicas;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -14,12 +16,9 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use kafka_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
-use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, TopicName,
-    UnregisterBrokerRequest,
+    ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse, UnregisterBrokerRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_admin::{Result, check};
@@ -27,6 +26,9 @@ use ottla_client::Backoff;
 use ottla_proto::ids::NodeId;
 use ottla_proto::limits::{ADMIN_BACKOFF_MAX_MS, ADMIN_BACKOFF_TOTAL_MS, ADMIN_LOOK_MS};
 
+use self::replicas::{
+    Cluster, Share, can_transfer, names, shares, stuck, with_offline_target, without_majority,
+};
 use super::admin::output::{note, safe};
 use super::admin_client::{AdminClient, ClientOptions};
 
@@ -104,13 +106,6 @@ pub fn run(command: BrokerCommand) -> ExitCode {
     })
 }
 
-/// What a broker has.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Share {
-    partitions: usize,
-    led: usize,
-}
-
 fn list(client: &AdminClient) -> Result<ExitCode> {
     let metadata = metadata(client)?;
     let shares = shares(&metadata);
@@ -131,121 +126,6 @@ fn list(client: &AdminClient) -> Result<ExitCode> {
     // A closed pipe (`| head`) is no error.
     let _ = io::stdout().write_all(text.as_bytes());
     Ok(ExitCode::SUCCESS)
-}
-
-fn shares(metadata: &MetadataResponse) -> BTreeMap<NodeId, Share> {
-    let mut shares: BTreeMap<NodeId, Share> = BTreeMap::new();
-    let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-    for partition in partitions {
-        for replica in &partition.replica_nodes {
-            shares.entry(replica.0).or_default().partitions += 1;
-        }
-        shares.entry(partition.leader_id.0).or_default().led += 1;
-    }
-    shares
-}
-
-/// The cluster at one moment.
-#[derive(Default)]
-struct Cluster {
-    metadata: MetadataResponse,
-    moves: BTreeMap<(TopicName, i32), OngoingPartitionReassignment>,
-    /// Why moves are blocked, one reason per line.
-    blocked: StrBytes,
-}
-
-/// A partition with a replica on one of the brokers that are drained.
-struct Held<'a> {
-    topic: &'a str,
-    state: &'a MetadataResponsePartition,
-    moving: Option<&'a OngoingPartitionReassignment>,
-}
-
-impl Held<'_> {
-    fn name(&self) -> String {
-        format!("{}:{}", safe(self.topic), self.state.partition_index)
-    }
-
-    /// Its replicas without those that its move adds, or those that it removes.
-    fn replicas_without(
-        &self,
-        changed: fn(&OngoingPartitionReassignment) -> &[BrokerId],
-    ) -> Vec<BrokerId> {
-        let mut replicas = self.state.replica_nodes.clone();
-        replicas.retain(|id| !self.moving.is_some_and(|m| changed(m).contains(id)));
-        replicas
-    }
-}
-
-impl Cluster {
-    fn held_by(&self, brokers: &[NodeId]) -> Vec<Held<'_>> {
-        let mut held = Vec::new();
-        for topic in &self.metadata.topics {
-            for state in &topic.partitions {
-                if state.replica_nodes.iter().any(|id| brokers.contains(&id.0)) {
-                    let name = topic.name.clone().unwrap_or_default();
-                    held.push(Held {
-                        topic: topic.name.as_ref().map_or("", |name| name.as_str()),
-                        state,
-                        moving: self.moves.get(&(name, state.partition_index)),
-                    });
-                }
-            }
-        }
-        held
-    }
-
-    fn is_running(&self, id: NodeId) -> bool {
-        self.metadata.brokers.iter().any(|b| b.node_id.0 == id)
-    }
-}
-
-/// Partitions of these brokers for whose replicas there are too few takers: how many, and the replica count and name of
-/// the one with the most replicas.
-fn stuck(
-    cluster: &Cluster,
-    brokers: &[NodeId],
-    takers: &BTreeSet<BrokerId>,
-) -> Option<(usize, usize, String)> {
-    let mut stuck = Vec::new();
-    for held in cluster.held_by(brokers) {
-        let replicas = held.replicas_without(|m| &m.removing_replicas);
-        let homeless = replicas.iter().filter(|id| brokers.contains(&id.0)).count();
-        let free = takers.iter().filter(|id| !replicas.contains(id)).count();
-        if homeless > free {
-            stuck.push((replicas.len(), held));
-        }
-    }
-    let (replicas, held) = stuck.iter().max_by_key(|(replicas, _)| *replicas)?;
-    Some((stuck.len(), *replicas, held.name()))
-}
-
-/// Whether these brokers lead a partition that one of the takers can lead.
-fn can_transfer(cluster: &Cluster, brokers: &[NodeId], takers: &BTreeSet<BrokerId>) -> bool {
-    cluster.held_by(brokers).iter().any(|Held { state, .. }| {
-        brokers.contains(&state.leader_id.0) && state.isr_nodes.iter().any(|id| takers.contains(id))
-    })
-}
-
-/// Describes the partitions of these brokers that cannot change their replicas because too few of them are running.
-fn without_majority(cluster: &Cluster, brokers: &[NodeId]) -> Option<String> {
-    let (mut partitions, mut offline) = (Vec::new(), BTreeSet::new());
-    for held in cluster.held_by(brokers) {
-        let voters = held.replicas_without(|m| &m.adding_replicas);
-        let ids = voters.iter().map(|id| id.0);
-        let stopped: Vec<_> = ids.filter(|id| !cluster.is_running(*id)).collect();
-        if stopped.len() * 2 >= voters.len() {
-            partitions.push(held);
-            offline.extend(stopped);
-        }
-    }
-    let example = partitions.first()?.name();
-    Some(format!(
-        "{} partitions cannot move without {}: a majority of their replicas must run ({example} is one of them). \
-         Start the brokers, or see docs/operate/recover.md",
-        partitions.len(),
-        names(&Vec::from_iter(offline))
-    ))
 }
 
 /// Brokers other than these, but for those that say that they are drained or cordoned.
@@ -294,8 +174,9 @@ fn drain(
         let takers = takers(client, &cluster.metadata, brokers);
         if let Some((count, replicas, example)) = stuck(&cluster, brokers, &takers) {
             eprintln!(
-                "ottla: {count} partitions have {replicas} replicas ({example} is one of them), and without {} there \
-                 are not as many brokers that take some. Nothing was changed",
+                "ottla: {} cannot move: without {}, too few brokers accept replicas ({example} needs {replicas}). \
+                 Nothing was changed",
+                replicas::partitions(count),
                 names(brokers)
             );
             return Ok(ExitCode::FAILURE);
@@ -319,7 +200,8 @@ fn drain(
         for broker in brokers {
             let Share { partitions, led } = share(broker);
             if told.insert(*broker, share(broker)) != Some(share(broker)) {
-                eprintln!("broker {broker} has {partitions} partitions, and leads {led}");
+                let held = replicas::partitions(partitions);
+                eprintln!("broker {broker} has {held}, and leads {led}");
             }
         }
         if brokers.iter().all(|id| share(id) == Share::default()) {
@@ -330,8 +212,9 @@ fn drain(
             println!("{} {be} empty: {they} may stop", names(brokers));
             return Ok(ExitCode::SUCCESS);
         }
-        let offline = without_majority(&cluster, brokers);
-        for line in cluster.blocked.lines().chain(offline.as_deref()) {
+        let offline = [without_majority, with_offline_target].map(|why| why(&cluster, brokers));
+        let offline = offline.iter().flatten().map(String::as_str);
+        for line in cluster.blocked.lines().chain(offline) {
             // The sizes after the colon change all the time.
             if told_blocked.insert(line.split(':').next().map(str::to_owned)) {
                 note(line);
@@ -342,21 +225,13 @@ fn drain(
             && let Some((count, replicas, example)) = stuck(&cluster, brokers, &takers)
         {
             eprintln!(
-                "ottla: {count} partitions stay: they have {replicas} replicas ({example} is one of them), and there \
-                 are not as many other brokers that take some (those that are drained or cordoned do not). Start \
-                 another one, or undrain one: what is marked stays so, and is emptied then"
+                "ottla: {} cannot move: too few other brokers accept replicas ({example} needs {replicas}). Start, \
+                 undrain or uncordon a broker; the drain then continues",
+                replicas::partitions(count)
             );
             return Ok(ExitCode::FAILURE);
         }
         std::thread::sleep(Duration::from_millis(ADMIN_LOOK_MS));
-    }
-}
-
-fn names(brokers: &[NodeId]) -> String {
-    let ids: Vec<String> = brokers.iter().map(NodeId::to_string).collect();
-    match ids.len() {
-        1 => format!("broker {}", ids[0]),
-        _ => format!("brokers {}", ids.join(", ")),
     }
 }
 
@@ -401,8 +276,9 @@ fn forget(client: &AdminClient, brokers: &[NodeId]) -> Result<ExitCode> {
     let shares = shares(&metadata);
     for broker in brokers {
         if let Some(Share { partitions, .. }) = shares.get(broker) {
+            let held = replicas::partitions(*partitions);
             eprintln!(
-                "ottla: broker {broker} has {partitions} partitions: run `ottla broker drain {broker}` first. It can stay \
+                "ottla: broker {broker} has {held}: run `ottla broker drain {broker}` first. It can stay \
                  stopped if they have a majority without it"
             );
             return Ok(ExitCode::FAILURE);
@@ -487,90 +363,4 @@ fn set_drain(client: &AdminClient, broker: NodeId, value: Option<&'static str>) 
     let mut altered = answer.responses.into_iter();
     let action = format!("change {DRAIN} of broker {broker}");
     altered.try_for_each(|altered| check(&action, altered.error_code, altered.error_message))
-}
-
-#[cfg(test)]
-mod tests {
-    use kafka_protocol::messages::metadata_response::{
-        MetadataResponseBroker, MetadataResponseTopic,
-    };
-
-    use super::*;
-
-    fn cluster(brokers: i32, partitions: &[&[i32]]) -> Cluster {
-        let broker = |id| MetadataResponseBroker::default().with_node_id(BrokerId(id));
-        let partitions = (0..).zip(partitions).map(|(index, replicas)| {
-            MetadataResponsePartition::default()
-                .with_partition_index(index)
-                .with_leader_id(BrokerId(replicas[0]))
-                .with_replica_nodes(replicas.iter().map(|id| BrokerId(*id)).collect())
-                .with_isr_nodes(replicas.iter().map(|id| BrokerId(*id)).collect())
-        });
-        let topic = MetadataResponseTopic::default().with_partitions(partitions.collect());
-        let metadata = MetadataResponse::default()
-            .with_brokers((1..=brokers).map(broker).collect())
-            .with_topics(vec![topic]);
-        Cluster {
-            metadata,
-            ..Cluster::default()
-        }
-    }
-
-    #[test]
-    fn what_a_broker_has() {
-        let cluster = cluster(3, &[&[1, 2, 3], &[1], &[2]]);
-        let shares = shares(&cluster.metadata);
-        let share = |partitions, led| Share { partitions, led };
-        assert_eq!(shares[&1], share(2, 2));
-        assert_eq!(shares[&2], share(2, 1));
-        assert_eq!(shares[&3], share(1, 0));
-    }
-
-    #[test]
-    fn replicas_need_brokers_that_take_them() {
-        let stuck = |cluster: &Cluster, brokers: &[i32], takers: &[i32]| {
-            stuck(
-                cluster,
-                brokers,
-                &takers.iter().copied().map(BrokerId).collect(),
-            )
-            .map(|(count, replicas, _)| (count, replicas))
-        };
-        let two = cluster(4, &[&[1, 2, 3], &[1]]);
-        assert_eq!(stuck(&two, &[1], &[2, 3]), Some((1, 3)));
-        assert_eq!(stuck(&two, &[1], &[2, 3, 4]), None);
-        assert_eq!(stuck(&two, &[1], &[]), Some((2, 3)), "others are drained");
-        // What a cordoned broker has may stay there.
-        assert_eq!(stuck(&two, &[1], &[4]), None);
-        assert_eq!(stuck(&cluster(3, &[&[2], &[3]]), &[1], &[]), None);
-        // Those that leave together take nothing from each other.
-        assert_eq!(stuck(&two, &[1, 4], &[2, 3]), Some((1, 3)));
-        assert_eq!(stuck(&two, &[1, 4], &[2, 3, 5]), None);
-        // It moves from 2 to 4, and has four only meanwhile.
-        let mut moving = cluster(4, &[&[1, 4, 3, 2]]);
-        assert_eq!(stuck(&moving, &[1], &[2, 3, 4]), Some((1, 4)));
-        let place = (TopicName::default(), 0);
-        let reassignment =
-            OngoingPartitionReassignment::default().with_removing_replicas(vec![BrokerId(2)]);
-        moving.moves.insert(place, reassignment);
-        assert_eq!(stuck(&moving, &[1], &[2, 3, 4]), None);
-    }
-
-    #[test]
-    fn a_drain_waits_only_for_leaderships_that_can_move() {
-        let takers = BTreeSet::from([BrokerId(3)]);
-        assert!(can_transfer(&cluster(3, &[&[1, 2, 3]]), &[1, 2], &takers));
-        let alone = cluster(3, &[&[1], &[1, 2], &[3, 1]]);
-        assert!(!can_transfer(&alone, &[1, 2], &takers));
-    }
-
-    #[test]
-    fn partitions_without_a_majority_are_named() {
-        // Brokers 4 to 6 are offline.
-        let cluster = cluster(3, &[&[1, 2, 4], &[1, 5, 6], &[4]]);
-        assert_eq!(without_majority(&cluster, &[2]), None);
-        let message = without_majority(&cluster, &[1, 4]).unwrap();
-        let expected = "2 partitions cannot move without brokers 4, 5, 6:";
-        assert!(message.starts_with(expected), "{message}");
-    }
 }

@@ -66,7 +66,7 @@ def test_a_broker_comes_and_another_is_drained(started, name):
         assert refused.returncode == 1 and "Nothing was changed" in refused.stderr, refused
         wait_for_leaders(admin, name, [1, 2, 3])
         first = ottla(cluster, "drain", "1")
-        assert first.returncode == 1 and "not as many other brokers" in first.stderr, first
+        assert first.returncode == 1 and "too few other brokers" in first.stderr, first
         # A group that is handed over has no leader for a few ms.
         wait_for_leaders(admin, name, [2, 3])
         load.wait_for_progress()
@@ -76,7 +76,7 @@ def test_a_broker_comes_and_another_is_drained(started, name):
         assert drained.returncode == 0 and "may stop" in drained.stdout, drained
         # A drained broker takes nothing: there is none for what another one has.
         second = ottla(cluster, "drain", "2")
-        assert second.returncode == 1 and "not as many other brokers" in second.stderr, second
+        assert second.returncode == 1 and "too few other brokers" in second.stderr, second
         assert ottla(cluster, "undrain", "2").returncode == 0
         load.wait_for_progress()
         assert ottla(cluster, "undrain", "1").returncode == 0
