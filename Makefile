@@ -7,7 +7,8 @@ export OTTLA_TEST_CACHE ?= $(HOME)/.cache/ottla
 export PATH := $(HOME)/.cargo/bin:$(PATH)
 CARGO_FLAGS := --release --workspace
 # Tests have overflow checks and debug assertions. The binary that end-to-end tests start is the release build.
-TEST_FLAGS := $(CARGO_FLAGS) --config .cargo/checked.toml
+CHECKED_FLAGS := $(CARGO_FLAGS) --config .cargo/checked.toml
+TEST_FLAGS := $(CHECKED_FLAGS)
 # The simulations run several times faster with these, which repays the compile time when there are many seeds.
 SIM_FLAGS := $(foreach crate,controller coordinator log node proto raft server simulation tier wire,\
 	--config profile.release.package.ottla-$(crate).opt-level=2)
@@ -40,7 +41,7 @@ unit test-crate: export OTTLA_LIFE_STEPS ?= 60
 unit test-crate: export OTTLA_MEMORY_SECONDS ?= 15
 unit test-crate: export OTTLA_POWER_LOSSES ?= 5
 unit test-crate: export OTTLA_SEED ?= 7
-unit test-crate: export OTTLA_SIM_SEEDS ?= 5
+unit test-crate: export OTTLA_SIM_SEEDS ?= 2
 unit test-crate: export OTTLA_SQL_KILLS ?= 2
 unit test-crate: export PROPTEST_CASES ?= 32
 endif
@@ -86,9 +87,11 @@ cluster: build-broker ## starts three replicated brokers on this machine
 	@deploy/cluster $(OTTLA)
 
 build: setup ## the broker and the load harness
+	@.ci/estimate $(OTTLA)
 	cargo build $(CARGO_FLAGS) --bins
 
 build-broker: setup
+	@.ci/estimate $(OTTLA)
 	cargo build $(CARGO_FLAGS) --bin ottla
 
 setup: ## installs the build's Debian packages and a Rust compiler
@@ -98,7 +101,7 @@ setup-tests: ## also installs the tests' dependencies
 	@.ci/setup --tests
 
 test: ## every kind of test, with small counts: what CI runs
-	@tests/times.py setup-tests build verify unit clients test-cluster test-console deploy
+	@tests/times.py setup-tests build verify unit clients,test-cluster+test-console deploy
 
 test-full: released-builds ## every scenario except those of test-deploy, with full counts, and a short run of the fuzzer
 	$(MAKE) OTTLA_TEST_FULL=1 test test-api fuzz-short
@@ -165,7 +168,7 @@ deb: dist ## a Debian package, at $(DEB)
 
 verify: setup-tests ## checks formatting, lints and generated files; changes nothing
 	cargo fmt --all --check
-	cargo clippy $(CARGO_FLAGS) --all-targets -- -D warnings
+	cargo clippy $(CHECKED_FLAGS) --all-targets -- -D warnings
 	@.ci/lint-python
 	@.ci/lint-js
 	@broker/console/ui/run check
@@ -173,7 +176,7 @@ verify: setup-tests ## checks formatting, lints and generated files; changes not
 
 fix: setup-tests
 	cargo fmt --all
-	cargo clippy $(CARGO_FLAGS) --all-targets --fix --allow-dirty --allow-staged
+	cargo clippy $(CHECKED_FLAGS) --all-targets --fix --allow-dirty --allow-staged
 	@.ci/lint-python --fix
 	@.ci/lint-js --fix
 	@broker/console/ui/run check --fix

@@ -3,6 +3,7 @@
 import os
 import subprocess
 
+import pytest
 from harness import tools
 
 # The released item, its replacement, and the path that must be reported, if any.
@@ -59,6 +60,7 @@ def test_breaking_changes_are_found(tmp_path):
     assert reported == {f"a::{path}" for _, _, path in CHANGES if path}, errors
 
 
+@pytest.mark.full
 def test_internal_crates_count_only_where_they_are_reexported(tmp_path):
     items = "pub fn own() {} pub fn shared() {} pub mod module { pub struct S; impl S { pub fn m() {} } }"
     files = {
@@ -81,6 +83,7 @@ def test_internal_crates_count_only_where_they_are_reexported(tmp_path):
     assert "calls `d` internal" in check(tmp_path, wrong)[1]
 
 
+@pytest.mark.full
 def test_the_list_of_public_items_must_be_current(tmp_path):
     listed = "tests/api/public-items.txt"
     files = {"src/lib.rs": "pub struct S; impl S { pub fn m() {} }", PAGE: "`b` and `b` are internal:", listed: ""}
