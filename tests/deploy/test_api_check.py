@@ -4,6 +4,7 @@ import os
 import subprocess
 
 import pytest
+
 from harness import tools
 
 # The released item, its replacement, and the path that must be reported, if any.

@@ -107,7 +107,7 @@ class Check:
         self.counts: collections.Counter[str] = collections.Counter()
         self.outputs = [parse(value) | {"written": at} for _, _, at, _, value in topics[f"{rule.name}_out"]]
         self.unmatched = late_times(topics, rule)
-        self.inputs = []
+        self.inputs: list[Json] = []
         for partition, offset, at, key, value in topics[rule.input]:
             late_at = self.unmatched[key, value].pop() if self.unmatched[key, value] else None
             row = parse(value) | {"_partition": partition, "_offset": offset, "at": at}

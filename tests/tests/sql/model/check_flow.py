@@ -98,14 +98,15 @@ class FlowCheck:
         found: dict[Identity, list[Json]] = collections.defaultdict(list)
         for row in self.outputs:
             found[identity(row)].append(row)
+        missing: list[Json | None] = [None]
         for key in sorted(found.keys() | expected[0].keys()):
             self.counts.update(["rows", f"rows of {self.kind}"])
             yield from self.repeats(found[key])
-            for written in found[key] or [None]:
+            for written in found[key] or missing:
                 problem = self.compare(written, [rows.get(key) for rows in expected])
                 if problem is None or self.is_explained(key, written):
                     continue
-                if reason := self.exemption(*key[2:], written):
+                if reason := self.exemption(key[2], key[3], written):
                     self.counts.update([f"exempt: {reason}", f"exempt rows of {self.kind}"])
                 else:
                     yield problem
