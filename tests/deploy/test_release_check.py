@@ -59,7 +59,7 @@ def test_changes_and_unknown_parts_are_refused(check):
 
 def test_the_parts_cover_the_targets_of_a_release(check):
     makefile = (tools.ROOT / "Makefile").read_text()
-    phases = re.search(r"times\.py (.+)", makefile)[1].split()
+    phases = re.split("[ ,+]", re.search(r"times\.py (.+)", makefile)[1])
     full = re.search(r"OTTLA_TEST_FULL=1 test (.+)", makefile)[1].split()
     ran = {word for call in check().calls for word in call.split()}
     assert {*phases, *full, "test-deploy", "test-install"} - ran == {"setup-tests", "build"}
