@@ -1,5 +1,6 @@
 //! What the sinks share.
 
+pub mod blame;
 pub mod change;
 pub mod context;
 mod descriptor;
