@@ -13,8 +13,10 @@ const SINKS: &[&dyn Descriptor] = &[
     &ottla_connect_sinks::WebhookConnector,
     &ottla_connect_sinks::SnsConnector,
     &ottla_connect_sinks::LambdaConnector,
+    &ottla_connect_sinks::ConfluentLambdaConnector,
     &ottla_connect_sinks::DatabaseConnector::Jdbc,
     &ottla_connect_sinks::DatabaseConnector::Redshift,
+    &ottla_connect_sinks::DatabaseConnector::Debezium,
 ];
 
 #[derive(Clone, Copy)]

@@ -1,4 +1,4 @@
-//! Connector files with the keys and URLs that public files for Confluent's and Aiven's sinks have.
+//! Connector files with the keys and URLs that public files for Confluent's, Aiven's and Debezium's sinks have.
 
 use crate::connect::files::validate;
 
@@ -6,6 +6,8 @@ const JDBC: &str = "connector.class=io.confluent.connect.jdbc.JdbcSinkConnector"
 const REDSHIFT: &str = "connector.class=io.confluent.connect.aws.redshift.RedshiftSinkConnector \
     aws.redshift.domain=c.x.us-west-2.redshift.amazonaws.com aws.redshift.port=5439 aws.redshift.database=dev \
     aws.redshift.user=u aws.redshift.password=p";
+const DEBEZIUM: &str = "connector.class=io.debezium.connector.jdbc.JdbcSinkConnector \
+    connection.url=jdbc:postgresql://postgres:5432/d connection.username=u connection.password=p insert.mode=upsert";
 const AIVEN: &str = "connector.class=io.aiven.connect.jdbc.JdbcSinkConnector";
 
 #[test]
@@ -50,6 +52,18 @@ fn files_for_other_vendors_sinks_are_valid() {
         (
             AIVEN,
             "connection.url=jdbc:postgresql://h:1/d?user=u&password=p&ssl=require insert.mode=multi sql.quote.identifiers=false",
+        ),
+        (
+            DEBEZIUM,
+            "delete.enabled=true primary.key.mode=record_key schema.evolution=basic database.time_zone=UTC hibernate.dialect=org.hibernate.dialect.PostgreSQLDialect",
+        ),
+        (
+            DEBEZIUM,
+            "primary.key.mode=record_value primary.key.fields=id table.name.format=pipeline.${topic} quote.identifiers=true truncate.enabled=false",
+        ),
+        (
+            DEBEZIUM,
+            "primary.key.mode=record_key collection.name.format=hub.${source.table} batch.size=1 connection.pool.min_size=1 connection.pool.max_size=1 use.reduction.buffer=true",
         ),
     ] {
         let lines = format!("name=sink topics=orders {class} {keys}").replace(' ', "\n");

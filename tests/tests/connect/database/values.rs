@@ -73,6 +73,20 @@ const CELLS: &[(&str, &str, &str)] = &[
     ("bytea", r#""\\x""#, "\\x5c78"),
     ("jsonb", r#""{\"a\":1}""#, r#"{"a": 1}"#),
     ("jsonb", r#"["\u0000"]"#, BAD),
+    ("jsonb", r#""123""#, r#""123""#),
+    ("jsonb", r#""null""#, r#""null""#),
+    ("jsonb", r#""{cut""#, BAD),
+    (
+        "hstore",
+        r#"{"a\"=>":"\\,","b":null}"#,
+        r#""b"=>NULL, "a\"=>"=>"\\,""#,
+    ),
+    (
+        "hstore[]",
+        r#"["{\"a\":\"NULL\"}"]"#,
+        r#"{"\"a\"=>\"NULL\""}"#,
+    ),
+    ("point", r#"{"x":0.1,"y":-2e30}"#, "(0.1,-2e+30)"),
     (
         "uuid",
         r#""A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11""#,
@@ -103,8 +117,10 @@ const CELLS: &[(&str, &str, &str)] = &[
     ("timestamp", r#""2026-03-01T12:00:00.1234567""#, BAD),
     ("timestamp", r#""2026-03-01T12:00:00.0000000001""#, BAD),
     ("timestamp", r#""now""#, BAD),
-    ("timestamp(0)", "1500", BAD),
-    ("timestamptz", "-1", "1969-12-31 23:59:59.999+00"),
+    ("timestamp(0)", "1772366401500", BAD),
+    ("timestamptz", "-315619200001", "1959-12-31 23:59:59.999+00"),
+    ("timestamptz", "1772366400", BAD),
+    ("timestamptz", r#""20260301""#, "2026-03-01 00:00:00+00"),
     ("timestamptz", "1772366400000000", BAD),
     (
         "timestamptz",
@@ -208,12 +224,12 @@ async fn a_created_table_has_the_logical_types_of_the_schema() {
             schema["field"] = json!(format!("c{index}"));
             (schema, value.clone())
         });
-        let too_long = [(optional(&"n".repeat(64), "int32"), Value::Null)];
+        let too_long = [64, 65].map(|length| (optional(&"n".repeat(length), "int32"), Value::Null));
         fill(&broker, "types", &[("good", with_schema(&Vec::from_iter(fields))), ("long", with_schema(&too_long))]).await;
         let keys = format!("{WITH_SCHEMAS}auto.create=true\nauto.evolve=true\n");
         let mut worker = started(&broker, &[connector("types", &postgres.jdbc_url(), &keys)]);
-        let trace = outcome(&worker, "types", 2).await.expect_err("a long name");
-        assert!(trace.contains("63 bytes"), "{trace}");
+        let trace = outcome(&worker, "types", 2).await.expect_err("two long names");
+        assert!(trace.contains("two fields would have the column"), "{trace}");
         let queries = (0..cells.len()).map(|index| format!("SELECT pg_typeof(c{index}), c{index} FROM types;"));
         let expected = Vec::from_iter(cells.iter().map(|(.., kind, text)| format!("{kind}|{text}")));
         assert_eq!(Vec::from_iter(postgres.sql(&String::from_iter(queries)).lines()), expected);

@@ -31,6 +31,16 @@ pub fn inherit(worker: &Props, connector: &Props) -> Props {
     props
 }
 
+/// Makes a value converter of any class keep the null of a field that has a default.
+pub fn keep_nulls(props: &mut Props) {
+    for (key, value) in [
+        ("replace.null.with.default", "false"),
+        ("ignore.default.for.nullables", "true"),
+    ] {
+        props.insert(format!("value.converter.{key}"), value.to_owned());
+    }
+}
+
 /// A converter of keys or values. Sends no request.
 pub fn build(
     key: &str,

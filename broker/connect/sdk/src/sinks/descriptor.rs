@@ -39,6 +39,11 @@ pub trait Descriptor: Sync {
         Ok(props.clone())
     }
 
+    /// Whether its keys forbid the value converter to replace a null with the default of its field.
+    fn keeps_nulls(&self, _: &Props) -> bool {
+        false
+    }
+
     /// The prefix of keys that it accepts and ignores, and the reason.
     fn ignored_prefix(&self) -> Option<(&'static str, &'static str)> {
         None

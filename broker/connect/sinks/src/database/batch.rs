@@ -1,12 +1,14 @@
 //! The rows of one transaction, in the order of their records and in the text format of PostgreSQL's COPY.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_connect::data::RawRecord;
 
 use super::config::Action;
+use super::fault::Fault;
 use super::offsets::Advance;
 use super::sql::{joined, quoted};
 use super::table::{Column, Table};
@@ -53,6 +55,11 @@ impl Target {
         )
     }
 
+    /// What its streak of rejections is counted under. A table that accepts deletes may still reject every row.
+    pub fn destination(&self) -> String {
+        format!("{:?} {}", self.action, self.table.name)
+    }
+
     pub fn names(&self) -> String {
         self.list(0..self.columns.len(), ", ", |_, name| name)
     }
@@ -66,13 +73,48 @@ pub struct Line {
     pub record: Arc<RawRecord>,
     /// The id of its [`Partition`](super::partition::Partition).
     pub partition: u64,
+    /// Why the record does not fit its table. The line then has no values.
+    pub refusal: Option<Box<Fault>>,
+    pub retries: u32,
+    /// Whether its partition has had to wait for it.
+    pub has_blocked: bool,
+}
+
+impl Line {
+    pub fn new(
+        target: Arc<Target>,
+        text: Range<usize>,
+        record: Arc<RawRecord>,
+        partition: u64,
+    ) -> Line {
+        Line {
+            target,
+            text,
+            record,
+            partition,
+            refusal: None,
+            retries: 0,
+            has_blocked: false,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Attempt {
+    #[default]
+    First,
+    /// Of lines that were held.
+    Retry,
+    /// Of what remains after rejections.
+    Rest,
 }
 
 #[derive(Default)]
 pub struct Batch {
     pub text: String,
     pub lines: Vec<Line>,
-    pub record_bytes: usize,
+    record_bytes: usize,
+    pub attempt: Attempt,
     pub advances: Vec<Advance>,
 }
 
@@ -81,8 +123,60 @@ impl Batch {
         self.text.len() + self.record_bytes
     }
 
+    /// The line's text must be in this batch.
+    pub fn push(&mut self, line: Line) {
+        self.record_bytes += line.record.size_bytes() + RECORD_BYTES;
+        self.lines.push(line);
+    }
+
+    fn copy(&mut self, mut line: Line, text: &str) {
+        let start = self.text.len();
+        self.text.push_str(&text[line.text]);
+        line.text = start..self.text.len();
+        self.push(line);
+    }
+
+    /// Moves the lines that are selected, by index or content, to a new batch.
+    pub fn extract(&mut self, is_selected: impl Fn(usize, &Line) -> bool) -> Batch {
+        let mut selected = Batch::default();
+        if self
+            .lines
+            .iter()
+            .enumerate()
+            .any(|(index, line)| is_selected(index, line))
+        {
+            let text = std::mem::take(&mut self.text);
+            self.record_bytes = 0;
+            for (index, line) in std::mem::take(&mut self.lines).into_iter().enumerate() {
+                match is_selected(index, &line) {
+                    true => selected.copy(line, &text),
+                    false => self.copy(line, &text),
+                }
+            }
+        }
+        selected
+    }
+
+    pub fn prepend(&mut self, earlier: Batch) {
+        let count = earlier.lines.len();
+        for line in earlier.lines {
+            self.copy(line, &earlier.text);
+        }
+        self.lines.rotate_right(count);
+    }
+
+    /// Each once.
+    pub fn targets(&self) -> Vec<&Target> {
+        let mut seen = HashSet::new();
+        let runs = self
+            .lines
+            .chunk_by(|a, b| Arc::ptr_eq(&a.target, &b.target));
+        let new = runs.filter(|run| seen.insert(Arc::as_ptr(&run[0].target)));
+        new.map(|run| &*run[0].target).collect()
+    }
+
     pub fn retain_partitions(&mut self, is_open: impl Fn(u64) -> bool) {
-        self.lines.retain(|line| is_open(line.partition));
+        self.extract(|_, line| !is_open(line.partition));
         self.advances.retain(|advance| is_open(advance.partition));
     }
 

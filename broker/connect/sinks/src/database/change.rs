@@ -4,6 +4,7 @@ use ottla_connect::data::{SinkRecord, Typed, Value};
 use ottla_connect_sdk::sinks::change::{Change, ChangeOf, Effect};
 
 use super::config::{Action, Config, KeyMode};
+use super::names::route;
 use super::number::Number;
 use super::row::{Field, Row};
 use super::value;
@@ -22,7 +23,8 @@ fn change(record: &SinkRecord, config: &Config) -> Option<Change> {
     // JSON objects have their fields in any order.
     let mut fields = row.fields[..row.keys].to_vec();
     fields.sort_by_cached_key(|field| config.folded(field.name));
-    let mut key = vec![config.table_name(&record.topic).ok()?.to_string()];
+    let route = route(record, &config.source_fields).ok()?;
+    let mut key = vec![config.table_name(&route).ok()?.to_string()];
     for field in &fields {
         key.push(key_text(field)?);
     }
@@ -36,7 +38,7 @@ fn change(record: &SinkRecord, config: &Config) -> Option<Change> {
 
 /// The same for equal numbers of any type, and for a UUID in either case.
 fn key_text(field: &Field<'_>) -> Option<String> {
-    let typed = field.semantic().read(field.value).ok()?;
+    let typed = field.typed().ok()?;
     let mut text = String::new();
     match &typed {
         Typed::Plain(Value::Bytes(bytes)) => value::push(&mut text, bytes.escape_ascii()),

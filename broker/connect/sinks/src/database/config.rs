@@ -10,19 +10,28 @@ use ottla_connect::errors::tolerates_errors;
 use ottla_connect::time::Zone;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::Retries;
+use ottla_connect_sdk::sinks::blame::Policy;
 use ottla_connect_sdk::sinks::context;
 use tokio_postgres::config::{ChannelBinding, TargetSessionAttrs};
 
 use super::DatabaseConnector;
-use super::keys::{self, PARAMETERS, TUNING};
+use super::debezium::{self, FieldFilter};
+use super::keys::{self, PARAMETERS, REPLACE_NULL, TUNING};
+use super::names::{LongNames, SEPARATOR, source_fields};
 use super::sql::{Dialect, TableName};
 use super::staging::Staging;
+use super::time::EpochUnit;
 use super::tls::Tls;
 use super::url::{Host, JdbcUrl};
 
 const KAFKA_KEY_COLUMNS: [&str; 3] = ["__connect_topic", "__connect_partition", "__connect_offset"];
+/// The default of `string.output.value.column.name` in earlier releases.
+const FORMER_STRING_COLUMN: &str = "recordValue";
 const KEEPALIVE: Duration = Duration::from_secs(30);
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(120);
+/// For a row that may succeed later, if `max.retries` is unlimited. They take about 30 s.
+const ROW_RETRIES: u32 = 7;
+const ROW_RETRIES_MAX: u32 = 20;
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +48,14 @@ pub enum KeyMode {
     Kafka,
     RecordKey,
     RecordValue,
+}
+
+/// `ottla.json.strings`
+#[derive(Clone, Copy)]
+pub enum JsonStrings {
+    Auto,
+    Parse,
+    Keep,
 }
 
 /// How the database is reached.
@@ -66,6 +83,11 @@ pub struct Config {
     pub whitelist: Vec<String>,
     pub replaces_null: bool,
     pub string_column: String,
+    pub former_string_column: Option<&'static str>,
+    /// Set for Debezium's class, which unwraps change events.
+    pub debezium: Option<FieldFilter>,
+    /// The fields of an event's source that the table format names.
+    pub source_fields: Vec<String>,
     table_format: String,
     table_by_topic: HashMap<String, String>,
     normalizes_tables: bool,
@@ -79,8 +101,15 @@ pub struct Config {
     folds_case: bool,
     pub zone: Zone,
     pub timestamp_fields: Vec<String>,
-    pub timestamp_unit: Unit,
+    /// For `timestamp_fields`, and for the others.
+    pub listed_unit: EpochUnit,
+    pub epoch_unit: EpochUnit,
+    pub rounds: bool,
+    pub json_strings: JsonStrings,
+    pub has_large_strings: bool,
     pub batch_rows: usize,
+    pub is_batch_size_set: bool,
+    pub policy: Policy,
     pub linger_ms: i64,
     pub retries: Retries,
     pub connect_retries: Retries,
@@ -145,7 +174,9 @@ fn endpoint(
             .map_err(|refused| refused.to_string())?;
     }
     let (user_key, password_key) = match class {
-        DatabaseConnector::Jdbc => ("connection.user", "connection.password"),
+        DatabaseConnector::Jdbc | DatabaseConnector::Debezium => {
+            ("connection.user", "connection.password")
+        }
         DatabaseConnector::Redshift => ("aws.redshift.user", "aws.redshift.password"),
     };
     let given = |key| settings.text(key).filter(|text| !text.is_empty());
@@ -255,17 +286,61 @@ fn routes_by_content((key, value): (&String, &String)) -> bool {
     key.starts_with("transforms.") && (key.ends_with(".type") && is_router || is_field)
 }
 
+pub fn replaces_null(class: DatabaseConnector, props: &Props) -> bool {
+    let of_converter = || {
+        props
+            .get("value.converter.replace.null.with.default")
+            .filter(|_| props.contains_key("value.converter"))
+    };
+    match props.get(REPLACE_NULL).or_else(of_converter) {
+        Some(given) => !given.trim().eq_ignore_ascii_case("false"),
+        None => class != DatabaseConnector::Debezium,
+    }
+}
+
+/// The column for a string value, and the one to use in a table without it.
+fn string_column(settings: &Settings, props: &Props) -> (String, Option<&'static str>) {
+    const KEY: &str = "string.output.value.column.name";
+    let name = settings.required_text(KEY).to_owned();
+    let lists = ["pk.fields", "fields.whitelist", "timestamp.fields.list"];
+    let mut listed = lists.into_iter().flat_map(|key| settings.list(key));
+    if props.contains_key(KEY) {
+        (name, None)
+    } else if listed.any(|field| field == FORMER_STRING_COLUMN) {
+        (FORMER_STRING_COLUMN.to_owned(), None)
+    } else {
+        (name, Some(FORMER_STRING_COLUMN))
+    }
+}
+
 impl Config {
     pub fn of(
         class: DatabaseConnector,
         props: &Props,
         guard: &Guard,
     ) -> Result<Config, ConnectError> {
-        let tables = keys::tables(class);
+        if class != DatabaseConnector::Debezium {
+            return Config::parse(class, props, None, guard);
+        }
+        let (props, filter) = debezium::translate(props)?;
+        let config = Config::parse(class, &props, Some(filter), guard);
+        config.map_err(|error| ConnectError::config(debezium::reworded(error.message)))
+    }
+
+    fn parse(
+        class: DatabaseConnector,
+        props: &Props,
+        debezium: Option<FieldFilter>,
+        guard: &Guard,
+    ) -> Result<Config, ConnectError> {
+        let tables = keys::tables(match class {
+            DatabaseConnector::Debezium => DatabaseConnector::Jdbc,
+            other => other,
+        });
         let address = address(class, &context::settings(&tables, props)?, props);
         let (url, merged) = address.map_err(ConnectError::config)?;
         let settings = context::settings(&tables, &merged)?;
-        Config::read(class, url, &settings, props, guard).map_err(ConnectError::config)
+        Config::read(class, url, &settings, props, debezium, guard).map_err(ConnectError::config)
     }
 
     fn read(
@@ -273,6 +348,7 @@ impl Config {
         url: JdbcUrl,
         settings: &Settings,
         props: &Props,
+        debezium: Option<FieldFilter>,
         guard: &Guard,
     ) -> Result<Config, String> {
         let dialect = url.dialect;
@@ -306,6 +382,15 @@ impl Config {
             names(settings, "table.types"),
             names(settings, "topics.to.tables.mapping"),
         );
+        let in_format = |why: String| format!("table.name.format: {why}");
+        let format = settings.required_text("table.name.format");
+        let (table_format, source_fields) = match debezium {
+            Some(_) => source_fields(format).map_err(in_format)?,
+            None => (format.to_owned(), Vec::new()),
+        };
+        let (string_column, former_string_column) = string_column(settings, props);
+        let given = |key: &str| settings.text(key).filter(|_| props.contains_key(key));
+        let unit = given("ottla.timestamp.unit");
         let config = Config {
             connector: props.get("name").cloned().unwrap_or_default(),
             dialect,
@@ -316,11 +401,12 @@ impl Config {
             key_mode,
             key_fields,
             whitelist: names(settings, "fields.whitelist"),
-            replaces_null: settings.boolean("replace.null.with.default"),
-            string_column: settings
-                .required_text("string.output.value.column.name")
-                .to_owned(),
-            table_format: settings.required_text("table.name.format").to_owned(),
+            replaces_null: replaces_null(class, props),
+            string_column,
+            former_string_column,
+            debezium,
+            source_fields,
+            table_format,
             table_by_topic: pairs
                 .iter()
                 .map(|pair| topic_and_table(pair))
@@ -340,11 +426,21 @@ impl Config {
                 || !settings.boolean("sql.quote.identifiers"),
             zone: keys::time_zone(settings.required_text("db.timezone"))?,
             timestamp_fields: names(settings, "timestamp.fields.list"),
-            timestamp_unit: match settings.required_text("timestamp.precision.mode") {
-                "nanoseconds" => Unit::Nanos,
-                _ => Unit::Micros,
+            listed_unit: EpochUnit::of(given("timestamp.precision.mode").or(unit), Unit::Micros),
+            epoch_unit: EpochUnit::of(unit, Unit::Millis),
+            rounds: settings.boolean("ottla.allow.rounding"),
+            has_large_strings: settings.boolean("ottla.redshift.large.strings"),
+            json_strings: match settings.required_text("ottla.json.strings") {
+                "parse" => JsonStrings::Parse,
+                "keep" => JsonStrings::Keep,
+                _ => JsonStrings::Auto,
             },
             batch_rows: settings.long("batch.size").max(1) as usize,
+            is_batch_size_set: props.contains_key("batch.size"),
+            policy: match retries.most < i32::MAX as u32 {
+                true => Policy::of(settings, retries.most.min(ROW_RETRIES_MAX)),
+                false => Policy::of(settings, ROW_RETRIES),
+            },
             linger_ms: match (props.contains_key("ottla.linger.ms"), dialect) {
                 (true, _) => settings.long("ottla.linger.ms"),
                 (false, Dialect::Postgres) => 50,
@@ -359,13 +455,43 @@ impl Config {
             tolerates_errors: tolerates_errors(props),
             hides_row_errors: settings.boolean("trim.sensitive.log"),
         };
-        config
-            .table_name("t")
-            .map_err(|why| format!("table.name.format: {why}"))?;
+        let any_route = format!("t{SEPARATOR}").repeat(1 + config.source_fields.len());
+        config.table_name(&any_route).map_err(in_format)?;
+        config.check_long_topics(props)?;
         Ok(config)
     }
 
+    /// A task notices only the names that collide among its own records.
+    fn check_long_topics(&self, props: &Props) -> Result<(), String> {
+        let is_renamed = props
+            .iter()
+            .any(|(key, class)| key.starts_with("transforms.") && class.contains("Router"));
+        let topics = props
+            .get("topics")
+            .filter(|_| !is_renamed && !self.records_choose_topic);
+        let mut names = LongNames::default();
+        for topic in topics.into_iter().flat_map(|list| list.split(',')) {
+            if let Ok(table) = self.table_name(topic.trim()) {
+                self.claim_table(topic.trim(), &table, &mut names)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A message, with the keys of the connector's class.
+    pub fn worded(&self, message: String) -> String {
+        match self.debezium {
+            Some(_) => debezium::reworded(message),
+            None => message,
+        }
+    }
+
     /// The name as the database stores it.
+    pub fn identifier(&self, name: &str) -> String {
+        let mut ends = (0..=self.dialect.name_bytes_max()).rev();
+        self.folded(ends.find_map(|end| name.get(..end)).unwrap_or_default())
+    }
+
     pub fn folded(&self, name: &str) -> String {
         match self.folds_case {
             true => name.to_ascii_lowercase(),
@@ -373,18 +499,44 @@ impl Config {
         }
     }
 
-    pub fn table_name(&self, topic: &str) -> Result<TableName, String> {
-        let mapped = self.table_by_topic.get(topic);
-        let mut parts = TableName::parts(
-            mapped.unwrap_or(&self.table_format),
-            topic,
-            !self.records_choose_topic,
-        );
+    /// The parts of the table's name, before they are folded and shortened.
+    fn table_parts(&self, route: &str) -> Vec<String> {
+        let mut values = route.split(SEPARATOR);
+        let mut topic = values.next().unwrap_or_default().to_owned();
+        let mapped = self.table_by_topic.get(&topic);
+        if self.debezium.is_some() {
+            topic = topic.replace('.', "_");
+        }
+        let format = mapped.unwrap_or(&self.table_format);
+        let mut parts = TableName::parts(format, &topic, !self.records_choose_topic);
+        for value in values.take(self.source_fields.len()) {
+            if let Some(part) = parts.iter_mut().find(|part| part.contains(SEPARATOR)) {
+                *part = part.replacen(SEPARATOR, value, 1);
+            }
+        }
         if self.normalizes_tables && mapped.is_none() {
             let is_other = |c: char| !c.is_ascii_alphanumeric();
             parts = vec![parts.join(".").replace(is_other, "_")];
         }
-        let parts = parts.iter().map(|part| self.folded(part)).collect();
+        parts
+    }
+
+    /// Refuses a route whose table is that of another only because their names are shortened.
+    pub fn claim_table(
+        &self,
+        route: &str,
+        table: &TableName,
+        names: &mut LongNames,
+    ) -> Result<(), String> {
+        let places = [table.to_string()].into_iter().chain(table.schema.clone());
+        let mut parts = self.table_parts(route).into_iter().rev().zip(places);
+        parts.try_for_each(|(name, place)| names.claim(|| place, &name, self.dialect))
+    }
+
+    /// The table of a topic, or of a [route](super::names::route).
+    pub fn table_name(&self, route: &str) -> Result<TableName, String> {
+        let parts = self.table_parts(route);
+        let parts = parts.iter().map(|part| self.identifier(part)).collect();
         let database = self.endpoint.login.get_dbname().unwrap_or_default();
         let table = TableName::of(parts, database, self.dialect)?;
         // The search path begins with the catalog, whose names all have this prefix.

@@ -15,6 +15,8 @@ const REDSHIFT_SCALE_MAX: i32 = 37;
 
 pub struct NewColumn {
     pub name: String,
+    /// A table with a column of this name needs no new one.
+    pub former_name: Option<&'static str>,
     /// The type, and the default if there is one.
     pub definition: String,
     pub is_required: bool,
@@ -101,7 +103,8 @@ impl NewColumn {
             definition += &format!(" DEFAULT {literal}");
         }
         Some(NewColumn {
-            name: config.folded(field.name),
+            name: config.identifier(field.name),
+            former_name: field.former_name(config),
             definition,
             is_required: is_key || !schema.optional && schema.default.is_none(),
             is_key,
@@ -155,6 +158,7 @@ pub async fn evolve(
         Dialect::Redshift => "",
     };
     for (column, found) in columns.iter().zip(table.find(&names)) {
+        let found = found.or_else(|| table.find_one(column.former_name?));
         if found.is_none() && !column.is_key {
             let (name, definition) = (quoted(&column.name), &column.definition);
             let statement = format!(

@@ -4,7 +4,10 @@ use ottla_connect::config::{Check, Definition, Kind};
 use ottla_connect::time::Zone;
 use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
 
-use super::DatabaseConnector;
+use super::time::EpochUnit;
+use super::{DatabaseConnector, debezium};
+
+pub const REPLACE_NULL: &str = "replace.null.with.default";
 
 const JDBC: &[Definition] = &[
     key(
@@ -128,7 +131,7 @@ pub const TUNING: &[Definition] = driver_tuning!(
     "useUnicode"
 );
 
-const WRITES: &[Definition] = &[
+pub const WRITES: &[Definition] = &[
     key("insert.mode", Kind::String, text("insert"), "How rows are written: insert, upsert or update. multi is the same as insert.")
         .one_of(&["insert", "upsert", "update", "multi"]),
     key("delete.enabled", Kind::Boolean, text("false"), "Whether a record without a value deletes its row. Needs pk.mode=record_key."),
@@ -137,8 +140,8 @@ const WRITES: &[Definition] = &[
         .one_of(&["none", "kafka", "record_key", "record_value"]),
     key("pk.fields", Kind::List, text(""), "Fields of the primary key; all if empty. For pk.mode=kafka, the columns of topic, partition and offset. For a primitive key, its column."),
     key("fields.whitelist", Kind::List, text(""), "Fields of the value to write, besides the primary key; all if empty."),
-    key("replace.null.with.default", Kind::Boolean, text("true"), "Whether null is replaced by the default of the field's schema."),
-    key("string.output.value.column.name", Kind::String, text("recordValue"), "Column for a record value that is a string.")
+    key(REPLACE_NULL, Kind::Boolean, text("true"), "Whether null is replaced by the default of the field's schema. false also applies to the value converter. The connector's value.converter.replace.null.with.default overrides the default."),
+    key("string.output.value.column.name", Kind::String, text("record_value"), "Column for a record value that is a string. If not set, recordValue in a table that has only that.")
         .check(Check::NonEmpty),
     key("table.name.format", Kind::String, text("${topic}"), "Table name, with an optional schema. ${topic} is the topic after transforms.")
         .check(Check::NonEmpty),
@@ -155,13 +158,20 @@ const WRITES: &[Definition] = &[
     key("timestamp.fields.list", Kind::List, text(""), "Fields without a logical type that hold a timestamp, as ISO 8601 text or a number."),
     key("timestamp.precision.mode", Kind::String, text("microseconds"), "Unit of the numbers in timestamp.fields.list: microseconds or nanoseconds.")
         .one_of(&["microseconds", "nanoseconds"]),
-    key("batch.size", Kind::Int, text("3000"), "Number of rows at which a transaction begins without lingering, and the most in a statement other than COPY.")
+    key("ottla.timestamp.unit", Kind::String, NULL, "Unit of numbers without a logical type for timestamp columns: seconds, milliseconds, microseconds or nanoseconds. If not set, milliseconds, and a number that could be seconds is a bad record.")
+        .one_of(EpochUnit::NAMES),
+    key("ottla.allow.rounding", Kind::Boolean, text("false"), "Whether a number or a time that is more precise than its column is rounded. Otherwise it is a bad record."),
+    key("ottla.json.strings", Kind::String, text("auto"), "What a string is in a JSON column: the text of a document (parse), a JSON string (keep), or a document only if it begins with { or [ (auto).")
+        .one_of(&["auto", "parse", "keep"]),
+    key("batch.size", Kind::Int, text("3000"), "Most rows in a transaction, which then begins without lingering. If not set, inserts and Redshift take all waiting rows, up to 32 MiB.")
         .check(Check::AtLeast(0)),
     key("ottla.linger.ms", Kind::Int, NULL, "Time that a transaction waits for batch.size rows. If not set, 50 for PostgreSQL and 10000 for Redshift.")
         .check(Check::AtLeast(0)),
     key("ottla.offsets.table", Kind::String, text("ottla_connect_offsets"), "Table in which the sink stores its offsets, with an optional schema.")
         .check(Check::NonEmpty),
-    key("max.retries", Kind::Int, text("2147483647"), "Number of retries of a transaction before the task fails.")
+    key("max.retries", Kind::Int, text("2147483647"), "Number of retries of a transaction before the task fails, and of a row that may succeed later before it is a bad record. Such a row gets 7 by default, and at most 20.")
+        .check(Check::AtLeast(0)),
+    key("ottla.max.consecutive.rejections", Kind::Int, text("100"), "When a table rejects more records in a row, the task skips none of them and keeps retrying; 0 never blames the table.")
         .check(Check::AtLeast(0)),
     key("retry.backoff.ms", Kind::Int, text("500"), "Initial retry backoff; it doubles, up to 10 s.")
         .check(Check::Between(0, 86_400_000)),
@@ -184,7 +194,13 @@ const WRITES: &[Definition] = &[
         .refused("the sink cannot decrypt fields"),
 ];
 
-const STAGING: &[Definition] = &[
+pub const STAGING: &[Definition] = &[
+    key(
+        "ottla.redshift.large.strings",
+        Kind::Boolean,
+        text("false"),
+        "Whether Redshift takes strings of more than 65,535 bytes in super columns.",
+    ),
     key(
         "ottla.redshift.s3.bucket",
         Kind::String,
@@ -233,11 +249,12 @@ pub fn tables(class: DatabaseConnector) -> Vec<&'static [Definition]> {
     let address = match class {
         DatabaseConnector::Jdbc => JDBC,
         DatabaseConnector::Redshift => REDSHIFT,
+        DatabaseConnector::Debezium => return debezium::tables(),
     };
     vec![address, WRITES, STAGING, PARAMETERS, TUNING]
 }
 
-fn zone(name: &str) -> Result<(), String> {
+pub fn zone(name: &str) -> Result<(), String> {
     time_zone(name).map(drop)
 }
 

@@ -4,14 +4,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_connect::data::{RawRecord, SinkRecord};
+use ottla_connect::data::{RawRecord, SinkRecord, Value};
 
 use super::batch::{NULL, Target, escape};
 use super::config::{Action, Config};
 use super::ddl::NewColumn;
+use super::fault::{Cause, Fault};
+use super::names::{LongNames, route};
 use super::row::{Row, coordinates};
-use super::sql::{Dialect, TableName};
-use super::table::Table;
+use super::sql::{Dialect, TableName, quoted};
+use super::table::{Generated, Table};
 use super::value;
 
 /// A record is rejected only by a description this recent, because someone may have changed the table for it.
@@ -23,7 +25,7 @@ const SYSTEM_COLUMNS: [&str; 6] = ["cmax", "cmin", "ctid", "tableoid", "xmax", "
 
 /// Asks the writer to describe a table, and to create or extend it if the connector may.
 pub struct Preparation {
-    pub topic: Arc<str>,
+    route: String,
     pub table: TableName,
     /// Empty unless the record has a schema.
     pub columns: Vec<NewColumn>,
@@ -37,6 +39,8 @@ pub enum Mapped {
     /// The record must be mapped again after this.
     Waits(Preparation),
     Bad(String),
+    /// The record does not fit its table, which may be at fault. The target has the columns of its fields.
+    Refused(Arc<Target>, Box<Fault>),
     /// No record of the topic can be written.
     Failed(String),
 }
@@ -44,6 +48,8 @@ pub enum Mapped {
 /// How rows with these fields are written.
 struct Plan {
     names: Vec<String>,
+    /// How many of the names are the primary key.
+    keys: usize,
     target: Arc<Target>,
     /// The field for each of the target's columns, or `None` for NULL.
     fields: Vec<Option<usize>>,
@@ -59,7 +65,8 @@ struct Known {
 
 pub struct Mapper {
     config: Arc<Config>,
-    by_topic: HashMap<Arc<str>, Known>,
+    by_route: HashMap<String, Known>,
+    long_names: LongNames,
     /// The record for which the last preparation was made.
     prepared_for: Option<Arc<RawRecord>>,
 }
@@ -71,10 +78,17 @@ enum Obstacle {
     TableKind,
 }
 
+/// Objects with and without an optional field can share one COPY, if NULL stands for the fields that earlier ones had.
+fn pads(row: &Row<'_>, table: &Table) -> bool {
+    row.action == Action::Insert
+        && table.takes_copy
+        && row.fields.iter().any(|field| field.schema.is_none())
+}
+
 impl Plan {
     fn is_for(&self, row: &Row<'_>) -> bool {
         let names = row.fields.iter().map(|field| field.name);
-        (self.target.action, self.target.keys) == (row.action, row.keys)
+        (self.target.action, self.keys) == (row.action, row.keys)
             && names.eq(self.names.iter().map(String::as_str))
     }
 
@@ -82,6 +96,7 @@ impl Plan {
         row: &Row<'_>,
         table: &Arc<Table>,
         others: &[Plan],
+        long_names: &mut LongNames,
         config: &Config,
     ) -> Result<Plan, Obstacle> {
         if !config.table_kinds.contains(&table.kind.as_str()) {
@@ -90,45 +105,62 @@ impl Plan {
         let folded: Vec<_> = row
             .fields
             .iter()
-            .map(|field| config.folded(field.name))
+            .map(|field| config.identifier(field.name))
             .collect();
         let mut pairs: Vec<(usize, Option<usize>)> = Vec::new();
         for (field, column) in table.find(&folded).into_iter().enumerate() {
             let name = row.fields[field].name;
+            let column = column.or_else(|| table.find_one(row.fields[field].former_name(config)?));
             let column = column.ok_or_else(|| Obstacle::NoColumn(name.to_owned()))?;
             if pairs.iter().any(|(taken, _)| *taken == column) {
                 return Err(Obstacle::Unfit(format!(
                     "the field {name} and another one have the same column"
                 )));
             }
+            let place = || format!("{}.{}", table.name, quoted(&table.columns[column].name));
+            long_names
+                .claim(place, name, config.dialect)
+                .map_err(Obstacle::Unfit)?;
             pairs.push((column, Some(field)));
         }
-        // Objects with and without an optional field can then share one COPY.
-        if row.action == Action::Insert
-            && table.takes_copy
-            && row.fields.iter().any(|field| field.schema.is_none())
-        {
+        let is_key = |field: Option<usize>| field.is_some_and(|field| field < row.keys);
+        let inserts = row.action == Action::Insert;
+        pairs.retain(|(column, field)| match table.columns[*column].generated {
+            Generated::No => true,
+            Generated::Identity => inserts || is_key(*field),
+            Generated::Expression => !inserts && is_key(*field),
+        });
+        if pairs.is_empty() {
+            return Err(Obstacle::Unfit(
+                "the record has only fields of generated columns".into(),
+            ));
+        }
+        let keys = pairs.iter().filter(|(_, field)| is_key(*field)).count();
+        if pads(row, table) {
             for (index, column) in table.columns.iter().enumerate() {
                 if column.is_nullable
                     && !column.has_default
                     && pairs.iter().all(|(taken, _)| *taken != index)
+                    && others
+                        .iter()
+                        .any(|plan| plan.target.columns.contains(&index))
                 {
                     pairs.push((index, None));
                 }
             }
         }
-        pairs[row.keys..].sort_unstable();
+        pairs[keys..].sort_unstable();
         let (columns, fields): (Vec<_>, _) = pairs.into_iter().unzip();
         let mut targets = others.iter().map(|plan| &plan.target);
         let same = targets.find(|target| {
-            (target.action, target.keys, &target.columns) == (row.action, row.keys, &columns)
+            (target.action, target.keys, &target.columns) == (row.action, keys, &columns)
         });
         let new = || {
             Arc::new(Target {
                 table: table.clone(),
                 action: row.action,
                 columns,
-                keys: row.keys,
+                keys,
             })
         };
         Ok(Plan {
@@ -137,6 +169,7 @@ impl Plan {
                 .iter()
                 .map(|field| field.name.to_owned())
                 .collect(),
+            keys: row.keys,
             target: same.cloned().unwrap_or_else(new),
             fields,
         })
@@ -153,8 +186,8 @@ impl Plan {
                 None => Ok(false),
             };
             // In PostgreSQL, a trigger may still replace the NULL.
-            let needs_value =
-                position < row.keys || !column.is_nullable && config.dialect == Dialect::Redshift;
+            let needs_value = position < self.target.keys
+                || !column.is_nullable && config.dialect == Dialect::Redshift;
             let checked = written.and_then(|is_value| match is_value {
                 true => Ok(escape(out, start)?),
                 false if needs_value => Err("the value is null".into()),
@@ -176,9 +209,26 @@ impl Plan {
 }
 
 impl Known {
+    fn refuse(&self, row: &Row<'_>, cause: Cause, why: String, config: &Config) -> Mapped {
+        let is_final = cause == Cause::Record && !config.tolerates_errors;
+        let Some(table) = self.table.clone().filter(|_| !is_final) else {
+            return Mapped::Bad(why);
+        };
+        let names = Vec::from_iter(row.fields.iter().map(|field| config.identifier(field.name)));
+        let columns = table.find(&names).into_iter().flatten().collect();
+        let target = Target {
+            table,
+            action: row.action,
+            columns,
+            keys: 0,
+        };
+        Mapped::Refused(Arc::new(target), Fault::own(cause, config.worded(why)))
+    }
+
     fn encode(
         &mut self,
         row: &Row<'_>,
+        long_names: &mut LongNames,
         config: &Config,
         out: &mut String,
     ) -> Result<Arc<Target>, Obstacle> {
@@ -186,7 +236,18 @@ impl Known {
         match self.plans.iter().position(|plan| plan.is_for(row)) {
             Some(index) => self.plans[..=index].rotate_right(1),
             None => {
-                let plan = Plan::new(row, table, &self.plans, config)?;
+                let plan = Plan::new(row, table, &self.plans, long_names, config)?;
+                if pads(row, table) {
+                    for column in plan
+                        .target
+                        .columns()
+                        .filter(|column| column.is_nullable && !column.has_default)
+                    {
+                        self.plans.retain(|other| {
+                            other.target.columns().any(|own| own.name == column.name)
+                        });
+                    }
+                }
                 self.plans.truncate(PLANS_MAX - 1);
                 self.plans.insert(0, plan);
             }
@@ -227,14 +288,20 @@ impl Mapper {
     pub fn new(config: Arc<Config>) -> Mapper {
         Mapper {
             config,
-            by_topic: HashMap::new(),
+            by_route: HashMap::new(),
+            long_names: LongNames::default(),
             prepared_for: None,
         }
     }
 
+    pub fn forget_tables(&mut self) {
+        self.by_route.clear();
+        self.prepared_for = None;
+    }
+
     pub fn prepared(&mut self, preparation: Preparation, table: Option<Table>) {
-        if self.by_topic.len() >= TABLES_MAX {
-            self.by_topic.clear();
+        if self.by_route.len() >= TABLES_MAX {
+            self.by_route.clear();
         }
         let known = Known {
             name: preparation.table,
@@ -242,11 +309,19 @@ impl Mapper {
             described: Instant::now(),
             plans: Vec::new(),
         };
-        self.by_topic.insert(preparation.topic, known);
+        self.by_route.insert(preparation.route, known);
         self.prepared_for = Some(preparation.record);
     }
 
     pub fn map(&mut self, record: &SinkRecord, out: &mut String) -> Mapped {
+        match self.map_row(record, out) {
+            Mapped::Bad(why) => Mapped::Bad(self.config.worded(why)),
+            Mapped::Failed(why) => Mapped::Failed(self.config.worded(why)),
+            other => other,
+        }
+    }
+
+    fn map_row(&mut self, record: &SinkRecord, out: &mut String) -> Mapped {
         let config = &*self.config;
         let no_table = |why: String| match config.records_choose_topic {
             true => Mapped::Bad(why),
@@ -258,8 +333,12 @@ impl Mapper {
             Ok(None) => return Mapped::Skipped,
             Err(why) => return Mapped::Bad(why),
         };
-        let (table, obstacle, is_fresh) = match self.by_topic.get_mut(&record.topic) {
-            Some(known) => match known.encode(&row, config, out) {
+        let route = match route(record, &config.source_fields) {
+            Ok(route) => route,
+            Err(why) => return Mapped::Bad(why),
+        };
+        let (table, obstacle, is_fresh) = match self.by_route.get_mut(&*route) {
+            Some(known) => match known.encode(&row, &mut self.long_names, config, out) {
                 Ok(target) => return Mapped::Line(target),
                 Err(obstacle) => (
                     known.name.clone(),
@@ -267,8 +346,12 @@ impl Mapper {
                     known.described.elapsed() < FRESH,
                 ),
             },
-            None => match config.table_name(&record.topic) {
-                Ok(table) => (table, Obstacle::NoTable, false),
+            None => match config.table_name(&route) {
+                Ok(table) => match config.claim_table(&route, &table, &mut self.long_names) {
+                    Ok(()) => (table, Obstacle::NoTable, false),
+                    Err(why) => return no_table(why),
+                },
+                Err(why) if !config.source_fields.is_empty() => return Mapped::Bad(why),
                 Err(why) => return no_table(why),
             },
         };
@@ -288,16 +371,28 @@ impl Mapper {
             .is_some_and(|last| Arc::ptr_eq(last, &record.original));
         if !is_prepared && (can_fix || !is_fresh) {
             return Mapped::Waits(Preparation {
-                topic: record.topic.clone(),
+                route: route.into_owned(),
                 table,
                 columns: columns.unwrap_or_default(),
                 record: record.original.clone(),
             });
         }
         let is_schemaless = row.fields.iter().any(|field| field.schema.is_none());
+        let refuse = |cause, why| self.by_route[&*route].refuse(&row, cause, why, config);
+        let no_column = if may_fix && columns.is_err() && !is_schemaless {
+            Cause::Record
+        } else if is_schemaless
+            || config.records_choose_topic
+            || !matches!(record.value.value, Value::Struct(_))
+        {
+            Cause::NoColumn
+        } else {
+            // Every record of its schema has the field.
+            Cause::Table
+        };
         match (obstacle, columns.err().filter(|_| may_fix)) {
-            (Obstacle::Unfit(why), _) => Mapped::Bad(why),
-            (Obstacle::NoColumn(name), why) => Mapped::Bad(format!(
+            (Obstacle::Unfit(why), _) => refuse(Cause::Record, why),
+            (Obstacle::NoColumn(name), why) => refuse(no_column, format!(
                 "{table} has no column for the field {name:.200}: {}",
                 why.as_deref().unwrap_or("add the column, or leave the field out with fields.whitelist. auto.evolve adds all but key columns")
             )),

@@ -53,6 +53,28 @@ impl Number {
         self.digits.is_empty() || self.scale() <= scale && self.point <= precision - scale
     }
 
+    pub fn exceeds(&self, scale: i64) -> bool {
+        !self.digits.is_empty() && self.scale() > scale
+    }
+
+    /// Rounds to so many digits after the point. A half goes away from zero, as in the database.
+    pub fn round(&mut self, scale: i64) {
+        if !self.exceeds(scale) {
+            return;
+        }
+        let kept = usize::try_from(self.point + scale).ok();
+        let goes_up = kept.is_some_and(|kept| self.digits.as_bytes()[kept] >= b'5');
+        self.digits.truncate(kept.unwrap_or(0));
+        let dropped = if goes_up { '9' } else { '0' };
+        self.digits
+            .truncate(self.digits.trim_end_matches(dropped).len());
+        match (self.digits.pop(), goes_up) {
+            (Some(last), _) => self.digits.push(char::from(last as u8 + u8::from(goes_up))),
+            (None, true) => (self.digits, self.point) = ("1".into(), self.point + 1),
+            (None, false) => (self.is_negative, self.point) = (false, 0),
+        }
+    }
+
     /// The number times ten to the power of `digits`, if that is an integer.
     pub fn scaled(&self, digits: i64) -> Option<i128> {
         if self.digits.is_empty() {

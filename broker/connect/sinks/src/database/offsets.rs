@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use super::config::KeyMode;
 use super::ddl::{self, NewColumn};
 use super::session::{Failure, Session, columns};
 use super::sql::{Dialect, TableName, joined};
@@ -59,6 +60,8 @@ pub enum Claimed {
     /// The row has this epoch, which is not lower.
     Superseded(i64),
     Missing,
+    /// The offsets are primary keys, and rows have them from the topic with this id.
+    Reused(String),
 }
 
 pub struct Advance {
@@ -99,13 +102,25 @@ impl Offsets<'_> {
         self.session.begin().await?;
         if Table::describe(self.session, self.table()).await?.is_none() {
             let column = |(index, (name, definition)): (usize, &(&str, &str))| NewColumn {
+                former_name: None,
                 name: (*name).to_owned(),
                 definition: (*definition).to_owned(),
                 is_required: true,
                 is_key: index < KEY_COLUMNS,
             };
             let columns: Vec<_> = COLUMNS.iter().enumerate().map(column).collect();
-            ddl::create(self.session, self.table(), &columns).await?;
+            let explain = |why| {
+                format!(
+                    "cannot create the offsets table {}. Grant CREATE on its schema, create it for the connector's user, \
+                     or name another in ottla.offsets.table: {why}",
+                    self.table()
+                )
+            };
+            match ddl::create(self.session, self.table(), &columns).await {
+                Err(Failure::Denied(why)) => return Err(Failure::Denied(explain(why))),
+                Err(Failure::Fatal(why)) => return Err(Failure::Fatal(explain(why))),
+                other => other?,
+            }
         }
         self.session.execute("COMMIT").await
     }
@@ -247,6 +262,31 @@ impl Offsets<'_> {
         self.session.execute(&statements).await
     }
 
+    /// If offsets are primary keys: how far the connector has written each topic that it has ever read.
+    async fn used_keys(&self) -> Result<Vec<(Key, i64)>, Failure> {
+        if self.session.config.key_mode != KeyMode::Kafka {
+            return Ok(Vec::new());
+        }
+        let query = format!(
+            "SELECT topic, topic_id, topic_partition, next_offset FROM {} WHERE consumer_group = {}",
+            self.table(),
+            self.literal(self.group)
+        );
+        let rows = self.session.query(&query).await?;
+        let used = rows
+            .iter()
+            .map(columns)
+            .filter_map(|[topic, topic_id, partition, offset]| {
+                let key = Key {
+                    topic: topic.into(),
+                    topic_id: topic_id.to_owned(),
+                    partition: partition.parse().ok()?,
+                };
+                Some((key, offset.parse().ok()?))
+            });
+        Ok(used.collect())
+    }
+
     /// Fences earlier owners, in a transaction of its own. Repeating it gives the same result.
     pub async fn claim(&self, claims: &[Claim]) -> Result<Vec<Claimed>, Failure> {
         let unclaimed = Progress::default();
@@ -265,7 +305,13 @@ impl Offsets<'_> {
             .map(|claim| (&claim.key, claim.start.epoch))
             .collect();
         let stored = self.lock(&owned).await?;
+        let used = self.used_keys().await?;
         let decide = |claim: &Claim| {
+            let overlaps = |(key, end): &&(Key, i64)| {
+                (key.partition, &key.topic) == (claim.key.partition, &claim.key.topic)
+                    && key.topic_id != claim.key.topic_id
+                    && claim.start.offset < *end
+            };
             let (row, start) = (stored.get(&claim.key).unwrap_or(&unclaimed), &claim.start);
             if row.run == start.run && row.epoch <= start.epoch {
                 Claimed::Granted(Progress {
@@ -276,6 +322,8 @@ impl Offsets<'_> {
                 Claimed::Superseded(row.epoch)
             } else if row.run.is_empty() && claim.has_advanced {
                 Claimed::Missing
+            } else if let Some((earlier, _)) = used.iter().find(overlaps) {
+                Claimed::Reused(earlier.topic_id.clone())
             } else {
                 Claimed::Granted(start.clone())
             }

@@ -81,11 +81,13 @@ pub struct Partition {
     stored: Option<Progress>,
     /// Records below it are written, in a batch, or need no row.
     position: i64,
-    /// The newest record that no batch has yet.
+    /// The newest record that is not written yet.
     newest: Option<Arc<RawRecord>>,
     /// Where the next record is expected. It is ahead of `position` while records wait.
     pub received: i64,
     pub is_paused: bool,
+    /// Whether offsets that are in the database now have other records.
+    pub is_truncated: bool,
 }
 
 impl Partition {
@@ -121,6 +123,7 @@ impl Partition {
             newest: None,
             received: offset,
             is_paused: false,
+            is_truncated: false,
         }
     }
 
@@ -221,6 +224,7 @@ impl Partition {
 
     /// The log no longer has all the records that were written, and their offsets are used again.
     fn truncated(&mut self, written: i64) -> Restart {
+        self.is_truncated = true;
         let uncommitted = self.mark.offset..written;
         let intact = self
             .source
@@ -275,28 +279,34 @@ impl Partition {
     }
 
     /// What the next transaction does with the partition's row, if it has moved or is to be `checked` anyway.
-    pub fn advance(&mut self, checked: bool) -> Option<Advance> {
+    pub fn advance(&self, checked: bool) -> Option<Advance> {
         let stored = self
             .stored
             .as_ref()
             .filter(|stored| checked || self.position > stored.offset)?;
-        let last_record = match self.newest.take() {
-            Some(record) => format!("{}:{}", record.offset, self.source.fingerprint(&record)),
-            None => stored.last_record.clone(),
-        };
         Some(Advance {
             partition: self.id,
             key: self.key.clone(),
             from: stored.offset,
             to: Progress {
                 offset: self.position.max(stored.offset),
-                last_record,
+                last_record: self.last_record(self.newest.as_deref()),
                 ..stored.clone()
             },
         })
     }
 
+    /// What the row's `last_record` becomes in a transaction that ends with this record, or has none.
+    pub fn last_record(&self, record: Option<&RawRecord>) -> String {
+        match (record, &self.stored) {
+            (Some(record), _) => format!("{}:{}", record.offset, self.source.fingerprint(record)),
+            (None, Some(stored)) => stored.last_record.clone(),
+            (None, None) => String::new(),
+        }
+    }
+
     pub fn advanced(&mut self, to: Progress) {
+        self.newest.take_if(|record| record.offset < to.offset);
         if self.is_claimed() {
             self.stored = Some(to);
             self.pass(self.position);

@@ -2,12 +2,15 @@
 
 use std::sync::{Arc, LazyLock};
 
-use ottla_connect::data::{Schema, SchemaAndValue, SchemaRef, Semantic, SinkRecord, Type, Value};
+use ottla_connect::data::{
+    Schema, SchemaAndValue, SchemaRef, Semantic, SinkRecord, Type, Typed, Value,
+};
 
 use super::config::{Action, Config, KeyMode};
+use super::event::{Event, has_new_key, is_unchanged, member};
 
-/// What Debezium sends for a large value that an update has not changed.
-const UNCHANGED: &str = "__debezium_unavailable_value";
+/// The schema parameter in which Debezium has the column's name, if the source propagates it.
+const SOURCE_COLUMN: &str = "__debezium.source.column.name";
 
 static COORDINATE_SCHEMAS: LazyLock<[SchemaRef; 3]> = LazyLock::new(|| {
     [Type::String, Type::Int32, Type::Int64].map(|kind| Arc::new(Schema::new(kind)))
@@ -18,9 +21,62 @@ pub struct Field<'a> {
     pub name: &'a str,
     pub schema: Option<&'a SchemaRef>,
     pub value: &'a Value,
+    /// Whether it is part of a key by which rows are changed or deleted.
+    pub identifies_row: bool,
+    /// Whether it is the record's value, which is a string.
+    pub is_whole_value: bool,
 }
 
-impl Field<'_> {
+impl<'a> Field<'a> {
+    pub fn new(name: &'a str, schema: Option<&'a SchemaRef>, value: &'a Value) -> Field<'a> {
+        Field {
+            name,
+            schema,
+            value,
+            identifies_row: false,
+            is_whole_value: false,
+        }
+    }
+
+    fn of(name: &'a str, data: &'a SchemaAndValue) -> Field<'a> {
+        Field::new(name, data.schema.as_ref(), &data.value)
+    }
+
+    /// `None` unless it is a struct or a map.
+    pub fn fields(&self) -> Option<Vec<Field<'a>>> {
+        match self.value {
+            Value::Struct(fields) if fields.schema().semantic() == Semantic::Plain => {
+                let fields = fields.iter();
+                Some(
+                    fields
+                        .map(|(name, schema, value)| Field::new(name, Some(schema), value))
+                        .collect(),
+                )
+            }
+            Value::Map(entries) => {
+                let schema = self.schema.and_then(|map| map.value.as_ref());
+                let entries = entries.iter();
+                Some(
+                    entries
+                        .map(|(name, value)| Field::new(name, schema, value))
+                        .collect(),
+                )
+            }
+            _ => None,
+        }
+    }
+
+    /// The column that it uses in a table that has none of its own name.
+    pub fn former_name(&self, config: &Config) -> Option<&'static str> {
+        config.former_string_column.filter(|_| self.is_whole_value)
+    }
+
+    pub fn typed(&self) -> Result<Typed<'a>, String> {
+        self.semantic()
+            .read(self.value)
+            .map_err(|error| error.message)
+    }
+
     pub fn semantic(&self) -> Semantic {
         self.schema
             .map_or(Semantic::Plain, |schema| schema.semantic())
@@ -51,42 +107,6 @@ pub fn coordinates(record: &SinkRecord, config: &Config) -> Vec<Value> {
     }
 }
 
-/// `None` unless the data is a struct or a map.
-fn fields_of(data: &SchemaAndValue) -> Option<Vec<Field<'_>>> {
-    match &data.value {
-        Value::Struct(fields) if fields.schema().semantic() == Semantic::Plain => {
-            let field = |(name, schema, value)| Field {
-                name,
-                schema: Some(schema),
-                value,
-            };
-            Some(fields.iter().map(field).collect())
-        }
-        Value::Map(entries) => {
-            let schema = data.schema.as_ref().and_then(|map| map.value.as_ref());
-            Some(
-                entries
-                    .iter()
-                    .map(|(name, value)| Field {
-                        name,
-                        schema,
-                        value,
-                    })
-                    .collect(),
-            )
-        }
-        _ => None,
-    }
-}
-
-fn whole<'a>(name: &'a str, data: &'a SchemaAndValue) -> Vec<Field<'a>> {
-    vec![Field {
-        name,
-        schema: data.schema.as_ref(),
-        value: &data.value,
-    }]
-}
-
 fn selected<'a>(
     fields: &[Field<'a>],
     names: &[String],
@@ -109,24 +129,20 @@ fn key_fields<'a>(
     config: &'a Config,
 ) -> Result<Vec<Field<'a>>, String> {
     let names = &config.key_fields;
-    let keys = match config.key_mode {
+    let mut keys: Vec<Field<'a>> = match config.key_mode {
         KeyMode::None => return Ok(Vec::new()),
         KeyMode::Kafka => {
             let all = names.iter().zip(&*COORDINATE_SCHEMAS).zip(coordinates);
-            all.map(|((name, schema), value)| Field {
-                name,
-                schema: Some(schema),
-                value,
-            })
-            .collect()
+            all.map(|((name, schema), value)| Field::new(name, Some(schema), value))
+                .collect()
         }
         KeyMode::RecordValue => selected(values, names, "value")?,
-        KeyMode::RecordKey => match (fields_of(&record.key), &names[..]) {
+        KeyMode::RecordKey => match (Field::of("", &record.key).fields(), &names[..]) {
             (Some(fields), _) => selected(&fields, names, "key")?,
             _ if record.key.value.is_null() => {
                 return Err("pk.mode is record_key, but the record has no key".into());
             }
-            (None, [name]) => whole(name, &record.key),
+            (None, [name]) => vec![Field::of(name, &record.key)],
             (None, _) => {
                 return Err(
                     "the record's key is not a struct, so pk.fields must name one column".into(),
@@ -134,31 +150,76 @@ fn key_fields<'a>(
             }
         },
     };
+    if let Some(filter) = config.debezium.as_ref().filter(|_| names.is_empty()) {
+        keys.retain(|key| filter.keeps(&record.topic, key.name));
+    }
+    for key in &mut keys {
+        key.identifies_row = config.action != Action::Insert || config.deletes;
+    }
     match keys.is_empty() {
         true => Err("the record has no field for the primary key".into()),
         false => Ok(keys),
     }
 }
 
-fn is_unchanged(value: &Value) -> bool {
-    match value {
-        Value::String(text) => text == UNCHANGED,
-        Value::Bytes(bytes) => bytes == UNCHANGED.as_bytes(),
-        Value::Array(items) => matches!(&items[..], [item] if is_unchanged(item)),
-        _ => false,
+fn is_wanted(field: &Field<'_>, record: &SinkRecord, config: &Config) -> bool {
+    match &config.debezium {
+        Some(filter) => filter.keeps(&record.topic, field.name),
+        None => {
+            config.whitelist.is_empty() || config.whitelist.iter().any(|name| name == field.name)
+        }
     }
 }
 
+/// Whether the event has moved its row to another primary key of the sink's table.
+fn is_moved(record: &SinkRecord, event: &Event<'_>, keys: &[Field<'_>], config: &Config) -> bool {
+    let source_key = &record.key.value;
+    let has_own_key = config.key_mode == KeyMode::RecordValue
+        && matches!(source_key, Value::Struct(_) | Value::Map(_))
+        && keys
+            .iter()
+            .all(|key| member(source_key, key.name).is_none());
+    !has_own_key && (matches!(event, Event::Insert(_)) || has_new_key(record))
+}
+
 impl<'a> Row<'a> {
-    /// `None` for a tombstone that is skipped.
+    /// `None` for a record that is skipped.
     pub fn of(
         record: &'a SinkRecord,
         coordinates: &'a [Value],
         config: &'a Config,
     ) -> Result<Option<Row<'a>>, String> {
-        let (action, mut fields) = match (&record.value.value, fields_of(&record.value)) {
+        let event = match config.debezium {
+            Some(_) => Event::of(&record.value)?,
+            None => Event::Unwrapped,
+        };
+        let data = match event {
+            // A tombstone names no table, and follows a delete event that does.
+            Event::Unwrapped
+                if !config.source_fields.is_empty() && record.original.value.is_none() =>
+            {
+                return Ok(None);
+            }
+            Event::Unwrapped => Field::of(&config.string_column, &record.value),
+            Event::Insert(row) | Event::Update(row) => Field::new("", None, row),
+            Event::Delete => Field::new("", None, &Value::Null),
+            Event::Truncate => {
+                let (connector, topic) = (&config.connector, &record.source);
+                tracing::warn!(
+                    "{connector}: a truncate event of {topic} is skipped, so the table keeps its rows"
+                );
+                return Ok(None);
+            }
+        };
+        let (action, mut fields) = match (data.value, data.fields()) {
             (_, Some(fields)) => (config.action, fields),
-            (Value::String(_), _) => (config.action, whole(&config.string_column, &record.value)),
+            (Value::String(_), _) if config.debezium.is_none() => (
+                config.action,
+                vec![Field {
+                    is_whole_value: true,
+                    ..data
+                }],
+            ),
             (Value::Null, _) if config.deletes => (Action::Delete, Vec::new()),
             (Value::Null, _) if config.skips_tombstones => return Ok(None),
             (Value::Null, _) => {
@@ -173,11 +234,21 @@ impl<'a> Row<'a> {
         };
         let keys = key_fields(record, coordinates, &fields, config)?;
         fields.retain(|field| {
-            let is_wanted = config.whitelist.is_empty()
-                || config.whitelist.iter().any(|name| name == field.name);
-            let is_kept = action != Action::Insert && is_unchanged(field.value);
-            is_wanted && !is_kept && keys.iter().all(|key| key.name != field.name)
+            is_wanted(field, record, config) && keys.iter().all(|key| key.name != field.name)
         });
+        if action != Action::Insert
+            && let Some(field) = fields.iter().find(|field| is_unchanged(field.value))
+        {
+            if action == Action::Upsert && is_moved(record, &event, &keys, config) {
+                return Err(format!(
+                    "the primary key has changed, and the event lacks the large value of the field {:.200}, which the \
+                     new row needs. Set REPLICA IDENTITY FULL on the source table, skip this record, and update the \
+                     row at the source",
+                    field.name
+                ));
+            }
+            fields.retain(|field| !is_unchanged(field.value));
+        }
         fields.splice(..0, keys.iter().copied());
         if fields.is_empty() {
             return Err("the record has no field to write".into());
@@ -185,6 +256,11 @@ impl<'a> Row<'a> {
         for field in &mut fields {
             if let Some(schema) = field.schema.filter(|_| config.replaces_null) {
                 field.value = field.value.or_default(schema);
+            }
+            if let Some(schema) = field.schema.filter(|_| config.debezium.is_some())
+                && let Some(name) = schema.parameters.get(SOURCE_COLUMN)
+            {
+                field.name = name.as_str();
             }
         }
         Ok(Some(Row {

@@ -13,27 +13,14 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, SimpleQueryMessage, SimpleQueryRow};
 
 use super::config::Config;
+use super::fault::Fault;
 use super::sql::Dialect;
 use super::url::Host;
 
 /// Redshift reports most errors as XX000, so only their messages tell them apart.
 const REDSHIFT_CONFLICTS: [&str; 3] = ["1023", "deadlock detected", "concurrent transaction"];
-const REDSHIFT_ROW_ERRORS: [&str; 4] = [
-    "stl_load_errors",
-    "sys_load_error_detail",
-    "cannot insert a null value",
-    "value too long",
-];
 /// S3 has denied a COPY.
 const REDSHIFT_DENIALS: [&str; 2] = [",status 403,", ",error accessdenied"];
-/// The source files of PostgreSQL that report bad text of a value as a syntax error or an internal error.
-const VALUE_PARSERS: [&str; 5] = [
-    "hstore_io.c",
-    "jsonpath_scan.l",
-    "ltree_io.c",
-    "tsquery.c",
-    "tsvector_parser.c",
-];
 
 #[derive(Debug)]
 pub enum Failure {
@@ -41,14 +28,23 @@ pub enum Failure {
     Transient(String),
     /// A lock was not granted in time.
     Locked(String),
-    /// A row is at fault. The message can quote its values.
-    Row {
-        code: String,
-        message: String,
-    },
+    /// It took too long or too much memory, so fewer rows may succeed.
+    TooLarge(String),
+    /// A row is rejected.
+    Row(Box<Fault>),
     Fatal(String),
     /// As `Fatal`, because of the credentials or their privileges.
     Denied(String),
+}
+
+impl Failure {
+    /// For a statement that has no rows of records.
+    pub fn without_rows(self) -> Failure {
+        match self {
+            Failure::TooLarge(why) => Failure::Transient(why),
+            other => other,
+        }
+    }
 }
 
 impl From<tokio_postgres::Error> for Failure {
@@ -69,25 +65,20 @@ impl From<tokio_postgres::Error> for Failure {
             code == "XX000" && phrases.iter().any(|phrase| message.contains(phrase))
         };
         let rejected = format!("the database rejected a statement: {described}");
-        let of_row = || Failure::Row {
-            code: code.to_owned(),
-            message: message.to_owned(),
-        };
         match (code.get(..2).unwrap_or_default(), code) {
             (_, "55P03") => Failure::Locked(described),
+            (_, "57014" | "53200" | "25P04") => Failure::TooLarge(described),
             // 42701: another task has added the column first.
             ("08" | "40" | "53" | "57" | "58", _) | (_, "25006" | "25P03" | "55006" | "42701") => {
                 Failure::Transient(described)
             }
             ("28", _) | (_, "42501") => denied(&described),
-            ("21" | "22" | "23" | "44" | "P0", _) | (_, "54000" | "54001") => of_row(),
-            _ if VALUE_PARSERS.contains(&reported.file().unwrap_or_default()) => of_row(),
-            // A trigger can raise any code.
-            _ if reported.routine() == Some("exec_stmt_raise") => of_row(),
-            _ if of_redshift(&REDSHIFT_ROW_ERRORS) => of_row(),
-            _ if of_redshift(&REDSHIFT_CONFLICTS) => Failure::Transient(described),
-            _ if of_redshift(&REDSHIFT_DENIALS) => Failure::Denied(rejected),
-            _ => Failure::Fatal(rejected),
+            _ => match Fault::of(reported) {
+                Some(fault) => Failure::Row(fault),
+                None if of_redshift(&REDSHIFT_CONFLICTS) => Failure::Transient(described),
+                None if of_redshift(&REDSHIFT_DENIALS) => Failure::Denied(rejected),
+                None => Failure::Fatal(rejected),
+            },
         }
     }
 }
@@ -106,7 +97,7 @@ async fn within<T>(
     let Some(limit) = limit else {
         return work.await;
     };
-    let late = |_| Failure::Transient(format!("no response within {key} ({} s)", limit.as_secs()));
+    let late = |_| Failure::TooLarge(format!("no response within {key} ({} s)", limit.as_secs()));
     tokio::time::timeout(limit, work).await.map_err(late)?
 }
 
@@ -136,9 +127,12 @@ impl Session {
             let connecting = Session::connect_to(host, config, guard);
             let connecting = within(config.endpoint.login_timeout, "loginTimeout", connecting);
             match config.retries.requests.attempt(0, connecting).await {
-                Err(Failure::Transient(why)) => errors.push(format!("{host}: {why}")),
+                Err(Failure::Transient(why) | Failure::TooLarge(why)) => {
+                    errors.push(format!("{host}: {why}"))
+                }
                 // No row has been sent, so a setting is at fault.
-                Err(Failure::Row { code, message }) => {
+                Err(Failure::Row(fault)) => {
+                    let Fault { code, message, .. } = *fault;
                     return Err(Failure::Fatal(format!(
                         "the database rejected the connection: {message} (SQLSTATE {code})"
                     )));
@@ -221,7 +215,9 @@ impl Session {
             let path = self.config.dialect.literal(path);
             statements += &format!("; SELECT set_config('search_path', {path}, true)");
         }
-        self.execute(&statements).await
+        self.execute(&statements)
+            .await
+            .map_err(Failure::without_rows)
     }
 
     /// Runs a statement whose parameters are arrays of text.
@@ -275,6 +271,7 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
+    use crate::database::fault::Cause;
 
     /// The failure of a login to a server that responds with this error.
     async fn login(code: &str, message: &str) -> Failure {
@@ -288,6 +285,44 @@ mod tests {
         match config.connect_raw(client, tokio_postgres::NoTls).await {
             Ok(_) => panic!("the login has succeeded"),
             Err(error) => error.into(),
+        }
+    }
+
+    #[tokio::test]
+    async fn an_error_points_to_the_record_or_the_table() {
+        // A message is followed by further fields, each with its type.
+        for (code, fields, expected) in [
+            (
+                "XX000",
+                "Invalid input\0Dcode: 8001 context: JSON_PARSE() error: End-of-input",
+                Cause::Record,
+            ),
+            ("23514", "check\0RExecConstraints", Cause::Record),
+            ("23514", "no partition\0RExecFindPartition", Cause::Table),
+            (
+                "23514",
+                "no partition\0RExecFindPartition\0D(at) = (null).",
+                Cause::Record,
+            ),
+            ("23502", "null\0cregion", Cause::Null("region".into())),
+            ("23503", "no parent", Cause::Reference),
+            (
+                "42P01",
+                "no table\0WPL/pgSQL function audit()",
+                Cause::Table,
+            ),
+            (
+                "22012",
+                "by zero\0WPL/pgSQL function audit()",
+                Cause::Unclear,
+            ),
+            ("22P02", "no number\0WCOPY t, line 1: PL/", Cause::Record),
+        ] {
+            let failure = login(code, fields).await;
+            assert!(
+                matches!(&failure, Failure::Row(fault) if fault.cause == expected),
+                "{failure:?}"
+            );
         }
     }
 

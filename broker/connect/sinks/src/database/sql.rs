@@ -1,4 +1,4 @@
-//! Names and literals in statements. Every name is quoted, and one that the database would shorten is refused.
+//! Names and literals in statements. Every name is quoted.
 
 use std::fmt;
 
@@ -20,11 +20,15 @@ impl Dialect {
         }
     }
 
-    pub fn check_name(self, name: &str) -> Result<(), String> {
-        let most = match self {
+    pub fn name_bytes_max(self) -> usize {
+        match self {
             Dialect::Postgres => 63,
             Dialect::Redshift => 127,
-        };
+        }
+    }
+
+    pub fn check_name(self, name: &str) -> Result<(), String> {
+        let most = self.name_bytes_max();
         if name.is_empty() || name.contains(char::is_control) {
             Err(format!(
                 "the name {name:?} is empty or has a control character"

@@ -45,6 +45,8 @@ pub enum ColumnType {
         has_zone: bool,
     },
     Json,
+    Hstore,
+    Point,
     Bits,
     Array(Box<ColumnType>),
     /// The types of its fields could round.
@@ -101,6 +103,8 @@ impl ColumnType {
                 has_zone: name.starts_with("tstz"),
             },
             "json" | "jsonb" | "super" => ColumnType::Json,
+            "hstore" => ColumnType::Hstore,
+            "point" => ColumnType::Point,
             "bit" | "varbit" => ColumnType::Bits,
             _ => ColumnType::Other,
         }
@@ -115,6 +119,15 @@ impl ColumnType {
     }
 }
 
+/// Whether the table computes a column's values itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Generated {
+    No,
+    /// `GENERATED ALWAYS AS IDENTITY`. An insert can override it, but an update cannot.
+    Identity,
+    Expression,
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct Column {
     pub name: String,
@@ -124,6 +137,7 @@ pub struct Column {
     pub is_nullable: bool,
     /// Whether omitting the column may differ from writing NULL.
     pub has_default: bool,
+    pub generated: Generated,
 }
 
 #[derive(Debug)]
@@ -137,22 +151,23 @@ pub struct Table {
     pub columns: Vec<Column>,
 }
 
-/// Follows domains and arrays to each column's base type.
+/// Follows domains and arrays to each column's base type. PostgreSQL 11 has no `attgenerated`.
 fn postgres_query(name: &TableName) -> String {
     let name = Dialect::Postgres.literal(&name.to_string());
     format!(
         "WITH RECURSIVE base AS (
            SELECT attrelid, attnum, attname, attnotnull, atthasdef OR attidentity <> '' AS has_default,
-             atttypid AS type, atttypmod AS modifier, false AS is_array
-           FROM pg_catalog.pg_attribute WHERE attrelid = to_regclass({name}) AND attnum > 0 AND NOT attisdropped
+             atttypid AS type, atttypmod AS modifier, false AS is_array,
+             CASE WHEN atthasdef THEN to_json(a) ->> 'attgenerated' ELSE attidentity::text END AS generation
+           FROM pg_catalog.pg_attribute a WHERE attrelid = to_regclass({name}) AND attnum > 0 AND NOT attisdropped
            UNION ALL
            SELECT attrelid, attnum, attname, attnotnull, has_default OR typtype = 'd',
              CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END,
-             CASE typtype WHEN 'd' THEN typtypmod ELSE modifier END, is_array OR typtype <> 'd'
+             CASE typtype WHEN 'd' THEN typtypmod ELSE modifier END, is_array OR typtype <> 'd', generation
            FROM base JOIN pg_catalog.pg_type t ON t.oid = type WHERE typtype = 'd' OR typcategory = 'A')
          SELECT nspname, relkind, relkind <> 'v' AND NOT relrowsecurity AND NOT relhasrules, attname, typname,
            CASE typname WHEN 'money' THEN 1::pg_catalog.money::text ELSE modifier::text END,
-           format_type(type, -1), attnotnull, has_default, is_array, typtype
+           format_type(type, -1), attnotnull, has_default, is_array, typtype, generation
          FROM base JOIN pg_catalog.pg_type t ON t.oid = type JOIN pg_catalog.pg_class c ON c.oid = attrelid
            JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
          WHERE typtype <> 'd' AND typcategory <> 'A' ORDER BY attnum"
@@ -167,7 +182,7 @@ fn redshift_query(name: &TableName) -> String {
     };
     format!(
         "SELECT nspname, relkind, true, attname, typname, atttypmod, format_type(atttypid, atttypmod), attnotnull,
-           atthasdef, false, typtype
+           atthasdef, false, typtype, ''::text
          FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = atttypid
            JOIN pg_catalog.pg_class c ON c.oid = attrelid JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
          WHERE relname = {} AND {in_schema} AND attnum > 0 AND NOT attisdropped ORDER BY attnum",
@@ -227,6 +242,7 @@ impl Table {
                 has_default,
                 is_array,
                 class,
+                generation,
             ] = columns(row);
             let mut kind = match class {
                 "c" => ColumnType::Composite,
@@ -245,6 +261,11 @@ impl Table {
                 cast,
                 is_nullable: not_null != "t",
                 has_default: has_default == "t",
+                generated: match generation {
+                    "a" => Generated::Identity,
+                    "s" | "v" => Generated::Expression,
+                    _ => Generated::No,
+                },
             }
         });
         Ok(Some(Table {
@@ -256,6 +277,17 @@ impl Table {
             takes_copy: takes_copy == "t",
             columns: described.collect(),
         }))
+    }
+
+    /// Fields for these are left out, so rows must be mapped again if they change.
+    pub fn generated(&self) -> impl Iterator<Item = &Column> {
+        self.columns
+            .iter()
+            .filter(|column| column.generated != Generated::No)
+    }
+
+    pub fn find_one(&self, name: &str) -> Option<usize> {
+        self.find(&[name.to_owned()])[0]
     }
 
     /// The column of each name: the one that has it, or else an unused one that has it in another case.

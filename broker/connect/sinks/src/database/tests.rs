@@ -1,5 +1,8 @@
 //! What needs no database. `tests/tests/connect/database/` has the rest.
 
+mod debezium;
+mod values;
+
 use std::sync::Arc;
 
 use ottla_connect::config::Props;
@@ -27,14 +30,17 @@ use super::value;
 
 const URL: &str = "jdbc:postgresql://db.example.com/shop";
 
-fn guarded(url: &str, more: &str, guard: &Guard) -> Result<Config, String> {
-    let text = format!("connection.url={url} connection.user=me {more}");
+fn props(text: &str) -> Props {
     let pairs = text
         .split_whitespace()
         .filter_map(|pair| pair.split_once('='));
-    let props: Props = pairs
+    pairs
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .collect();
+        .collect()
+}
+
+fn guarded(url: &str, more: &str, guard: &Guard) -> Result<Config, String> {
+    let props = props(&format!("connection.url={url} connection.user=me {more}"));
     Config::of(DatabaseConnector::Jdbc, &props, guard).map_err(|error| error.message)
 }
 
@@ -161,7 +167,7 @@ fn what_is_not_supported_is_refused_by_name() {
 
 #[test]
 fn a_topic_names_its_table() {
-    let long = "é".repeat(32);
+    let (long, short) = ("é".repeat(32), format!("\"{}\"", "é".repeat(31)));
     for (more, topic, expected) in [
         ("", "Orders", Ok(r#""Orders""#)),
         ("", "shop.public.orders", Ok(r#""public"."orders""#)),
@@ -175,7 +181,7 @@ fn a_topic_names_its_table() {
         ("table.name.normalize=true", "a.b-c", Ok(r#""a_b_c""#)),
         ("topics.to.tables.mapping=a:s.b", "a", Ok(r#""s"."b""#)),
         ("", "server.public.orders", Err("table.name.format")),
-        ("", &long, Err("63 bytes")),
+        ("", &long, Ok(short.as_str())),
         ("", "pg_authid", Err("catalog")),
         (
             "transforms.t.type=io.confluent.connect.transforms.ExtractTopic$Value",
@@ -192,55 +198,18 @@ fn a_topic_names_its_table() {
 }
 
 #[test]
-fn times_follow_the_configured_zone_and_unit() {
-    let config = config(URL, "db.timezone=Europe/Paris timestamp.fields.list=listed").unwrap();
-    for (name, json, column, expected) in [
-        (
-            "at",
-            r#""2026-07-01T12:00:00Z""#,
-            "timestamp",
-            Some("2026-07-01 14:00:00.000000"),
-        ),
-        (
-            "at",
-            r#""2026-07-01 12:00:00""#,
-            "timestamp",
-            Some("2026-07-01 12:00:00.000000"),
-        ),
-        (
-            "at",
-            r#""2026-01-01 12:00:00.000001""#,
-            "timestamptz",
-            Some("2026-01-01 11:00:00.000001+00"),
-        ),
-        ("at", r#""2026-03-29 02:30:00""#, "timestamptz", None),
-        (
-            "at",
-            "1500",
-            "timestamptz",
-            Some("1970-01-01 00:00:01.500000+00"),
-        ),
-        (
-            "listed",
-            "1500",
-            "timestamptz",
-            Some("1970-01-01 00:00:00.001500+00"),
-        ),
-        ("at", r#""2026-01-01""#, "date", Some("2026-01-01")),
+fn topics_do_not_share_a_table_because_their_names_are_shortened() {
+    let long = "t".repeat(63);
+    for topics in [
+        format!("{long}a,{long}b"),
+        format!("{long},{long}b"),
+        format!("{long}a.t,{long}b.t"),
     ] {
-        let (value, mut text) = (read_json(json.as_bytes()).unwrap(), String::new());
-        let field = Field {
-            name,
-            schema: None,
-            value: &value,
-        };
-        let written = value::write(
-            &field,
-            &ColumnType::of(column, -1, Dialect::Postgres),
-            &config,
-            &mut text,
-        );
-        assert_eq!(written.ok().map(|_| &*text), expected, "{json}");
+        let error = config(URL, &format!("topics={topics}"))
+            .err()
+            .expect(&topics);
+        assert!(error.contains("differ only after the 63 bytes"), "{error}");
+        assert!(config(URL, &format!("topics={topics} table.name.format={long}x")).is_ok());
     }
 }
 
@@ -390,11 +359,8 @@ fn money_follows_the_databases_locale() {
         ("￥1", "100.0", Some("100")),
         ("￥1", "1.25", None),
     ] {
-        let field = Field {
-            name: "amount",
-            schema: None,
-            value: &read_json(amount.as_bytes()).unwrap(),
-        };
+        let value = read_json(amount.as_bytes()).unwrap();
+        let field = Field::new("amount", None, &value);
         let mut text = String::new();
         let written = value::write(&field, &ColumnType::money(one), &config, &mut text);
         assert_eq!(written.ok().map(|_| &*text), expected, "{amount} as {one}");

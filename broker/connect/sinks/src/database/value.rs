@@ -3,23 +3,41 @@
 //! Databases round and cut without an error, so these checks cannot be left to them.
 
 use std::borrow::Cow;
-use std::fmt::{Display, Write};
+use std::fmt::{Display, LowerExp, Write};
+use std::str::FromStr;
 
-use ottla_connect::converter::write_plain_json;
-use ottla_connect::data::{Notation, Typed, Value};
+use ottla_connect::data::{Typed, Value};
 
 use super::config::Config;
 use super::number::Number;
 use super::row::Field;
 use super::sql::Dialect;
 use super::table::ColumnType;
-use super::time;
+use super::{nested, time};
 
 /// Why a column cannot hold a value. It never quotes the value.
 pub type Unfit = Cow<'static, str>;
 
 pub fn push(out: &mut String, value: impl Display) {
     write!(out, "{value}").expect("writing to a String succeeds");
+}
+
+/// An element of an array or of an hstore.
+pub fn push_quoted(out: &mut String, text: &str) {
+    let escaped = text.replace('\\', "\\\\").replace('"', "\\\"");
+    push(out, format_args!("\"{escaped}\""));
+}
+
+/// For a value that is more precise than its column.
+pub fn check_rounding(field: &Field<'_>, config: &Config) -> Result<(), Unfit> {
+    let remedy = match (field.identifies_row, config.rounds) {
+        (false, true) => return Ok(()),
+        (false, false) => "Set ottla.allow.rounding=true to round it",
+        (true, _) => {
+            "ottla.allow.rounding does not apply to a key, because two rows could become one"
+        }
+    };
+    Err(format!("the value is more precise than the column. {remedy}").into())
 }
 
 pub fn mismatch(field: &Field<'_>) -> Unfit {
@@ -33,10 +51,7 @@ pub fn write(
     config: &Config,
     out: &mut String,
 ) -> Result<bool, Unfit> {
-    let typed = field
-        .semantic()
-        .read(field.value)
-        .map_err(|error| error.message)?;
+    let typed = field.typed()?;
     if matches!(typed, Typed::Plain(Value::Null)) {
         return Ok(false);
     }
@@ -47,7 +62,7 @@ pub fn write(
         } else {
             'f'
         }),
-        ColumnType::Integer(bits) => integer(field, &typed, *bits, out)?,
+        ColumnType::Integer(bits) => integer(field, &typed, *bits, config, out)?,
         ColumnType::Numeric(size) => numeric(field, &typed, *size, config, out)?,
         ColumnType::Money { scale, point } => {
             let mut amount = String::new();
@@ -55,7 +70,7 @@ pub fn write(
             out.extend(amount.chars().map(|c| if c == '.' { *point } else { c }));
         }
         ColumnType::Real | ColumnType::Double => {
-            float(field, &typed, *column == ColumnType::Real, out)?
+            float(field, &typed, *column == ColumnType::Real, config, out)?
         }
         ColumnType::Text {
             length,
@@ -69,18 +84,17 @@ pub fn write(
         }
         ColumnType::Bytes => bytes(field, config, out)?,
         ColumnType::Date => time::date(field, &typed, config, out)?,
-        ColumnType::Time { step, has_zone } => time::time(field, &typed, *step, *has_zone, out)?,
+        ColumnType::Time { step, has_zone } => {
+            time::time(field, &typed, *step, *has_zone, config, out)?
+        }
         ColumnType::Timestamp { step, has_zone } => {
             time::timestamp(field, &typed, *step, *has_zone, config, out)?
         }
-        ColumnType::Interval(modifier) => time::interval(field, &typed, *modifier, out)?,
-        ColumnType::TimeRange { has_zone } => time::range(field, *has_zone, out)?,
-        ColumnType::Json => match typed {
-            // A string is the document's text, which the database parses.
-            Typed::Json(document) => out.push_str(document),
-            Typed::Plain(Value::String(document)) => out.push_str(document),
-            _ => json(field, out)?,
-        },
+        ColumnType::Interval(modifier) => time::interval(field, &typed, *modifier, config, out)?,
+        ColumnType::TimeRange { has_zone } => time::range(field, *has_zone, config, out)?,
+        ColumnType::Json => nested::document(field, &typed, config, out)?,
+        ColumnType::Hstore => nested::hstore(field, out)?,
+        ColumnType::Point => nested::point(field, config, out)?,
         ColumnType::Bits => match field.value {
             Value::Boolean(bit) => push(out, u8::from(*bit)),
             _ => text(field, &typed, out)?,
@@ -132,10 +146,30 @@ fn parsed(numeral: &str) -> Result<Number, Unfit> {
     Number::parse(numeral).ok_or("the value is not a finite number".into())
 }
 
-fn integer(field: &Field<'_>, typed: &Typed<'_>, bits: u32, out: &mut String) -> Result<(), Unfit> {
+/// The number with at most so many digits after the point.
+pub fn with_scale(
+    mut number: Number,
+    scale: i64,
+    field: &Field<'_>,
+    config: &Config,
+) -> Result<Number, Unfit> {
+    if number.exceeds(scale) {
+        check_rounding(field, config)?;
+        number.round(scale);
+    }
+    Ok(number)
+}
+
+fn integer(
+    field: &Field<'_>,
+    typed: &Typed<'_>,
+    bits: u32,
+    config: &Config,
+    out: &mut String,
+) -> Result<(), Unfit> {
     let number = match field.value.as_i64() {
         Some(number) => Some(number),
-        None => parsed(&numeral(field, typed)?)?
+        None => with_scale(parsed(&numeral(field, typed)?)?, 0, field, config)?
             .scaled(0)
             .and_then(|number| number.try_into().ok()),
     };
@@ -160,16 +194,18 @@ fn numeric(
         return Ok(());
     }
     let number = parsed(&numeral)?;
-    match size {
-        Some((precision, scale)) if !number.fits(precision, scale) => {
-            return Err(
-                format!("the value does not fit precision {precision} and scale {scale}").into(),
-            );
-        }
-        Some(_) => push(out, number),
+    let Some((precision, scale)) = size else {
         // Such a column keeps trailing zeros.
-        None => out.push_str(&numeral),
+        out.push_str(&numeral);
+        return Ok(());
+    };
+    let number = with_scale(number, scale, field, config)?;
+    if !number.fits(precision, scale) {
+        return Err(
+            format!("the value is too large for precision {precision} and scale {scale}").into(),
+        );
     }
+    push(out, number);
     Ok(())
 }
 
@@ -177,6 +213,7 @@ fn float(
     field: &Field<'_>,
     typed: &Typed<'_>,
     is_single: bool,
+    config: &Config,
     out: &mut String,
 ) -> Result<(), Unfit> {
     let numeral = numeral(field, typed)?;
@@ -184,19 +221,32 @@ fn float(
         out.push_str(name);
         return Ok(());
     }
-    let is_exact = match (field.value, is_single) {
-        (Value::Float32(_), _) | (Value::Float64(_), false) => true,
-        (_, true) => numeral
-            .parse::<f32>()
-            .is_ok_and(|float| parsed(&numeral).is_ok_and(|n| n.is_kept_by(float))),
-        (_, false) => numeral
-            .parse::<f64>()
-            .is_ok_and(|float| parsed(&numeral).is_ok_and(|n| n.is_kept_by(float))),
-    };
-    if !is_exact {
-        return Err("the value is not a number that it holds without rounding".into());
+    match (field.value, is_single) {
+        (Value::Float32(_), _) | (Value::Float64(_), false) => out.push_str(&numeral),
+        (_, true) => nearest_float::<f32>(field, &numeral, config, out)?,
+        (_, false) => nearest_float::<f64>(field, &numeral, config, out)?,
     }
-    out.push_str(&numeral);
+    Ok(())
+}
+
+fn nearest_float<F: FromStr + LowerExp + Into<f64> + Copy>(
+    field: &Field<'_>,
+    numeral: &str,
+    config: &Config,
+    out: &mut String,
+) -> Result<(), Unfit> {
+    let number = parsed(numeral)?;
+    let float = numeral
+        .parse::<F>()
+        .ok()
+        .filter(|float| f64::is_finite((*float).into()));
+    let float = float.ok_or("the value is too large for the column")?;
+    if number.is_kept_by(float) {
+        out.push_str(numeral);
+    } else {
+        check_rounding(field, config)?;
+        push(out, format_args!("{float:e}"));
+    }
     Ok(())
 }
 
@@ -207,7 +257,7 @@ pub fn text(field: &Field<'_>, typed: &Typed<'_>, out: &mut String) -> Result<()
             out.push_str(std::str::from_utf8(bytes).map_err(|_| "the bytes are not UTF-8")?);
         }
         (_, Typed::Plain(Value::Array(_) | Value::Map(_) | Value::Pairs(_) | Value::Struct(_))) => {
-            json(field, out)?
+            nested::json(field, out)?
         }
         _ => push(out, typed),
     }
@@ -250,14 +300,6 @@ fn bytes(field: &Field<'_>, config: &Config, out: &mut String) -> Result<(), Unf
     Ok(())
 }
 
-fn json(field: &Field<'_>, out: &mut String) -> Result<(), Unfit> {
-    let mut document = Vec::new();
-    write_plain_json(field.schema, field.value, Notation::Text, &mut document)
-        .map_err(|error| error.message)?;
-    out.push_str(&String::from_utf8_lossy(&document));
-    Ok(())
-}
-
 fn array(
     field: &Field<'_>,
     element: &ColumnType,
@@ -275,9 +317,9 @@ fn array(
         }
         let (item, mut text) = (
             Field {
-                name: field.name,
                 schema,
                 value,
+                ..*field
             },
             String::new(),
         );
@@ -289,12 +331,7 @@ fn array(
                 }
                 array(&item, element, config, out)?;
             }
-            _ if write(&item, element, config, &mut text)? => {
-                push(
-                    out,
-                    format_args!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
-                );
-            }
+            _ if write(&item, element, config, &mut text)? => push_quoted(out, &text),
             _ => out.push_str("NULL"),
         }
     }

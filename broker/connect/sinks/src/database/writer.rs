@@ -1,22 +1,25 @@
 //! Runs a task's jobs in the database, and retries each until its result is known.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::clients::egress_policy::Guard;
-use ottla_connect_sdk::clients::http::{Pauses, RequestError};
+use ottla_connect_sdk::clients::http::{Pauses, RequestError, Retries};
 
-use super::batch::{Batch, Line};
+use super::batch::{Attempt, Batch};
 use super::config::Config;
+use super::diagnosis::Filled;
 use super::mapper::Preparation;
 use super::offsets::{Checked, Claim, Claimed, Offsets};
+use super::postgres::Statements;
+use super::search::{Outcome, search};
 use super::session::{Failure, Session};
 use super::sql::Dialect;
 use super::table::Table;
-use super::{ddl, postgres, redshift};
+use super::{ddl, redshift};
 
 pub enum Job {
     Claim(Vec<Claim>),
@@ -28,8 +31,10 @@ pub enum Done {
     Claimed(Vec<Claimed>),
     Prepared(Option<Table>),
     Written,
-    /// Nothing is written, because of these lines. Their indexes ascend.
-    Rejected(Vec<(usize, String)>),
+    /// Nothing is written, because some lines are rejected. There is an outcome for each line.
+    Rejected(Vec<Outcome>),
+    /// The batch needs fewer lines. If its commit has timed out, the next check of the offsets shows the result.
+    TooLarge,
     /// Nothing is written, because these partitions are not as the task left them.
     Lost(Vec<u64>),
     /// Nothing is written, because a column has changed since the values were checked against it.
@@ -50,16 +55,28 @@ pub struct Writer {
     guard: Guard,
     group: String,
     session: Option<Session>,
+    sessions: u64,
+    /// `None` in a replay, whose records are no sample of the topic.
+    filled: Option<Filled>,
+    /// The backoff while batches shrink, which `max.retries` does not limit.
+    shrinking: Option<Pauses>,
 }
 
 impl Writer {
-    pub fn new(config: Arc<Config>, guard: Guard, group: String) -> Writer {
+    pub fn new(config: Arc<Config>, guard: Guard, group: String, is_replay: bool) -> Writer {
         Writer {
             config,
             guard,
             group,
             session: None,
+            sessions: 0,
+            filled: (!is_replay).then(Filled::default),
+            shrinking: None,
         }
+    }
+
+    pub fn reconnects(&self) -> u64 {
+        self.sessions.saturating_sub(1)
     }
 
     pub fn is_disconnected(&self) -> bool {
@@ -69,16 +86,39 @@ impl Writer {
     pub async fn run(&mut self, job: &Job) -> Result<Done, ConnectError> {
         let failed = |why: String| ConnectError::new(ErrorKind::Connect, why);
         let mut pauses = Pauses::new(self.config.retries.clone());
+        let shrinking = self.shrinking.take();
+        if let (Job::Write(batch), Some(filled)) = (job, &mut self.filled) {
+            filled.note(batch);
+        }
         loop {
             let why = match self.attempt(job).await {
                 Ok(done) => return Ok(done),
-                Err(Failure::Transient(why) | Failure::Locked(why)) => why,
+                Err(Failure::TooLarge(why)) if matches!(job, Job::Write(batch) if batch.lines.len() > 1) =>
+                {
+                    let retries = Retries {
+                        most: u32::MAX,
+                        ..self.config.retries.clone()
+                    };
+                    let pauses = self
+                        .shrinking
+                        .insert(shrinking.unwrap_or_else(|| Pauses::new(retries)));
+                    let _ = pauses
+                        .wait(
+                            &self.config.connector,
+                            RequestError::new(why),
+                            Duration::ZERO,
+                        )
+                        .await;
+                    return Ok(Done::TooLarge);
+                }
+                Err(Failure::Transient(why) | Failure::Locked(why) | Failure::TooLarge(why)) => why,
                 Err(Failure::Fatal(why)) => return self.stale_or(job, failed(why)).await,
                 Err(Failure::Denied(why)) => {
                     let error = Denial::Destination.mark(failed(why));
                     return self.stale_or(job, error).await;
                 }
-                Err(Failure::Row { code, .. }) => {
+                Err(Failure::Row(fault)) => {
+                    let code = fault.code;
                     let why = format!(
                         "the database rejected a transaction with SQLSTATE {code}, but none of its rows. See its log"
                     );
@@ -108,7 +148,7 @@ impl Writer {
         Err(error)
     }
 
-    async fn connect(&self) -> Result<Session, Failure> {
+    async fn connect(&mut self) -> Result<Session, Failure> {
         let mut pauses = Pauses::new(self.config.connect_retries.clone());
         let session = loop {
             match Session::connect(&self.config, &self.guard).await {
@@ -125,7 +165,11 @@ impl Writer {
                 connected => break connected?,
             }
         };
-        self.offsets(&session).create_table().await?;
+        self.offsets(&session)
+            .create_table()
+            .await
+            .map_err(Failure::without_rows)?;
+        self.sessions += 1;
         Ok(session)
     }
 
@@ -152,26 +196,42 @@ impl Writer {
     }
 
     async fn write(&self, session: &Session, batch: &Batch) -> Result<Done, Failure> {
+        let mut done = self.write_or_search(session, batch).await?;
+        if let Done::Rejected(outcomes) = &mut done {
+            session.begin().await?;
+            if let Some(filled) = &self.filled {
+                filled.diagnose(session, batch, outcomes).await?;
+            }
+            if is_stale(session, batch).await? {
+                done = Done::Stale;
+            }
+            session.execute("ROLLBACK").await?;
+        }
+        Ok(done)
+    }
+
+    async fn write_or_search(&self, session: &Session, batch: &Batch) -> Result<Done, Failure> {
+        let is_redshift = self.config.dialect == Dialect::Redshift;
+        if batch.lines.iter().any(|line| line.refusal.is_some()) {
+            if batch.attempt == Attempt::Retry && !is_redshift {
+                return self.transaction(session, batch, Method::Searching).await;
+            }
+            // The database most likely accepts the other lines, and asking it would write them twice.
+            let refusals = batch.lines.iter().map(|line| line.refusal.clone());
+            return Ok(Done::Rejected(
+                refusals
+                    .map(|fault| fault.map_or(Outcome::Accepted, Outcome::Rejected))
+                    .collect(),
+            ));
+        }
         let mut result = self.transaction(session, batch, Method::AllAtOnce).await;
         for method in [Method::Searching, Method::SearchingDeferred] {
-            if !matches!(result, Err(Failure::Row { .. })) {
+            if !matches!(result, Err(Failure::Row(_))) {
                 break;
             }
             session.execute("ROLLBACK").await?;
-            session.begin().await?;
-            let has_changed = is_stale(session, batch).await?;
-            session.execute("ROLLBACK").await?;
-            if has_changed {
-                return Ok(Done::Stale);
-            }
-            if self.config.dialect == Dialect::Redshift {
-                // It has no savepoints, and its rows do not depend on each other.
-                let rejected = search(session, batch, ["BEGIN", "ROLLBACK", "ROLLBACK"]).await?;
-                return if rejected.is_empty() {
-                    result
-                } else {
-                    Ok(Done::Rejected(rejected))
-                };
+            if is_redshift {
+                return rejected(search(session, batch, false).await?).map_or(result, Ok);
             }
             result = self.transaction(session, batch, method).await;
         }
@@ -186,7 +246,11 @@ impl Writer {
     ) -> Result<Done, Failure> {
         let offsets = self.offsets(session);
         session.begin().await?;
-        let unwritten = match offsets.check(&batch.advances).await? {
+        let unwritten = match offsets
+            .check(&batch.advances)
+            .await
+            .map_err(Failure::without_rows)?
+        {
             Checked::Applied => Some(Done::Written),
             Checked::Lost(partitions) => Some(Done::Lost(partitions)),
             Checked::Pending => write_rows(session, batch, method).await?,
@@ -225,95 +289,46 @@ async fn write_rows(
     batch: &Batch,
     method: Method,
 ) -> Result<Option<Done>, Failure> {
-    if method == Method::SearchingDeferred {
-        session.execute("SET CONSTRAINTS ALL IMMEDIATE").await?;
-    }
-    if method == Method::AllAtOnce {
-        apply(session, batch, &batch.lines).await?;
-    } else {
-        let steps = [
-            "SAVEPOINT lines",
-            "RELEASE lines",
-            "ROLLBACK TO lines; RELEASE lines",
-        ];
-        let rejected = search(session, batch, steps).await?;
-        if !rejected.is_empty() {
-            return Ok(Some(Done::Rejected(rejected)));
+    if method != Method::AllAtOnce {
+        let outcomes = search(session, batch, method == Method::SearchingDeferred).await?;
+        if let Some(done) = rejected(outcomes) {
+            return Ok(Some(done));
         }
+    } else if session.config.dialect == Dialect::Postgres {
+        Statements::new(session, batch).write(&batch.lines).await?;
+    } else {
+        redshift::write(session, batch, &batch.lines).await?;
     }
     // The tables are locked now, so they cannot change before the commit.
     Ok(is_stale(session, batch).await?.then_some(Done::Stale))
 }
 
-async fn apply(session: &Session, batch: &Batch, lines: &[Line]) -> Result<(), Failure> {
-    match session.config.dialect {
-        Dialect::Postgres => postgres::write(session, batch, lines).await,
-        Dialect::Redshift => redshift::write(session, batch, lines).await,
-    }
-}
-
-/// Finds the lines that the database rejects. It writes them in order, in groups that halve after a failure and
-/// double after a success.
-async fn search(
-    session: &Session,
-    batch: &Batch,
-    [begin, keep, undo]: [&str; 3],
-) -> Result<Vec<(usize, String)>, Failure> {
-    let (config, lines) = (&session.config, &batch.lines);
-    let (mut rejected, mut next, mut size) = (Vec::new(), 0, lines.len().div_ceil(2));
-    while next < lines.len() && (rejected.is_empty() || config.tolerates_errors) {
-        size = size.min(lines.len() - next);
-        session.execute(begin).await?;
-        match apply(session, batch, &lines[next..next + size]).await {
-            Ok(()) => {
-                session.execute(keep).await?;
-                (next, size) = (next + size, size * 2);
-            }
-            Err(Failure::Row { code, message }) => {
-                session.execute(undo).await?;
-                if size == 1 {
-                    let table = &lines[next].target.table.name;
-                    let why =
-                        format!("the database rejected the row for {table} with SQLSTATE {code}");
-                    rejected.push((
-                        next,
-                        if config.hides_row_errors {
-                            why
-                        } else {
-                            format!("{why}: {message}")
-                        },
-                    ));
-                    next += 1;
-                }
-                size = size.div_ceil(2);
-            }
-            Err(other) => return Err(other),
-        }
-    }
-    Ok(rejected)
+fn rejected(outcomes: Vec<Outcome>) -> Option<Done> {
+    let has_fault = outcomes.iter().any(|outcome| outcome.fault().is_some());
+    has_fault.then_some(Done::Rejected(outcomes))
 }
 
 /// Whether a column that the batch writes is no longer as it was described. It needs a transaction, whose search
 /// path decides how types are named.
 async fn is_stale(session: &Session, batch: &Batch) -> Result<bool, Failure> {
     let mut by_table: HashMap<_, Vec<_>> = HashMap::new();
-    let mut seen = HashSet::new();
-    for run in batch
-        .lines
-        .chunk_by(|a, b| Arc::ptr_eq(&a.target, &b.target))
-    {
-        let target = &run[0].target;
-        if seen.insert(Arc::as_ptr(target).addr()) {
-            by_table.entry(&target.table.name).or_default().push(target);
-        }
+    for target in batch.targets() {
+        by_table.entry(&target.table.name).or_default().push(target);
     }
+    let refused = Vec::from_iter(batch.lines.iter().filter(|line| line.refusal.is_some()));
     for (name, targets) in by_table {
         let Some(table) = Table::describe(session, name).await? else {
             return Ok(true);
         };
+        // Any change can make a refused record fit.
+        let mut refusing = refused.iter().map(|line| &line.target.table);
+        if refusing.any(|known| known.name == *name && known.columns != table.columns) {
+            return Ok(true);
+        }
         for target in targets {
             if target.table.takes_copy != table.takes_copy
                 || target.omitted(&target.table).ne(target.omitted(&table))
+                || target.table.generated().ne(table.generated())
                 || target
                     .columns()
                     .any(|column| !table.columns.contains(column))

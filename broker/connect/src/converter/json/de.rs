@@ -47,7 +47,7 @@ impl<'a> Seed<'a> {
     fn null<E: Error>(self) -> Result<Value, E> {
         let schema = self.schema;
         match &schema.default {
-            Some(default) if self.replace_null => Ok(default.clone()),
+            Some(default) if self.replace_null || !schema.optional => Ok(default.clone()),
             _ if schema.optional => Ok(Value::Null),
             _ => Err(E::custom(format_args!(
                 "Invalid null value for required {} field",

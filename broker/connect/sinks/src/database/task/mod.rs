@@ -1,6 +1,8 @@
 //! The task. Its thread encodes records into the next batch while the writer runs the previous one.
 
+mod hold;
 mod jobs;
+mod judge;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -11,24 +13,26 @@ use ottla_connect::data::{RawRecord, SinkRecord};
 use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::rotate::Commit;
 use ottla_connect::sink::{
-    Assigned, BadRecord, Passed, Report, SinkError, SinkTask, Source, TopicPartition,
+    Assigned, BadRecord, Passed, Replaced, Report, SinkError, SinkTask, Source, TopicPartition,
 };
 use ottla_connect_sdk::base::system;
+use ottla_connect_sdk::sinks::blame::BatchSize;
 use ottla_connect_sdk::sinks::context::Surroundings;
 
 use super::batch::{Batch, Line, RECORD_BYTES};
-use super::config::{Action, Config};
+use super::config::{Action, Config, KeyMode};
 use super::mapper::{Mapped, Mapper, Preparation};
 use super::partition::{Partition, Restart};
 use super::sql::Dialect;
 use super::writer::Writer;
-use jobs::Running;
+use hold::Hold;
+use jobs::{Finished, Running};
+use judge::Judge;
 
 /// The memory at which a batch is full, if the worker's budget is at least eight times as much.
 const BATCH_BYTES: usize = 32 << 20;
-/// The most rows that a transaction upserts or updates, unless `batch.size` is larger. PostgreSQL keeps every version of
-/// a row until the commit, so the time for the changes of one key grows with the square of their number.
-const CHANGES_MAX: usize = 3000;
+/// The most retries of a transaction in a replay, for which someone waits.
+const REPLAY_RETRIES: u32 = 10;
 /// A job that takes this long is slow, so the partitions are paused once the next batch is full.
 const PAUSE_AFTER: Duration = Duration::from_secs(2);
 /// A decoded record takes about this many times its size.
@@ -73,7 +77,14 @@ pub struct DatabaseSink {
     sealed: Option<Batch>,
     /// Exactly one of these two is set, until the task fails.
     writer: Option<Writer>,
-    running: Option<Running>,
+    running: Option<Running<Finished>>,
+    /// The most rows of a transaction.
+    size: BatchSize,
+    judge: Judge,
+    hold: Hold,
+    /// When all stored offsets were last checked. `None` after one of the writer's `reconnects`.
+    checked: Option<Instant>,
+    reconnects: u64,
     job_began: Instant,
     /// Its share of the worker's `held_bytes`.
     held_bytes: usize,
@@ -82,6 +93,8 @@ pub struct DatabaseSink {
     awaits_letters: bool,
     /// Takes no more input, because the task is about to fail or restart.
     is_halted: bool,
+    /// Lines were dropped, so no new batch may be sealed.
+    is_discarded: bool,
     is_finishing: bool,
     needs_restart: bool,
     warnings: Vec<String>,
@@ -89,6 +102,14 @@ pub struct DatabaseSink {
 
 fn fatal(why: impl Into<String>) -> SinkError {
     SinkError::Fatal(ConnectError::new(ErrorKind::Connect, why))
+}
+
+fn truncated(partition: &TopicPartition) -> SinkError {
+    SinkError::permanent(format!(
+        "{}-{} was truncated, so with pk.mode=kafka its new records can have the keys of other rows. Stop the \
+         connector, move those rows or choose another table, set its offsets, and resume it",
+        partition.topic, partition.partition
+    ))
 }
 
 impl DatabaseSink {
@@ -101,10 +122,34 @@ impl DatabaseSink {
             .as_ref()
             .and_then(|kafka| kafka.consumer.get("group.id"));
         let group = group.map_or_else(|| format!("connect-{}", config.connector), str::to_owned);
+        if around.is_replay {
+            // Many dead letters in a row can fail again, and must not block the later ones.
+            config.policy.limit = config.policy.limit.saturating_mul(usize::MAX);
+            config.policy.retries = 0;
+            config.retries.most = config.retries.most.min(REPLAY_RETRIES);
+        }
+        // PostgreSQL keeps every version of a row until the commit, so the time for the changes of one key grows with
+        // the square of their number.
+        let is_limited = config.is_batch_size_set
+            || config.action != Action::Insert && config.dialect == Dialect::Postgres;
         let config = Arc::new(config);
         DatabaseSink {
             mapper: Mapper::new(config.clone()),
-            writer: Some(Writer::new(config.clone(), around.guard.clone(), group)),
+            writer: Some(Writer::new(
+                config.clone(),
+                around.guard.clone(),
+                group,
+                around.is_replay,
+            )),
+            size: BatchSize::new(if is_limited {
+                config.batch_rows
+            } else {
+                usize::MAX
+            }),
+            judge: Judge::new(config.policy, config.hides_row_errors),
+            hold: Hold::default(),
+            checked: Some(Instant::now()),
+            reconnects: 0,
             config,
             around,
             sources: HashMap::new(),
@@ -121,6 +166,7 @@ impl DatabaseSink {
             held_bytes: 0,
             awaits_letters: false,
             is_halted: false,
+            is_discarded: false,
             is_finishing: false,
             needs_restart: false,
             warnings: Vec::new(),
@@ -143,7 +189,7 @@ impl DatabaseSink {
 
     /// Drops everything that has not been handed to the writer. The next sink reads it again.
     fn discard(&mut self) {
-        self.is_halted = true;
+        (self.is_halted, self.is_discarded, self.hold) = (true, true, Hold::default());
         (self.waiting, self.waiting_bytes, self.preparation) = (VecDeque::new(), 0, None);
         (self.filling, self.filling_since_ms, self.sealed) = (Batch::default(), None, None);
     }
@@ -182,9 +228,8 @@ impl DatabaseSink {
             return Ok(true);
         };
         partition.received = partition.received.max(raw.offset + 1);
-        let is_full = self.config.action != Action::Insert
-            && self.config.dialect == Dialect::Postgres
-            && self.filling.lines.len() >= self.config.batch_rows.max(CHANGES_MAX);
+        let is_held = self.hold.partitions.contains(&partition.id);
+        let is_full = !is_held && self.filling.lines.len() >= self.size.get();
         if is_full || !partition.is_claimed() {
             return Ok(false);
         }
@@ -200,20 +245,30 @@ impl DatabaseSink {
                 return Ok(true);
             }
         }
-        let start = self.filling.text.len();
+        let has_unwritten = is_held
+            || self.running.is_some()
+            || self.sealed.is_some()
+            || !self.filling.lines.is_empty();
+        let batch = if is_held {
+            &mut self.hold.batch
+        } else {
+            &mut self.filling
+        };
+        let start = batch.text.len();
+        let line = |target, end| Line::new(target, start..end, raw.clone(), partition.id);
         let mut bad = None;
-        match self.mapper.map(record, &mut self.filling.text) {
-            Mapped::Line(target) => {
-                let text = start..self.filling.text.len();
-                self.filling.record_bytes += raw.size_bytes() + RECORD_BYTES;
-                self.filling.lines.push(Line {
-                    target,
-                    text,
-                    record: raw.clone(),
-                    partition: partition.id,
+        match self.mapper.map(record, &mut batch.text) {
+            Mapped::Line(target) => batch.push(line(target, batch.text.len())),
+            Mapped::Refused(target, fault) => {
+                batch.text.push('\n');
+                batch.push(Line {
+                    refusal: Some(fault),
+                    ..line(target, start + 1)
                 });
             }
             Mapped::Skipped => {}
+            // The task fails only once the earlier records are written, so that an operator can skip this one.
+            Mapped::Bad(_) if has_unwritten && !self.config.tolerates_errors => return Ok(false),
             Mapped::Bad(why) => bad = Some(why),
             Mapped::Waits(preparation) => {
                 self.preparation = Some(preparation);
@@ -223,7 +278,9 @@ impl DatabaseSink {
         }
         if bad.is_none() || self.config.tolerates_errors {
             partition.take(raw);
-            self.filling_since_ms.get_or_insert(now_ms);
+            if !is_held {
+                self.filling_since_ms.get_or_insert(now_ms);
+            }
         }
         if let Some(why) = bad {
             self.reject(raw.clone(), why, report);
@@ -285,7 +342,7 @@ impl DatabaseSink {
         self.around.held_bytes.load(Ordering::Relaxed) > self.around.memory_bytes
     }
 
-    fn hold(&mut self, bytes: usize) {
+    fn account(&mut self, bytes: usize) {
         self.around.held_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.around.held_bytes.fetch_sub(
             std::mem::replace(&mut self.held_bytes, bytes),
@@ -296,16 +353,20 @@ impl DatabaseSink {
     fn apply_backpressure(&mut self, report: &mut Report) {
         let (pending, limit) = (self.pending_bytes(), self.batch_bytes());
         let sealed = self.sealed.as_ref().map_or(0, Batch::bytes);
-        self.hold(pending + sealed + self.running.as_ref().map_or(0, |running| running.bytes));
-        let is_crowded = self.is_crowded() && self.held_bytes > 0;
+        let held = self.hold.batch.bytes();
+        self.account(
+            pending + held + sealed + self.running.as_ref().map_or(0, |running| running.bytes),
+        );
+        let is_crowded = self.is_crowded() && self.held_bytes > 0 || held >= 4 * limit;
         let is_slow = self.job_began.elapsed() >= PAUSE_AFTER;
         let pauses = is_crowded || pending >= if is_slow { limit } else { 2 * limit };
         let resumes = !is_crowded && pending < limit;
         for (name, partition) in &mut self.partitions {
-            if pauses && !partition.is_paused {
+            let is_stuck = held >= limit / 8 && self.hold.partitions.contains(&partition.id);
+            if (pauses || is_stuck) && !partition.is_paused {
                 partition.is_paused = true;
                 report.pause.push(name.clone());
-            } else if resumes && partition.is_paused {
+            } else if resumes && !is_stuck && partition.is_paused {
                 partition.is_paused = false;
                 report.resume.push(name.clone());
             }
@@ -348,6 +409,9 @@ impl SinkTask for DatabaseSink {
     }
 
     fn identify(&mut self, partition: &TopicPartition, source: &Source) -> Result<(), SinkError> {
+        if self.config.key_mode == KeyMode::Kafka && source.replaced == Some(Replaced::Truncated) {
+            return Err(truncated(partition));
+        }
         self.sources.insert(partition.clone(), source.clone());
         Ok(())
     }
@@ -406,6 +470,11 @@ impl SinkTask for DatabaseSink {
             self.preparation = None;
             self.take_waiting(now_ms, &mut report)?;
         }
+        if self.config.key_mode == KeyMode::Kafka
+            && let Some((name, _)) = self.partitions.iter().find(|(_, open)| open.is_truncated)
+        {
+            return Err(truncated(name));
+        }
         // A batch that has just come back may have dead letters of this flush.
         if (was_sealed || self.sealed.is_none())
             && let Some(job) = self.next_job(now_ms)
@@ -444,6 +513,7 @@ impl SinkTask for DatabaseSink {
             .retain(|input| self.partitions.contains_key(&input.partition()));
         self.waiting_bytes = self.waiting.iter().map(Input::bytes).sum();
         let open = self.open_ids();
+        self.hold.retain_partitions(&open);
         for batch in self.sealed.iter_mut().chain([&mut self.filling]) {
             batch.retain_partitions(|id| open.contains(&id));
         }
@@ -458,7 +528,7 @@ impl SinkTask for DatabaseSink {
     fn stop(&mut self) {
         self.discard();
         (self.running, self.writer) = (None, None);
-        self.hold(0);
+        self.account(0);
     }
 }
 

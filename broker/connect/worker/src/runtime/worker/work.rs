@@ -13,7 +13,7 @@ use ottla_connect_sdk::sinks::context::{JobContext, Surroundings};
 
 use super::models::Loader;
 use crate::ingest;
-use crate::registry::Class;
+use crate::registry::{Class, any_class};
 use crate::runtime::task::Work;
 
 pub fn work(class: Class, job: JobContext, around: Surroundings, loader: Loader) -> Work {
@@ -57,7 +57,11 @@ pub fn pipeline(
     own: &Props,
     context: &Context,
 ) -> Result<Pipeline, ConnectError> {
-    let connector = &converters::inherit(defaults, own);
+    let mut connector = converters::inherit(defaults, own);
+    if matches!(any_class(own), Ok(Class::Sink(sink)) if sink.descriptor.keeps_nulls(own)) {
+        converters::keep_nulls(&mut connector);
+    }
+    let connector = &connector;
     let header = connector
         .get("header.converter")
         .map_or("SimpleHeaderConverter", String::as_str);
