@@ -29,16 +29,16 @@ const SUPER_USERS: (&str, &str) = ("super.users", "User:admin;User:dave");
 const REFUSED: &str = "Authentication with the brokers failed";
 
 #[derive(Clone)]
-struct Request {
+pub struct Request {
     /// The subject of the client's certificate, if it has one.
     client: String,
-    head: String,
+    pub head: String,
     body: String,
 }
 
 /// An HTTPS server that records its requests.
-struct Endpoint {
-    url: String,
+pub struct Endpoint {
+    pub url: String,
     requests: Arc<Mutex<Vec<Request>>>,
 }
 
@@ -91,11 +91,11 @@ impl Endpoint {
         Endpoint { url, requests }
     }
 
-    fn hook(security: &Security) -> Endpoint {
+    pub fn hook(security: &Security) -> Endpoint {
         Endpoint::start(security, || (200, String::new()))
     }
 
-    fn requests(&self) -> Vec<Request> {
+    pub fn requests(&self) -> Vec<Request> {
         self.requests.lock().unwrap().clone()
     }
 

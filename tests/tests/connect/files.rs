@@ -227,7 +227,7 @@ fn keys_of_opensearch_that_do_not_go_together_are_refused() {
             "data.stream.type=logs\n",
             "set both data.stream.type and",
         ),
-        (confluent, "proxy.host=p\n", "proxies are not supported"),
+        (confluent, "proxy.host=p/q\n", "ends with its port"),
     ] {
         let (passes, said) = with(class, more);
         assert!(

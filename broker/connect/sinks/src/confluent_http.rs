@@ -18,7 +18,6 @@ const REPORTER: &str = "reporter.";
 const NO_REPORTER: &str =
     "responses are not written to topics; use errors.deadletterqueue.topic.name for failures";
 const NO_REGEX: &str = "bodies are not rewritten; use a transform such as MaskField";
-const NO_PROXY: &str = "proxies are not supported";
 
 const OWN: &[Definition] = &[
     key(
@@ -164,13 +163,6 @@ const OWN: &[Definition] = &[
         "Patterns to replace in bodies.",
     )
     .refused(NO_REGEX),
-    key(
-        "http.proxy.host",
-        Kind::String,
-        text(""),
-        "Host of a proxy.",
-    )
-    .refused(NO_PROXY),
 ];
 
 const TLS: &[Definition] = tls_keys!("https.");
@@ -213,7 +205,7 @@ impl Descriptor for ConfluentHttpConnector {
 }
 
 fn tables() -> Vec<&'static [Definition]> {
-    vec![OWN, TLS]
+    vec![OWN, webhook::PROXY, TLS]
 }
 
 fn no_placeholder(value: &str) -> Result<(), String> {

@@ -16,6 +16,12 @@ pub trait Lookup {
     fn environment(&self, name: &str) -> Option<String>;
     /// The text of a file, or why not. The path is absolute, or as it was written.
     fn file(&self, path: &str) -> Result<String, String>;
+    /// The value of `${provider:reference}`, for one of [`Providers::remote`].
+    fn remote(&self, provider: &str, _reference: &str) -> Result<String, String> {
+        Err(format!(
+            "only a Connect worker can use the AWS provider {provider}"
+        ))
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -31,6 +37,8 @@ enum Provider {
     Directory {
         allowed: Vec<String>,
     },
+    /// A service of AWS, with the provider's name.
+    Remote(String),
     /// It gives nothing: the worker does not name it.
     Closed,
 }
@@ -110,6 +118,14 @@ impl Providers {
             }
         }
         Ok(providers)
+    }
+
+    /// The names of the providers that read from a service of AWS. The caller interprets their parameters.
+    pub fn remote(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(|(_, provider)| match provider {
+            Provider::Remote(name) => Some(name.as_str()),
+            _ => None,
+        })
     }
 
     /// Refuses a file that none of the providers may read.
@@ -201,6 +217,7 @@ impl Provider {
                  config.providers"
                     .into(),
             ),
+            Provider::Remote(name) => lookup.remote(name, what),
             Provider::Environment { allowed } => {
                 let name = what.trim_start_matches(':');
                 let pass = |r: &Regex| r.find(name).is_some_and(|m| m.len() == name.len());
@@ -254,7 +271,7 @@ fn check_allowed(path: &str, allowed: &[String]) -> Result<(), String> {
 }
 
 fn provider(name: &str, keys: &Props) -> Result<Provider, ConnectError> {
-    let class = keys.get("class").map_or("", String::as_str);
+    let class = keys.get("class").map_or("", |class| class.trim());
     let param = |key: &str| keys.get(&format!("param.{key}"));
     let allowed = || super::settings::list(param("allowed.paths").map_or("", |v| v));
     Ok(match super::classes::simple_name(class) {
@@ -271,6 +288,9 @@ fn provider(name: &str, keys: &Props) -> Result<Provider, ConnectError> {
         }
         "FileConfigProvider" => Provider::File { allowed: allowed() },
         "DirectoryConfigProvider" => Provider::Directory { allowed: allowed() },
+        "SecretsManagerConfigProvider"
+        | "SsmParamStoreConfigProvider"
+        | "S3ImportConfigProvider" => Provider::Remote(name.to_owned()),
         "" => {
             let message = format!("config.providers.{name}.class is missing");
             return Err(ConnectError::config(message));
@@ -278,7 +298,8 @@ fn provider(name: &str, keys: &Props) -> Result<Provider, ConnectError> {
         _ => {
             let message = format!(
                 "config.providers.{name}.class {class} is not supported: use EnvVarConfigProvider, \
-                 FileConfigProvider or DirectoryConfigProvider"
+                 FileConfigProvider or DirectoryConfigProvider, or in a Connect worker SecretsManagerConfigProvider, \
+                 SsmParamStoreConfigProvider or S3ImportConfigProvider"
             );
             return Err(ConnectError::config(message));
         }

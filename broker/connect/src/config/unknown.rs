@@ -20,6 +20,7 @@ const GUARDS: &[&str] = &[
     "https.ssl.client.auth",
     "ottla.audit.",
     "ottla.connect.allowed.",
+    "ottla.connect.proxy",
     "ottla.metrics.oauth",
     "ottla.metrics.pass",
     "ottla.metrics.read",

@@ -119,7 +119,9 @@ fn worker(security: &Security, rest: SocketAddr, ingest: SocketAddr) -> Settings
             "value.converter.basic.auth.user.info",
             "worker:canary-login",
         ),
-        ("config.providers", "env,file"),
+        ("config.providers", "env,file,sm"),
+        ("config.providers.sm.class", "SecretsManagerConfigProvider"),
+        ("config.providers.sm.param.endpoint", &rest.to_string()),
         ("config.providers.env.class", "EnvVarConfigProvider"),
         ("config.providers.file.class", "FileConfigProvider"),
     ]);
@@ -390,6 +392,7 @@ async fn check_connectors(site: &Site, rest: SocketAddr, ingest: SocketAddr) {
     for more in [
         json!({"value.converter": null}),
         secret("b.secrets", "canary-token"),
+        json!({"http.headers.content.type": "${sm:b.hook:token}"}),
         json!({"consumer.override.bootstrap.servers": endpoint.to_string()}),
         json!({"consumer.override.ssl.keystore.location": site.security.path("b.pem")}),
     ] {

@@ -1,40 +1,18 @@
 //! Requests to S3 and to endpoints, under the egress policy.
 
-use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
 use ottla_connect_sdk::clients::aws;
 use ottla_connect_sdk::clients::egress_policy::{Refused, path_part, trace};
 use ottla_connect_sdk::clients::http::Signer;
+pub use ottla_connect_sdk::clients::http::wait;
 use reqwest::{Client, Url};
-use tokio::runtime::{Builder, Runtime};
 
 use super::Access;
 use super::keys::{ACCESS_KEY, PREFIX, SECRET_KEY, secret};
 use super::options::Options;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Blocks for the result, up to `limit`. It works on any thread, with or without a runtime.
-pub fn wait<T: Send + 'static>(
-    limit: Duration,
-    work: impl Future<Output = T> + Send + 'static,
-) -> Result<T, String> {
-    static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
-        let mut builder = Builder::new_multi_thread();
-        builder
-            .worker_threads(1)
-            .thread_name("models")
-            .enable_all()
-            .build()
-    });
-    let runtime = RUNTIME.as_ref().map_err(ToString::to_string)?;
-    let (sender, receiver) = mpsc::channel();
-    let task = runtime.spawn(async move { drop(sender.send(work.await)) });
-    let result = receiver.recv_timeout(limit);
-    task.abort();
-    result.map_err(|_| format!("no response within {} s", limit.as_secs()))
-}
 
 pub fn client(access: &Access) -> Result<Client, String> {
     let builder = access.guard.builder().connect_timeout(CONNECT_TIMEOUT);

@@ -11,6 +11,7 @@ use ottla_connect::error::ConnectError;
 use ottla_connect_sdk::clients::aws::{self, AwsConnector, Role, Service};
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::Retries;
+use ottla_connect_sdk::clients::proxy::Proxy;
 use reqwest::Url;
 use reqwest::header::{HeaderMap, HeaderValue};
 
@@ -171,7 +172,12 @@ impl Bucket {
                 retries,
             });
         }
-        let builder = builder(&address, guard)?.with_credentials(credentials(
+        let proxy_keys = ["s3.proxy.url", "s3.proxy.user", "s3.proxy.password"];
+        let proxy = match aiven {
+            true => None,
+            false => Proxy::of_url(settings, proxy_keys)?,
+        };
+        let builder = builder(&address, &guard.through(proxy)?)?.with_credentials(credentials(
             vendor,
             settings,
             address.region,

@@ -28,6 +28,9 @@ const SECRETS_MAX: usize = 10_000;
 /// Keys that say where something is, which messages must be free to say.
 const PLACES: &[&str] = &["bootstrap.servers", "listeners", "rest.advertised"];
 
+/// The directory of the files that a provider has copied from S3. Their paths are not secret.
+pub(crate) const IMPORTS: &str = "ottla-s3-imports";
+
 /// The endings of keys that name something. Other connectors and the broker use the same words.
 const NAMES: &[&str] = &[
     "topic",
@@ -59,7 +62,7 @@ static PATTERN: RwLock<Option<(Regex, BytesRegex)>> = RwLock::new(None);
 pub fn remember(resolved: &Resolved) {
     let given = resolved.given();
     let given = given.filter(|(key, _)| !PLACES.iter().any(|place| key.contains(place)));
-    let given = given.filter(|(key, _)| !is_name(key));
+    let given = given.filter(|(key, value)| !is_name(key) && !value.contains(IMPORTS));
     remember_parts(given.flat_map(|(_, value)| parts(value)));
 }
 
@@ -75,6 +78,11 @@ pub fn remember_parts(parts: impl Iterator<Item = String>) {
     }
     if known.len() == before {
         return;
+    }
+    if known.len() == SECRETS_MAX {
+        tracing::warn!(
+            "messages hide at most {SECRETS_MAX} secrets; restart the worker so that they hide new ones"
+        );
     }
     // Of those that begin alike the longest is to be found.
     let mut all: Vec<&String> = known.iter().collect();

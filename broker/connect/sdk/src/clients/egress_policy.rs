@@ -3,6 +3,7 @@
 //! A connector's file names endpoints, and whoever may write such a file must not reach cloud metadata
 //! through the worker. Names are checked when they are resolved, at every connection, so that neither a
 //! redirect nor a name that changes its address gets around it. Redirects are not followed at all.
+//! With a proxy, both it and the target are checked.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -11,9 +12,20 @@ use std::time::Duration;
 use async_trait::async_trait;
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService};
 pub use ottla_client::http::{Refused, is_refused, path_part, trace};
+use ottla_connect::error::ConnectError;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, ClientBuilder, Url};
 use tokio::sync::OnceCell;
+
+use super::proxy::Proxy;
+
+/// The HTTP library resolves only the proxy's name. So it is told that the proxy is at `TARGET` with this suffix, and
+/// the resolver checks the target before it answers with the proxy's addresses.
+const VIA_PROXY: &str = ".via-proxy.invalid";
+/// Stands for a target that is an IP address, which [`Guard::check`] has seen.
+const ADDRESS_VIA_PROXY: &str = "via-proxy.invalid";
+/// A network with a proxy may have no DNS for outside names.
+const TARGET_LOOKUP_WAIT: Duration = Duration::from_millis(500);
 
 /// `ottla.connect.allow.link.local`, `ottla.connect.allowed.hosts` and `ottla.connect.archive.dirs`.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +35,8 @@ pub struct Guard {
     pub allowed_hosts: Vec<String>,
     /// The local directories that can hold buckets. None if empty.
     pub archive_directories: Vec<String>,
+    /// Set by [`Guard::through`].
+    pub proxy: Option<Proxy>,
 }
 
 impl Guard {
@@ -59,14 +73,78 @@ impl Guard {
         Err(Refused::LinkLocal(host.to_owned()))
     }
 
-    /// Makes clients whose every connection is checked.
+    /// The same policy with this proxy, if there is one, in place of its own.
+    pub fn through(&self, proxy: Option<Proxy>) -> Result<Guard, ConnectError> {
+        let Some(Proxy {
+            key, host, port, ..
+        }) = &proxy
+        else {
+            return Ok(self.clone());
+        };
+        let checked = self.check(&format!("http://{host}"));
+        checked.map_err(|refused| ConnectError::config(format!("{key}: {refused}")))?;
+        tracing::info!("{key}: requests go through the proxy {host}:{port}");
+        Ok(Guard {
+            proxy,
+            ..self.clone()
+        })
+    }
+
+    /// Makes clients whose every connection is checked. They ignore `HTTPS_PROXY` and similar variables.
     pub fn builder(&self) -> ClientBuilder {
-        Client::builder()
+        let builder = Client::builder()
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
-            .dns_resolver(Arc::new(GuardedResolver(self.clone())))
+            .dns_resolver(Arc::new(GuardedResolver(self.clone())));
+        let Some(proxy) = self.proxy.clone() else {
+            return builder;
+        };
+        let login = proxy.login.clone();
+        let route = reqwest::Proxy::custom(move |target| {
+            proxy.applies_to(target).then(|| match target.domain() {
+                Some(name) => format!("http://{name}{VIA_PROXY}:{}", proxy.port),
+                None => format!("http://{ADDRESS_VIA_PROXY}:{}", proxy.port),
+            })
+        });
+        builder.proxy(match login {
+            Some(login) => route.custom_http_auth(login),
+            None => route,
+        })
+    }
+
+    async fn addresses(&self, host: &str) -> Result<Vec<SocketAddr>, LookupError> {
+        self.check_host(host)?;
+        let found = tokio::net::lookup_host((host.trim_matches(['[', ']']), 0)).await?;
+        let found: Vec<SocketAddr> = found.collect();
+        for address in &found {
+            self.check_address(host, address.ip())?;
+        }
+        Ok(found)
+    }
+
+    /// Where the connection for a name goes: to its host, or to the proxy.
+    async fn next_hop(&self, name: &str) -> Result<Vec<SocketAddr>, LookupError> {
+        let target = name.strip_suffix(VIA_PROXY);
+        let is_proxied = target.is_some() || name == ADDRESS_VIA_PROXY;
+        let Some(proxy) = self.proxy.as_ref().filter(|_| is_proxied) else {
+            return self.addresses(name).await;
+        };
+        if let Some(target) = target {
+            match tokio::time::timeout(TARGET_LOOKUP_WAIT, self.addresses(target)).await {
+                Ok(Err(error)) if error.is::<Refused>() => return Err(error),
+                _ => {}
+            }
+        }
+        match self.addresses(&proxy.host).await {
+            Err(error) if !error.is::<Refused>() => {
+                Err(format!("the proxy {}: {error}", proxy.host).into())
+            }
+            found => found,
+        }
     }
 }
+
+type LookupError = Box<dyn std::error::Error + Send + Sync>;
 
 /// 169.254.0.0/16, fe80::/10, and the address of AWS's metadata service over IPv6; also where they are
 /// written as IPv4 in IPv6.
@@ -88,13 +166,7 @@ impl Resolve for GuardedResolver {
     fn resolve(&self, name: Name) -> Resolving {
         let guard = self.0.clone();
         Box::pin(async move {
-            let host = name.as_str().to_owned();
-            guard.check_host(&host)?;
-            let found = tokio::net::lookup_host((host.as_str(), 0)).await?;
-            let found: Vec<SocketAddr> = found.collect();
-            for address in &found {
-                guard.check_address(&host, address.ip())?;
-            }
+            let found = guard.next_hop(name.as_str()).await?;
             Ok(Box::new(found.into_iter()) as Addrs)
         })
     }

@@ -220,10 +220,23 @@ const OWN: &[Definition] = &[
     ),
 ];
 
+/// Confluent's keys. Aiven's connector has the first two.
+pub const PROXY: &[Definition] = &[
+    key(
+        "http.proxy.host",
+        Kind::String,
+        text(""),
+        "Host of an HTTP proxy; the worker's proxy if empty.",
+    ),
+    key("http.proxy.port", Kind::Int, text("0"), "Proxy port."),
+    key("http.proxy.user", Kind::String, NULL, "Proxy user name."),
+    key("http.proxy.password", Kind::Password, NULL, "Its password."),
+];
+
 const TLS: &[Definition] = tls_keys!("http.");
 
 pub fn tables() -> Vec<&'static [Definition]> {
-    vec![OWN, TLS]
+    vec![OWN, PROXY, TLS]
 }
 
 fn headers(value: &str) -> Result<(), String> {

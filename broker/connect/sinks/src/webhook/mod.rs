@@ -14,6 +14,7 @@ mod keys;
 mod signature;
 mod splunk;
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use ottla_connect::config::classes::Vendor;
@@ -22,13 +23,16 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::{Cluster, Connection, Retries, tls};
+use ottla_connect_sdk::clients::proxy::Proxy;
 use ottla_connect_sdk::sinks::Descriptor;
+use ottla_connect_sdk::sinks::blame::BatchSize;
 use ottla_connect_sdk::sinks::context::{self, Surroundings};
 use ottla_connect_sdk::sinks::in_flight::{Limits, RequestSink};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
 use body::{Batching, Form};
 use deliver::Delivery;
+pub(crate) use keys::PROXY;
 use keys::tables;
 use signature::Key;
 
@@ -133,6 +137,8 @@ fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Deliver
     }
     let key = settings.secret("ottla.signature.secret");
     let key = key.map(|k| Key::parse(k.reveal())).transpose();
+    let proxy = Proxy::of_host(settings, std::array::from_fn(|i| PROXY[i].name))?;
+    let guard = guard.through(proxy)?;
     let client = guard.builder().connect_timeout(CONNECT_WAIT);
     let client = tls::configure(client, "http.", settings)?.build();
     Ok(Delivery {
@@ -147,6 +153,10 @@ fn delivery(props: &Props, settings: &Settings, guard: &Guard) -> Result<Deliver
         }),
         headers,
         form,
+        size: Mutex::new(BatchSize::new(match batched {
+            true => settings.long("batch.max.size") as usize,
+            false => 1,
+        })),
         batching: batched.then(|| Batching {
             prefix: unescaped(props, "batch.prefix", ""),
             separator: unescaped(props, "batch.separator", "\n"),

@@ -48,10 +48,9 @@ pub const CONNECTOR: &[Definition] = &[
     low("predicates", Kind::List, text(""), "Aliases of the predicates that transforms may use.")
         .check(Check::Aliases)
         .shown("Predicates", Long, "Predicates"),
-    low("config.action.reload", Kind::String, text("restart"), "What to do when a config provider says that a value has changed.")
+    low("config.action.reload", Kind::String, text("restart"), "Whether tasks restart when a secret with a time to live has changed.")
         .one_of(&["none", "restart"])
-        .shown(COMMON, Medium, "Reload Action")
-        .without_effect("the built-in providers do not report changes"),
+        .shown(COMMON, Medium, "Reload Action"),
     medium("errors.retry.timeout", Kind::Long, text("0"), "Milliseconds for which a failed operation is retried; -1 is forever, 0 disables retries.")
         .check(Check::AtLeast(-1))
         .shown(ERRORS, Medium, "Retry Timeout for Errors"),

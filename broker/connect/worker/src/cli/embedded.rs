@@ -25,7 +25,7 @@ use ottla_connect_sdk::clients::storage_topics::{PROTECTED, StorageTopics};
 use crate::modes::distributed::Distributed;
 use crate::rest::listener::{Listening, Serving};
 use crate::rest::settings::HttpSettings;
-use crate::runtime::worker::{Mode, check};
+use crate::runtime::worker::{self, Mode};
 
 /// Where `ottla.connect.config` does not say otherwise: as in Kafka's own `connect-distributed.properties`, but
 /// with the broker's replication factor, and less memory than a worker has that is alone.
@@ -119,7 +119,8 @@ impl Role {
             broker_login::add_defaults(&mut props, broker).map_err(|e| e.0)?;
         }
         let in_file = |e: WorkerError| format!("{name}:\n{e}");
-        let (_, resolved) = check(Mode::Distributed, &props).map_err(in_file)?;
+        let checked = worker::file::read(Mode::Distributed, &props).map_err(in_file)?;
+        let resolved = checked.props;
         let http = HttpSettings::read(&resolved).map_err(in_file)?;
         if let Some(address) = http.open_listener().filter(|_| secured.is_some()) {
             require_login("connect", address, resolved.get(ALLOW_UNAUTHENTICATED))?;

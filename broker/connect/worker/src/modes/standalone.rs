@@ -9,7 +9,7 @@ use ottla_connect::config::files::InitialState;
 use ottla_connect_sdk::base::error::WorkerError;
 
 use crate::runtime::herder::{Herder, Info, Place, Restart, TaskInfo};
-use crate::runtime::task::{Control, Spec, State, Task};
+use crate::runtime::task::{Control, Launch, State, Task};
 use crate::runtime::worker::Worker;
 
 #[derive(Default)]
@@ -63,8 +63,21 @@ impl Standalone {
         Ok((connector.shown.clone(), connector.target))
     }
 
-    /// What makes the tasks that a connector should have.
-    fn specs(&self, name: &str, shown: &Props, target: Target) -> Result<Vec<Spec>, WorkerError> {
+    /// Reports an invalid configuration at once, unless that would make other changes wait for AWS.
+    fn check(&self, name: &str, shown: &Props) -> Result<(), WorkerError> {
+        match self.worker.refers_to_aws(shown) {
+            true => Ok(()),
+            false => self.worker.spec(name, 0, shown, false).map(drop),
+        }
+    }
+
+    /// What starts the tasks that a connector should have.
+    fn launches(
+        &self,
+        name: &str,
+        shown: &Props,
+        target: Target,
+    ) -> Result<Vec<Launch>, WorkerError> {
         if target == Target::Stopped {
             return Ok(Vec::new());
         }
@@ -72,8 +85,9 @@ impl Standalone {
             .get("tasks.max")
             .and_then(|t| t.trim().parse().ok())
             .unwrap_or(1);
-        let specs = (0..max).map(|i| self.worker.spec(name, i, shown, target == Target::Paused));
-        specs.collect()
+        self.check(name, shown)?;
+        let launch = |i| self.worker.launch(name, i, shown, target == Target::Paused);
+        Ok((0..max).map(launch).collect())
     }
 }
 
@@ -94,11 +108,13 @@ impl Herder for Standalone {
         state: Option<InitialState>,
         replace: bool,
     ) -> Result<bool, WorkerError> {
+        // Validation can wait for a config provider, and other changes must not wait with it.
+        let accepted = self.worker.accept_or_defer(&shown);
         let _turn = self.turn();
         if !replace && self.connectors().contains_key(name) {
             return Err(WorkerError::Exists(name.to_owned()));
         }
-        self.worker.accept(&shown)?;
+        accepted?;
         let before = self.connectors().get(name).map(|old| old.target);
         let target = match (state, before) {
             (Some(InitialState::Paused), _) => Target::Paused,
@@ -107,7 +123,7 @@ impl Herder for Standalone {
             _ => Target::Running,
         };
         // What can go wrong does so before anything is stopped.
-        let specs = self.specs(name, &shown, target)?;
+        let launches = self.launches(name, &shown, target)?;
         let old = {
             let mut connectors = self.connectors();
             let connector = connectors.entry(name.to_owned()).or_default();
@@ -116,7 +132,7 @@ impl Herder for Standalone {
             std::mem::take(&mut connector.tasks)
         };
         Task::stop_all(old);
-        let tasks = specs.into_iter().map(Task::start).collect();
+        let tasks = launches.into_iter().map(Task::start).collect();
         if let Some(connector) = self.connectors().get_mut(name) {
             connector.tasks = tasks;
         }
@@ -175,8 +191,8 @@ impl Herder for Standalone {
         }
         // Threads are started and waited for outside of the lock.
         let new = if before == Target::Stopped {
-            let specs = self.specs(name, &config, target)?.into_iter();
-            Some(specs.map(Task::start).collect())
+            let launches = self.launches(name, &config, target)?.into_iter();
+            Some(launches.map(Task::start).collect())
         } else {
             None
         };
@@ -220,10 +236,9 @@ impl Herder for Standalone {
         };
         let mut old = Vec::new();
         for i in chosen {
-            let spec = self
-                .worker
-                .spec(name, i as u32, &config, target == Target::Paused)?;
-            let new = Task::start(spec);
+            self.check(name, &config)?;
+            let paused = target == Target::Paused;
+            let new = Task::start(self.worker.launch(name, i as u32, &config, paused));
             let mut connectors = self.connectors();
             let place = connectors.get_mut(name).and_then(|c| c.tasks.get_mut(i));
             old.extend(place.map(|place| std::mem::replace(place, new)));

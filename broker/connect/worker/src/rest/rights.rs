@@ -10,6 +10,7 @@ use ottla_connect::config::Props;
 use ottla_connect_sdk::base::masking;
 use ottla_connect_sdk::clients::converters;
 use ottla_connect_sdk::clients::owner::OWNER;
+use ottla_connect_sdk::clients::providers::AwsProviders;
 use ottla_security::acl::Operation::{Alter, Describe, Read};
 use ottla_security::acl::rights::{Kind, Rights};
 use ottla_security::http::{Outcome, Permission, Policy, Routes, User};
@@ -118,7 +119,7 @@ impl Caller {
                     .map_err(advice)?;
             }
             for (key, value) in &config {
-                check_value(rights, key, value)
+                check_value(rights, &api.herder.worker().aws, key, value)
                     .map_err(|why| forbidden(format!("{key}: {why}")))?;
             }
             // After the references have been checked, because this resolves them.
@@ -168,7 +169,7 @@ fn require_secret(rights: &Rights, secret: &str) -> Result<(), String> {
     }
 }
 
-fn check_value(rights: &Rights, key: &str, value: &str) -> Result<(), String> {
+fn check_value(rights: &Rights, aws: &AwsProviders, key: &str, value: &str) -> Result<(), String> {
     // Another server would receive the worker's login, and need not apply the owner's ACLs.
     if key.ends_with(".override.bootstrap.servers") {
         return rights.require_cluster(Alter);
@@ -177,6 +178,13 @@ fn check_value(rights: &Rights, key: &str, value: &str) -> Result<(), String> {
     let is_key_file = ["keystore.location", "key.location", ".sslkey"]
         .iter()
         .any(|ending| key.ends_with(ending));
+    // The right to the object covers its copy.
+    let is_key_file = is_key_file && !aws.is_import(value.trim());
+    // A team can change its values in AWS after this check.
+    if (is_key_file || key == "sql") && aws.are_used_in(value) {
+        let why = |lacks| format!("{lacks}, which a value from AWS needs where it can name a file");
+        rights.require_cluster(Alter).map_err(why)?;
+    }
     if is_key_file && !value.trim().is_empty() {
         require(&format!("file:{}", value.trim()))?;
     }
@@ -185,7 +193,7 @@ fn check_value(rights: &Rights, key: &str, value: &str) -> Result<(), String> {
             require(&format!("file:{path}"))?;
         }
     }
-    references(value).try_for_each(require)
+    references(value).try_for_each(|inner| require(&aws.resource(inner)?))
 }
 
 /// The paths that the parameter `sslkey` of a JDBC URL names.
@@ -293,6 +301,9 @@ mod tests {
             ("connector:audit", Read),
             ("secret:env:SHOP_", Read),
             ("secret:file:/shop/", Read),
+            ("secret:sm:shop/", Read),
+            ("secret:ssm:/shop/", Read),
+            ("secret:s3:shop", Read),
         ])
     }
 
@@ -324,8 +335,27 @@ mod tests {
 
     #[test]
     fn a_team_can_use_only_its_own_secrets_and_key_files() {
+        let worker = props(
+            "config.providers=sm,ssm,s3 config.providers.sm.class=SecretsManagerConfigProvider \
+             config.providers.ssm.class=SsmParamStoreConfigProvider config.providers.s3.class=S3ImportConfigProvider",
+        );
+        let (providers, spool) = (
+            Providers::of_worker(&worker).unwrap(),
+            std::env::temp_dir().join("ottla-connect"),
+        );
+        let aws = AwsProviders::new(&providers, &worker, &Default::default(), &spool).unwrap();
         for (entry, is_allowed) in [
             ("topics.dir=${topic}", true),
+            ("password=${sm:shop%2Fdb:password?ttl=1000}", true),
+            ("password=${sm:bank/db:password}", false),
+            ("password=${ssm::/shop/db}", true),
+            ("password=${ssm::/bank/db}", false),
+            ("connection.sslkey=${s3:eu-west-1:shop/key}", true),
+            ("connection.sslkey=${s3:shop:bank/key}", false),
+            ("connection.sslkey=${s3::shop/../bank/key}", false),
+            ("connection.sslkey=${s3::shop/key}${ssm::/shop/a}", false),
+            ("connection.sslkey=/shop/${ssm::/shop/path}", false),
+            ("sql=${ssm::/shop/statement}", false),
             ("password=${env:SHOP_DB}", true),
             ("password=${env:BANK_DB}", false),
             ("topics.dir=a${env:SHOP_DB}b${env:BANK_DB}", false),
@@ -342,7 +372,7 @@ mod tests {
             ("consumer.override.bootstrap.servers=127.0.0.1:1", false),
         ] {
             let (key, value) = entry.split_once('=').unwrap();
-            let checked = check_value(&team(), key, value);
+            let checked = check_value(&team(), &aws, key, value);
             assert_eq!(checked.is_ok(), is_allowed, "{entry}: {checked:?}");
         }
     }

@@ -1,37 +1,39 @@
 //! What a worker has, whether it is alone or one of many.
 
+pub(crate) mod file;
 mod models;
+mod references;
 mod work;
 
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use ottla_client::rights::RightsClient;
-use ottla_connect::config::providers::{Providers, Resolved};
+use ottla_connect::config::providers::Providers;
 use ottla_connect::config::tables::rest::INGEST_MEMORY;
 use ottla_connect::config::tables::{DISTRIBUTED, STANDALONE, WORKER};
 use ottla_connect::config::validate::ConfigInfos;
 use ottla_connect::config::worker::STRICT;
-use ottla_connect::config::{self, Definition, Findings, Problem, Props, Settings};
+use ottla_connect::config::{self, Definition, Problem, Props, Settings};
 use ottla_connect::error::ConnectError;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{ErrorHandler, ErrorPolicy};
 use ottla_connect_sdk::base::spool::Spool;
-use ottla_connect_sdk::base::system::{self, System};
 use ottla_connect_sdk::base::{masking, secrets};
+use ottla_connect_sdk::clients::aws::msk;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::converters;
 use ottla_connect_sdk::clients::credentials::Credentials;
 use ottla_connect_sdk::clients::dead_letters::DeadLetters;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::kafka::{self, Role, client_config, client_keys};
+use ottla_connect_sdk::clients::providers::{AwsProviders, Freshness};
 use ottla_connect_sdk::clients::storage_topics::StorageTopics;
 use ottla_connect_sdk::sinks::context::{JobContext, KafkaClients, Surroundings};
 use tokio::runtime::Handle;
 
+use self::file::{Checked, unknown_client_keys};
 use self::work::{converter_context, pipeline, work};
 use crate::ingest;
 use crate::registry::{Class, any_class};
@@ -70,6 +72,7 @@ pub struct Worker {
     providers: Providers,
     /// For all others.
     of_callers: Providers,
+    pub(crate) aws: AwsProviders,
     /// Configurations of those files.
     trusted: Mutex<Vec<Props>>,
     /// By connector and task.
@@ -85,85 +88,24 @@ pub struct Worker {
 
 /// What a worker's file means, if nothing in it is wrong. Nothing is begun by that.
 pub fn check(mode: Mode, props: &Props) -> Result<(Providers, Props), WorkerError> {
-    check_with_warnings(mode, props).map(|(providers, props, _)| (providers, props))
-}
-
-fn check_with_warnings(
-    mode: Mode,
-    props: &Props,
-) -> Result<(Providers, Props, Vec<Problem>), WorkerError> {
-    let providers = Providers::of_worker(props)?;
-    let resolved = resolve(&providers, props)?;
-    let props = resolved.reveal().clone();
-    let variables = system::worker_variables();
-    let mut findings = config::worker::check_with(
-        mode.table(),
-        &props,
-        &variables,
-        converters::known_keys(&props),
-    );
-    let mut client_props = props.clone();
-    client_props.retain(|key, _| !key.starts_with("admin.listeners"));
-    unknown_client_keys(Role::prefix, &client_props, &mut findings);
-    let has = |key: &str, part: &str| {
-        props
-            .get(key)
-            .is_some_and(|v| v.to_lowercase().contains(part))
-    };
-    let serves_tls = has("listeners", "https:")
-        || has("admin.listeners", "https:")
-        || has("ottla.ingest.listeners", "https:")
-        || has("ottla.metrics.tls.enable", "true");
-    if !props.keys().any(|key| key.ends_with("security.protocol")) {
-        for key in props
-            .keys()
-            .filter(|key| key.starts_with("ssl.") && !serves_tls || key.starts_with("sasl."))
-        {
-            findings.warn(
-                key,
-                format!("{key} is ignored, because security.protocol is not set"),
-            );
-        }
-    }
-    if props
-        .get(STRICT)
-        .is_some_and(|strict| strict.trim().eq_ignore_ascii_case("true"))
-    {
-        findings.strict();
-    }
-    for variable in variables {
-        let all = findings.errors.iter_mut().chain(&mut findings.warnings);
-        for problem in all.filter(|problem| problem.key == variable.key) {
-            problem.message = format!("{}: {}", variable.name, problem.message);
-        }
-    }
-    if findings.errors.is_empty() {
-        Ok((providers, props, findings.warnings))
-    } else {
-        Err(WorkerError::Config(findings.errors))
-    }
-}
-
-fn unknown_client_keys(prefix: fn(Role) -> &'static str, props: &Props, findings: &mut Findings) {
-    for role in [Role::Consumer, Role::Producer, Role::Admin] {
-        for (key, nearest) in kafka::unknown(role, prefix(role), props) {
-            findings.unknown(&key, &props[&key], nearest.as_deref());
-        }
-    }
-}
-
-fn resolve(providers: &Providers, shown: &Props) -> Result<Resolved, WorkerError> {
-    let resolved = providers.resolve(shown, &System);
-    let resolved = resolved.map_err(WorkerError::Config)?;
-    secrets::remember(&resolved);
-    Ok(resolved)
+    file::read(mode, props).map(|checked| (checked.providers, checked.props))
 }
 
 impl Worker {
     /// From the text of `worker.properties`.
     pub fn new(mode: Mode, props: Props, runtime: Handle) -> Result<Worker, WorkerError> {
         let of_callers = Providers::of_callers(&props)?;
-        let (providers, props, warnings) = check_with_warnings(mode, &props)?;
+        let Checked {
+            providers,
+            aws,
+            guard,
+            spool,
+            props,
+            warnings,
+        } = file::read(mode, &props)?;
+        if let Some(proxy) = &guard.proxy {
+            msk::use_proxy(proxy);
+        }
         for warning in warnings {
             tracing::warn!("{warning}");
         }
@@ -190,17 +132,11 @@ impl Worker {
                 Some(own.long("session.timeout.ms"))
             }
         };
-        let spool = settings.text("ottla.connect.spool.dir").map(PathBuf::from);
-        let spool = spool.unwrap_or_else(|| std::env::temp_dir().join("ottla-connect"));
         let spool = Spool::begin(&spool, settings.long("ottla.connect.spool.bytes") as u64)
             .map_err(|e| WorkerError::Other(format!("{}: {e}", spool.display())))?;
         let around = Surroundings {
             runtime,
-            guard: Guard {
-                allow_link_local: settings.boolean("ottla.connect.allow.link.local"),
-                allowed_hosts: settings.list("ottla.connect.allowed.hosts").to_vec(),
-                archive_directories: settings.list("ottla.connect.archive.dirs").to_vec(),
-            },
+            guard,
             held_bytes: Arc::new(AtomicUsize::new(0)),
             memory_bytes: for_records(settings.long("ottla.connect.memory.bytes") as usize),
             spool: Arc::new(spool),
@@ -223,6 +159,7 @@ impl Worker {
             settings,
             providers,
             of_callers,
+            aws,
             trusted: Mutex::default(),
             subscriptions: Mutex::default(),
             around,
@@ -270,16 +207,20 @@ impl Worker {
 
     /// A connector's resolved keys and the configurations of its clients.
     pub(crate) fn clients(&self, shown: &Props) -> Result<(Props, KafkaClients), WorkerError> {
-        let props = self.resolve(shown)?.reveal().clone();
+        let props = self.resolve(shown, Freshness::Cached)?.reveal().clone();
+        let clients = self.clients_with(shown, &props)?;
+        Ok((props, clients))
+    }
+
+    fn clients_with(&self, shown: &Props, resolved: &Props) -> Result<KafkaClients, WorkerError> {
         secrets::remember_parts(masking::literals(shown).into_iter());
         // A stored configuration is not validated again, and its references may have changed.
-        classes::check_topics(&props, &self.props).map_err(|p| WorkerError::Config(vec![p]))?;
-        let clients = KafkaClients {
-            consumer: self.client(Role::Consumer, &props)?,
-            producer: self.client(Role::Producer, &props)?,
-            admin: self.client(Role::Admin, &props)?,
-        };
-        Ok((props, clients))
+        classes::check_topics(resolved, &self.props).map_err(|p| WorkerError::Config(vec![p]))?;
+        Ok(KafkaClients {
+            consumer: self.client(Role::Consumer, resolved)?,
+            producer: self.client(Role::Producer, resolved)?,
+            admin: self.client(Role::Admin, resolved)?,
+        })
     }
 
     /// Resolves only the client overrides, for requests about a connector's offsets and topics.
@@ -287,7 +228,7 @@ impl Worker {
         let mut config = shown.clone();
         for (key, value) in &mut config {
             if key.contains(".override.") && value.contains("${") {
-                value.clone_from(&self.resolve(shown)?.reveal()[key]);
+                value.clone_from(&self.resolve(shown, Freshness::Cached)?.reveal()[key]);
             }
         }
         Ok(config)
@@ -297,23 +238,11 @@ impl Worker {
     pub(crate) fn flow(&self, name: &str, shown: &Props) -> Flow {
         let mut config = shown.clone();
         if let Some(sql) = config.get_mut("sql")
-            && let Ok(resolved) = self.resolve(shown)
+            && let Some(resolved) = self.statement(shown)
         {
             sql.clone_from(&resolved.reveal()["sql"]);
         }
         Flow::of(name, &config)
-    }
-
-    fn providers_of(&self, shown: &Props) -> &Providers {
-        let trusted = self.trusted.lock().expect("no panic while it is held");
-        match trusted.contains(shown) {
-            true => &self.providers,
-            false => &self.of_callers,
-        }
-    }
-
-    fn resolve(&self, shown: &Props) -> Result<Resolved, WorkerError> {
-        resolve(self.providers_of(shown), shown)
     }
 
     /// The configuration comes from whoever started the worker: it has secrets from wherever the worker has its own.
@@ -334,7 +263,7 @@ impl Worker {
 
     /// The errors and the warnings of a connector's configuration.
     pub(crate) fn review(&self, shown: &Props) -> Result<(ConfigInfos, Vec<Problem>), WorkerError> {
-        let resolved = self.resolve(shown)?;
+        let resolved = self.resolve(shown, Freshness::Current)?;
         let context = converter_context("", &self.around);
         let validated = ottla_budget::run(|| {
             let validation = classes::validate(shown, &resolved, &self.props, &context);
@@ -412,7 +341,19 @@ impl Worker {
         shown: &Props,
         paused: bool,
     ) -> Result<Spec, WorkerError> {
-        let mut spec = self.spec_in(self.around.clone(), name, index, shown, paused)?;
+        let resolved = self.resolve(shown, Freshness::Current)?;
+        self.spec_with(name, index, shown, resolved.reveal(), paused)
+    }
+
+    fn spec_with(
+        &self,
+        name: &str,
+        index: u32,
+        shown: &Props,
+        resolved: &Props,
+        paused: bool,
+    ) -> Result<Spec, WorkerError> {
+        let mut spec = self.spec_in(self.around.clone(), name, index, shown, resolved, paused)?;
         let mut all = self
             .subscriptions
             .lock()
@@ -434,7 +375,8 @@ impl Worker {
             is_replay: true,
             ..self.around.clone()
         };
-        let mut spec = self.spec_in(around, name, 0, shown, false)?;
+        let resolved = self.resolve(shown, Freshness::Current)?;
+        let mut spec = self.spec_in(around, name, 0, shown, resolved.reveal(), false)?;
         let mut props = (*spec.props).clone();
         for key in ["topics.regex", "ottla.start.from"] {
             props.shift_remove(key);
@@ -447,8 +389,6 @@ impl Worker {
             .set("auto.offset.reset", "earliest")
             .set("client.id", format!("connector-replay-{name}"));
         spec.replayed = Some(replayed);
-        // Whoever asked for the replay hears of it, and asks again.
-        spec.restart = None;
         Ok(spec)
     }
 
@@ -458,13 +398,14 @@ impl Worker {
         name: &str,
         index: u32,
         shown: &Props,
+        resolved: &Props,
         paused: bool,
     ) -> Result<Spec, WorkerError> {
-        let (resolved, clients) = self.clients(shown)?;
-        let class = any_class(&resolved)?;
+        let clients = self.clients_with(shown, resolved)?;
+        let class = any_class(resolved)?;
         let props = Arc::new(match class {
-            Class::Sink(sink) => sink.descriptor.effective(&resolved)?,
-            Class::Sql | Class::HttpSource => resolved,
+            Class::Sink(sink) => sink.descriptor.effective(resolved)?,
+            Class::Sql | Class::HttpSource => resolved.clone(),
         });
         let KafkaClients {
             mut consumer,
@@ -535,9 +476,6 @@ impl Worker {
             handler: job.handler.clone(),
             commit_interval_ms,
             stop_ms: self.settings.long("task.shutdown.graceful.timeout.ms"),
-            restart: Some(self.settings.long("ottla.connect.restart.delay.ms"))
-                .filter(|ms| *ms > 0)
-                .map(|ms| Duration::from_millis(ms as u64)),
             paused,
             last_subscription: LastSubscription::default(),
             storage_topics: StorageTopics::of(&self.props),

@@ -1,13 +1,13 @@
 //! Keys for the bucket: its address, credentials, encryption, tags and retries.
 
-use ottla_connect::config::classes::simple_name;
 use ottla_connect::config::{Check, Definition, Kind};
+pub use ottla_connect_sdk::clients::aws::java::ASSUME_ROLE_PROVIDER;
+use ottla_connect_sdk::clients::aws::java::provider_class;
 use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
 
 const PRIVATE_JVM: &str = "there is no JVM";
 const RETRIES: &str = "retries are unlimited, with exponential backoff";
 const PARTS: &str = "an object is uploaded in one request";
-const NO_PROXY: &str = "proxies are not supported";
 const CANNED_ACLS: &[&str] = &[
     "",
     "private",
@@ -18,20 +18,6 @@ const CANNED_ACLS: &[&str] = &[
     "bucket-owner-read",
     "bucket-owner-full-control",
     "log-delivery-write",
-];
-/// Confluent's provider class for `s3.credentials.provider.sts.*`.
-pub const ASSUME_ROLE_PROVIDER: &str = "AwsAssumeRoleCredentialsProvider";
-/// Providers of the AWS SDK for Java, versions 1 and 2, whose sources are in the default chain.
-const CHAIN_PROVIDERS: &[&str] = &[
-    "DefaultAWSCredentialsProviderChain",
-    "DefaultCredentialsProvider",
-    "EnvironmentVariableCredentialsProvider",
-    "WebIdentityTokenCredentialsProvider",
-    "WebIdentityTokenFileCredentialsProvider",
-    "ProfileCredentialsProvider",
-    "ContainerCredentialsProvider",
-    "EC2ContainerCredentialsProviderWrapper",
-    "InstanceProfileCredentialsProvider",
 ];
 
 const STS_ENDPOINT: Definition = key(
@@ -141,9 +127,9 @@ pub const CONFLUENT: &[Definition] = &[
         "Transfer acceleration.",
     )
     .only(&["false"], "transfer acceleration is not supported"),
-    key("s3.proxy.url", Kind::String, NULL, "Proxy.").refused(NO_PROXY),
-    key("s3.proxy.user", Kind::String, NULL, "Proxy user name.").refused(NO_PROXY),
-    key("s3.proxy.password", Kind::Password, NULL, "Proxy password.").refused(NO_PROXY),
+    key("s3.proxy.url", Kind::String, NULL, "HTTP proxy for S3, as http://host:port; the worker's if not set."),
+    key("s3.proxy.user", Kind::String, NULL, "Proxy user name."),
+    key("s3.proxy.password", Kind::Password, NULL, "Proxy password."),
     key("s3.object.tagging", Kind::Boolean, text("false"), "Whether objects get the tags startOffset, endOffset and recordCount."),
     key("s3.object.tagging.key.value.pairs", Kind::List, text(""), "Additional tags, as key:value."),
     key("s3.object.behavior.on.tagging.error", Kind::String, text("ignore"), "If the store rejects the tags: ignore (upload without them) or fail.")
@@ -271,12 +257,3 @@ pub const AIVEN: &[Definition] = &[
     STS_ENDPOINT,
 ];
 
-fn provider_class(value: &str) -> Result<(), String> {
-    let class = simple_name(value);
-    if class == ASSUME_ROLE_PROVIDER || CHAIN_PROVIDERS.contains(&class) {
-        return Ok(());
-    }
-    Err(format!(
-        "custom Java classes are not supported: use {ASSUME_ROLE_PROVIDER} or a provider of the AWS SDK"
-    ))
-}

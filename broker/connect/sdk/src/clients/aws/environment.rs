@@ -121,7 +121,9 @@ impl Environment {
             self.is_on("use_dualstack_endpoint"),
         );
         let params = Params::builder().region(region).use_fips(fips);
-        let params = params.use_dual_stack(dual_stack && service != "s3").build();
+        let params = params
+            .use_dual_stack(dual_stack && !matches!(service, "s3" | "secrets manager"))
+            .build();
         let (params, resolver) = (
             params.map_err(|error| trace(&error))?,
             DefaultResolver::new(),
@@ -134,9 +136,11 @@ impl Environment {
         let (_, domain) = sts.url().split_once('.').ok_or("its domain is unknown")?;
         let suffix = if fips { "-fips" } else { "" };
         match service {
-            // In GovCloud, the standard hosts of these two are their FIPS hosts.
-            "sts" | "sns" => Ok(sts.url().replacen("sts", service, 1)),
+            // In GovCloud, the standard hosts of these are their FIPS hosts.
+            "sts" | "sns" | "ssm" => Ok(sts.url().replacen("sts", service, 1)),
             "sagemaker runtime" => Ok(format!("https://runtime{suffix}.sagemaker.{domain}")),
+            // Its standard hosts are dual-stack.
+            "secrets manager" => Ok(format!("https://secretsmanager{suffix}.{domain}")),
             "s3" if fips && domain.ends_with(".cn") => {
                 Err("its partition does not support FIPS".into())
             }

@@ -16,6 +16,7 @@ use ottla_client::http::Failed;
 use reqwest::{Method, StatusCode};
 
 use crate::clients::egress_policy::{Guard, GuardedClient, is_refused, trace};
+use crate::clients::proxy::{LOGIN_REQUIRED, explain};
 
 /// More of an error or of a credentials response is not read.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -71,13 +72,15 @@ impl AwsError {
     }
 
     pub fn from_cause(error: &(dyn Error + 'static)) -> AwsError {
-        cause::<AwsError>(error)
-            .cloned()
-            .unwrap_or_else(|| AwsError {
-                message: trace(error),
-                permanent: is_refused(error),
-                is_denial: false,
-            })
+        cause::<AwsError>(error).cloned().unwrap_or_else(|| {
+            let message = explain(&trace(error));
+            let is_denial = message.ends_with(LOGIN_REQUIRED);
+            AwsError {
+                message,
+                permanent: is_denial || is_refused(error),
+                is_denial,
+            }
+        })
     }
 
     /// Quotes only the code and the message: S3 echoes session tokens in other elements.
@@ -143,7 +146,7 @@ pub fn is_transient(status: u16, code: &str) -> bool {
 pub fn is_denial(status: u16, code: &str) -> bool {
     // Services qualify the code, as in `KMSAccessDenied` and `AccessDeniedException`.
     let is_denied = code == "AuthorizationError" || code.contains("AccessDenied");
-    (matches!(status, 401 | 403) || is_denied) && !is_transient(status, code)
+    (matches!(status, 401 | 403 | 407) || is_denied) && !is_transient(status, code)
 }
 
 /// [`is_denial`] for the error of a request, or of getting credentials.
@@ -248,7 +251,11 @@ impl HttpService for Classifying {
             return Ok(response);
         }
         let (head, body) = response.into_parts();
-        let body = text(body).await?;
+        let body = match status {
+            // A proxy may reset the connection after this status.
+            StatusCode::PROXY_AUTHENTICATION_REQUIRED => String::new(),
+            _ => text(body).await?,
+        };
         let code = element(&body, "Code").unwrap_or_default();
         if status == StatusCode::CONFLICT && !PERMANENT_CONFLICTS.contains(&code) {
             return Ok(HttpResponse::from_parts(head, body.into()));

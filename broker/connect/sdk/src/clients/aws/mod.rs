@@ -9,12 +9,14 @@
 //! | `container.rs` | ECS task roles and EKS Pod Identity |
 //! | `sts.rs` | AssumeRole and web identity |
 //! | `session.rs` | caching and refreshing temporary credentials |
+//! | `java.rs` | the provider classes of Java connectors |
 //! | `msk/` | a Kafka client's IAM login |
 //! | `errors.rs` | permanent and transient errors |
 
 mod container;
 mod environment;
 mod errors;
+pub mod java;
 pub mod msk;
 mod process;
 mod profile;
@@ -57,9 +59,22 @@ pub fn credentials(
     }
     // A configuration may be validated on a machine without credentials, so the error waits for the first request.
     let env = Environment::read();
+    let region = sts_region(&env, region, guard);
     let found =
-        source::select(&env, guard).and_then(|source| provider(source, &env, region, guard));
+        source::select(&env, guard).and_then(|source| provider(source, &env, &region, guard));
     Ok(found.unwrap_or_else(|why| Arc::new(Unavailable(why))))
+}
+
+/// Where the worker's own role is assumed: in the worker's region, because a private subnet may reach no other STS.
+/// In the destination's region if the worker has none, or the egress policy does not allow its STS.
+fn sts_region(env: &Environment, destination: &str, guard: &Guard) -> String {
+    let is_allowed = |region: &String| {
+        env.endpoint("sts", region)
+            .is_ok_and(|url| guard.check(&url).is_ok())
+    };
+    env.region()
+        .filter(is_allowed)
+        .unwrap_or_else(|| destination.to_owned())
 }
 
 /// Gives the builder the default chain, for a command that is not subject to the egress policy.
@@ -138,7 +153,7 @@ fn provider(
                 region,
                 endpoint: &env.endpoint("sts", region)?,
             };
-            // The connector's region is part of this address, so the egress policy applies.
+            // The connector's region can be part of this address, so the egress policy applies.
             sts::provider(&role, caller, guard).map_err(|e| e.message)?
         }
         Source::Instance { endpoint } => {

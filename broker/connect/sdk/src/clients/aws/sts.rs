@@ -79,10 +79,7 @@ pub fn provider(
     let url = guard
         .check(&endpoint)
         .map_err(|e| ConnectError::config(format!("STS endpoint: {e}")))?;
-    let region = match url.host_str() {
-        Some(GLOBAL_HOST) => "us-east-1",
-        _ => role.region,
-    };
+    let region = url.host_str().and_then(region_of).unwrap_or(role.region);
     let session_name = match (role.session_name, &caller) {
         ("", Caller::Credentials(_)) => "ottla-connect",
         ("", Caller::WebIdentity(_)) => "WebIdentitySession",
@@ -107,6 +104,18 @@ pub fn provider(
         caller,
         config,
     })))
+}
+
+/// The region that a host of Amazon's STS, or of a VPC endpoint for it, expects in signatures.
+pub(super) fn region_of(host: &str) -> Option<&str> {
+    if host == GLOBAL_HOST {
+        return Some("us-east-1");
+    }
+    let (labels, _) = host.split_once(".amazonaws.com")?;
+    labels
+        .split('.')
+        .skip_while(|label| !matches!(*label, "sts" | "sts-fips"))
+        .nth(1)
 }
 
 #[derive(Debug)]

@@ -46,6 +46,36 @@ fn regional_endpoints_are_those_of_boto3() {
 }
 
 #[test]
+fn the_workers_role_is_assumed_in_the_workers_region() {
+    let (home, open) = (
+        environment(&[("AWS_REGION", "eu-west-1")]),
+        Guard::default(),
+    );
+    assert_eq!(sts_region(&home, "us-west-2", &open), "eu-west-1");
+    assert_eq!(
+        sts_region(&environment(&[]), "us-west-2", &open),
+        "us-west-2"
+    );
+    let restricted = Guard {
+        allowed_hosts: vec!["sts.us-west-2.amazonaws.com".into()],
+        ..open
+    };
+    assert_eq!(sts_region(&home, "us-west-2", &restricted), "us-west-2");
+}
+
+#[test]
+fn a_request_is_signed_for_the_region_of_its_sts() {
+    for (host, expected) in [
+        ("sts.amazonaws.com", Some("us-east-1")),
+        ("sts-fips.us-west-2.amazonaws.com", Some("us-west-2")),
+        ("vpce-1.sts.eu-west-1.vpce.amazonaws.com", Some("eu-west-1")),
+        ("sts.corp.test", None),
+    ] {
+        assert_eq!(sts::region_of(host), expected);
+    }
+}
+
+#[test]
 fn a_profile_selects_fips_and_can_ignore_configured_endpoints() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(

@@ -2,6 +2,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
+//! | `blocking.rs` | requests from threads that block |
 //! | `error.rs` | why a request has failed, with and without the response's body |
 //! | `nodes.rs` | a service with one or more nodes: the next one takes over for one that does not answer |
 //! | `requests.rs` | requests that take too long, for the status |
@@ -11,6 +12,7 @@
 //!
 //! Which hosts may be asked is in [`crate::clients::egress_policy`].
 
+mod blocking;
 mod error;
 mod nodes;
 mod requests;
@@ -20,7 +22,9 @@ pub mod tls;
 
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 
+pub use blocking::wait;
 pub use error::RequestError;
+pub(super) use nodes::decoded;
 pub use nodes::{Cluster, Connection, basic};
 pub use ottla_client::http::{Answer, exchange};
 pub use requests::Requests;

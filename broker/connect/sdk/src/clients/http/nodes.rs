@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_client::Backoff;
-use ottla_client::http::{Answer, Failed, exchange};
+use ottla_client::http::{Answer, Failed};
 use reqwest::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, Url};
 
 use super::sigv4::Signer;
 use crate::clients::aws::AwsError;
+use crate::clients::proxy::{LOGIN_REQUIRED, explain};
 
 /// A node that did not answer is left out this long, doubled each time.
 const AWAY_FIRST: Duration = Duration::from_millis(500);
@@ -29,7 +30,8 @@ pub struct Unanswered {
     reason: String,
     /// The request was not sent, and a retry does not help.
     pub permanent: bool,
-    /// The source of the AWS credentials has denied them.
+    pub timed_out: bool,
+    /// The source of the AWS credentials has denied them, or the proxy its login.
     pub is_denial: bool,
 }
 
@@ -40,8 +42,9 @@ struct NoAnswer {
 }
 
 impl From<Failed> for NoAnswer {
-    fn from(error: Failed) -> NoAnswer {
-        let is_denial = false;
+    fn from(mut error: Failed) -> NoAnswer {
+        let is_denial = error.reason.ends_with(LOGIN_REQUIRED);
+        error.permanent |= is_denial;
         NoAnswer { error, is_denial }
     }
 }
@@ -163,8 +166,9 @@ impl Cluster {
                 }
                 Err(Unanswered {
                     node: node.name.clone(),
-                    reason: error.reason,
+                    reason: explain(&error.reason),
                     permanent: error.permanent,
+                    timed_out: error.timed_out,
                     is_denial,
                 })
             }
@@ -207,8 +211,31 @@ impl Cluster {
         if let Some(signer) = &self.signer {
             signer.sign(&mut request, body).await?;
         }
-        Ok(exchange(&self.client, request, ANSWER_BYTES_MAX).await?)
+        let response = self.client.execute(request).await.map_err(Failed::http)?;
+        Ok(read(response).await?)
     }
+}
+
+async fn read(mut response: reqwest::Response) -> Result<Answer, Failed> {
+    let status = response.status().as_u16();
+    // The node has not seen the request, and the proxy may reset the connection before the body ends.
+    if status == 407 {
+        return Err(Failed::new(format!("status 407: {LOGIN_REQUIRED}")));
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(Failed::http)? {
+        if body.len() + chunk.len() > ANSWER_BYTES_MAX {
+            return Err(Failed::new(format!(
+                "the response exceeds {ANSWER_BYTES_MAX} bytes"
+            )));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(Answer {
+        status,
+        headers: std::mem::take(response.headers_mut()),
+        body: body.into(),
+    })
 }
 
 impl Default for Health {
@@ -241,7 +268,7 @@ fn user_of(url: &Url) -> Option<HeaderValue> {
 }
 
 /// Text without percent signs' codes.
-fn decoded(text: &str) -> Option<String> {
+pub fn decoded(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {

@@ -10,7 +10,6 @@ pub const CLIENT_PREFIX: &str = "schema.registry.";
 pub const HEADER_PREFIX: &str = "request.header.";
 
 const NULL: DefaultValue = DefaultValue::Null;
-const NO_PROXY: &str = "the worker connects directly";
 const CLAIMS: &str = "a token is used until the registry refuses it";
 
 const fn text(value: &'static str) -> DefaultValue {
@@ -148,15 +147,13 @@ pub const CONFLUENT: &[Definition] = &[
         Kind::String,
         NULL,
         "The host of an HTTP proxy.",
-    )
-    .refused(NO_PROXY),
+    ),
     key(
         "proxy.port",
         Kind::Int,
         text("-1"),
         "The port of an HTTP proxy.",
-    )
-    .without_effect(NO_PROXY),
+    ),
 ];
 
 pub const GLUE: &[Definition] = &[
@@ -184,5 +181,5 @@ pub const GLUE: &[Definition] = &[
         text("kafka-connect-session"),
         "The session name for that role.",
     ),
-    key("proxyUrl", Kind::String, NULL, "The URL of an HTTP proxy.").refused(NO_PROXY),
+    key("proxyUrl", Kind::String, NULL, "The URL of an HTTP proxy."),
 ];

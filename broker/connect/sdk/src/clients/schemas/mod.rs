@@ -22,6 +22,7 @@ use tokio::runtime::Handle;
 
 use super::egress_policy::{Guard, Refused, path_part};
 use super::http::{Cluster, Connection, Retries, Signer, tls};
+use super::proxy::Proxy;
 use confluent::Confluent;
 use glue::Glue;
 use lookup::{Lookup, Retrier};
@@ -79,8 +80,13 @@ impl Http {
                 "Missing required configuration \"{key}\" which has no default value."
             )));
         }
+        let proxy = match signer {
+            Some(_) => Proxy::of_url(&self.settings, ["proxyUrl", "", ""]),
+            None => Proxy::of_host(&self.settings, ["proxy.host", "proxy.port", "", ""]),
+        };
         let mut builder = self
             .guard
+            .through(proxy?)?
             .builder()
             .connect_timeout(self.millis("http.connect.timeout.ms"));
         // Beside AWS Glue, the stores are those of the secondary registry.

@@ -9,13 +9,12 @@ use ottla_connect::cluster::configs::{Restart, Target};
 use ottla_connect::cluster::statuses::{self, Status};
 use ottla_connect::cluster::{Entry, Unit};
 use ottla_connect::config::Props;
-use ottla_connect_sdk::base::problems::{TASK_FAILED, TASK_UNASSIGNED, add_failure};
-use ottla_connect_sdk::base::secrets;
+use ottla_connect_sdk::base::problems::TASK_UNASSIGNED;
 use tokio::sync::oneshot;
 
 use super::shared::Shared;
 use super::states::States;
-use crate::runtime::task::{self, Control, Counts, State, Task, catching};
+use crate::runtime::task::{Control, State, Task};
 use crate::runtime::worker::Worker;
 
 /// Between two looks at what tasks say of themselves.
@@ -51,36 +50,9 @@ pub enum Order {
 }
 
 struct Running {
-    /// None: it could not be started, for this reason.
-    task: Result<Task, String>,
-    index: u32,
+    task: Task,
     config: Props,
     paused: bool,
-}
-
-impl Running {
-    fn status(&self) -> task::Status {
-        match &self.task {
-            Ok(task) => task.status(),
-            Err(why) => {
-                let mut problems = Vec::new();
-                add_failure(&mut problems, TASK_FAILED, self.index, Some(why.as_str()));
-                task::Status {
-                    state: State::Failed,
-                    trace: Some(why.clone()),
-                    warnings: Vec::new(),
-                    problems,
-                    counts: Counts::default(),
-                }
-            }
-        }
-    }
-
-    fn tell(&self, control: Control) {
-        if let Ok(task) = &self.task {
-            task.tell(control);
-        }
-    }
 }
 
 pub struct Runner {
@@ -187,7 +159,7 @@ impl Runner {
             match self.running.get_mut(&unit) {
                 Some(running) if running.paused != paused => {
                     running.paused = paused;
-                    running.tell(if paused {
+                    running.task.tell(if paused {
                         Control::Pause
                     } else {
                         Control::Resume
@@ -208,18 +180,8 @@ impl Runner {
             unreachable!("only tasks are started")
         };
         tracing::info!("task {unit} starts");
-        // This thread is supervised, and one connector's configuration must not stop the worker.
-        let spec = catching(|| self.worker.spec(name, *index, &config, paused));
-        let spec = spec.unwrap_or_else(|panic| Err(panic.into()));
-        let task = spec.map(Task::start).map_err(|error| {
-            let error = error.to_string();
-            let error = secrets::hide(&error);
-            tracing::error!("task {unit} failed to start: {error}");
-            format!("org.apache.kafka.connect.errors.ConnectException: {error}")
-        });
         Running {
-            task,
-            index: *index,
+            task: Task::start(self.worker.launch(name, *index, &config, paused)),
             config,
             paused,
         }
@@ -231,7 +193,7 @@ impl Runner {
             .iter()
             .filter_map(|u| self.running.remove(u))
             .collect();
-        stopped.iter().for_each(|r| r.tell(Control::Stop));
+        stopped.iter().for_each(|r| r.task.tell(Control::Stop));
         drop(stopped);
     }
 
@@ -286,7 +248,7 @@ impl Runner {
                     None => continue,
                 },
                 Unit::Task(..) => {
-                    let Some(mut status) = self.running.get(&unit).map(Running::status) else {
+                    let Some(mut status) = self.running.get(&unit).map(|r| r.task.status()) else {
                         continue;
                     };
                     if self.reverted.contains_key(unit.connector()) {
@@ -352,7 +314,7 @@ impl Runner {
         let chosen = self.running.iter().filter(|(unit, running)| {
             unit.connector() == restart.connector
                 && restart.include_tasks
-                && (!restart.only_failed || running.status().state == State::Failed)
+                && (!restart.only_failed || running.task.status().state == State::Failed)
         });
         let chosen: BTreeSet<Unit> = chosen.map(|(unit, _)| unit.clone()).collect();
         self.stop(&chosen);

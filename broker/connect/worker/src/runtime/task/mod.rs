@@ -5,6 +5,8 @@ mod consumer;
 mod deleted;
 mod delivered;
 mod job;
+mod launch;
+mod life;
 mod monitor;
 mod partitions;
 mod pipelines;
@@ -17,13 +19,14 @@ mod sources;
 mod supervisor;
 mod waiting;
 
+pub use launch::{Launch, Resolution};
 pub use monitor::{GRACE_SECONDS, Monitor};
 pub use ottla_connect_sdk::base::job::Counts;
 pub use ottla_connect_sdk::clients::subscription::LastSubscription;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicU64;
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -33,12 +36,10 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::errors::replay::Replayed;
 use ottla_connect::errors::{ErrorHandler, Pipeline};
 use ottla_connect::sink::SinkTask;
-use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::base::job::Job;
 use ottla_connect_sdk::base::problems::{
     DESTINATION_UNAVAILABLE, KAFKA_DENIED, Problem, TASK_FAILED, add_failure,
 };
-use ottla_connect_sdk::base::secrets;
 use ottla_connect_sdk::clients::client::KafkaConfig;
 use ottla_connect_sdk::clients::credentials::Credentials;
 use ottla_connect_sdk::clients::dead_letters::DeadLetters;
@@ -46,9 +47,8 @@ use ottla_connect_sdk::clients::storage_topics::StorageTopics;
 use ottla_connect_sdk::sinks::in_flight::panic_error;
 use tokio::runtime::Handle;
 
-use self::probe::Probe;
-use self::restarts::Restarts;
-use self::supervisor::{Ended, Supervisor};
+use self::life::Shown;
+use self::rebalance::lock;
 
 /// After its graceful shutdown timeout, a task has this long to close its clients.
 const CLOSE_WAIT: Duration = Duration::from_secs(5);
@@ -105,8 +105,6 @@ pub struct Spec {
     pub commit_interval_ms: i64,
     /// How long the sink may take to finish at the end.
     pub stop_ms: i64,
-    /// Pause before it is started again after it has failed; `None`: somebody else does that.
-    pub restart: Option<Duration>,
     pub paused: bool,
     pub last_subscription: LastSubscription,
     pub storage_topics: StorageTopics,
@@ -135,10 +133,7 @@ pub enum Work {
 /// A task that was started. Dropping it stops the task and waits for a limited time.
 pub struct Task {
     control: Sender<Control>,
-    status: Arc<Mutex<Status>>,
-    /// The trace of a refused login, until the run that it ends is over.
-    refusal: Arc<Mutex<Option<String>>>,
-    monitor: Arc<Monitor>,
+    shown: Arc<Shown>,
     thread: Option<JoinHandle<()>>,
     stop_wait: Duration,
     /// When it was first told to stop.
@@ -146,35 +141,34 @@ pub struct Task {
 }
 
 impl Task {
-    pub fn start(spec: Spec) -> Task {
-        let status = Arc::new(Mutex::new(Status {
-            state: State::Unassigned,
-            trace: None,
-            warnings: Vec::new(),
-            problems: Vec::new(),
-            counts: Counts::default(),
-        }));
+    pub fn start(launch: impl Into<Launch>) -> Task {
+        let launch: Launch = launch.into();
+        let shown = Arc::new(Shown {
+            status: Mutex::new(Status {
+                state: State::Unassigned,
+                trace: None,
+                warnings: Vec::new(),
+                problems: Vec::new(),
+                counts: Counts::default(),
+            }),
+            refusal: Mutex::default(),
+            monitor: Mutex::new(Monitor::new(launch.index, Arc::default(), false, None)),
+            watch: Mutex::default(),
+        });
         let (control, commands) = mpsc::channel();
-        let refusal = Arc::<Mutex<Option<String>>>::default();
-        let (seen, refused) = (status.clone(), refusal.clone());
-        let name = format!("{}-{}", spec.connector, spec.index);
-        let stop_wait = Duration::from_millis(spec.stop_ms as u64) + CLOSE_WAIT;
-        let monitor = spec.monitor.clone();
-        let body = move || {
-            run_on(&spec, commands, &seen, &refused);
-            spec.monitor.end();
-        };
+        let name = format!("{}-{}", launch.connector, launch.index);
+        let stop_wait = Duration::from_millis(launch.stop_ms as u64) + CLOSE_WAIT;
+        let own = shown.clone();
+        let body = move || life::run_on(launch, commands, &own);
         let thread = std::thread::Builder::new().name(name).spawn(body);
         if let Err(error) = &thread {
-            let mut status = status.lock().expect("no panic while it is held");
+            let mut status = lock(&shown.status);
             status.state = State::Failed;
             status.trace = Some(format!("failed to start a thread: {error}"));
         }
         Task {
             control,
-            status,
-            refusal,
-            monitor,
+            shown,
             thread: thread.ok(),
             stop_wait,
             stopping: OnceLock::new(),
@@ -182,18 +176,21 @@ impl Task {
     }
 
     pub fn status(&self) -> Status {
-        let seen = self.status.lock().expect("no panic while it is held");
+        let seen = lock(&self.shown.status);
+        let monitor = lock(&self.shown.monitor).clone();
         let (mut status, mut kind) = (seen.clone(), TASK_FAILED);
-        if let Some(trace) = &*self.refusal.lock().expect("no panic while it is held") {
+        if let Some(trace) = &*lock(&self.shown.refusal) {
             (status.state, status.trace) = (State::Failed, Some(trace.clone()));
             status.warnings.clear();
             kind = KAFKA_DENIED;
         }
-        status.problems = self.monitor.list(status.state);
+        status.problems = monitor.list(status.state);
         if status.state == State::Failed {
             // The monitor knows no failure of a run that is still closing its clients, or has no thread.
             let trace = status.trace.as_deref();
-            add_failure(&mut status.problems, kind, self.monitor.index, trace);
+            add_failure(&mut status.problems, kind, monitor.index, trace);
+        } else {
+            status.warnings.extend(lock(&self.shown.watch).warnings());
         }
         // Kafka Connect's tools show only the trace.
         let mut problems = status.problems.iter();
@@ -222,63 +219,6 @@ impl Task {
 /// Turns a panic into an error that names its cause.
 pub fn catching<T>(work: impl FnOnce() -> T) -> Result<T, ConnectError> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|panic| panic_error(&*panic))
-}
-
-/// Runs the task until it is told to stop. If it fails it is started again, after a pause that grows.
-fn run_on(
-    spec: &Spec,
-    mut commands: Receiver<Control>,
-    seen: &Mutex<Status>,
-    refusal: &Mutex<Option<String>>,
-) {
-    let (connector, index) = (&spec.connector, spec.index);
-    let mut paused = spec.paused;
-    let mut restarts = Restarts::new(spec.restart);
-    loop {
-        let began = Instant::now();
-        spec.monitor.begin_run();
-        let _checking = Probe::start(&spec.monitor, &spec.runtime);
-        let supervisor = Supervisor::new(&spec.credentials, &spec.runtime);
-        let ended = supervisor.run(&mut commands, &mut paused, refusal, |commands, paused| {
-            let run = || match &spec.work {
-                Work::Sink(sink) => run::run(spec, sink, paused, commands, seen),
-                Work::Job(job) => job::run(job, paused, commands, seen, &spec.monitor),
-            };
-            catching(run).and_then(|ended| ended)
-        });
-        let mut status = seen.lock().expect("no panic while it is held");
-        *refusal.lock().expect("no panic while it is held") = None;
-        status.counts.partitions = 0;
-        status.warnings.clear();
-        let mut error = match ended {
-            Ok(Ended::Stopped) => {
-                status.state = State::Unassigned;
-                status.trace = None;
-                return;
-            }
-            Ok(Ended::Renewed) => {
-                tracing::info!("task {connector}-{index} restarts with new certificates");
-                continue;
-            }
-            Err(error) => error,
-        };
-        // Hiding secrets can change any cause, including the markers that these two look for.
-        let kind = Denial::take(&mut error).map_or(TASK_FAILED, Denial::kind);
-        let pause = restarts.after(&error, began.elapsed());
-        let error = secrets::hide_error(error);
-        let then = pause.map_or("".into(), |p| format!("; restarting it in {p:.1?}"));
-        tracing::error!("task {connector}-{index} failed: {error}{then}");
-        spec.monitor.fail(kind, &error);
-        status.state = State::Failed;
-        status.trace = Some(error.trace());
-        drop(status);
-        let Some(pause) = pause else { return };
-        if supervisor.pause(&commands, pause, &mut paused) {
-            return;
-        }
-        let mut status = seen.lock().expect("no panic while it is held");
-        status.counts.restarts += 1;
-    }
 }
 
 impl Drop for Task {
@@ -311,6 +251,7 @@ mod tests {
     use ottla_connect::config::Settings;
     use ottla_connect::config::tables::CONNECTOR;
     use ottla_connect::errors::ErrorPolicy;
+    use ottla_connect_sdk::base::denial::Denial;
 
     use super::*;
 
@@ -333,7 +274,6 @@ mod tests {
             },
             commit_interval_ms: 1000,
             stop_ms: 0,
-            restart: None,
             paused: false,
             last_subscription: LastSubscription::default(),
             storage_topics: StorageTopics::default(),

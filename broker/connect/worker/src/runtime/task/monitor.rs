@@ -93,6 +93,13 @@ impl Monitor {
         })
     }
 
+    /// Keeps what outlasts a run, when new secrets give the task a new monitor.
+    pub(super) fn take_over(&self, earlier: &Monitor) {
+        self.failure.replace(earlier.failure.list());
+        lock(&self.events).append(&mut lock(&earlier.events));
+        lock(&self.run).lost = lock(&earlier.run).lost;
+    }
+
     pub(super) fn begin_run(&self) {
         self.reported.replace([]);
         let mut run = lock(&self.run);

@@ -1,4 +1,4 @@
-//! Ends a run of a task when its certificates change or the brokers refuse its credentials.
+//! Ends a run of a task when its certificates or secrets change or the brokers refuse its credentials.
 //!
 //! The task's own loop takes no part: it gets [`Control::Stop`], and finishes and commits as for any other stop.
 
@@ -11,6 +11,7 @@ use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::clients::credentials::Credentials;
 use ottla_connect_sdk::clients::login::{Verdict, refused};
+use ottla_connect_sdk::clients::providers::Watch;
 use tokio::runtime::Handle;
 
 use super::Control;
@@ -28,15 +29,21 @@ pub enum Ended {
 /// Supervises one run, and the pause after it.
 pub struct Supervisor<'a> {
     credentials: &'a Credentials,
+    secrets: &'a Watch,
     runtime: &'a Handle,
     /// Of the certificates, before the run created any client.
     version: u64,
 }
 
 impl<'a> Supervisor<'a> {
-    pub fn new(credentials: &'a Credentials, runtime: &'a Handle) -> Supervisor<'a> {
+    pub fn new(
+        credentials: &'a Credentials,
+        secrets: &'a Watch,
+        runtime: &'a Handle,
+    ) -> Supervisor<'a> {
         Supervisor {
             credentials,
+            secrets,
             runtime,
             version: credentials.version(),
         }
@@ -51,7 +58,7 @@ impl<'a> Supervisor<'a> {
         refusal: &Mutex<Option<String>>,
         body: impl FnOnce(&Receiver<Control>, &mut bool) -> Result<(), ConnectError>,
     ) -> Result<Ended, ConnectError> {
-        if self.credentials.is_empty() {
+        if self.credentials.is_empty() && !self.secrets.is_active() {
             return body(commands, paused).map(|()| Ended::Stopped);
         }
         // A task that is still refused stays FAILED, without being RUNNING in between.
@@ -113,10 +120,10 @@ impl<'a> Supervisor<'a> {
     }
 
     fn is_renewed(&self) -> bool {
-        self.credentials.version() != self.version
+        self.credentials.version() != self.version || self.secrets.has_changed()
     }
 
-    /// Waits after a failure, and says whether the task is to stop. New certificates end the pause.
+    /// Waits after a failure, and says whether the task is to stop. New certificates or secrets end the pause.
     pub fn pause(&self, commands: &Receiver<Control>, pause: Duration, paused: &mut bool) -> bool {
         let began = Instant::now();
         while began.elapsed() < pause && !self.is_renewed() {

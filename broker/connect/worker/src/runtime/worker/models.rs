@@ -4,6 +4,7 @@ use ottla_connect::config::Props;
 use ottla_connect::config::providers::Providers;
 use ottla_connect_rules::models::{self, Access, File, LoadError, Models};
 use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::clients::providers::Freshness;
 
 use super::{Worker, WorkerError};
 
@@ -45,8 +46,7 @@ impl Worker {
 
     /// The files that a configuration's models would read. One that does not resolve has none, and is not valid.
     pub(crate) fn model_paths(&self, shown: &Props) -> Result<Vec<String>, LoadError> {
-        let resolved = shown.contains_key("sql").then(|| self.resolve(shown));
-        let Some(Ok(resolved)) = resolved else {
+        let Some(resolved) = self.statement(shown) else {
             return Ok(Vec::new());
         };
         let declared = models::declared(resolved.reveal())?;
@@ -63,7 +63,7 @@ impl Worker {
         shown: &Props,
         name: &str,
     ) -> Result<Result<File, LoadError>, WorkerError> {
-        let resolved = self.resolve(shown)?;
+        let resolved = self.resolve(shown, Freshness::Current)?;
         let props = resolved.reveal();
         Ok(models::declared(props).and_then(|declared| {
             let model = declared.iter().find(|model| model.name == name);

@@ -4,7 +4,7 @@ pub(in crate::clients) mod options;
 mod region;
 mod signature;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use object_store::aws::{AwsCredential, AwsCredentialProvider};
@@ -19,11 +19,19 @@ use super::errors::AwsError;
 use super::source::{self, SESSION_SECONDS, Source};
 use super::sts::Caller;
 use super::{checked, is_permanent, provider, unrestricted};
+use crate::clients::proxy::Proxy;
 use options::{Identity, Options};
 
 /// A token is valid for 15 minutes, but not beyond the life of its credentials.
 const TOKEN_REUSE: Duration = Duration::from_secs(10);
 const BACKOFF_FIRST: Duration = Duration::from_millis(500);
+
+static PROXY: OnceLock<Proxy> = OnceLock::new();
+
+/// Sends the STS requests of this process's IAM logins through its worker's proxy.
+pub fn use_proxy(proxy: &Proxy) {
+    PROXY.get_or_init(|| proxy.clone());
+}
 
 /// Lets every Kafka client of this process log in with IAM.
 pub fn install() {
@@ -77,7 +85,8 @@ impl MskSigner {
 
     /// A profile or role that fails is an error. AWS's library would go on with another identity.
     fn provider(&self, region: &str) -> Result<AwsCredentialProvider, String> {
-        let (env, guard) = (self.environment(), unrestricted());
+        let (env, mut guard) = (self.environment(), unrestricted());
+        guard.proxy = PROXY.get().cloned();
         let default_chain = || {
             source::find(&env, &guard)?.ok_or_else(|| {
                 format!(
