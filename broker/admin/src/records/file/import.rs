@@ -6,10 +6,11 @@ use ottla_base::text::Text;
 use ottla_connect::data::RawHeader;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::RECORD_BYTES_MAX;
-use super::table::Table;
+use super::table::{Table, timestamp};
 use crate::records::{Content, Draft, exact};
 use crate::{Error, Result};
 
@@ -36,17 +37,37 @@ enum Rows {
     Csv(Table),
 }
 
+fn unreadable(error: io::Error) -> Error {
+    Error::invalid(format!("cannot read the file: {error}"))
+}
+
 impl Import {
+    /// Also reads gzip and zstd, so the file's size does not limit the amount of data.
+    pub fn decompressing(mut file: impl Read + Send + 'static, keep: Keep) -> Result<Import> {
+        let mut magic = Vec::new();
+        let read = file.by_ref().take(4).read_to_end(&mut magic);
+        read.map_err(unreadable)?;
+        let whole = io::Cursor::new(magic.clone()).chain(file);
+        match magic[..] {
+            [0x1f, 0x8b, ..] => Import::new(flate2::read::MultiGzDecoder::new(whole), keep),
+            [0x28, 0xb5, 0x2f, 0xfd] => {
+                Import::new(zstd::Decoder::new(whole).map_err(unreadable)?, keep)
+            }
+            _ => Import::new(whole, keep),
+        }
+    }
+
     pub fn new(mut file: impl Read + Send + 'static, keep: Keep) -> Result<Import> {
-        let unreadable =
-            |error: io::Error| Error::invalid(format!("cannot read the file: {error}"));
         let (mut start, mut sample) = (Vec::new(), Vec::new());
         let read = file
             .by_ref()
             .take(SAMPLE_BYTES as u64)
             .read_to_end(&mut start);
         read.map_err(unreadable)?;
-        if let [b'P', b'K', 3, 4, ..] | [0x1f, 0x8b, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] = start[..]
+        if let [b'P', b'K', 3, 4, ..]
+        | [0x1f, 0x8b, ..]
+        | [0x28, 0xb5, 0x2f, 0xfd, ..]
+        | [0xd0, 0xcf, 0x11, 0xe0, ..] = start[..]
         {
             return Err(Error::invalid(
                 "the file is a workbook or is compressed. Save it as CSV, or unpack it",
@@ -71,7 +92,7 @@ impl Import {
     /// `None` at the end.
     pub fn next_record(&mut self) -> Result<Option<Draft>> {
         let draft = match &mut self.rows {
-            Rows::Json(objects) => objects.next_record(),
+            Rows::Json(objects) => objects.next_record(self.keep),
             Rows::Csv(table) => table.next_record(self.keep),
         };
         let draft = draft.map_err(|cause| self.locate(Error::invalid(cause)))?;
@@ -108,7 +129,7 @@ struct Objects {
 }
 
 impl Objects {
-    fn next_record(&mut self) -> Result<Option<Draft>, String> {
+    fn next_record(&mut self, keep: Keep) -> Result<Option<Draft>, String> {
         loop {
             self.line = self.next_line;
             let buffer = self.text.fill_buf().map_err(|error| error.to_string())?;
@@ -141,7 +162,12 @@ impl Objects {
         })?;
         Ok(Some(Draft {
             partition: object.partition,
-            timestamp: object.timestamp,
+            timestamp: match object.timestamp.filter(|_| keep.timestamps) {
+                None => None,
+                Some(Value::Number(ms)) if ms.is_i64() => ms.as_i64(),
+                Some(Value::String(text)) => Some(timestamp(&text)?),
+                Some(other) => Some(timestamp(&other.to_string())?),
+            },
             key: json_content("key", object.key, object.key_format)?,
             value: json_content("value", Some(object.value), object.value_format)?,
             headers: headers(object.headers.unwrap_or_default())?,
@@ -166,7 +192,7 @@ struct Object {
     #[serde(rename = "offset")]
     _offset: Option<IgnoredAny>,
     partition: Option<i32>,
-    timestamp: Option<i64>,
+    timestamp: Option<Value>,
     key: Option<Box<RawValue>>,
     key_format: Option<Origin>,
     value: Box<RawValue>,
@@ -183,7 +209,7 @@ struct Origin {
 #[serde(deny_unknown_fields)]
 pub(super) struct Header {
     key: String,
-    value: Option<String>,
+    value: Option<Box<RawValue>>,
     value_format: Option<Origin>,
 }
 
@@ -194,13 +220,8 @@ pub(super) fn headers(headers: Vec<Header>) -> Result<Vec<RawHeader>, String> {
                        value_format,
                    }: Header|
      -> Result<RawHeader, String> {
-        let encoding = value_format
-            .map(|origin| origin.encoding)
-            .unwrap_or_default();
-        let value = value
-            .map(|text| content("header", text, &encoding))
-            .transpose()?;
-        let value = value
+        let origin = value_format.filter(|_| value.is_some());
+        let value = json_content("header", value, origin)?
             .map(|(Content::Text(bytes) | Content::Decoded(bytes) | Content::Stored(bytes))| bytes);
         Ok(RawHeader { key, value })
     };

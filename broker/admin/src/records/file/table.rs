@@ -187,7 +187,7 @@ impl Table {
 }
 
 /// Refuses a time without a zone, and a number that is too small for milliseconds.
-fn timestamp(text: &str) -> Result<i64> {
+pub(super) fn timestamp(text: &str) -> Result<i64> {
     let iso = text.replacen(' ', "T", 1);
     let has_zone = iso
         .split_once('T')

@@ -1,6 +1,6 @@
 //! Exports and imports in memory.
 
-use std::io::Cursor;
+use std::io::{Cursor, Read};
 
 use bytes::Bytes;
 use ottla_connect::data::RawHeader;
@@ -132,6 +132,39 @@ fn partitions_and_timestamps_are_kept_unless_new_ones_are_wanted() {
             assert_eq!(draft.partition, partitions.then_some(2), "{file}");
             assert_eq!(draft.timestamp, timestamps.then_some(1_772_366_400_000));
         }
+    }
+}
+
+#[test]
+fn an_object_of_the_s3_sink_is_imported() {
+    let line = br#"{"key":"k","value":{"n":1.10},"offset":7,"timestamp":"2026-03-01T12:00:00.005Z","headers":[{"key":"try","value":2}]}"#;
+    let mut gzip = Vec::new();
+    let mut encoder = flate2::read::GzEncoder::new(&line[..], flate2::Compression::fast());
+    encoder.read_to_end(&mut gzip).unwrap();
+    let expected = Ok(Some(Draft {
+        partition: None,
+        timestamp: Some(1_772_366_400_005),
+        key: text("k"),
+        value: text(r#"{"n":1.10}"#),
+        headers: vec![RawHeader {
+            key: "try".into(),
+            value: Some("2".into()),
+        }],
+    }));
+    for file in [gzip, zstd::encode_all(&line[..], 1).unwrap()] {
+        let mut joined = Import::decompressing(Cursor::new(file.repeat(2)), ALL).unwrap();
+        assert_eq!(joined.next_record(), expected);
+        assert_eq!(joined.next_record(), expected);
+        assert_eq!(joined.next_record(), Ok(None));
+        let truncated = Cursor::new(file[..file.len() - 1].to_vec());
+        assert!(Import::decompressing(truncated, ALL).is_err());
+        // The console limits the size of a file.
+        assert!(
+            import(&file, ALL)
+                .unwrap_err()
+                .message
+                .contains("compressed")
+        );
     }
 }
 

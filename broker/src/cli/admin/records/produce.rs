@@ -171,10 +171,12 @@ async fn import(options: &Options, path: &Path, sender: &mut Sender) -> Result<(
         timestamps: !options.new_timestamps,
     };
     if path == Path::new("-") {
-        return sender.send_file(Import::new(io::stdin(), keep)?).await;
+        return sender
+            .send_file(Import::decompressing(io::stdin(), keep)?)
+            .await;
     }
     let open = || match File::open(path) {
-        Ok(file) => Import::new(file, keep),
+        Ok(file) => Import::decompressing(file, keep),
         Err(error) => Err(Error::invalid(format!(
             "cannot read {}: {error}",
             path.display()
