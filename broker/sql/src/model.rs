@@ -34,6 +34,11 @@ pub trait Model: Debug + Send + Sync {
     /// Whether `predict` sends requests. It then gets batches, and may block.
     fn is_remote(&self) -> bool;
 
+    /// Whether the endpoint has denied access to the latest request.
+    fn is_denied(&self) -> bool {
+        false
+    }
+
     /// One row of the declared outputs for each row of the declared inputs. The inputs have their declared types or
     /// are NULL. The engine casts the outputs.
     fn predict(&self, rows: &[Row]) -> Result<Vec<Row>, PredictError>;

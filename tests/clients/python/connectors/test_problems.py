@@ -301,6 +301,18 @@ def test_missing_acls(alone: tuple[Broker, Ottla], ingest: str, tmp_path: pathli
 
 
 @pytest.mark.full
+def test_a_rule_that_may_not_write_its_output(alone: tuple[Broker, Ottla], tmp_path: pathlib.Path) -> None:
+    broker, ottla = alone
+    ottla("topic", "create", "ready-out")
+    ottla("acl", "create", "--principal", "ANONYMOUS", "--topic", "ready-out", "--operation", "describe")
+    # So many that the transaction fails while the rule still writes.
+    ottla("topic", "produce", "ready", input='{"amount": 1}\n' * 50_000)
+    with running_worker(tmp_path, **{"bootstrap.servers": broker.bootstrap}) as worker:
+        apply(worker, "rule", rule("ready"))
+        shown(worker, "rule", "kafka_denied", "authorization failed")
+
+
+@pytest.mark.full
 def test_a_lost_partition(three_brokers: tuple[Cluster, Ottla], ingest: str, tmp_path: pathlib.Path) -> None:
     brokers, ottla = three_brokers
     keys = {"bootstrap.servers": brokers.bootstrap, "ottla.ingest.listeners": ingest}

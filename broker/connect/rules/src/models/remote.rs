@@ -1,6 +1,7 @@
 //! A model behind an HTTP endpoint: retries, and whether a row or the endpoint is at fault.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -54,6 +55,7 @@ struct Caller {
     shows_records: bool,
     /// The last row that the endpoint has scored.
     accepted: Mutex<Option<Row>>,
+    is_denied: AtomicBool,
 }
 
 struct Remote {
@@ -93,6 +95,7 @@ pub fn load(
             outputs: options.declaration.outputs.clone(),
             shows_records: access.shows_records,
             accepted: Mutex::default(),
+            is_denied: AtomicBool::new(false),
         }),
     }))
 }
@@ -143,8 +146,10 @@ impl Caller {
         let mut request = Request::new(Method::POST, self.endpoint.url.clone());
         *request.headers_mut() = self.endpoint.headers.clone();
         *request.body_mut() = Some(body.clone().into());
+        self.is_denied.store(false, Ordering::Relaxed);
         if let Some(signer) = &self.endpoint.signer {
-            signer.sign(&mut request, body).await?;
+            let signed = signer.sign(&mut request, body).await;
+            signed.inspect_err(|error| self.is_denied.store(error.is_denial, Ordering::Relaxed))?;
         }
         exchange(&self.client, request, RESPONSE_BYTES_MAX).await
     }
@@ -161,6 +166,8 @@ impl Caller {
             why += ": ";
             why.extend(message.chars().take(MESSAGE_CHARS_MAX));
         }
+        let is_denied = aws::is_denial(answer.status, code.unwrap_or_default());
+        self.is_denied.store(is_denied, Ordering::Relaxed);
         let of_model = self.protocol.model_status(answer);
         match of_model {
             Some(400 | 413 | 422) => Failure::Rejected(why),
@@ -285,6 +292,10 @@ impl Model for Remote {
 
     fn is_remote(&self) -> bool {
         true
+    }
+
+    fn is_denied(&self) -> bool {
+        self.caller.is_denied.load(Ordering::Relaxed)
     }
 
     fn predict(&self, rows: &[Row]) -> Result<Vec<Row>, PredictError> {

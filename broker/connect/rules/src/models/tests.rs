@@ -207,3 +207,38 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_model_is_denied_only_while_its_endpoint_says_so() {
+    use std::io::{Read, Write};
+
+    const STATUSES: [(u16, bool); 3] = [(401, true), (404, false), (403, true)];
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let options = format!(
+        "{KSERVE} endpoint=http://{}",
+        listener.local_addr().unwrap()
+    );
+    std::thread::spawn(move || {
+        for (status, _) in STATUSES {
+            let (mut stream, _) = listener.accept().unwrap();
+            stream.read_exact(&mut [0]).unwrap();
+            let head =
+                format!("HTTP/1.1 {status} No\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+            stream.write_all(head.as_bytes()).unwrap();
+            let _ = stream.read_to_end(&mut Vec::new());
+        }
+    });
+    let access = Access {
+        props: &Props::new(),
+        guard: &Guard::default(),
+        locate: &|path| Err(format!("{path} is not allowed")),
+        shows_records: true,
+    };
+    let double = &[Type::Double];
+    let model = load(&declare(&options, double, double), &access).unwrap();
+    for (status, is_denied) in STATUSES {
+        let row = [Datum::Double(1.0)].into_iter().collect();
+        assert!(model.predict(&[row]).is_err());
+        assert_eq!(model.is_denied(), is_denied, "{status}");
+    }
+}

@@ -44,6 +44,7 @@ use self::fault::Fault;
 use self::keys::Config;
 use self::session::Session;
 pub use self::tables::Newest;
+use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::base::job::{Counts, Job, ROUND};
 use ottla_connect_sdk::base::problems::{Problem, STATE_NEAR_LIMIT, TASK_BLOCKED};
 use ottla_connect_sdk::clients::converters;
@@ -76,12 +77,13 @@ pub fn start(
     pipeline: Pipeline,
     converters: converters::Context,
 ) -> Result<Box<dyn Job>, ConnectError> {
-    let (config, memory) = budget::Memory::admit(&context.props, models)?;
+    let (config, memory) = budget::Memory::admit(&context.props, models.clone())?;
     Ok(Box::new(SqlJob {
         decoder: RecordDecoder::new(&config.rule, &context.props, pipeline),
         context,
         converters,
         config,
+        models,
         session: None,
         input_id: None,
         must_repartition: false,
@@ -96,6 +98,7 @@ struct SqlJob {
     context: JobContext,
     converters: converters::Context,
     config: Config,
+    models: compiled::Models,
     decoder: RecordDecoder,
     session: Option<Session>,
     /// The id of the input topic in the first session.
@@ -158,7 +161,9 @@ impl SqlJob {
             .blocked
             .get_or_insert_with(|| (Instant::now(), String::new()));
         if since.elapsed() > BLOCKED_MAX {
-            return Err(ConnectError::new(ErrorKind::Connect, cause));
+            let is_denied = self.models.values().any(|model| model.is_denied());
+            let failure = ConnectError::new(ErrorKind::Connect, cause);
+            return Err(Denial::Destination.mark_if(is_denied, failure));
         }
         if *logged != cause {
             let (name, index) = (&self.context.connector, self.context.index);

@@ -11,6 +11,7 @@ use ottla_connect_sdk::clients::brokers::{AdminError, Brokers, Described, NewTop
 use ottla_connect_sdk::sinks::context::JobContext;
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 
 use super::fault::Fault;
 use super::keys::{Config, is_topic_character, is_topic_name};
@@ -316,6 +317,8 @@ pub struct Purger {
     admin: Arc<Brokers>,
     /// Whether the last request failed. Only the first of several failures is logged.
     is_failing: Arc<AtomicBool>,
+    /// Aborted with the session, because its offsets do not apply to a re-created topic.
+    requests: JoinSet<()>,
 }
 
 impl Purger {
@@ -323,13 +326,14 @@ impl Purger {
         Purger {
             admin: Arc::new(admin),
             is_failing: Arc::default(),
+            requests: JoinSet::new(),
         }
     }
 
-    pub fn delete(&self, runtime: &Handle, topic: &str, below: &[(i32, i64)]) {
+    pub fn delete(&mut self, runtime: &Handle, topic: &str, below: &[(i32, i64)]) {
         let (admin, is_failing) = (self.admin.clone(), self.is_failing.clone());
         let (topic, below) = (topic.to_owned(), below.to_vec());
-        runtime.spawn(async move {
+        let request = async move {
             let outcome = admin.delete_records(&topic, &below, ADMIN_WAIT).await;
             let was_failing = is_failing.swap(outcome.is_err(), Ordering::Relaxed);
             if let (Err(error), false) = (outcome, was_failing) {
@@ -337,6 +341,8 @@ impl Purger {
                     "topic {topic} grows, because its processed records cannot be deleted: {error}"
                 );
             }
-        });
+        };
+        while self.requests.try_join_next().is_some() {}
+        self.requests.spawn_on(request, runtime);
     }
 }

@@ -162,10 +162,18 @@ impl Writer {
 
     /// A refused record explains more than the errors that follow from it.
     fn failed(&self, what: &str, error: &KafkaError) -> Fault {
-        match self.producer.context().refusal.get() {
-            Some((topic, error)) => Fault::kafka(format_args!("write to {topic}"), error),
-            None => Fault::kafka(what, error),
+        if let Some((topic, error)) = self.producer.context().refusal.get() {
+            return Fault::kafka(format_args!("write to {topic}"), error);
         }
+        // After a transaction has failed, only the transactional calls return the cause.
+        if matches!(
+            error,
+            KafkaError::MessageProduction(RDKafkaErrorCode::State)
+        ) && let Err(cause) = self.producer.begin_transaction()
+        {
+            return Fault::kafka("write the rule's output and state", &cause);
+        }
+        Fault::kafka(what, error)
     }
 
     fn begin(&mut self) -> Result<(), Fault> {

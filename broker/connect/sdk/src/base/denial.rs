@@ -134,6 +134,13 @@ mod tests {
     }
 
     #[test]
+    fn a_rest_error_does_not_show_the_marker() {
+        let marked = Denial::Kafka.mark(ConnectError::config("no ACL"));
+        let shown = crate::base::error::WorkerError::from(marked).to_string();
+        assert_eq!(shown, "no ACL");
+    }
+
+    #[test]
     fn a_record_cannot_pose_as_a_denial() {
         let quoted = ConnectError::data(Denial::Destination.marker());
         let mut error = ConnectError::retriable("status 403 AccessDenied").because(quoted);

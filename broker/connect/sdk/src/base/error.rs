@@ -4,6 +4,8 @@ use ottla_connect::config::Problem;
 use ottla_connect::error::ConnectError;
 use ottla_security::SettingsError;
 
+use super::denial::Denial;
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WorkerError {
     #[error("{}", .0.iter().map(|p| p.message.clone()).collect::<Vec<_>>().join("\n"))]
@@ -28,7 +30,8 @@ pub enum WorkerError {
 }
 
 impl From<ConnectError> for WorkerError {
-    fn from(error: ConnectError) -> WorkerError {
+    fn from(mut error: ConnectError) -> WorkerError {
+        Denial::take(&mut error);
         WorkerError::Other(error.to_string())
     }
 }

@@ -33,6 +33,8 @@ use crate::clients::client::KafkaConfig;
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
+/// As for librdkafka's clients.
+const TIMEOUT_MS_MIN: u32 = 10;
 /// The resource type of a topic in DescribeConfigs.
 const TOPIC: i8 = 2;
 
@@ -146,6 +148,13 @@ impl Brokers {
             return Err(AdminError::Rejected(BrokerError::NoAddress.to_string()));
         }
         let config = config.map_err(AdminError::Rejected)?;
+        if let Some(given) = client.get("socket.timeout.ms")
+            && !given.parse::<u32>().is_ok_and(|ms| ms >= TIMEOUT_MS_MIN)
+        {
+            return Err(AdminError::Rejected(format!(
+                "request.timeout.ms and default.api.timeout.ms must be at least {TIMEOUT_MS_MIN} milliseconds, not {given:?}"
+            )));
+        }
         // A refused login fails the task, also if the caller can do without its request.
         client.request_probe();
         let timeout = client.request_timeout();

@@ -36,6 +36,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
 use super::{AdminError, Brokers, NewTopic, text};
+use crate::clients::client::KafkaConfig;
 use crate::clients::kafka::{Role, client_config};
 
 const WAIT: Duration = Duration::from_secs(60);
@@ -363,4 +364,17 @@ async fn a_group_is_deleted_once_it_is_empty() {
     let (admin, cluster) = start(Cluster::default(), &errors).await;
     assert_eq!(admin.delete_group("g", WAIT).await, Ok(()));
     assert_eq!(cluster.lock().unwrap().asked, [CONTROLLER; 2]);
+}
+
+#[tokio::test]
+async fn an_invalid_timeout_is_refused() {
+    for (timeout, is_valid) in [("30s", false), ("0", false), ("-1", false), ("10", true)] {
+        let mut client = KafkaConfig::default();
+        client.set("bootstrap.servers", "127.0.0.1:9");
+        client.set("socket.timeout.ms", timeout);
+        match Brokers::admin(&client, Handle::current()) {
+            Ok(_) => assert!(is_valid, "{timeout}"),
+            Err(error) => assert!(!is_valid && error.to_string().contains("request.timeout.ms")),
+        }
+    }
 }
