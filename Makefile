@@ -24,6 +24,7 @@ TEST_FLAGS += $(SIM_FLAGS)
 KILLS ?= 100
 unit test-crate: export OTTLA_CONNECT_HISTORIES ?= 3
 unit test-crate: export OTTLA_HISTORY_SEEDS ?= 1000
+unit test-crate: export OTTLA_OWNER_SEEDS ?= 200
 unit test-crate: export OTTLA_PATTERNS ?= 15000
 unit test-crate: export OTTLA_SQL_CLUSTER_SEEDS ?= 20
 unit test-crate: export OTTLA_SQL_MODEL_SEEDS ?= 2000

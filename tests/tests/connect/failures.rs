@@ -105,7 +105,7 @@ async fn an_endpoint_that_refuses_everything_and_a_fenced_consumer_fail_the_task
                 "max.retries (1) is reached: status 503",
             ),
             ("media-type", "415,415,415", "status 415"),
-            ("all-bad", "400,400,400", "rejected 100 records in a row"),
+            ("all-bad", "400,400,400", "rejected 100 records alike"),
         ];
         let receivers = cases.map(|(_, script, _)| Receiver::start(&["--script", script]));
         let more = format!("max.retries=1\nretry.backoff.ms=1\n{DEAD}");

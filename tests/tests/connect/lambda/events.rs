@@ -69,9 +69,9 @@ async fn the_event_is_msks_and_bad_keys_are_refused() {
         assert_eq!(event["records"]["cards-0"][0]["value"], STANDARD.encode(r#"{"n":1}"#));
         assert_eq!(event["records"]["cards-0"][0]["timestampType"], "LOG_APPEND_TIME");
 
-        let confluent = "io.confluent.connect.aws.lambda.AwsLambdaSinkConnector";
+        let other = "com.example.InvokeLambdaConnector";
         for (key, value, expected) in [
-            ("connector.class", confluent, "sends Amazon MSK's event"),
+            ("connector.class", other, "sends Amazon MSK's event"),
             ("input.data.format", "AVRO", "not that of Confluent's connector"),
             ("aws.lambda.function.name", "a/b", "expected a function such as"),
             ("aws.lambda.function.name", "arn:aws:lambda:us-east-1:1:function:f", "ARN is in us-east-1"),

@@ -7,20 +7,16 @@ use std::time::Duration;
 use ottla_tests::within;
 use serde_json::Value;
 
-use super::{Lambda, Record, Reply, broker, dead_letters, started, topic, until};
+use super::{Lambda, Record, Reply, broker, dead_letters, numbered, started, topic, until};
 use crate::connect::rest::call;
 use crate::connect::scripted::outcome;
 use crate::connect::sinks::records;
 use crate::connect::worker::Worker;
 
-const PAYMENTS: &str = "payments-0";
-
-fn numbered(count: usize) -> Vec<Record> {
-    (0..count).map(|n| Record::of(n.to_string())).collect()
-}
+pub const PAYMENTS: &str = "payments-0";
 
 /// Each problem of the connector's task, as `kind: cause`.
-fn problems(worker: &Worker, name: &str) -> Vec<String> {
+pub fn problems(worker: &Worker, name: &str) -> Vec<String> {
     let status = call(
         worker,
         "GET",
@@ -205,7 +201,7 @@ async fn outages_show_in_the_status_skip_nothing_and_end_full_only() {
                 raise("KeyError"),
                 "ottla.lambda.record.retries=0",
                 unavailable,
-                "card 4111 (it failed on 10 records in a row",
+                "the function has rejected 10 records alike",
             ),
             (
                 "strict",
@@ -252,7 +248,9 @@ async fn outages_show_in_the_status_skip_nothing_and_end_full_only() {
                     );
                 }
                 "strict" => assert_eq!(offsets.last(), Some(&vec![0])),
-                "missing" | "denied" => assert!(offsets.iter().all(|o| o[0] == 0), "{name}"),
+                "missing" | "denied" | "silent" => {
+                    assert!(offsets.iter().all(|o| o[0] == 0), "{name}")
+                }
                 _ => assert!(
                     offsets.iter().all(|o| *o == offsets[0]),
                     "{name} was bisected"

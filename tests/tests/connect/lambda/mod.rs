@@ -1,5 +1,7 @@
 //! The Lambda sink against a scripted endpoint, and against AWS's runtime emulator.
 
+mod batches;
+mod confluent;
 mod emulator;
 mod events;
 mod failures;
@@ -27,6 +29,10 @@ pub enum Reply {
     Succeed,
     /// The function fails with this error type.
     Raise(&'static str),
+    /// The function returns this for the event.
+    Return(fn(&Value) -> Value),
+    /// Lambda queues the event.
+    Queue,
     /// Lambda rejects the request with this status and error code.
     Reject(u16, &'static str),
 }
@@ -64,9 +70,15 @@ impl Lambda {
             };
             let reply = script(&invocation);
             invocation.has_succeeded = matches!(reply, Reply::Succeed);
-            shared.lock().expect("no panic").push(invocation);
+            shared.lock().expect("no panic").push(invocation.clone());
             let (status, header, body) = match reply {
                 Reply::Succeed => (200, ("x-amz-executed-version", "$LATEST"), Value::Null),
+                Reply::Return(result) => (
+                    200,
+                    ("x-amz-executed-version", "$LATEST"),
+                    result(&invocation.event),
+                ),
+                Reply::Queue => (202, ("x-amzn-requestid", "1"), Value::Null),
                 Reply::Raise(kind) => {
                     let error = json!({"errorType": kind, "errorMessage": "card 4111"});
                     (200, ("x-amz-function-error", "Unhandled"), error)
@@ -149,6 +161,10 @@ impl Record {
             ..Record::default()
         }
     }
+}
+
+fn numbered(count: usize) -> Vec<Record> {
+    (0..count).map(|n| Record::of(n.to_string())).collect()
 }
 
 /// Creates the topic with these records. Each partition gets one record batch, if its records fit.

@@ -9,8 +9,9 @@ use ottla_connect::config::Settings;
 
 pub const LIMIT_KEY: &str = "ottla.max.consecutive.rejections";
 
-/// Successes of full batches after which a reduced size doubles.
+/// Successes of full batches after which a reduced size doubles. Each failure of a doubled size doubles the number.
 const GROW_AFTER: u32 = 16;
+const GROW_AFTER_MAX: u32 = 1024;
 
 /// What an error says about its cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -111,6 +112,8 @@ pub struct BatchSize {
     configured: usize,
     current: usize,
     successes: u32,
+    grow_after: u32,
+    has_grown: bool,
 }
 
 impl BatchSize {
@@ -120,6 +123,8 @@ impl BatchSize {
             configured,
             current: configured,
             successes: 0,
+            grow_after: GROW_AFTER,
+            has_grown: false,
         }
     }
 
@@ -131,11 +136,17 @@ impl BatchSize {
     pub fn shrink(&mut self, records: usize) {
         self.current = self.current.min(records / 2).max(1);
         self.successes = 0;
+        if std::mem::take(&mut self.has_grown) {
+            self.grow_after = GROW_AFTER_MAX.min(self.grow_after * 2);
+        }
     }
 
     pub fn succeeded(&mut self, records: usize) {
         self.successes += u32::from(records >= self.current);
-        if self.successes >= GROW_AFTER {
+        if self.successes >= self.grow_after {
+            if std::mem::replace(&mut self.has_grown, true) {
+                self.grow_after = GROW_AFTER;
+            }
             self.current = self.current.saturating_mul(2).min(self.configured);
             self.successes = 0;
         }
@@ -177,6 +188,20 @@ mod tests {
         assert_eq!(streaks.rejected("orders"), 2);
         streaks.accepted("orders");
         assert_eq!(streaks.rejected("orders"), 1);
+    }
+
+    #[test]
+    fn a_size_that_always_fails_is_tried_less_and_less() {
+        let (mut size, mut failures) = (BatchSize::new(100), 0);
+        for _ in 0..2000 {
+            if size.get() > 20 {
+                failures += 1;
+                size.shrink(size.get());
+            } else {
+                size.succeeded(size.get());
+            }
+        }
+        assert_eq!((size.get(), failures), (12, 9));
     }
 
     #[test]

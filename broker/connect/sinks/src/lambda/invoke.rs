@@ -1,7 +1,6 @@
-//! Invokes the function with one batch at a time, and bisects a batch that it fails on.
+//! Invokes the function with one batch at a time, and narrows a failure down to its records.
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use ottla_connect::data::{RawRecord, SinkRecord};
@@ -9,27 +8,37 @@ use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::{BadRecord, SinkError};
 use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::clients::http::{Cluster, Pauses, RequestError, Retries, typed};
+use ottla_connect_sdk::sinks::blame::{BatchSize, Decision, Policy, Rejection, Suspect};
 use ottla_connect_sdk::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 use reqwest::Method;
+use reqwest::header::HeaderValue;
+use tokio::sync::Mutex;
 
 use super::event::{Envelope, Message};
 use super::function::Function;
-use super::response::{Verdict, verdict};
+use super::response::{Failure, Verdict, verdict};
+use super::results::Results;
 
 pub struct Invoker {
     pub endpoint: Cluster,
     pub function: Function,
     pub envelope: Envelope,
+    pub is_async: bool,
+    pub results: Option<Results>,
     /// `errors.tolerance=all`
     pub skips_bad_records: bool,
     pub shows_records: bool,
-    pub record_retries: u32,
-    /// Records that have used up their retries since the last successful invocation.
-    pub streak: AtomicUsize,
-    /// Zero for no limit.
-    pub streak_max: usize,
+    pub policy: Policy,
+    pub history: Mutex<History>,
     pub retries: Retries,
     pub connector: String,
+}
+
+/// What earlier batches have shown about the function.
+pub struct History {
+    /// Records that have used up their retries since one last succeeded.
+    pub streak: usize,
+    pub size: BatchSize,
 }
 
 impl Destination for Invoker {
@@ -58,57 +67,83 @@ impl Destination for Invoker {
         messages: Vec<Message>,
         mut permit: Permit,
     ) -> Result<Outcome, ConnectError> {
+        let mut history = self.history.lock().await;
+        let History { streak, size } = &mut *history;
         // The events still to send, in order.
         let mut parts = VecDeque::from([messages]);
         // This batch's share of the streak. If the streak reaches its limit, these are not skipped after all.
         let mut suspects: Vec<(Message, String)> = Vec::new();
         let mut outcome = Outcome::default();
         let mut pauses = Pauses::new(self.retries.clone());
-        let mut record_retries = 0;
+        let mut retries = 0;
         while let Some(mut part) = parts.pop_front() {
             permit.wait().await;
             part.retain(|message| permit.covers(&message.record));
             if part.is_empty() {
-                record_retries = 0;
+                retries = 0;
                 continue;
             }
-            let (verdict, retry_after) = self.invoke(&part).await;
-            let why = match verdict {
-                Verdict::Succeeded => {
-                    outcome.accepted = true;
-                    outcome.refused.extend(suspects.drain(..).map(bad_record));
-                    self.streak.store(0, Ordering::Relaxed);
-                    record_retries = 0;
-                    pauses.reset();
+            if part.len() > size.get() {
+                parts.push_front(part.split_off(size.get()));
+            }
+            if std::mem::take(&mut part[0].follows_success) {
+                outcome.refused.extend(suspects.drain(..).map(bad_record));
+                *streak = 0;
+            }
+            let (verdict, retry_after) = self.invoke(&part, size).await?;
+            if remove_processed(&mut part, &verdict) {
+                outcome.accepted = true;
+                outcome.refused.extend(suspects.drain(..).map(bad_record));
+                (*streak, retries) = (0, 0);
+                pauses.reset();
+                if part.len() > 1 {
+                    parts.push_front(part);
+                    tokio::time::sleep(self.retries.first).await;
                     continue;
                 }
-                Verdict::Failed { .. } | Verdict::TooLarge(_) if part.len() > 1 => {
+            }
+            let why = match verdict {
+                Verdict::Succeeded => continue,
+                Verdict::Failed(_) | Verdict::TooLarge(_) if part.len() > 1 => {
                     parts.push_front(part.split_off(part.len() / 2));
                     parts.push_front(part);
                     continue;
                 }
                 Verdict::TooLarge(why) => {
                     outcome.refused.push(self.too_large(part.remove(0), &why)?);
-                    record_retries = 0;
+                    retries = 0;
                     continue;
                 }
-                Verdict::Failed { kind, detail } if self.may_skip(record_retries) => {
-                    let why = function_error(&part[0], &kind, &detail);
-                    suspects.push((part.remove(0), why));
-                    self.streak.fetch_add(1, Ordering::Relaxed);
-                    record_retries = 0;
-                    if self.is_streak_at_limit() {
-                        for (message, _) in suspects.drain(..).rev() {
-                            parts.push_front(vec![message]);
+                Verdict::Failed(failure) if !self.skips_bad_records => {
+                    let error = function_error(&part[0], &failure, self.shows_records);
+                    format!("{error} (errors.tolerance=all would skip the record)")
+                }
+                Verdict::Failed(failure) => {
+                    let rejection = Rejection {
+                        suspect: Suspect::Either,
+                        retries,
+                        alike: *streak + usize::from(retries >= self.policy.retries),
+                    };
+                    let error = function_error(&part[0], &failure, self.shows_records);
+                    match self.policy.judge(rejection) {
+                        Decision::Skip => {
+                            let why = function_error(&part[0], &failure, true);
+                            suspects.push((part.remove(0), why));
+                            (*streak, retries) = (*streak + 1, 0);
+                            pauses.reset();
+                            continue;
                         }
-                    } else {
-                        pauses.reset();
+                        Decision::Retry => {
+                            retries += 1;
+                            error
+                        }
+                        Decision::Stop => {
+                            for (message, _) in suspects.drain(..).rev() {
+                                parts.push_front(std::mem::replace(&mut part, vec![message]));
+                            }
+                            self.policy.explain("the function", rejection, &error)
+                        }
                     }
-                    continue;
-                }
-                Verdict::Failed { kind, detail } => {
-                    record_retries += 1;
-                    self.retry_reason(&part[0], &kind, &detail)
                 }
                 Verdict::Retry(why) => why,
                 Verdict::Fatal(why) => return Err(self.failure(&why)),
@@ -124,44 +159,72 @@ impl Destination for Invoker {
     }
 }
 
+/// Returns whether the function has processed any record. A list that names a record of another event is not trusted.
+fn remove_processed(part: &mut Vec<Message>, verdict: &Verdict) -> bool {
+    let sent = part.len();
+    match verdict {
+        Verdict::Succeeded => part.clear(),
+        Verdict::Failed(Failure { items, .. }) if !items.is_empty() => {
+            let known: HashSet<_> = part.iter().map(|message| &message.item).collect();
+            if items.iter().all(|item| known.contains(item)) {
+                let mut has_succeeded = false;
+                part.retain_mut(|message| {
+                    message.follows_success |= has_succeeded;
+                    has_succeeded = !items.contains(&message.item);
+                    !has_succeeded
+                });
+            }
+        }
+        _ => {}
+    }
+    part.len() < sent
+}
+
 impl Invoker {
-    /// Also returns how long Lambda asks to wait before a retry.
-    async fn invoke(&self, messages: &[Message]) -> (Verdict, Duration) {
+    /// Also returns how long Lambda asks to wait before a retry. A function may run for minutes, so a missing response
+    /// is no problem before the timeout.
+    async fn invoke(
+        &self,
+        messages: &[Message],
+        size: &mut BatchSize,
+    ) -> Result<(Verdict, Duration), ConnectError> {
         let (path, event) = (self.function.path(), self.envelope.event(messages));
-        let (headers, bytes) = (typed("application/json"), event.len());
+        let mut headers = typed("application/json");
+        if self.is_async {
+            headers.insert("x-amz-invocation-type", HeaderValue::from_static("Event"));
+        }
         let sent = self
             .endpoint
             .send(Method::POST, &path, headers, event.into());
-        match self.retries.requests.attempt(bytes, sent).await {
-            Ok(answer) => (verdict(&answer), answer.retry_after()),
-            Err(error) if error.is_denial => (Verdict::Denied(error.to_string()), Duration::ZERO),
-            Err(error) if error.permanent => (Verdict::Fatal(error.to_string()), Duration::ZERO),
-            Err(error) => (Verdict::Retry(error.to_string()), Duration::ZERO),
+        let answer = match sent.await {
+            Ok(answer) => answer,
+            Err(error) => {
+                if error.timed_out {
+                    size.shrink(messages.len());
+                }
+                let verdict = match error.to_string() {
+                    why if error.is_denial => Verdict::Denied(why),
+                    why if error.permanent => Verdict::Fatal(why),
+                    why => Verdict::Retry(why),
+                };
+                return Ok((verdict, Duration::ZERO));
+            }
+        };
+        let verdict = verdict(&answer, self.is_async);
+        match &verdict {
+            Verdict::TooLarge(_) => size.shrink(messages.len()),
+            Verdict::Failed(failure) if failure.is_overload() => size.shrink(messages.len()),
+            Verdict::Succeeded => size.succeeded(messages.len()),
+            _ => {}
         }
-    }
-
-    fn may_skip(&self, retries: u32) -> bool {
-        self.skips_bad_records && retries >= self.record_retries && !self.is_streak_at_limit()
-    }
-
-    fn is_streak_at_limit(&self) -> bool {
-        self.streak_max > 0 && self.streak.load(Ordering::Relaxed) >= self.streak_max
-    }
-
-    /// For the status and the log.
-    fn retry_reason(&self, message: &Message, kind: &str, detail: &str) -> String {
-        let error = function_error(message, kind, if self.shows_records { detail } else { "" });
-        if !self.skips_bad_records {
-            format!("{error} (errors.tolerance=all would skip the record)")
-        } else if self.is_streak_at_limit() {
-            format!(
-                "{error} (it failed on {} records in a row, so no more are skipped: fix the function, \
-                 or raise ottla.max.consecutive.rejections)",
-                self.streak_max
-            )
-        } else {
-            error
+        if let (Verdict::Succeeded, Some(results)) = (&verdict, &self.results) {
+            let written = results.write(messages, &answer.body);
+            self.retries
+                .requests
+                .attempt(answer.body.len(), written)
+                .await?;
         }
+        Ok((verdict, answer.retry_after()))
     }
 
     /// An error if the task must stop before it sends a later record.
@@ -181,7 +244,13 @@ impl Invoker {
     }
 }
 
-fn function_error(message: &Message, kind: &str, detail: &str) -> String {
+fn function_error(message: &Message, failure: &Failure, shows_records: bool) -> String {
+    let kind = &failure.kind;
+    let detail = if shows_records {
+        failure.detail.as_str()
+    } else {
+        ""
+    };
     let separator = if detail.is_empty() { "" } else { ": " };
     format!(
         "the function failed on {} with {kind}{separator}{detail}",

@@ -7,14 +7,17 @@
 //! | `event.rs` | the event and its size limit |
 //! | `invoke.rs` | ordering, retries and bisection |
 //! | `response.rs` | what a response says about an invocation |
+//! | `confluent.rs` | the class and keys of Confluent's connector |
+//! | `results.rs` | its topic for the function's results |
 
+mod confluent;
 mod event;
 mod function;
 mod invoke;
 mod keys;
 mod response;
+mod results;
 
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use ottla_connect::config::classes::Vendor;
@@ -25,14 +28,17 @@ use ottla_connect::sink::SinkTask;
 use ottla_connect_sdk::clients::aws;
 use ottla_connect_sdk::clients::egress_policy::{Guard, trace};
 use ottla_connect_sdk::clients::http::{Cluster, Connection, Retries, Signer};
+use ottla_connect_sdk::clients::proxy::Proxy;
 use ottla_connect_sdk::sinks::Descriptor;
+use ottla_connect_sdk::sinks::blame::{BatchSize, Policy};
 use ottla_connect_sdk::sinks::context::{self, Surroundings};
 use ottla_connect_sdk::sinks::in_flight::{Limits, RequestSink};
 
 use crate::aws_access::credentials;
+pub use confluent::ConfluentLambdaConnector;
 use event::Envelope;
 use function::Function;
-use invoke::Invoker;
+use invoke::{History, Invoker};
 use keys::tables;
 
 const LIMITS: Limits = Limits {
@@ -72,7 +78,7 @@ impl Descriptor for LambdaConnector {
 
     fn check(&self, _: Vendor, props: &Props, guard: &Guard) -> Result<(), ConnectError> {
         let settings = context::settings(&tables(), props)?;
-        invoker(props, &settings, guard, "").map(|_| ())
+        invoker(props, &settings, guard, |region| msk(&settings, region, "")).map(drop)
     }
 
     fn build(
@@ -87,15 +93,27 @@ impl Descriptor for LambdaConnector {
             .iter()
             .flat_map(|kafka| kafka.consumer.servers());
         let servers = servers.collect::<Vec<_>>().join(",");
-        let mut invoker = invoker(props, &settings, &around.guard, &servers)?;
-        invoker.retries.count = around.retries.clone();
-        invoker.retries.requests = around.requests.clone();
-        invoker.shows_records = around.shows_records;
-        let records_max = settings.long("aws.lambda.batch.size") as usize;
-        // The invoker limits consecutive rejections itself, so that it can stop within a batch.
-        let sink = RequestSink::new(invoker, LIMITS, records_max, 0, around);
-        Ok(Box::new(sink))
+        let envelope = |region: &str| msk(&settings, region, &servers);
+        let invoker = invoker(props, &settings, &around.guard, envelope)?;
+        Ok(sink(invoker, &settings, around))
     }
+}
+
+fn msk(settings: &Settings, region: &str, bootstrap_servers: &str) -> Envelope {
+    let placeholder = format!(
+        "arn:aws:kafka:{region}:000000000000:cluster/ottla/00000000-0000-0000-0000-000000000000-1"
+    );
+    let source_arn = settings.text("ottla.lambda.event.source.arn");
+    Envelope::msk(source_arn.unwrap_or(&placeholder), bootstrap_servers)
+}
+
+fn sink(mut invoker: Invoker, settings: &Settings, around: Surroundings) -> Box<dyn SinkTask> {
+    invoker.retries.count = around.retries.clone();
+    invoker.retries.requests = around.requests.clone();
+    invoker.shows_records = around.shows_records;
+    let records_max = settings.long("aws.lambda.batch.size") as usize;
+    // The invoker applies the policy itself, so that it can stop within a batch.
+    Box::new(RequestSink::new(invoker, LIMITS, records_max, 0, around))
 }
 
 fn region(function: &Function, settings: &Settings) -> Result<String, ConnectError> {
@@ -119,7 +137,7 @@ fn invoker(
     props: &Props,
     settings: &Settings,
     guard: &Guard,
-    bootstrap_servers: &str,
+    envelope: impl FnOnce(&str) -> Envelope,
 ) -> Result<Invoker, ConnectError> {
     let function = Function::parse(settings.required_text("aws.lambda.function.name"))
         .map_err(|e| ConnectError::config(format!("aws.lambda.function.name: {e}")))?;
@@ -130,13 +148,16 @@ fn invoker(
     };
     let url = guard.check(&address);
     let url = url.map_err(|e| ConnectError::config(format!("aws.lambda.endpoint: {e}")))?;
-    let client = guard.builder().connect_timeout(CONNECT_TIMEOUT);
+    let proxy_keys = [
+        "aws.lambda.proxy.url",
+        "aws.lambda.proxy.user",
+        "aws.lambda.proxy.password",
+    ];
+    let route = guard.through(Proxy::of_url(settings, proxy_keys)?)?;
+    let client = route.builder().connect_timeout(CONNECT_TIMEOUT);
     let client = client.tcp_keepalive(KEEPALIVE).build();
-    let placeholder = format!(
-        "arn:aws:kafka:{region}:000000000000:cluster/ottla/00000000-0000-0000-0000-000000000000-1"
-    );
-    let source_arn = settings.text("ottla.lambda.event.source.arn");
     Ok(Invoker {
+        envelope: envelope(&region),
         endpoint: Cluster::new(Connection {
             client: client.map_err(|e| ConnectError::config(trace(&e)))?,
             urls: vec![url],
@@ -150,12 +171,18 @@ fn invoker(
             read_timeout: Duration::from_millis(settings.long("aws.lambda.socket.timeout") as u64),
         }),
         function,
-        envelope: Envelope::new(source_arn.unwrap_or(&placeholder), bootstrap_servers),
+        is_async: settings.required_text("aws.lambda.invocation.type") == "async",
+        results: None,
         skips_bad_records: tolerates_errors(props),
         shows_records: false,
-        record_retries: settings.long("ottla.lambda.record.retries") as u32,
-        streak: AtomicUsize::new(0),
-        streak_max: settings.long("ottla.max.consecutive.rejections") as usize,
+        policy: Policy::of(
+            settings,
+            settings.long("ottla.lambda.record.retries") as u32,
+        ),
+        history: tokio::sync::Mutex::new(History {
+            streak: 0,
+            size: BatchSize::new(settings.long("aws.lambda.batch.size") as usize),
+        }),
         retries: Retries::of(settings),
         connector: props.get("name").cloned().unwrap_or_default(),
     })

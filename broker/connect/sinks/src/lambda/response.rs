@@ -1,9 +1,13 @@
 //! What Lambda's response says about an invocation.
 
+use std::collections::HashSet;
+
 use ottla_connect_sdk::clients::aws::{is_denial, is_transient};
 use ottla_connect_sdk::clients::http::Answer;
 use serde::Deserialize;
 use serde_json::Value;
+
+use super::event::Item;
 
 const TEXT_CHARS_MAX: usize = 300;
 /// Types of function errors that occur before the handler sees an event.
@@ -18,12 +22,9 @@ const STARTUP_ERRORS: &[&str] = &[
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Succeeded,
-    /// The function failed, possibly because of a record. The `detail` can quote records.
-    Failed {
-        kind: String,
-        detail: String,
-    },
-    /// The endpoint's size limit is below Lambda's.
+    /// The function failed, possibly because of a record.
+    Failed(Failure),
+    /// The event exceeds the endpoint's size limit, or that of asynchronous invocations.
     TooLarge(String),
     /// No record is at fault, and the cause may pass.
     Retry(String),
@@ -31,6 +32,28 @@ pub enum Verdict {
     Fatal(String),
     /// As `Fatal`, because of the credentials or their permissions.
     Denied(String),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub kind: String,
+    /// It can quote records.
+    pub detail: String,
+    /// The records in `batchItemFailures`. Empty if the whole event has failed, or an identifier is malformed.
+    pub items: HashSet<Item>,
+}
+
+impl Failure {
+    /// Whether the function has reached one of Lambda's limits, which fewer records may avoid.
+    pub fn is_overload(&self) -> bool {
+        let limits = [
+            "Sandbox.Timedout",
+            "Runtime.OutOfMemory",
+            "Function.ResponseSizeTooLarge",
+        ];
+        // Older runtimes report a timeout without a type.
+        limits.contains(&self.kind.as_str()) || self.detail.contains("Task timed out after")
+    }
 }
 
 /// The fields of interest in any response body. The rest of a function's result is not kept in memory.
@@ -46,11 +69,15 @@ struct Body {
     batch_item_failures: Value,
 }
 
-pub fn verdict(answer: &Answer) -> Verdict {
+pub fn verdict(answer: &Answer, is_async: bool) -> Verdict {
     // serde would fill the fields from an array by position.
     let is_object = answer.body.trim_ascii_start().starts_with(b"{");
     let body = is_object.then(|| serde_json::from_slice::<Body>(&answer.body).ok());
     let body = body.flatten().unwrap_or_default();
+    // Lambda has queued an asynchronous invocation.
+    if answer.status == 202 && is_async {
+        return Verdict::Succeeded;
+    }
     if answer.status != 200 {
         return of_rejection(answer, &body);
     }
@@ -59,16 +86,35 @@ pub fn verdict(answer: &Answer) -> Verdict {
         let detail = line(body.error_message.as_str().unwrap_or_default());
         return match STARTUP_ERRORS.contains(&kind.as_str()) {
             true => Verdict::Retry(format!("the function does not start: {kind}: {detail}")),
-            false => Verdict::Failed { kind, detail },
+            false => Verdict::Failed(Failure {
+                kind,
+                detail,
+                items: HashSet::new(),
+            }),
         };
     }
     match body.batch_item_failures.as_array() {
-        Some(items) if !items.is_empty() => Verdict::Failed {
+        Some(items) if !items.is_empty() => Verdict::Failed(Failure {
             kind: "batchItemFailures".into(),
             detail: line(&items[0].to_string()),
-        },
+            items: items
+                .iter()
+                .map(item)
+                .collect::<Option<_>>()
+                .unwrap_or_default(),
+        }),
         _ => Verdict::Succeeded,
     }
+}
+
+fn item(failure: &Value) -> Option<Item> {
+    let identifier = &failure["itemIdentifier"];
+    let (topic, partition) = identifier["partition"].as_str()?.rsplit_once('-')?;
+    Some(Item {
+        topic: topic.to_owned(),
+        partition: partition.parse().ok()?,
+        offset: identifier["offset"].as_i64()?,
+    })
 }
 
 fn of_rejection(answer: &Answer, body: &Body) -> Verdict {
@@ -133,11 +179,14 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(header.0, header.1.parse().unwrap());
         let body = body.into().into();
-        verdict(&Answer {
-            status,
-            headers,
-            body,
-        })
+        verdict(
+            &Answer {
+                status,
+                headers,
+                body,
+            },
+            false,
+        )
     }
 
     #[test]
@@ -153,9 +202,12 @@ mod tests {
         ] {
             assert_eq!(of(200, version, body), Verdict::Succeeded, "{body}");
         }
-        let failed = |kind: &str, detail: &str| Verdict::Failed {
-            kind: kind.into(),
-            detail: detail.into(),
+        let failed = |kind: &str, detail: &str| {
+            Verdict::Failed(Failure {
+                kind: kind.into(),
+                detail: detail.into(),
+                items: HashSet::new(),
+            })
         };
         let items = r#"{"message":1,"Message":2,"batchItemFailures":[7]}"#;
         assert_eq!(of(200, version, items), failed("batchItemFailures", "7"));
@@ -188,6 +240,23 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
+        fn an_identifier_names_its_record_and_a_malformed_one_fails_the_event(
+            topic in "[a-z0-9._-]{1,9}",
+            partition in 0..i32::MAX,
+            offset in 0..i64::MAX,
+            malformed in proptest::option::of("[^-]{0,9}"),
+        ) {
+            let names = std::iter::once(format!("{topic}-{partition}")).chain(malformed.clone());
+            let items = names.map(|name| serde_json::json!({"itemIdentifier": {"partition": name, "offset": offset}}));
+            let body = serde_json::json!({"batchItemFailures": Vec::from_iter(items)});
+            let Verdict::Failed(failure) = of(200, ("a", "b"), body.to_string()) else {
+                panic!("not a failure");
+            };
+            let expected = malformed.is_none().then_some(Item { topic, partition, offset });
+            prop_assert_eq!(Vec::from_iter(failure.items), Vec::from_iter(expected));
+        }
+
+        #[test]
         fn an_error_is_never_a_success_and_has_a_short_reason(
             status in prop_oneof![Just(200u16), 100..600u16],
             code in "[ -~]{0,400}",
@@ -199,7 +268,7 @@ mod tests {
             for body in [serde_json::json!({field: text}).to_string().into_bytes(), arbitrary] {
                 let reason = match of(status, (header, &code), body) {
                     Verdict::Succeeded => panic!("a success"),
-                    Verdict::Failed { kind, detail } => kind + &detail,
+                    Verdict::Failed(Failure { kind, detail, .. }) => kind + &detail,
                     Verdict::TooLarge(why) | Verdict::Retry(why) | Verdict::Fatal(why) | Verdict::Denied(why) => why,
                 };
                 prop_assert!(reason.chars().count() < 800 && !reason.contains(char::is_control));

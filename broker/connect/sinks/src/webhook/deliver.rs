@@ -1,6 +1,7 @@
 //! Posts records until each has an end: taken, or refused for good.
 
 use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use ottla_connect::data::{RawRecord, SinkRecord};
@@ -8,6 +9,7 @@ use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect::sink::BadRecord;
 use ottla_connect_sdk::base::system::now_ms;
 use ottla_connect_sdk::clients::http::{Answer, Cluster, Pauses, RequestError, Retries};
+use ottla_connect_sdk::sinks::blame::BatchSize;
 use ottla_connect_sdk::sinks::in_flight::{Destination, Identity, Outcome, Permit};
 use reqwest::Method;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue, LOCATION};
@@ -16,12 +18,16 @@ use super::body::{Batching, Event, Form, OVERRIDABLE};
 use super::signature::Key;
 use super::splunk;
 
+/// Timeouts after which a request is split. Until then it keeps its ID, by which the endpoint can detect a duplicate.
+const SPLIT_AFTER: u32 = 3;
+
 pub struct Delivery {
     pub endpoint: Cluster,
     /// Those of each request.
     pub headers: HeaderMap,
     pub form: Form,
     pub batching: Option<Batching>,
+    pub size: Mutex<BatchSize>,
     pub key: Option<Key>,
     pub retries: Retries,
     pub connector: String,
@@ -36,6 +42,8 @@ enum End {
     RefusedAt(usize, String),
     /// Some of its records are now another task's.
     Revoked,
+    /// It keeps timing out, and has several records.
+    TooSlow,
 }
 
 /// What a status says.
@@ -115,18 +123,30 @@ impl Destination for Delivery {
         mut permit: Permit,
     ) -> Result<Outcome, ConnectError> {
         let mut outcome = Outcome::default();
-        let most = match self.batching {
-            Some(_) => events.len().max(1),
-            None => 1,
-        };
-        let mut left: VecDeque<&[Event]> = events.chunks(most).collect();
+        let mut pauses = Pauses::new(self.retries.clone());
+        let mut left = VecDeque::from([&events[..]]);
         while let Some(part) = left.pop_front() {
+            let (part, rest) = part.split_at(part.len().min(self.size().get()));
+            if !rest.is_empty() {
+                left.push_front(rest);
+            }
             let own: Vec<_> = part.iter().filter(|e| permit.covers(&e.record)).collect();
             if own.is_empty() {
                 continue;
             }
-            match self.post(&own, &mut permit).await? {
-                End::Taken => outcome.accepted = true,
+            let end = self.post(&own, &mut permit, &mut pauses).await?;
+            if !matches!(end, End::TooSlow) {
+                pauses.reset();
+            }
+            match end {
+                End::Taken => {
+                    outcome.accepted = true;
+                    self.size().succeeded(own.len());
+                }
+                End::TooSlow => {
+                    self.size().shrink(own.len());
+                    left.push_front(part);
+                }
                 End::Revoked => left.push_front(part),
                 // One of them may be at fault, and the others not.
                 End::Refused(_) if own.len() > 1 => {
@@ -148,7 +168,16 @@ impl Destination for Delivery {
 }
 
 impl Delivery {
-    async fn post(&self, events: &[&Event], permit: &mut Permit) -> Result<End, ConnectError> {
+    fn size(&self) -> MutexGuard<'_, BatchSize> {
+        self.size.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn post(
+        &self,
+        events: &[&Event],
+        permit: &mut Permit,
+        pauses: &mut Pauses,
+    ) -> Result<End, ConnectError> {
         let mut post = self.form.post(events, self.batching.as_ref(), now_ms());
         let body = Bytes::from(post.body);
         let mut headers = self.headers.clone();
@@ -159,7 +188,7 @@ impl Delivery {
             post.headers.remove(name);
         }
         headers.extend(post.headers);
-        let mut pauses = Pauses::new(self.retries.clone());
+        let mut timeouts = 0;
         loop {
             permit.wait().await;
             if !events.iter().all(|event| permit.covers(&event.record)) {
@@ -167,7 +196,12 @@ impl Delivery {
             }
             let headers = self.signed(headers.clone(), &post.id, &body);
             let sent = self.endpoint.send(Method::POST, "", headers, body.clone());
-            let (why, asked) = match self.retries.requests.attempt(body.len(), sent).await {
+            let sent = self.retries.requests.attempt(body.len(), sent).await;
+            timeouts += u32::from(match &sent {
+                Ok(answer) => matches!(answer.status, 408 | 504),
+                Err(unanswered) => unanswered.timed_out,
+            });
+            let (why, asked) = match sent {
                 Ok(answer) => {
                     let (found, why) = match self.form {
                         Form::Firehose => firehose_verdict(&answer, &post.id),
@@ -193,6 +227,9 @@ impl Delivery {
             };
             let waited = pauses.wait(&self.connector, why, asked).await;
             waited.map_err(|exhausted| fatal(format!("http.url: {exhausted}")))?;
+            if timeouts >= SPLIT_AFTER && events.len() > 1 {
+                return Ok(End::TooSlow);
+            }
         }
     }
 

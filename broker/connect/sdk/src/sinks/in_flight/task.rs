@@ -11,6 +11,7 @@ use ottla_connect::sink::{
 };
 
 use super::{Limits, Outbox, Permit};
+use crate::sinks::blame::{Decision, Policy, Rejection, Suspect};
 use crate::sinks::context::Surroundings;
 
 /// A request with several records has no more than this.
@@ -69,9 +70,9 @@ pub struct RequestSink<D: Destination> {
     records_max: usize,
     filling: Vec<D::Message>,
     filling_bytes: usize,
-    /// Records that the endpoint has refused since it last accepted one, and `ottla.max.consecutive.rejections`.
+    /// Records that the endpoint has refused since it last accepted one.
     streak: usize,
-    streak_max: usize,
+    policy: Policy,
     /// Those of them that are not reported yet: the endpoint may be refusing everything.
     refused: Vec<BadRecord>,
 }
@@ -92,7 +93,10 @@ impl<D: Destination> RequestSink<D> {
             filling: Vec::new(),
             filling_bytes: 0,
             streak: 0,
-            streak_max,
+            policy: Policy {
+                limit: streak_max,
+                retries: 0,
+            },
             refused: Vec::new(),
         }
     }
@@ -139,19 +143,20 @@ impl<D: Destination> RequestSink<D> {
         for outcome in self.outbox.collect()? {
             self.streak += outcome.refused.len();
             self.refused.extend(outcome.refused);
-            if outcome.accepted || self.streak_max == 0 {
+            let rejection = Rejection {
+                suspect: Suspect::Record,
+                retries: 0,
+                alike: self.streak,
+            };
+            if outcome.accepted || self.policy.limit == 0 {
                 self.streak = 0;
                 report.bad.append(&mut self.refused);
-            } else if self.streak >= self.streak_max
+            } else if self.policy.judge(rejection) == Decision::Stop
                 && let Some(last) = self.refused.last()
             {
-                return Err(SinkError::permanent(format!(
-                    "{} has rejected {} records in a row, so the cause is probably not in the records. \
-                     Fix it and restart the task, or raise ottla.max.consecutive.rejections. The last: {}",
-                    D::NAME,
-                    self.streak,
-                    last.error
-                )));
+                let error = last.error.to_string();
+                let why = self.policy.explain(D::NAME, rejection, &error);
+                return Err(SinkError::permanent(why));
             }
         }
         if !self.outbox.is_busy() && self.filling.is_empty() {
