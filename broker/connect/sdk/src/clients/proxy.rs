@@ -83,6 +83,8 @@ impl Proxy {
         let invalid = |why: &str| ConnectError::config(format!("{key}: {why}"));
         let url = match address.contains("://") {
             true => Url::parse(address),
+            // Responses mask a login only in a URL.
+            false if address.contains('@') => return Err(invalid("put http:// before a login")),
             false => Url::parse(&format!("http://{address}")),
         };
         let url = url.map_err(|error| invalid(&format!("not a proxy's address: {error}")))?;
@@ -252,14 +254,15 @@ mod tests {
 
     #[test]
     fn a_login_in_the_address_is_sent_and_not_shown() {
-        let proxy = Proxy::parse("key", "u:p%40ss@localhost:3128").unwrap();
+        let proxy = Proxy::parse("key", "http://u:p%40ss@localhost:3128").unwrap();
         assert_eq!((proxy.host.as_str(), proxy.port), ("localhost", 3128));
         assert!(!format!("{proxy:?}").contains("dTpwQHNz"));
         assert_eq!(proxy.login.unwrap(), "Basic dTpwQHNz");
         for address in [
             "socks5://u:canary@a",
-            "u:canary@a/b",
-            "u:canary%@a",
+            "u:canary@a",
+            "http://u:canary@a/b",
+            "http://u:canary%@a",
             "u:canary",
         ] {
             let error = Proxy::parse("key", address).unwrap_err();
