@@ -36,6 +36,8 @@ class Notation:
     # Whether a logical type may be left in what carries it, such as microseconds in a number.
     carries: Callable[[Type, Sample], bool]
     binary: Callable[[bytes], list[Any]] = lambda data: [data, base64.b64encode(data).decode()]
+    # Whether a time of day that no integer carries is written as a number of nanoseconds.
+    counts_times: bool = False
 
 
 def loads(text: str | bytes) -> Any:
@@ -125,5 +127,7 @@ def is_exact(of: Type, sample: Sample, found: Any, notation: Notation) -> bool:
         # Parquet has no infinity. DuckDB reads the largest count, or its negative, as one.
         largest = [2**31 - 1] if of.kind == "date" else [(2**63 - 1) * unit for unit in (MILLI, MICRO)]
         return (found.meaning if sample.meaning == "infinity" else -found.meaning) in largest
+    if notation.counts_times and of.kind == "time" and of.name in ("IsoTime", "TimeOfDay") and isinstance(found, int):
+        return bool(found == sample.meaning)
     given = (sample.carried,) if sample.given is None else (sample.carried, sample.given)
     return notation.carries(of, sample) and any(is_same(each, found, notation) for each in given)

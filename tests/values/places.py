@@ -226,6 +226,7 @@ PAYLOAD = Notation(lambda of, sample: of.kind in TIMES)
 # An interval is written as milliseconds.
 SQL = Notation(lambda of, sample: of.kind == "time" and of.unit == MILLI, sql_text)
 PARQUET = Notation(lambda of, sample: not is_counted_time(of, sample))
+PORTABLE = Notation(PARQUET.carries, counts_times=True)
 OPENSEARCH = Notation(
     lambda of, sample: of.kind in ("time", "duration") or of.name in ("Timestamp", "timestamp-millis")
 )
@@ -251,8 +252,13 @@ CONVERTED = {
 }
 
 PLACES = [
-    Place("parquet", objects(files.parquet), PARQUET, s3("parquet")),
-    Place("parquet-backward", objects(files.parquet), PARQUET, s3("parquet", schema_compatibility="BACKWARD")),
+    Place("parquet", objects(files.parquet), PORTABLE, s3("parquet")),
+    Place(
+        "parquet-backward",
+        objects(files.parquet),
+        PARQUET,
+        s3("parquet", schema_compatibility="BACKWARD", ottla_column_types="logical"),
+    ),
     Place("avro-file", objects(files.avro), CARRIED, s3("avro")),
     Place("json-file", objects(files.json_lines), CARRIED, s3("json")),
     Place("webhook", objects(files.json_lines), PAYLOAD, webhook()),

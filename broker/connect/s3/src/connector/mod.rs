@@ -10,10 +10,11 @@ mod audit;
 mod avro;
 mod buffer;
 mod concealment;
+pub(crate) mod decode;
 mod digest;
 mod directory;
 mod evolution;
-mod format;
+pub(crate) mod format;
 mod keys;
 mod layout;
 mod parquet;
@@ -27,8 +28,11 @@ mod typing;
 pub use access::{Address, builder};
 pub use audit::ArchiveReader;
 pub(crate) use audit::rewinds;
+pub(crate) use avro::ENVELOPE;
 pub(crate) use directory::bucket_url;
 use ottla_connect_sdk::sinks::Descriptor;
+pub(crate) use sink::transfer::ORIGIN;
+pub(crate) use store::{LAST_OFFSET, SHA256};
 
 use audit::Audit;
 use evolution::Compatibility;
@@ -41,6 +45,7 @@ use ottla_connect::rotate::RotationPolicy;
 use ottla_connect::sink::{Passed, SinkTask};
 use ottla_connect::time::Zone;
 use ottla_connect_sdk::clients::egress_policy::Guard;
+use ottla_connect_sdk::sinks::blame::Policy;
 use ottla_connect_sdk::sinks::context::Surroundings;
 
 use layout::Layout;
@@ -61,6 +66,7 @@ struct S3Config {
     tolerate: bool,
     /// What a record is that cannot be written, if it is tolerated.
     bad: Passed,
+    blame: Policy,
     audit: Option<Audit>,
 }
 
@@ -106,6 +112,7 @@ fn config(vendor: Vendor, settings: &Settings, interval_ms: i64) -> Result<S3Con
             "" => Passed::Skipped,
             _ => Passed::DeadLettered,
         },
+        blame: Policy::of(settings, 0),
         audit,
     })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
 
+use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, GetOptions, ObjectStore, PutMode, PutOptions, PutPayload, TagSet,
@@ -24,7 +25,7 @@ pub const FIRST_OFFSET: &str = "ottla-first-offset";
 pub const LAST_OFFSET: &str = "ottla-last-offset";
 pub const TOPIC: &str = "ottla-topic";
 pub const PARTITION: &str = "ottla-partition";
-const SHA256: &str = "ottla-sha256";
+pub const SHA256: &str = "ottla-sha256";
 
 /// An object as it is put.
 #[derive(Clone, Debug)]
@@ -60,6 +61,13 @@ pub struct Stored {
     pub modified_ms: i64,
     /// Its user metadata, without the `x-amz-meta-` prefix.
     pub marks: HashMap<String, String>,
+}
+
+impl Stored {
+    /// Whether another program wrote it.
+    pub fn is_foreign(&self) -> bool {
+        self.sha256.is_empty()
+    }
 }
 
 /// The result of a conditional upload. `sha256` is that of the body that was offered.
@@ -257,6 +265,33 @@ impl Bucket {
             match self.head_once(&path).await {
                 Ok(found) => return Ok(Some(found)),
                 Err(NotFound { .. } | PermissionDenied { .. }) => return Ok(None),
+                Err(error) => {
+                    self.pause(&mut pauses, key, later_or_never(key, error)?)
+                        .await?
+                }
+            }
+        }
+    }
+
+    /// The object's contents, or `None` if it has more than `bytes_max`. Transient errors are retried without limit.
+    pub async fn download(&self, key: &str, bytes_max: u64) -> Result<Option<Bytes>, ConnectError> {
+        let path = path(key)?;
+        let mut pauses = Pauses::new(self.retries.clone());
+        loop {
+            let request = async {
+                let found = self.store.get_opts(&path, GetOptions::default()).await?;
+                match found.meta.size <= bytes_max {
+                    true => found.bytes().await.map(Some),
+                    false => Ok(None),
+                }
+            };
+            match self
+                .retries
+                .requests
+                .attempt(bytes_max as usize, request)
+                .await
+            {
+                Ok(contents) => return Ok(contents),
                 Err(error) => {
                     self.pause(&mut pauses, key, later_or_never(key, error)?)
                         .await?

@@ -6,8 +6,32 @@ use ottla_connect::data::{Schema, SchemaAndValue, Semantic, SinkRecord, Type, Un
 /// The most digits that Athena, Spark and Trino accept in a decimal column.
 pub const DECIMAL_DIGITS: u8 = 38;
 
+pub const TYPES_KEY: &str = "ottla.column.types";
+pub const ROUNDING_KEY: &str = "ottla.allow.rounding";
+
+/// The keys that decide Parquet's columns and what fits them.
+#[derive(Clone, Copy, Debug)]
+pub struct Types {
+    pub typing: Typing,
+    /// Whether [`TYPES_KEY`] is not set.
+    pub is_default: bool,
+    pub rounds: bool,
+}
+
+impl Types {
+    pub fn of(settings: &Settings) -> Types {
+        Types {
+            typing: Typing::of(settings),
+            is_default: settings.text(TYPES_KEY).is_none(),
+            rounds: settings.boolean(ROUNDING_KEY),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Typing {
+    /// As `Logical`, without the Parquet types that Spark rejects: nanoseconds and times of day.
+    Portable,
     Logical,
     /// Debezium's types stay what carries them, no decimal is text, and Protobuf's times are cut to
     /// milliseconds. The plans of earlier releases need this.
@@ -16,9 +40,10 @@ pub enum Typing {
 
 impl Typing {
     pub fn of(settings: &Settings) -> Typing {
-        match settings.required_text("ottla.column.types") {
-            "carried" => Typing::Carried,
-            _ => Typing::Logical,
+        match settings.text(TYPES_KEY) {
+            Some("carried") => Typing::Carried,
+            Some("logical") => Typing::Logical,
+            _ => Typing::Portable,
         }
     }
 
@@ -30,7 +55,7 @@ impl Typing {
         let semantic = schema.semantic();
         let applies = match (self, semantic) {
             // No Parquet type has both the range and the resolution of Protobuf's times.
-            (Typing::Logical, _) => {
+            (Typing::Portable | Typing::Logical, _) => {
                 schema.kind != Type::Struct || matches!(semantic, Semantic::Decimal { .. })
             }
             (Typing::Carried, _) if schema.logical_type().is_some() => true,
@@ -51,15 +76,19 @@ impl Typing {
         // A negative scale becomes trailing zeros.
         let fits =
             |scale: i64| scale <= most && precision.map_or(1, i64::from) - scale.min(0) <= most;
-        self == Typing::Logical && !scale.is_some_and(|scale| fits(scale.into()))
+        self != Typing::Carried && !scale.is_some_and(|scale| fits(scale.into()))
     }
-}
 
-/// The unit of a timestamp column. Text can have any year, and 64 bits of nanoseconds end in 2262.
-pub fn timestamp_unit(schema: &Schema, unit: Unit) -> Unit {
-    match schema.kind {
-        Type::String => Unit::Micros,
-        _ => unit,
+    /// The unit of a timestamp column.
+    pub fn timestamp_unit(self, schema: &Schema, unit: Unit) -> Unit {
+        match (self, schema.name.as_deref()) {
+            // Text can have any year, and 64 bits of nanoseconds end in 2262.
+            _ if schema.kind == Type::String => Unit::Micros,
+            // It can be infinite, and the largest number of milliseconds overflows in Spark.
+            (Typing::Portable, Some("io.debezium.time.Timestamp")) => Unit::Micros,
+            (Typing::Portable, _) => unit.min(Unit::Micros),
+            _ => unit,
+        }
     }
 }
 

@@ -9,7 +9,6 @@ use ottla_connect::config::classes::Vendor;
 use ottla_connect::error::ConnectError;
 use ottla_connect::errors::Pipeline;
 use ottla_connect::rotate::Commit;
-use ottla_connect::rotate::segments::Metadata;
 use ottla_connect::sink::{Assigned, Passed, Report, SinkError, SinkTask, Source, TopicPartition};
 use ottla_connect_sdk::sinks::context::Surroundings;
 use rand::RngExt;
@@ -86,7 +85,7 @@ impl Task {
                 .committed
                 .get_or_insert(Commit { offset, metadata })
                 .clone();
-            let planned = Metadata::decode(&committed).unwrap().segments.pop();
+            let planned = log.plan().pop();
             if let (Some(last), Some(Defect::ForgetsPlans | Defect::SkipsPlans)) =
                 (planned, world.defect)
             {

@@ -88,10 +88,10 @@ impl Log {
     }
 
     pub fn plan(&self) -> Vec<PlannedSegment> {
-        let metadata = self
-            .committed
-            .as_ref()
-            .map(|c| Metadata::decode(c).unwrap());
+        let metadata = self.committed.clone().map(|mut commit| {
+            ottla_connect_sdk::clients::column_types::take(&mut commit.metadata);
+            Metadata::decode(&commit).unwrap()
+        });
         metadata.unwrap_or_default().segments
     }
 }

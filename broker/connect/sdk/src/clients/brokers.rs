@@ -300,6 +300,23 @@ impl Brokers {
         }
     }
 
+    /// The offset, or -1, and the metadata of every partition that the group has committed.
+    pub fn all_committed(&mut self, group: &str) -> Result<Vec<(i64, String)>, BrokerError> {
+        let coordinator = self.coordinator(group)?;
+        let request = OffsetFetchRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_topics(None);
+        let response = self.ask(&coordinator, 2..=7, &request)?;
+        BrokerError::check("OffsetFetch", response.error_code)?;
+        let mut all = Vec::new();
+        for partition in response.topics.into_iter().flat_map(|t| t.partitions) {
+            BrokerError::check("OffsetFetch", partition.error_code)?;
+            let metadata = partition.metadata.unwrap_or_default().to_string();
+            all.push((partition.committed_offset, metadata));
+        }
+        Ok(all)
+    }
+
     /// Commits metadata with offset -1, which consumers read as no offset. The group must have no members.
     pub fn commit_metadata(
         &mut self,

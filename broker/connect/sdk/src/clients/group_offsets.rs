@@ -15,6 +15,7 @@ use super::subscription::Subscription;
 use crate::base::error::WorkerError;
 use crate::clients::brokers::{Brokers, Described};
 use crate::clients::client::Consumer;
+use crate::clients::column_types;
 use crate::clients::kafka::{Role, client_config, client_keys};
 use crate::clients::mark::{MARK_PREFIX, Mark, UNSCOPED_IDS, has_unscoped_ids};
 use crate::clients::native;
@@ -87,7 +88,8 @@ fn kept_metadata(
             (_, Offset::Offset(_)) => String::new(),
             _ => MARK_PREFIX.to_owned(),
         };
-        kept.insert(tp, metadata);
+        let types = column_types::kept(element.metadata());
+        kept.insert(tp, types.map_or(metadata, str::to_owned));
     }
     Ok(kept)
 }
@@ -184,7 +186,7 @@ pub fn reset(worker: &Props, connector: &Props, runtime: &Handle) -> Result<(), 
     )?;
     let marks = marks
         .into_iter()
-        .filter(|(_, mark)| !mark.is_empty() && mark != MARK_PREFIX);
+        .filter(|(_, mark)| !["", MARK_PREFIX, column_types::PORTABLE].contains(&mark.as_str()));
     let marks: Vec<_> = marks.collect();
     let deleted = runtime.block_on(admin.delete_group(&group, LEAVE_WAIT));
     deleted.map_err(|e| format!("failed to delete group {group}: {e}"))?;

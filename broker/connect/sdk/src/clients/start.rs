@@ -14,6 +14,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
+use crate::clients::column_types;
 use crate::clients::group_offsets::partition_of;
 use crate::clients::mark::{MARK_PREFIX, UNSCOPED_IDS, has_unscoped_ids};
 
@@ -155,7 +156,7 @@ impl StartPolicy {
             element.set_metadata(match missing[tp].as_str() {
                 mark if mark.starts_with(MARK_PREFIX) => mark,
                 other if has_unscoped_ids(other) => UNSCOPED_IDS,
-                _ => MARK_PREFIX,
+                other => column_types::kept(other).unwrap_or(MARK_PREFIX),
             });
             if !first && *offset > 0 {
                 tracing::warn!(

@@ -22,7 +22,7 @@ use container::Codec;
 
 const FORMAT: &str = "Avro";
 /// Readers match records by name, so the envelope has the name that Aiven's connector gives it.
-const ENVELOPE: &str = "io.aiven.avro.output.schema.connector_records";
+pub const ENVELOPE: &str = "io.aiven.avro.output.schema.connector_records";
 
 #[derive(Clone, Debug)]
 pub struct AvroConfig {
@@ -124,7 +124,7 @@ impl AvroWriter {
             .filter(|schema| is_carried && schema.contains_fraction());
         let schema = cut.as_ref().map(|schema| schema.in_millis()).or(schema);
         let wide = schema.clone();
-        let wide = wide.filter(|schema| config.typing == Typing::Logical && wide::occurs(schema));
+        let wide = wide.filter(|schema| !is_carried && wide::occurs(schema));
         let schema = wide.as_ref().map(wide::text_schema).transpose()?.or(schema);
         Ok(AvroWriter {
             encoder: Encoder::new(schema.as_ref(), &config.options)?,

@@ -2,7 +2,10 @@
 
 use ottla_connect::config::classes::simple_name;
 use ottla_connect::config::{Check, Definition, Kind};
+use ottla_connect_sdk::sinks::blame::LIMIT_KEY;
 use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
+
+use crate::connector::typing::{ROUNDING_KEY, TYPES_KEY};
 
 const AVRO_FORMAT: &str = "io.confluent.connect.s3.format.avro.AvroFormat";
 /// Checked only if Avro is written.
@@ -19,18 +22,32 @@ const AVRO_ENHANCED: Definition = key(
     "Avro: whether enums are written as enums instead of strings.",
 );
 const COLUMN_TYPES: Definition = key(
-    "ottla.column.types",
+    TYPES_KEY,
     Kind::String,
-    text("logical"),
-    "Parquet and Avro: with carried, Debezium's types stay integers, strings and structs, and no decimal becomes text.",
+    NULL,
+    "Parquet and Avro: portable, the default of new connectors, has only Parquet types that Spark reads. logical also has nanoseconds and times of day. With carried, Debezium's types stay integers, strings and structs, and no decimal becomes text.",
 )
-.one_of(&["logical", "carried"]);
+.one_of(&["portable", "logical", "carried"]);
+const ROUNDING: Definition = key(
+    ROUNDING_KEY,
+    Kind::Boolean,
+    text("false"),
+    "Parquet: whether a timestamp or decimal with more digits than its column is rounded. Otherwise it is a bad record.",
+);
 const AVRO_META_DATA: Definition = key(
     "connect.meta.data",
     Kind::Boolean,
     text("true"),
     "Avro: whether the file's schema has connect.* attributes.",
 );
+
+pub const BLAME: &[Definition] = &[key(
+    LIMIT_KEY,
+    Kind::Int,
+    text("100"),
+    "Parquet: the task fails when records with more digits than their column outnumber the others by this many in a stretch of a topic; 0 for no limit.",
+)
+.check(Check::AtLeast(0))];
 
 pub const CONFLUENT: &[Definition] = &[
     key(
@@ -118,6 +135,7 @@ pub const CONFLUENT: &[Definition] = &[
     AVRO_ENHANCED,
     AVRO_META_DATA,
     COLUMN_TYPES,
+    ROUNDING,
     key(
         "parquet.codec",
         Kind::String,
@@ -181,6 +199,7 @@ pub const AIVEN: &[Definition] = &[
     AVRO_ENHANCED,
     AVRO_META_DATA,
     COLUMN_TYPES,
+    ROUNDING,
 ];
 
 pub fn format_class(value: &str) -> Result<(), String> {

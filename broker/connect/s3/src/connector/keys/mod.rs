@@ -15,7 +15,12 @@ pub fn tables(vendor: Vendor) -> Vec<&'static [Definition]> {
         Vendor::Confluent | Vendor::Ottla => access::CONFLUENT,
         Vendor::Aiven => access::AIVEN,
     };
-    [vec![access], layout_tables(vendor), vec![AUDIT]].concat()
+    [
+        vec![access],
+        layout_tables(vendor),
+        vec![formats::BLAME, AUDIT],
+    ]
+    .concat()
 }
 
 /// The keys that decide the names and contents of objects.

@@ -19,7 +19,7 @@ use crate::connector::format::{Compression, Field, Format};
 use crate::connector::keys::format_class;
 use crate::connector::parquet::Codec;
 use crate::connector::source::Source;
-use crate::connector::typing::Typing;
+use crate::connector::typing::Types;
 use crate::connector::zone;
 
 const PARQUET_TYPE: &str = "application/vnd.apache.parquet";
@@ -243,7 +243,7 @@ fn confluent_file(
         ("ParquetFormat", _) => {
             let codec = Codec::of(settings.required_text("parquet.codec"));
             return Ok(FileKind {
-                encoding: Encoding::Parquet(source, codec, Typing::of(settings)),
+                encoding: Encoding::Parquet(source, codec, Types::of(settings)),
                 extension: format!("{infix}{}.parquet", codec.extension()),
                 content_type: PARQUET_TYPE,
             });
@@ -345,7 +345,7 @@ fn aiven_encoding(settings: &Settings) -> Result<Encoding, ConnectError> {
             return Ok(Encoding::Parquet(
                 Source::of_aiven(&fields, envelope),
                 Codec::of(compressed_by),
-                Typing::of(settings),
+                Types::of(settings),
             ));
         }
         "avro" => {

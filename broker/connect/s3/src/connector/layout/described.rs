@@ -14,7 +14,7 @@ use crate::connector::buffer::{Buffer, read_framed, write_framed};
 use crate::connector::format::{Compression, Field, Format};
 use crate::connector::parquet::{Codec, Table};
 use crate::connector::source::Source;
-use crate::connector::typing::Typing;
+use crate::connector::typing::{Types, Typing};
 
 /// Combinations of schemas that are cached.
 const CACHED_MAX: usize = 10_000;
@@ -22,7 +22,7 @@ const CACHED_MAX: usize = 10_000;
 #[derive(Clone, Debug)]
 pub enum Encoding {
     Text(Format, Compression),
-    Parquet(Source, Codec, Typing),
+    Parquet(Source, Codec, Types),
     Avro(AvroConfig),
 }
 
@@ -38,10 +38,21 @@ pub struct FileKind {
 impl FileKind {
     pub fn carried(&self) -> FileKind {
         let mut kind = self.clone();
-        if let Encoding::Parquet(.., typing) | Encoding::Avro(AvroConfig { typing, .. }) =
-            &mut kind.encoding
+        if let Encoding::Parquet(.., Types { typing, .. })
+        | Encoding::Avro(AvroConfig { typing, .. }) = &mut kind.encoding
         {
             *typing = Typing::Carried;
+        }
+        kind
+    }
+
+    /// With the default types of a connector that an earlier release has run.
+    pub fn existing(&self) -> FileKind {
+        let mut kind = self.clone();
+        if let Encoding::Parquet(.., types) = &mut kind.encoding
+            && types.is_default
+        {
+            types.typing = Typing::Logical;
         }
         kind
     }
@@ -241,9 +252,9 @@ fn describe(
     let file = |kind: &Arc<FileKind>| {
         let writer = match &kind.encoding {
             Encoding::Text(format, compression) => Writer::Text(format.clone(), *compression),
-            Encoding::Parquet(source, codec, typing) => {
-                Writer::Parquet(Table::of(record, source, *codec, *typing)?)
-            }
+            Encoding::Parquet(source, codec, types) => Writer::Parquet(
+                Table::of(record, source, *codec, types.typing)?.rounding(types.rounds),
+            ),
             Encoding::Avro(config) => Writer::Avro(AvroWriter::of(record, config)?),
         };
         let kind = kind.clone();

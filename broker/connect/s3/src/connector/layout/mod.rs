@@ -95,6 +95,21 @@ impl Layout {
         }
     }
 
+    /// For a connector that an earlier release has run, which keeps its column types.
+    pub fn existing(&self) -> Layout {
+        Layout {
+            files: self.files.iter().map(|f| f.existing().into()).collect(),
+            cache: Cache::default(),
+            ..self.clone()
+        }
+    }
+
+    /// Whether [`Layout::existing`] differs from this one.
+    pub fn uses_default_types(&self) -> bool {
+        let mut encodings = self.files.iter().map(|file| &file.encoding);
+        encodings.any(|each| matches!(each, Encoding::Parquet(.., types) if types.is_default))
+    }
+
     fn is_first_revision(&self) -> bool {
         self.first_revision.is_none()
     }

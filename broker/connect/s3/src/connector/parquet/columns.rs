@@ -44,6 +44,8 @@ pub fn data_type(shape: &Shape) -> DataType {
         Kind::Bytes => DataType::Binary,
         Kind::Decimal(scale) => DataType::Decimal128(DECIMAL_DIGITS, *scale),
         Kind::Date => DataType::Date32,
+        Kind::Time(Unit::Millis) if shape.is_portable => DataType::Int32,
+        Kind::Time(_) if shape.is_portable => DataType::Int64,
         Kind::Time(Unit::Millis) => DataType::Time32(TimeUnit::Millisecond),
         Kind::Time(unit) => DataType::Time64(time_unit(*unit)),
         Kind::Timestamp(unit) => DataType::Timestamp(time_unit(*unit), Some("UTC".into())),

@@ -18,12 +18,14 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
+use bytes::Bytes;
 use ottla_connect::data::{SchemaAndValue, SchemaRef, SinkRecord, Unit, Value};
 use ottla_connect::error::ConnectError;
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::basic::{Compression, GzipLevel, ZstdLevel};
-use parquet::file::properties::WriterProperties;
+use parquet::file::properties::{WriterProperties, WriterPropertiesBuilder};
+use parquet::file::reader::{FileReader, SerializedFileReader};
 
 use super::format::{Field, header_text};
 use super::source::{Source, field_value, no_row, no_schema};
@@ -37,6 +39,8 @@ const FORMAT: &str = "Parquet";
 const BATCH_BYTES: u64 = 1 << 20;
 /// Bytes of rows after which a row group ends: what is in memory uncompressed, and what a reader takes at once.
 const ROW_GROUP_BYTES: u64 = 64 << 20;
+/// Hadoop's LZ4 codec, which Spark uses, fails on a larger page.
+const LZ4_PAGE_BYTES_MAX: usize = 256 << 10;
 /// Each column has its own buffers, and a short schema that reuses named types can expand to very many.
 const COLUMNS_MAX: usize = 20_000;
 /// Readers parse this as a name and a version; it must stay the same for a file to be made again.
@@ -92,6 +96,8 @@ pub struct Table {
     source: Source,
     columns: Vec<(String, Shape)>,
     codec: Codec,
+    typing: Typing,
+    rounds: bool,
 }
 
 impl Table {
@@ -135,7 +141,14 @@ impl Table {
             source,
             columns,
             codec,
+            typing,
+            rounds: false,
         })
+    }
+
+    /// Whether a value with more digits than its column is rounded.
+    pub fn rounding(self, rounds: bool) -> Table {
+        Table { rounds, ..self }
     }
 
     pub fn columns(&self) -> &[(String, Shape)] {
@@ -148,12 +161,18 @@ impl Table {
             (Source::Value, Value::Struct(value)) if value.values().len() == self.columns.len() => {
                 let columns = self.columns.iter().zip(value.values());
                 for ((name, shape), value) in columns {
-                    rows::write(value, shape, name, out)?;
+                    rows::write(value, shape, name, self.rounds, out)?;
                 }
                 Ok(())
             }
             (Source::Value, Value::Null) => Err(no_row(FORMAT)),
-            (Source::Key, _) => rows::write(&record.key.value, &self.columns[0].1, "key", out),
+            (Source::Key, _) => rows::write(
+                &record.key.value,
+                &self.columns[0].1,
+                "key",
+                self.rounds,
+                out,
+            ),
             (Source::HeaderList, _) => {
                 let headers = record.headers.iter();
                 rows::write_pairs(
@@ -170,7 +189,7 @@ impl Table {
             }
             (Source::Fields(fields), _) => {
                 for (field, (name, shape)) in fields.iter().zip(&self.columns) {
-                    rows::write(&field_value(*field, record), shape, name, out)?;
+                    rows::write(&field_value(*field, record), shape, name, self.rounds, out)?;
                 }
                 Ok(())
             }
@@ -178,12 +197,35 @@ impl Table {
     }
 
     /// The file of these rows.
-    pub fn file(&self, rows: impl Read) -> io::Result<Vec<u8>> {
+    pub fn file(&self, mut rows: impl Read) -> io::Result<Vec<u8>> {
+        let with = |codec: Codec| WriterProperties::builder().set_compression(codec.compression());
+        if (self.codec, self.typing) != (Codec::Lz4, Typing::Portable) {
+            return self.encode(rows, with(self.codec), BATCH_BYTES);
+        }
+        let mut all = Vec::new();
+        rows.read_to_end(&mut all)?;
+        drop(rows);
+        // A page can exceed its limit by a batch, and a batch by a row.
+        let limit = LZ4_PAGE_BYTES_MAX / 4;
+        let small = with(Codec::Lz4)
+            .set_data_page_size_limit(limit)
+            .set_dictionary_page_size_limit(limit);
+        let file = Bytes::from(self.encode(&all[..], small, limit as u64)?);
+        if largest_page(file.clone())? <= LZ4_PAGE_BYTES_MAX {
+            return Ok(file.into());
+        }
+        drop(file);
+        self.encode(&all[..], with(Codec::Snappy), BATCH_BYTES)
+    }
+
+    fn encode(
+        &self,
+        rows: impl Read,
+        properties: WriterPropertiesBuilder,
+        batch_bytes: u64,
+    ) -> io::Result<Vec<u8>> {
         let schema = Arc::new(arrow_schema::Schema::new(columns::fields(&self.columns)));
-        let properties = WriterProperties::builder()
-            .set_compression(self.codec.compression())
-            .set_created_by(CREATED_BY.into())
-            .build();
+        let properties = properties.set_created_by(CREATED_BY.into()).build();
         let options = ArrowWriterOptions::new()
             .with_properties(properties)
             .with_skip_arrow_metadata(true);
@@ -195,7 +237,7 @@ impl Table {
         let mut group = 0;
         while !rows.is_empty()? {
             let start = rows.read;
-            while rows.read - start < BATCH_BYTES && !rows.is_empty()? {
+            while rows.read - start < batch_bytes && !rows.is_empty()? {
                 for (shape, column) in &mut columns {
                     column.read(shape, &mut rows)?;
                 }
@@ -213,6 +255,20 @@ impl Table {
         }
         Ok(file.into_inner()?)
     }
+}
+
+/// In bytes before compression.
+fn largest_page(file: Bytes) -> io::Result<usize> {
+    let (file, mut largest) = (SerializedFileReader::new(file)?, 0);
+    for index in 0..file.num_row_groups() {
+        let group = file.get_row_group(index)?;
+        for column in 0..group.num_columns() {
+            for page in group.get_column_page_reader(column)? {
+                largest = page?.buffer().len().max(largest);
+            }
+        }
+    }
+    Ok(largest)
 }
 
 /// The columns of values with this schema.

@@ -8,20 +8,23 @@ use std::borrow::Cow;
 use std::io::{self, Read};
 
 use ottla_connect::converter::write_json;
-use ottla_connect::data::{Semantic, Typed, Unit, Value};
+use ottla_connect::data::{Decimal, Semantic, Typed, Unit, Value};
 use ottla_connect::error::ConnectError;
 
 use super::shape::{Kind, Shape};
 use crate::connector::format::JSON;
-use crate::connector::typing::DECIMAL_DIGITS;
+use crate::connector::typing::{DECIMAL_DIGITS, ROUNDING_KEY};
 
 const DAY_NANOS: i128 = 86_400_000_000_000;
+/// Spark converts milliseconds to microseconds, and fails the query if that overflows.
+const PORTABLE_MILLIS_MAX: u64 = i64::MAX as u64 / 1000;
 
 /// Writes a value of this shape. Hot path: a typed value costs no allocation. `name` is the column, for messages.
 pub fn write(
     value: &Value,
     shape: &Shape,
     name: &str,
+    rounds: bool,
     out: &mut Vec<u8>,
 ) -> Result<(), ConnectError> {
     let value = match (value, &shape.default) {
@@ -41,13 +44,16 @@ pub fn write(
         (Kind::Int32, Value::Int32(v)) | (Kind::Date, Value::Date(v)) => {
             out.extend_from_slice(&v.to_le_bytes());
         }
-        (Kind::Int64, Value::Int64(v)) | (Kind::Timestamp(Unit::Millis), Value::Timestamp(v)) => {
+        (Kind::Int64, Value::Int64(v)) => out.extend_from_slice(&v.to_le_bytes()),
+        (Kind::Timestamp(Unit::Millis), Value::Timestamp(v))
+            if v.unsigned_abs() <= PORTABLE_MILLIS_MAX =>
+        {
             out.extend_from_slice(&v.to_le_bytes());
         }
         (Kind::Date | Kind::Time(_) | Kind::Timestamp(_) | Kind::LocalTimestamp(_), _)
             if !value.is_null() =>
         {
-            time(value, shape, name, out)?;
+            time(value, shape, name, rounds, out)?;
         }
         (Kind::Text, _) if !value.is_null() => {
             bytes(read(value, shape, name)?.to_string().as_bytes(), name, out)?;
@@ -62,7 +68,16 @@ pub fn write(
         }
         (Kind::Bytes, Value::Bytes(v)) => bytes(v, name, out)?,
         (Kind::Decimal(scale), Value::Decimal(v)) => {
-            let digits = v.rescale(i32::from(*scale));
+            let digits = match v.rescale(i32::from(*scale)) {
+                None if rounds => rounded(v, i32::from(*scale)),
+                None if v.scale() > i32::from(*scale) => {
+                    return Err(ConnectError::data(format!(
+                        "Column {name}: the value does not fit decimal({DECIMAL_DIGITS},{scale}). Set \
+                         {ROUNDING_KEY}=true to round it"
+                    )));
+                }
+                exact => exact,
+            };
             let digits = digits.and_then(|v| i128::try_from(v.unscaled()).ok());
             let most = 10_i128.pow(u32::from(DECIMAL_DIGITS));
             let fits = digits.filter(|d| -most < *d && *d < most);
@@ -77,25 +92,25 @@ pub fn write(
             length(items.len(), name, out)?;
             items
                 .iter()
-                .try_for_each(|v| write(v, element, name, out))?;
+                .try_for_each(|v| write(v, element, name, rounds, out))?;
         }
         (Kind::Map(key, element), Value::Map(map)) if key.kind == Kind::String => {
             length(map.len(), name, out)?;
             for (key, value) in map {
                 bytes(key.as_bytes(), name, out)?;
-                write(value, element, name, out)?;
+                write(value, element, name, rounds, out)?;
             }
         }
         (Kind::Map(key, element), Value::Pairs(pairs)) => {
             length(pairs.len(), name, out)?;
             for (k, v) in pairs {
-                write(k, key, name, out)?;
-                write(v, element, name, out)?;
+                write(k, key, name, rounds, out)?;
+                write(v, element, name, rounds, out)?;
             }
         }
         (Kind::Struct(fields), Value::Struct(v)) if fields.len() == v.values().len() => {
             for ((name, shape), value) in fields.iter().zip(v.values()) {
-                write(value, shape, name, out)?;
+                write(value, shape, name, rounds, out)?;
             }
         }
         (_, other) => {
@@ -109,16 +124,29 @@ pub fn write(
     Ok(())
 }
 
+/// The nearest number of this scale. Halves round away from zero.
+fn rounded(number: &Decimal, scale: i32) -> Option<Decimal> {
+    let step = Decimal::new(1, scale).ok()?.rescale(number.scale())?;
+    let (digits, step) = (number.unscaled(), step.unscaled());
+    Decimal::new(digits / step + digits % step * 2_u8 / step, scale).ok()
+}
+
 fn read<'a>(value: &'a Value, shape: &Shape, name: &str) -> Result<Typed<'a>, ConnectError> {
     let typed = shape.semantic.read(value);
     typed.map_err(|error| ConnectError::data(format!("Column {name}: {}", error.message)))
 }
 
 /// Writes a date, a time or a timestamp. Infinity is the largest number of the column, as DuckDB reads it.
-fn time(value: &Value, shape: &Shape, name: &str, out: &mut Vec<u8>) -> Result<(), ConnectError> {
+fn time(
+    value: &Value,
+    shape: &Shape,
+    name: &str,
+    rounds: bool,
+    out: &mut Vec<u8>,
+) -> Result<(), ConnectError> {
     let is_short = matches!(shape.kind, Kind::Date | Kind::Time(Unit::Millis));
     let most = if is_short { i32::MAX.into() } else { i64::MAX };
-    let is_checked = shape.semantic != Semantic::Plain;
+    let is_checked = shape.semantic != Semantic::Plain && !shape.is_portable;
     let count = match (&shape.kind, read(value, shape, name)?) {
         (_, Typed::Plain(number)) => number.as_i64(),
         (_, Typed::Infinity { negative }) => Some(if negative { -most } else { most }),
@@ -132,15 +160,28 @@ fn time(value: &Value, shape: &Shape, name: &str, out: &mut Vec<u8>) -> Result<(
         }
         (Kind::Time(unit), Typed::Time(nanos, _))
         | (Kind::Timestamp(unit), Typed::Timestamp(nanos, _))
-        | (Kind::LocalTimestamp(unit), Typed::LocalTimestamp(nanos, _)) => unit.count(nanos),
+        | (Kind::LocalTimestamp(unit), Typed::LocalTimestamp(nanos, _)) => {
+            match unit.count(nanos) {
+                // Rounding down keeps a row in the hour or day of its directory.
+                None if rounds => i64::try_from(nanos.div_euclid(unit.nanos())).ok(),
+                None if nanos % unit.nanos() != 0 => return Err(too_precise(value, shape, name)),
+                count => count,
+            }
+        }
         _ => None,
     };
+    let is_millis = matches!(
+        shape.kind,
+        Kind::Timestamp(Unit::Millis) | Kind::LocalTimestamp(Unit::Millis)
+    );
+    let count = count
+        .filter(|n| !(shape.is_portable && is_millis) || n.unsigned_abs() <= PORTABLE_MILLIS_MAX);
     match (count, count.and_then(|count| i32::try_from(count).ok())) {
         (_, Some(count)) if is_short => out.extend_from_slice(&count.to_le_bytes()),
         (Some(count), _) if !is_short => out.extend_from_slice(&count.to_le_bytes()),
         _ => {
             return Err(ConnectError::data(format!(
-                "Column {name}: the {} is outside the range or resolution of its Parquet type. With \
+                "Column {name}: the {} is outside the range of its Parquet type. With \
                  ottla.column.types=carried it is stored as it was sent. A Protobuf time needs the converter's \
                  struct.for.times=true instead",
                 shape.semantic.name()
@@ -148,6 +189,18 @@ fn time(value: &Value, shape: &Shape, name: &str, out: &mut Vec<u8>) -> Result<(
         }
     }
     Ok(())
+}
+
+fn too_precise(value: &Value, shape: &Shape, name: &str) -> ConnectError {
+    let exact = match value {
+        Value::String(_) => "carried to store it as text",
+        _ => "logical for a column in nanoseconds, which Spark cannot read",
+    };
+    ConnectError::data(format!(
+        "Column {name}: the {} has digits below a microsecond. Set {ROUNDING_KEY}=true to round it down, or \
+         ottla.column.types={exact}",
+        shape.semantic.name()
+    ))
 }
 
 /// Writes a list of structs of a string and an optional string.

@@ -3,7 +3,7 @@
 use ottla_connect::data::{Logical, Schema, SchemaRef, Semantic, Type, Unit, Value};
 use ottla_connect::error::ConnectError;
 
-use crate::connector::typing::{DECIMAL_DIGITS, Typing, timestamp_unit};
+use crate::connector::typing::{DECIMAL_DIGITS, Typing};
 
 /// A column, or what is in one.
 #[derive(Clone, Debug, PartialEq)]
@@ -14,6 +14,8 @@ pub struct Shape {
     pub default: Option<Value>,
     /// How its values are read. With `Plain` they are stored as they are.
     pub semantic: Semantic,
+    /// With [`Typing::Portable`]: a time of day is a plain integer, and a timestamp must fit 64 bits of microseconds.
+    pub is_portable: bool,
     /// The type of the values in records, if it is known.
     carrier: Option<Type>,
 }
@@ -50,13 +52,14 @@ impl Shape {
         Ok(Shape {
             kind: kind(schema, typing)?,
             semantic: match typing {
-                Typing::Logical => schema.semantic(),
+                Typing::Portable | Typing::Logical => schema.semantic(),
                 Typing::Carried => Semantic::Plain,
             },
             carrier: Some(match schema.has_fraction() {
                 true => Type::Float64,
                 false => schema.kind,
             }),
+            is_portable: typing == Typing::Portable,
             optional: schema.optional,
             default: schema.default.clone(),
         })
@@ -68,6 +71,7 @@ impl Shape {
             optional: false,
             default: None,
             semantic: Semantic::Plain,
+            is_portable: false,
             carrier: None,
         }
     }
@@ -222,8 +226,10 @@ fn kind(schema: &Schema, typing: Typing) -> Result<Kind, ConnectError> {
         }
         (Semantic::Date, _) => Kind::Date,
         (Semantic::Time(unit), _) => Kind::Time(unit),
-        (Semantic::Timestamp(unit), _) => Kind::Timestamp(timestamp_unit(schema, unit)),
-        (Semantic::LocalTimestamp(unit), _) => Kind::LocalTimestamp(timestamp_unit(schema, unit)),
+        (Semantic::Timestamp(unit), _) => Kind::Timestamp(typing.timestamp_unit(schema, unit)),
+        (Semantic::LocalTimestamp(unit), _) => {
+            Kind::LocalTimestamp(typing.timestamp_unit(schema, unit))
+        }
         (Semantic::Plain, Type::Bytes) => Kind::Bytes,
         (_, Type::Bytes) => Kind::Text,
         (_, Type::Boolean) => Kind::Boolean,

@@ -177,3 +177,23 @@ fn what_has_no_columns_is_the_records_fault() {
         );
     }
 }
+
+#[test]
+fn no_portable_lz4_page_exceeds_hadoops_buffer() {
+    let schema = r#"{"type":"struct","fields":[{"field":"text","type":"string"}]}"#;
+    for (typing, count, codec, fits) in [
+        (Typing::Portable, 1000, Compression::LZ4, true),
+        (Typing::Portable, 2, Compression::SNAPPY, false),
+        (Typing::Logical, 1000, Compression::LZ4, false),
+    ] {
+        let padding = "x".repeat((1 << 20) / count);
+        let texts = (0..count).map(|n| format!(r#"{{"text":"{n}{padding}"}}"#));
+        let records = records(schema, &Vec::from_iter(texts));
+        let table = Table::of(&records[0], &Source::Value, Codec::Lz4, typing).unwrap();
+        let file = Bytes::from(table.file(&rows(&table, &records)[..]).unwrap());
+        assert_eq!(largest_page(file.clone()).unwrap() <= 256 << 10, fits);
+        assert_eq!(read(file.to_vec()).0.len(), count);
+        let file = SerializedFileReader::new(file).unwrap();
+        assert_eq!(file.metadata().row_group(0).column(0).compression(), codec);
+    }
+}

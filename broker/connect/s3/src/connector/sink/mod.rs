@@ -5,16 +5,20 @@
 //! | `task.rs` | the runtime's interface; which configuration a partition needs |
 //! | `earlier.rs` | finishing the plans of an earlier configuration |
 //! | `plan_keys.rs`, `level.rs` | the configuration as plans have it, and whether they may |
+//! | `default_types.rs` | the column types of a partition that has no commit yet |
 //! | `partition.rs` | the state of an assigned topic-partition |
 //! | `place.rs` | a record's object, its names, its bytes |
 //! | `room.rs` | what stays in memory, and what waits |
 //! | `uploads.rs` | which objects and manifests are uploaded next |
 //! | `transfer.rs` | uploading an object, and recognising one that exists |
+//! | `foreign.rs` | comparing it with one that another program wrote |
 //! | `recovery.rs` | continuing after the brokers have lost records or commits |
 //! | `ending.rs` | leaving no plan behind when the task stops or fails |
 
+mod default_types;
 mod earlier;
 mod ending;
+mod foreign;
 mod level;
 mod partition;
 mod place;
@@ -24,7 +28,7 @@ mod room;
 mod task;
 #[cfg(test)]
 mod tests;
-mod transfer;
+pub(super) mod transfer;
 mod uploads;
 
 use std::collections::{BTreeMap, HashMap};
@@ -37,6 +41,8 @@ use ottla_connect::rotate::segments::{Bounds, Metadata, Origin, SegmentError, Se
 use ottla_connect::sink::{
     Assigned, BadRecord, Passed, Replaced, Report, SinkError, Source, TopicPartition,
 };
+use ottla_connect_sdk::clients::column_types;
+use ottla_connect_sdk::sinks::blame::{Decision, Policy, Rejection, Suspect};
 use ottla_connect_sdk::sinks::context::Surroundings;
 
 use self::ending::Failure;
@@ -47,7 +53,7 @@ pub use self::task::S3Task;
 use super::S3Config;
 use super::audit::{Auditor, Opening};
 use super::store::Bucket;
-use crate::connector::typing::in_millis;
+use crate::connector::typing::{ROUNDING_KEY, in_millis};
 
 /// New plans wait at most so long for inherited ones to be rebuilt, whose last records may have expired.
 const REBUILD_WAIT_MS: i64 = 30_000;
@@ -68,6 +74,10 @@ pub struct S3Sink {
     bounds: Bounds,
     /// What a record is that cannot be written. `None`: it fails the task.
     tolerated: Option<Passed>,
+    blame: Policy,
+    /// Each topic's records that need rounding, less those that have fitted since. A streak would not do: of times with
+    /// seven digits, every tenth fits.
+    too_precise: BTreeMap<Arc<str>, usize>,
     bucket: Bucket,
     auditor: Option<Auditor>,
     around: Surroundings,
@@ -112,6 +122,8 @@ impl S3Sink {
                 wait_max_ms: config.wait_max_ms,
             },
             tolerated: config.tolerate.then_some(config.bad),
+            blame: config.blame,
+            too_precise: BTreeMap::new(),
             bucket,
             around,
             sources: HashMap::new(),
@@ -130,6 +142,7 @@ impl S3Sink {
         let cluster_id = source.cluster_id.clone().or(assigned.cluster_id);
         let origin = Origin::of(cluster_id.as_deref(), source.topic_id.as_deref());
         let mut start = committed.clone();
+        let is_portable = column_types::take(&mut start.metadata);
         let idle_series = Series::take_from(&mut start);
         let metadata = Metadata::decode(&start)?;
         let last_plan = metadata.segments.last();
@@ -182,6 +195,7 @@ impl S3Sink {
             topic_id: source.topic_id,
         });
         let mut state = Partition::new(segments, committed, opening, series);
+        state.is_portable = is_portable;
         state.is_truncated = is_truncated;
         self.open.insert(partition, state);
         Ok(())
@@ -215,8 +229,37 @@ impl S3Sink {
         {
             placed = self.placer.place(partition, &coarse, now_ms);
         }
+        // An inherited plan has skipped its bad records already.
+        if let Err(NotPlaced::Bad(error)) = &placed
+            && error.message.contains(ROUNDING_KEY)
+            && !partition.segments.is_rebuilding()
+        {
+            let count = self.too_precise.entry(name.topic.clone()).or_default();
+            *count += 1;
+            let rejection = Rejection {
+                suspect: Suspect::Record,
+                retries: 0,
+                alike: *count,
+            };
+            if self.blame.judge(rejection) == Decision::Stop {
+                partition.halted = true;
+                let column = format!("A Parquet column of topic {}", name.topic);
+                // Each restart would skip as many again.
+                self.fail(SinkError::permanent(self.blame.explain(
+                    &column,
+                    rejection,
+                    &error.message,
+                )));
+                return Ok(None);
+            }
+        }
         let (why, error) = match placed {
-            Ok(()) => return partition.segments.settle().map(|()| None),
+            Ok(()) => {
+                if let Some(count) = self.too_precise.get_mut(&name.topic) {
+                    *count = count.saturating_sub(1);
+                }
+                return partition.segments.settle().map(|()| None);
+            }
             Err(NotPlaced::Ignored) => (Some(Passed::Skipped), None),
             Err(NotPlaced::Bad(error)) => (self.tolerated, Some(error)),
         };

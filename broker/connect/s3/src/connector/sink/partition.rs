@@ -1,9 +1,10 @@
 //! The state of an assigned topic-partition. Dropping it cancels its requests.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 
 use ottla_connect::rotate::Commit;
 use ottla_connect::rotate::segments::{Segments, Version};
+use ottla_connect_sdk::clients::column_types::PORTABLE;
 
 use super::place::Contents;
 use super::recovery::Series;
@@ -17,6 +18,8 @@ pub(super) struct Partition {
     /// Of the first closed segments, as far as their uploads have begun.
     pub uploads: VecDeque<Upload>,
     pub probe: Probe,
+    /// The names in the probed segment that another program's files have.
+    pub foreign: HashSet<String>,
     /// Whether a finished segment of this task had an object that was not in the bucket yet.
     pub has_written: bool,
     /// With auditing, until `chain` is opened.
@@ -41,6 +44,8 @@ pub(super) struct Partition {
     /// An upload that had begun was withdrawn, and its records must be read again.
     pub abandoned: bool,
     series: Series,
+    /// Whether `ottla.column.types` defaults to `portable`.
+    pub is_portable: bool,
     /// It was opened after a truncation, so objects of any series may have its names.
     pub is_truncated: bool,
     /// Whether an object has needed another name.
@@ -59,6 +64,7 @@ impl Partition {
             schemas: CurrentSchemas::default(),
             uploads: VecDeque::new(),
             probe: Probe::Due,
+            foreign: HashSet::new(),
             has_written: false,
             chain: None,
             locating: opening.is_some(),
@@ -73,6 +79,7 @@ impl Partition {
             replaced: false,
             abandoned: false,
             series,
+            is_portable: false,
             is_truncated: false,
             has_renamed: false,
         }
@@ -81,6 +88,10 @@ impl Partition {
     fn commit(&self) -> (Commit, Version) {
         let (mut commit, version) = self.segments.commit();
         self.series.add_to(&mut commit);
+        if self.is_portable {
+            // It fits: a full plan has 15 segments or more, whose clocks each leave 3 of their 10 bytes unused.
+            commit.metadata += PORTABLE;
+        }
         (commit, version)
     }
 

@@ -49,6 +49,8 @@ pub(super) struct Placer {
     first_layout: Layout,
     /// For those in a plan of release 6d19166e, whose upload ids have no series.
     second_layout: Layout,
+    /// For the other records of a connector that an earlier release has run.
+    existing_layout: Layout,
     pub audit: Option<Audit>,
     held_bytes: Arc<AtomicUsize>,
     is_replay: bool,
@@ -66,12 +68,17 @@ impl Placer {
         Placer {
             first_layout: layout.first_revision(),
             second_layout: layout.second_revision(),
+            existing_layout: layout.existing(),
             layout,
             audit,
             held_bytes: around.held_bytes.clone(),
             is_replay: around.is_replay,
             line: Vec::new(),
         }
+    }
+
+    pub fn uses_default_types(&self) -> bool {
+        self.layout.uses_default_types()
     }
 
     pub fn place(
@@ -84,7 +91,7 @@ impl Placer {
         let is_second = has_second_plan(partition);
         let layout = match upgrading {
             true => &mut self.first_layout,
-            false => self.layout_mut(is_second),
+            false => self.layout_mut(partition),
         };
         let mut described = layout.describe(record)?.ok_or(NotPlaced::Ignored)?;
         let compatibility = layout.compatibility;
@@ -108,7 +115,7 @@ impl Placer {
         };
         let (rotates, adopts) = (step == Step::Rotate, step == Step::Adopt);
         if let Step::Project(value) = step
-            && let Some(projected) = self.write_projected(record, value, is_second)
+            && let Some(projected) = self.write_projected(record, value, partition)
         {
             described = projected;
         } else {
@@ -153,10 +160,11 @@ impl Placer {
         Ok(())
     }
 
-    fn layout_mut(&mut self, is_second: bool) -> &mut Layout {
-        match is_second {
+    fn layout_mut(&mut self, partition: &Partition) -> &mut Layout {
+        match has_second_plan(partition) {
             true => &mut self.second_layout,
-            false => &mut self.layout,
+            false if partition.is_portable => &mut self.layout,
+            false => &mut self.existing_layout,
         }
     }
 
@@ -165,10 +173,10 @@ impl Placer {
         &mut self,
         record: &SinkRecord,
         value: SchemaAndValue,
-        is_second: bool,
+        partition: &Partition,
     ) -> Option<Described> {
         let record = with_value(record, value);
-        let described = self.layout_mut(is_second).describe(&record).ok()??;
+        let described = self.layout_mut(partition).describe(&record).ok()??;
         self.line.clear();
         described.write(&record, &mut self.line).ok()?;
         Some(described)

@@ -12,6 +12,7 @@ use ottla_connect::error::ConnectError;
 use ottla_connect::rotate::Commit;
 use ottla_connect::rotate::segments::{Metadata, Origin, split_keys};
 use ottla_connect::sink::{Assigned, Passed, Report, SinkError, SinkTask, Source, TopicPartition};
+use ottla_connect_sdk::clients::column_types;
 
 use super::earlier::{Earlier, Finished, Waiting};
 use super::level::Level;
@@ -22,6 +23,7 @@ use super::{POLL_MS, Planning, S3Sink, recovery};
 pub type Builder = Box<dyn Fn(&Props) -> Result<S3Sink, ConnectError> + Send>;
 
 pub struct S3Task {
+    name: String,
     current: S3Sink,
     earlier: Vec<Earlier>,
     build: Builder,
@@ -52,6 +54,7 @@ impl S3Task {
     ) -> Result<S3Task, ConnectError> {
         let (current, keys) = (build(props)?, PlanKeys::new(vendor, props, settings));
         Ok(S3Task {
+            name: settings.required_text("name").to_owned(),
             level: Level::new(&current.around),
             text: keys.encode().map(Arc::from),
             current,
@@ -73,9 +76,10 @@ impl S3Task {
 
     /// The configuration that the partition's plan needs, if that is not the current one, and the offset after the plan.
     fn planned_with(&self, assigned: &Assigned, source: &Source) -> Option<(Props, i64)> {
-        let committed = &assigned.committed;
+        let mut committed = assigned.committed.clone();
+        column_types::take(&mut committed.metadata);
         let props = self.keys.restore(split_keys(&committed.metadata).0?)?;
-        let metadata = Metadata::decode(committed).ok()?;
+        let metadata = Metadata::decode(&committed).ok()?;
         let cluster_id = source.cluster_id.as_ref().or(assigned.cluster_id.as_ref());
         let origin = Origin::of(cluster_id.map(String::as_str), source.topic_id.as_deref());
         let is_abandoned = source.replaced.is_some()
@@ -179,7 +183,8 @@ impl SinkTask for S3Task {
         }
     }
 
-    fn open(&mut self, partitions: Vec<Assigned>, now_ms: i64) -> Result<(), SinkError> {
+    fn open(&mut self, mut partitions: Vec<Assigned>, now_ms: i64) -> Result<(), SinkError> {
+        self.current.mark_new(&self.name, &mut partitions)?;
         let mut own = Vec::new();
         for assigned in partitions {
             let name = assigned.partition.clone();

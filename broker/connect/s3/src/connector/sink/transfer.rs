@@ -1,14 +1,17 @@
 //! Uploads an object's files, and decides whether a file that exists already is the same one.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ottla_connect::audit::ObjectEntry;
+use object_store::PutPayload;
+use ottla_connect::audit::{ObjectEntry, hex};
 use ottla_connect::partition::before_file;
 use ottla_connect::rotate::segments::{Closed, Object, Origin, Planner};
 use ottla_connect::sink::{SinkError, TopicPartition};
+use sha2::{Digest, Sha256};
 
 use super::fatal;
+use super::foreign::has_same_records;
 use super::place::Contents;
 use super::recovery::Series;
 use crate::connector::audit::Audit;
@@ -19,13 +22,16 @@ use crate::connector::store::{
 
 /// Object metadata: the segment's upload id, and the cluster and topic of its records.
 const UPLOAD: &str = "ottla-upload";
-const ORIGIN: &str = "ottla-origin";
+pub const ORIGIN: &str = "ottla-origin";
 /// Object metadata: the newest Kafka timestamp of its records.
 const TIMESTAMP: &str = "ottla-timestamp";
 /// Names that are looked up at a time.
 const PROBES_MAX: usize = 16;
 /// The store rounds times to seconds, and clocks differ.
 const CLOCK_SKEW_MS: i64 = 2000;
+const UNREADABLE: &str = "it is corrupt, or has an unsupported codec or type";
+/// Another program's file is compared if it has at most twice the size of the records, and this much more.
+const FOREIGN_EXTRA_BYTES: u64 = 1 << 20;
 
 /// What the objects of a segment have in common.
 pub(super) struct Transfer {
@@ -36,6 +42,8 @@ pub(super) struct Transfer {
     planner: Planner,
     series: Option<Series>,
     is_truncated: bool,
+    /// The segment's first offset.
+    first: i64,
 }
 
 pub(super) struct Uploaded {
@@ -61,14 +69,15 @@ impl Transfer {
             planner: segment.planner,
             series: Series::of_upload(segment.plan.upload),
             is_truncated,
+            first: segment.plan.first,
         }
     }
 
-    /// Fails if one of the names is taken by other records.
+    /// Fails if one of the names is taken by other records. Returns those that another program's files have.
     pub fn probe(
         self,
         objects: &VecDeque<Object<Contents>>,
-    ) -> impl Future<Output = Result<(), SinkError>> + use<> {
+    ) -> impl Future<Output = Result<HashSet<String>, SinkError>> + use<> {
         let mut files = Vec::new();
         for object in objects {
             let range = (object.first, object.last);
@@ -76,19 +85,26 @@ impl Transfer {
         }
         async move {
             let probes = stream::iter(files).map(|(name, range)| self.probe_one(name, range));
-            probes.buffer_unordered(PROBES_MAX).try_collect().await
+            let found: Vec<Option<String>> =
+                probes.buffer_unordered(PROBES_MAX).try_collect().await?;
+            Ok(found.into_iter().flatten().collect())
         }
     }
 
-    async fn probe_one(&self, name: String, range: (i64, i64)) -> Result<(), SinkError> {
+    async fn probe_one(
+        &self,
+        name: String,
+        range: (i64, i64),
+    ) -> Result<Option<String>, SinkError> {
         let found = self.bucket.head(&name).await;
         match found
             .map_err(|error| SinkError::Fatal(self.bucket.concealment.error(&name, error)))?
         {
+            Some(found) if found.is_foreign() => Ok(Some(name)),
             Some(found) if !self.has_records(&found, range) && !self.precedes_recovery(&found) => {
                 Err(self.taken(&name, &found, range))
             }
-            _ => Ok(()),
+            _ => Ok(None),
         }
     }
 
@@ -105,7 +121,8 @@ impl Transfer {
         let bodies = tokio::task::spawn_blocking(bodies).await;
         let bodies = bodies.map_err(fatal)?.map_err(fatal)?;
         // They stay in memory until they are uploaded, however long that takes.
-        share.set(bodies.iter().map(|b| b.payload.content_length()).sum());
+        let held: usize = bodies.iter().map(|b| b.payload.content_length()).sum();
+        share.set(held);
         let marks = [
             (UPLOAD, self.upload.clone()),
             (ORIGIN, self.origin.to_string()),
@@ -128,6 +145,13 @@ impl Transfer {
             let created = self.bucket.create(file, object.records, &marks, attempts);
             let (sha256, bytes) = match created.await.map_err(SinkError::Fatal)? {
                 Created::New { sha256 } => (sha256, bytes),
+                Created::Exists { found, .. } if found.is_foreign() => {
+                    let most = found
+                        .bytes
+                        .min(2 * bytes.max(object.bytes) + FOREIGN_EXTRA_BYTES);
+                    share.set(held + (bytes + most) as usize);
+                    self.adopt(name, body.payload.clone(), most, range).await?
+                }
                 Created::Exists { sha256, found } => {
                     let identical = found.sha256 == sha256 && found.bytes == bytes;
                     let same = identical || self.is_of_this_plan(&found, newest_ms);
@@ -162,6 +186,43 @@ impl Transfer {
             }
         }
         Ok(Uploaded { entries, renamed })
+    }
+
+    /// The SHA-256 and size of another program's file, if it has the records of `own`. Otherwise the task fails, and
+    /// looks again when it is restarted.
+    async fn adopt(
+        &self,
+        name: &str,
+        own: PutPayload,
+        bytes_max: u64,
+        (first, last): (i64, i64),
+    ) -> Result<(String, u64), SinkError> {
+        let concealment = self.bucket.concealment;
+        let found = self.bucket.download(name, bytes_max).await;
+        let found = found.map_err(|error| SinkError::Fatal(concealment.error(name, error)))?;
+        let compare = move || {
+            let found = found.ok_or("it is much larger")?;
+            match has_same_records(own.into(), found.clone()) {
+                Ok(true) => Ok((hex(&Sha256::digest(&found)), found.len() as u64)),
+                Ok(false) => Err("it has other records, or other types (see ottla.column.types)"),
+                // The cause can quote a record.
+                Err(_) => Err(UNREADABLE),
+            }
+        };
+        // The Parquet library panics on some corrupt files.
+        let compared = tokio::task::spawn_blocking(compare).await;
+        compared.unwrap_or(Err(UNREADABLE)).map_err(|why| {
+            fatal(format!(
+                "another program wrote object {}, which does not match offsets {first} to {last} of {}-{}: {why}. If \
+                 that was the previous connector of this topic, stop this one, move the previous one's objects of \
+                 this partition from offset {} on out of the directory, and resume. Otherwise set another directory \
+                 (topics.dir, aws.s3.prefix)",
+                concealment.text(name, name),
+                self.source.topic,
+                self.source.partition,
+                self.first
+            ))
+        })
     }
 
     /// Whether this partition wrote the file under a plan whose records or commit the brokers have lost.

@@ -1,5 +1,6 @@
 //! Which objects and manifests are uploaded next, and what follows when one is.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_connect::audit::ObjectEntry;
@@ -36,7 +37,7 @@ fn ended<T: 'static>(jobs: &mut Jobs<T>) -> Option<Result<T, SinkError>> {
 /// a recreated topic it then fails with nothing written, instead of halfway through the segment.
 pub(super) enum Probe {
     Due,
-    Running(Jobs<()>),
+    Running(Jobs<HashSet<String>>),
     Passed,
 }
 
@@ -58,11 +59,18 @@ pub(super) struct Upload {
     manifest_begun: bool,
     manifest: Option<[u8; 32]>,
     failed: bool,
+    /// How many of the next objects must be compared with another program's. The others wait for the results, so that
+    /// a mismatch leaves no record in two objects.
+    to_compare: Option<usize>,
 }
 
 impl Upload {
     pub fn is_running(&self) -> bool {
         !self.jobs.is_empty()
+    }
+
+    fn awaits_comparisons(&self) -> bool {
+        self.to_compare == Some(0) && self.is_running()
     }
 
     /// Forbids further requests if none can have stored anything, and returns whether that is so.
@@ -97,7 +105,7 @@ impl Partition {
             && let Some(probed) = ended(jobs)
         {
             self.probe = Probe::Passed;
-            result = probed;
+            result = probed.map(|names| self.foreign = names);
         }
         for upload in &mut self.uploads {
             result = result.and(upload.collect(renamed));
@@ -163,7 +171,14 @@ impl Partition {
                 Probe::Due if !segment.objects.is_empty() => self.probe = Probe::Passed,
                 _ => {}
             }
-            self.uploads.push_back(Upload::default());
+            let (foreign, mut upload) = (std::mem::take(&mut self.foreign), Upload::default());
+            if !foreign.is_empty() {
+                let is_free = |names: &[String]| !names.iter().any(|name| foreign.contains(name));
+                let objects = segment.objects.make_contiguous();
+                objects.sort_by_key(|object| is_free(&object.names));
+                upload.to_compare = Some(objects.partition_point(|object| !is_free(&object.names)));
+            }
+            self.uploads.push_back(upload);
         }
     }
 
@@ -264,6 +279,7 @@ impl S3Sink {
         while self.has_room() {
             let ready = self.open.iter_mut();
             let ready = ready.filter_map(|(name, p)| Some((name, p.next_upload()?, p)));
+            let ready = ready.filter(|(_, index, p)| !p.uploads[*index].awaits_comparisons());
             let Some((name, index, partition)) = ready.min_by_key(|(.., p)| p.turn) else {
                 return;
             };
@@ -283,6 +299,7 @@ impl S3Sink {
                 Ok(Done::Object(bytes, uploaded))
             };
             upload.bytes += bytes;
+            upload.to_compare = upload.to_compare.and_then(|left| left.checked_sub(1));
             upload.jobs.spawn_on(job, &self.around.runtime);
             partition.begin_segments(name, &self.bucket, &self.around.runtime);
         }

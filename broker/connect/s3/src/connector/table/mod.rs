@@ -198,7 +198,8 @@ fn storage(
         }
     };
     let typing = match encoding {
-        Encoding::Parquet(.., typing) => *typing,
+        // Athena's types are the same for both defaults of `ottla.column.types`.
+        Encoding::Parquet(.., types) => types.typing,
         _ => Typing::Logical,
     };
     let mut columns = Vec::new();

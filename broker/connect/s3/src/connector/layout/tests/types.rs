@@ -5,7 +5,8 @@ use ottla_connect::data::Decimal;
 use super::schemas::{AVRO, avro_files, with_field};
 use super::*;
 
-const PARQUET: &str = "format.class=ParquetFormat";
+const PORTABLE: &str = "format.class=ParquetFormat";
+const PARQUET: &str = "format.class=ParquetFormat ottla.column.types=logical";
 
 fn debezium(kind: Type, name: &str) -> Schema {
     Schema::new(kind).named(format!("io.debezium.{name}"))
@@ -177,4 +178,83 @@ fn a_decimal_that_no_column_can_hold_is_text() {
             .write(&record, &mut Vec::new())
             .is_err()
     );
+}
+
+#[test]
+fn the_default_has_no_type_that_spark_rejects_and_the_same_athena_types() {
+    use crate::connector::parquet::{Codec, Table};
+    use crate::connector::source::Source;
+    use crate::connector::typing::Typing;
+    let (local, infinity) = ("TIMESTAMP(MICROS,false)", 9_223_372_036_825_200_000);
+    for (kind, name, value, declared, expected) in [
+        (Type::Int32, "Time", Value::Int32(5), "INT32 c;", 5),
+        (Type::Int64, "MicroTime", Value::Int64(-5), "INT64 c;", -5),
+        (Type::Int64, "NanoTime", Value::Int64(5), "INT64 c;", 5),
+        (
+            Type::String,
+            "IsoTime",
+            "00:00:00.000005Z".into(),
+            "INT64 c;",
+            5000,
+        ),
+        (Type::Int64, "NanoTimestamp", Value::Int64(-5000), local, -5),
+        (Type::Int64, "Timestamp", Value::Int64(5), local, 5000),
+        (
+            Type::Int64,
+            "Timestamp",
+            Value::Int64(infinity),
+            local,
+            i64::MAX,
+        ),
+    ] {
+        let of = debezium(kind, &format!("time.{name}"));
+        let (schema, found) = column(PORTABLE, of.clone(), value.clone()).unwrap();
+        assert!(schema.contains(declared), "{name}: {schema}");
+        assert!(found.ends_with(&format!("({expected})")), "{name}: {found}");
+        let (list, items) = (Schema::array(of), Value::Array(vec![value]));
+        let (schema, _) = column(PORTABLE, list.clone(), items.clone()).unwrap();
+        assert!(
+            !schema.contains("NANOS") && !schema.contains("TIME("),
+            "{schema}"
+        );
+        let record = with_field(list, items);
+        let athena = |typing| {
+            let table = Table::of(&record, &Source::Value, Codec::None, typing).unwrap();
+            table.columns()[0].1.athena_type()
+        };
+        assert_eq!(athena(Typing::Portable), athena(Typing::Logical));
+    }
+    let millis = Schema::new(Type::Int64).named("org.apache.kafka.connect.data.Timestamp");
+    let fits = |keys, count| column(keys, millis.clone(), Value::Timestamp(count)).is_ok();
+    assert!(fits(PORTABLE, i64::MAX / 1000) && fits(PARQUET, i64::MAX));
+    assert!(!fits(PORTABLE, i64::MAX / 1000 + 1) && !fits(PORTABLE, i64::MIN));
+}
+
+#[test]
+fn excess_digits_are_rounded_only_with_the_key_that_the_error_names() {
+    let key = "ottla.allow.rounding=true";
+    let number = |text: &str| Value::Decimal(text.parse().unwrap());
+    let nanos = debezium(Type::Int64, "time.NanoTimestamp");
+    let zoned = debezium(Type::String, "time.ZonedTimestamp");
+    for (schema, value, rounded) in [
+        (nanos.clone(), Value::Int64(1999), Value::Int64(1000)),
+        (nanos, Value::Int64(-1), Value::Int64(-1000)),
+        (
+            zoned,
+            "9999-12-31T23:59:59.9999999Z".into(),
+            "9999-12-31T23:59:59.999999Z".into(),
+        ),
+        (
+            decimal(12, 2),
+            number("0.30000000000000004"),
+            number("0.30"),
+        ),
+        (decimal(12, 2), number("1.995"), number("2.00")),
+        (decimal(12, 2), number("-0.005"), number("-0.01")),
+    ] {
+        let error = column(PORTABLE, schema.clone(), value.clone()).unwrap_err();
+        assert!(error.message.contains(key), "{error}");
+        let found = column(&format!("{PORTABLE} {key}"), schema.clone(), value);
+        assert_eq!(found.unwrap(), column(PORTABLE, schema, rounded).unwrap());
+    }
 }

@@ -1,5 +1,8 @@
 //! A task against a bucket in memory: renamed fields, and plans of other configurations and releases.
 
+mod columns;
+mod takeover;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
