@@ -2,12 +2,14 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use ottla_tests::installed;
 use ottla_tests::proxy::is_incomplete;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::server::Server;
@@ -32,15 +34,24 @@ pub fn run(program: &Path, arguments: &[&str]) {
     );
 }
 
+/// Writes the file of these users and the administrator.
+fn write_identities(server: &Server<8>, mut all: Vec<Value>) -> PathBuf {
+    let credentials = json!([{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}]);
+    all.push(json!({"name": "t", "credentials": credentials, "actions": ["Admin"]}));
+    let path = server.directory.join("s3.json");
+    std::fs::write(&path, json!({"identities": all}).to_string()).expect("a file");
+    path
+}
+
 fn command(server: &Server<8>) -> Command {
-    let identities = server.directory.join("s3.json");
-    let identity = format!(
-        r#"{{"identities":[{{"name":"t","credentials":[{{"accessKey":"{ACCESS_KEY}","secretKey":"{SECRET_KEY}"}}],"actions":["Admin"]}}]}}"#
-    );
-    std::fs::write(&identities, identity).expect("a file");
+    let identities = write_identities(server, Vec::new());
     let mut command = Command::new(installed("seaweedfs").join("bin/weed"));
     command
-        .args(["server", "-master.telemetry=false"])
+        .args([
+            "-vmodule=s3api_server=1",
+            "server",
+            "-master.telemetry=false",
+        ])
         .args(["-ip=127.0.0.1", "-ip.bind=127.0.0.1"])
         .args(["-filer", "-s3", "-s3.port.iceberg=0"])
         // Each bucket takes up to seven volumes.
@@ -76,16 +87,40 @@ impl Seaweed {
         let bucket = format!("archive-{}", Uuid::new_v4().simple());
         let seaweed = Seaweed { server, bucket };
         seaweed.wait_until_up();
+        seaweed.create_bucket();
+        seaweed
+    }
+
+    /// On the same server. It is not created yet.
+    pub fn other_bucket(&self, name: &str) -> Seaweed {
+        let (server, bucket) = (self.server.view(), name.to_owned());
+        Seaweed { server, bucket }
+    }
+
+    /// Returns once a private server has these users beside the administrator.
+    pub fn set_identities(&self, all: Vec<Value>) {
+        let reloads = || {
+            self.server
+                .log()
+                .matches("identities from config file")
+                .count()
+        };
+        let (before, began) = (reloads(), Instant::now());
+        write_identities(&self.server, all);
+        self.server.signal(Signal::SIGHUP);
+        while reloads() == before {
+            assert!(began.elapsed() < READ_WAIT, "the users were not reloaded");
+            std::thread::sleep(LOOK_AGAIN);
+        }
+    }
+
+    pub fn create_bucket(&self) {
         let began = Instant::now();
         // A bucket is a folder of the filer.
-        while seaweed
-            .request("POST", "", b"")
-            .is_none_or(|(s, _)| s >= 300)
-        {
+        while self.request("POST", "", b"").is_none_or(|(s, _)| s >= 300) {
             assert!(began.elapsed() < START_WAIT, "no bucket");
             std::thread::sleep(LOOK_AGAIN);
         }
-        seaweed
     }
 
     /// Waits until it accepts writes. A master that has a volume assigns no space for 15 s after its start.

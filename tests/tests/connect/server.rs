@@ -7,6 +7,8 @@ use std::os::unix::process::{CommandExt, parent_id};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use ottla_tests::broker::free_address;
 use ottla_tests::last_lines;
 
@@ -97,6 +99,21 @@ impl<const N: usize> Server<N> {
     fn logged<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         let log = || append(self.directory.join("log"));
         command.stdin(Stdio::null()).stdout(log()).stderr(log())
+    }
+
+    /// The same server, without control of its process.
+    pub fn view(&self) -> Self {
+        Server {
+            directory: self.directory.clone(),
+            addresses: self.addresses,
+            _temporary: None,
+            child: None,
+        }
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        let child = self.child.as_ref().expect("a running private server");
+        kill(Pid::from_raw(child.id() as i32), signal).expect("our own child takes signals");
     }
 
     pub fn kill9(&mut self) {

@@ -15,6 +15,8 @@ struct State {
     waiting: usize,
     /// Held requests whose clients have gone.
     abandoned: Vec<Vec<u8>>,
+    /// While uploads time out: whether one has.
+    timed_out: Option<bool>,
 }
 
 pub struct Gate {
@@ -49,6 +51,15 @@ impl Gate {
 
     pub fn hold(&self, pattern: Option<&'static str>) {
         self.state.lock().unwrap().pattern = pattern;
+    }
+
+    /// Uploads reach the server, but their clients get a gateway timeout.
+    pub fn time_out(&self, is_on: bool) {
+        self.state.lock().unwrap().timed_out = is_on.then_some(false);
+    }
+
+    pub fn has_timed_out(&self) -> bool {
+        self.state.lock().unwrap().timed_out == Some(true)
     }
 
     pub fn waiting(&self) -> usize {
@@ -112,6 +123,19 @@ async fn serve(
     }
     let mut server = TcpStream::connect(server).await?;
     server.write_all(&request).await?;
+    if line.starts_with("PUT ") && state.lock().unwrap().timed_out.is_some() {
+        let (mut response, mut body) = server.split();
+        tokio::select! {
+            _ = tokio::io::copy(&mut client, &mut body) => {}
+            _ = response.read_u8() => {}
+        }
+        if let Some(has) = &mut state.lock().unwrap().timed_out {
+            *has = true;
+        }
+        let timeout =
+            b"HTTP/1.1 504 Gateway Timeout\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+        return client.write_all(timeout).await;
+    }
     tokio::io::copy_bidirectional(&mut client, &mut server).await?;
     Ok(())
 }
