@@ -147,10 +147,8 @@ def is_exact(place: Place, family: Family, cell: Cell, row: Row) -> bool:
     rest = [] if "protobuf" in family.name else [None]
     if found["many"][1:] != rest or list(found["by"]) != ["k"]:
         return False
-    # The entries of a map have no mapping of their own.
-    in_map = places.CARRIED if place.name == "opensearch" else notation
-    parts = [(found["one"], notation), (found["many"][0], notation), (found["by"]["k"], in_map)]
-    return all(compare.is_exact(of, sample, *part) for part in parts)
+    parts = [found["one"], found["many"][0], found["by"]["k"]]
+    return all(compare.is_exact(of, sample, part, notation) for part in parts)
 
 
 def search_errors(run: Run, cells: list[Cell]) -> Iterator[str]:

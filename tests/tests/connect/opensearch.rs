@@ -101,6 +101,23 @@ impl OpenSearch {
         answer
     }
 
+    /// A PUT that must succeed. The path has no leading slash.
+    pub fn put(&self, path: &str, body: Value) {
+        let (status, answer) = self
+            .ask("PUT", &format!("/{path}"), &body.to_string())
+            .expect("an answer");
+        assert!(status < 300, "{path}: {answer}");
+    }
+
+    /// Returns the new write index.
+    pub fn roll_over(&self, name: &str) -> String {
+        let (status, answer) = self
+            .ask("POST", &format!("/{name}/_rollover"), "")
+            .expect("an answer");
+        assert_eq!(status, 200, "{name}: {answer}");
+        answer["new_index"].as_str().expect("a name").to_owned()
+    }
+
     /// How many documents can be found in an index by now.
     pub fn count(&self, index: &str) -> u64 {
         self.ask("POST", &format!("/{index}/_refresh"), "");

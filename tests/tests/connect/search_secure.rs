@@ -8,6 +8,7 @@ use ottla_tests::broker::{Broker, free_address};
 use ottla_tests::within;
 
 use super::opensearch::{OpenSearch, installed};
+use super::scripted::serve;
 use super::search::{NOON_MS, connector, topic};
 use super::seaweed::run;
 use super::worker::Worker;
@@ -92,7 +93,7 @@ async fn certificates_passwords_signatures_and_another_node() {
         let broker = Broker::start().await;
         let search = OpenSearch::start();
         let values = [(Some("k"), Some(r#"{"n":1}"#), NOON_MS)];
-        for name in ["basic", "mutual", "signed", "wrong", "stranger"] {
+        for name in ["basic", "mutual", "signed", "assumed", "wrong", "stranger"] {
             topic(broker.address, name, &values).await;
         }
         let password = [("USER", "ottla"), ("PASSWORD", "p@ss word")];
@@ -108,7 +109,21 @@ async fn certificates_passwords_signatures_and_another_node() {
         let nodes = format!("http://127.0.0.1:{},{}", free_address().port(), basic.url);
         let keys = "aws.region=eu-central-1\naws.access_key_id=AKIDEXAMPLE\naws.secret_access_key=wJalr/Key+x\n";
         let wrong = "connection.username=ottla\nconnection.password=other\n";
+        // Only the role has the keys that the gate accepts.
+        let sts = serve(|request| {
+            let is_allowed = request.headers["authorization"].contains("=CALLER/") && request.body.contains("ExternalId=team");
+            let issued = "<AssumeRoleResponse><AssumeRoleResult><Credentials><AccessKeyId>AKIDEXAMPLE</AccessKeyId>\
+                <SecretAccessKey>wJalr/Key+x</SecretAccessKey><SessionToken>token</SessionToken>\
+                <Expiration>2100-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>";
+            is_allowed.then(|| (200, issued.into()))
+        });
+        let role = format!(
+            "{trust}aws.region=eu-central-1\naws.access_key_id=CALLER\naws.secret_access_key=dummy\n\
+             aws.sts.role.arn=arn:aws:iam::123456789012:role/search\naws.sts.role.external.id=team\n\
+             aws.sts.config.endpoint=http://{sts}\n"
+        );
         let connectors = [
+            connector("assumed", "assumed", &signed.url, &role),
             connector("basic", "basic", &nodes, &format!("{trust}{user}connection.compression=true\n")),
             connector("mutual", "mutual", &mutual.url, &format!("{trust}{user}{identity}")),
             connector("signed", "signed", &signed.url, &format!("{trust}{keys}")),
@@ -117,7 +132,7 @@ async fn certificates_passwords_signatures_and_another_node() {
         ];
         let mut worker = Worker::prepare(broker.address, &[], &connectors);
         worker.start();
-        for name in ["basic", "mutual", "signed"] {
+        for name in ["basic", "mutual", "signed", "assumed"] {
             search.wait_for(name, 1, WAIT).await;
         }
         let began = std::time::Instant::now();

@@ -68,7 +68,8 @@ async fn many_refused_documents_become_letters_together() {
         for _ in 1..REFUSED / TOGETHER {
             produce(&mut connection, "refused", &records).await;
         }
-        let mut worker = start(&broker, &[connector("refused", "refused", &search.url(), DEAD)]);
+        let more = format!("{DEAD}ottla.max.consecutive.rejections=0\n");
+        let mut worker = start(&broker, &[connector("refused", "refused", &search.url(), &more)]);
         // One at a time they would take minutes.
         let letters = format!(
             "kafka_connect_task_error_metrics_deadletterqueue_produce_requests{{connector=\"refused\",task=\"0\"}} {REFUSED}\n"

@@ -48,6 +48,9 @@ pub const KEYS: &[Definition] = &[
     ),
 ];
 
+/// Those after the two access keys, for a sink that has its own names for these.
+pub const ROLE_KEYS: &[Definition] = KEYS.split_at(2).1;
+
 /// The connector's own keys or the default chain, and then the role that it assumes, if any.
 pub fn credentials(
     settings: &Settings,
@@ -65,6 +68,16 @@ pub fn credentials(
         both => Some(both),
     };
     let caller = aws::credentials(own, region, guard)?;
+    with_role(settings, caller, region, guard)
+}
+
+/// The credentials of the role in [`ROLE_KEYS`], or the caller's if there is none.
+pub fn with_role(
+    settings: &Settings,
+    caller: AwsCredentialProvider,
+    region: &str,
+    guard: &Guard,
+) -> Result<AwsCredentialProvider, ConnectError> {
     let role = Role {
         arn: settings.required_text("aws.sts.role.arn"),
         session_name: settings.required_text("aws.sts.role.session.name"),

@@ -9,7 +9,6 @@ use super::mock::{Registry, framed};
 use super::{converter, started, topic};
 use crate::connect::opensearch::OpenSearch;
 use crate::connect::search::{self, DEAD};
-use crate::connect::sinks::records;
 
 const WAIT: Duration = Duration::from_secs(120);
 
@@ -87,7 +86,7 @@ async fn added_fields_are_mapped_before_their_first_document() {
     );
     let connector = |name: &str, round: &str, more: &str| {
         let keys = format!(
-            "key.ignore=true\nschema.ignore=false\ntasks.max=2\nindex.name={name}\n{json}\n{more}"
+            "key.ignore=true\nschema.ignore=false\ntasks.max=2\nread.timeout.ms=60000\nindex.name={name}\n{json}\n{more}"
         );
         search::connector(&format!("{name}-{round}"), round, &search.url(), &keys)
     };
@@ -95,7 +94,7 @@ async fn added_fields_are_mapped_before_their_first_document() {
         let keys = format!(
             "key.ignore=true\nschema.ignore=false\ntasks.max=2\ndata.stream.enabled=true\ntransforms=r\n\
              transforms.r.type=org.apache.kafka.connect.transforms.RegexRouter\ntransforms.r.regex=.*\n\
-             transforms.r.replacement=added-stream\n{json}"
+             transforms.r.replacement=added-stream\nread.timeout.ms=60000\n{json}"
         );
         search::connector(&format!("stream-{round}"), round, &search.url(), &keys)
     };
@@ -132,7 +131,7 @@ async fn added_fields_are_mapped_before_their_first_document() {
     });
     let values = [&[first][..], &second].concat();
     topic(&broker, "second", &[values.clone(), values]).await;
-    let _worker = started(&broker, &[], &all("second"));
+    let worker = started(&broker, &[], &all("second"));
     let expected = json!([["double", "date", "text"], ["double", "date", "text"]]);
     for name in names {
         search.wait_for(name, 8, WAIT).await;
@@ -140,16 +139,30 @@ async fn added_fields_are_mapped_before_their_first_document() {
     }
     ask("POST", "/added-stream/_rollover", Value::Null);
     assert_eq!(types(&search, "added-stream"), expected);
+    search.put(
+        "_index_template/added-team",
+        json!({"index_patterns": ["added-stream*"], "data_stream": {}}),
+    );
     let older = search.get("/added-alias-1/_mapping");
     assert_eq!(older["added-alias-1"]["mappings"], guessed);
 
-    // A mapping that is refused makes bad records, and no guess.
-    let dead = records(broker.address, "dead", 4).await;
-    assert!(dead.iter().all(|letter| {
-        second
-            .iter()
-            .any(|value| letter.value.as_deref() == Some(&value[..]))
-    }));
-    search.wait_for("added-full", 4, WAIT).await;
+    // At the field limit nothing is guessed, and nothing is skipped.
+    search::wait_until("the limit is reached", || {
+        worker.log().contains("Limit of total fields")
+    })
+    .await;
     assert_eq!(types(&search, "added-full")[0], json!([null, null, null]));
+    search.put(
+        "added-full/_settings",
+        json!({"index.mapping.total_fields.limit": 100}),
+    );
+    search.wait_for("added-full", 8, WAIT).await;
+    assert_eq!(types(&search, "added-full"), expected);
+
+    topic(&broker, "third", &[second.to_vec()]).await;
+    let worker = started(&broker, &[], &[stream("third")]);
+    search::wait_until("the hidden template is named", || {
+        worker.log().contains("overrides added-team")
+    })
+    .await;
 }

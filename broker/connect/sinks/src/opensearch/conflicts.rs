@@ -15,14 +15,13 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use ottla_connect::data::RawRecord;
 use ottla_connect::error::ConnectError;
-use ottla_connect::sink::{BadRecord, SinkError};
+use ottla_connect::sink::{SinkError, TopicPartition};
 use ottla_connect_sdk::sinks::context::Surroundings;
 use ottla_connect_sdk::sinks::in_flight::{Limits, Outbox, Reuse, without_panic};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use super::bulk::{Batch, Bulk, Conflict, Outcome, fatal};
-use super::document::Documents;
+use super::bulk::{Batch, Bulk, Conflict, Outcome, Skipped, fatal};
 use super::rewrite::{Compare, Remedy, Rewritten, rewrite};
 
 /// If nothing is read for this long, the offsets that records wait for are transaction markers or compacted away.
@@ -53,7 +52,6 @@ struct Latest {
 }
 
 pub struct Conflicts {
-    documents: Arc<Documents>,
     bulk: Arc<Bulk>,
     runtime: Handle,
     on_conflict: OnConflict,
@@ -73,6 +71,8 @@ pub struct Conflicts {
     running: Option<(Rewrite, Vec<Arc<RawRecord>>)>,
     /// Documents written since partitions were last opened.
     written: u64,
+    /// Those of them that were first looked for in older indexes.
+    new: HashMap<TopicPartition, usize>,
     duplicates: u64,
 }
 
@@ -82,14 +82,12 @@ fn bytes(conflict: &Conflict) -> usize {
 
 impl Conflicts {
     pub fn new(
-        documents: Arc<Documents>,
         bulk: Arc<Bulk>,
         on_conflict: OnConflict,
         limits: Limits,
         around: &Surroundings,
     ) -> Conflicts {
         Conflicts {
-            documents,
             bulk,
             runtime: around.runtime.clone(),
             on_conflict,
@@ -102,12 +100,48 @@ impl Conflicts {
             ready: HashMap::new(),
             running: None,
             written: 0,
+            new: HashMap::new(),
             duplicates: 0,
         }
     }
 
     pub fn opened(&mut self) {
         self.written = 0;
+        self.new.clear();
+    }
+
+    /// Whether an earlier task may have written the record. The gaps in what it wrote are its unfinished requests, so
+    /// the rest of a backlog is new once more records than fit into those have been new.
+    pub fn may_exist(&self, record: &RawRecord, batch_size: usize, sink: &mut Sink) -> bool {
+        let gaps = self
+            .limits
+            .buffered_records
+            .max(self.limits.in_flight * batch_size);
+        let is_past = || {
+            !self.new.is_empty()
+                && self
+                    .new
+                    .get(&TopicPartition::of(record))
+                    .is_some_and(|new| *new > gaps)
+        };
+        self.is_replay
+            || sink.lineage(record).is_some_and(|(lineage, _)| {
+                record.offset < lineage.unread_from
+                    && (lineage.was_delivered(record.offset) || !is_past())
+            })
+    }
+
+    /// See [`Outcome::new`].
+    pub fn note_new(&mut self, records: &[Arc<RawRecord>], sink: &mut Sink) {
+        for record in records {
+            // A delivered record is missing because its index has been deleted.
+            if sink
+                .lineage(record)
+                .is_some_and(|(lineage, _)| !lineage.was_delivered(record.offset))
+            {
+                *self.new.entry(TopicPartition::of(record)).or_default() += 1;
+            }
+        }
     }
 
     pub fn take_duplicates(&mut self) -> u64 {
@@ -120,7 +154,7 @@ impl Conflicts {
 
     /// Whether the offset versions the documents that have keys as ids.
     fn versions_keys(&self) -> bool {
-        let documents = &self.documents;
+        let documents = &self.bulk.documents;
         !documents.upsert && documents.data_stream.is_none() && documents.version_header.is_none()
     }
 
@@ -295,7 +329,7 @@ impl Conflicts {
         sink: &mut Sink,
         idle: bool,
         now_ms: i64,
-    ) -> Result<Vec<BadRecord>, SinkError> {
+    ) -> Result<Vec<Skipped>, SinkError> {
         if !idle || self.moved.0 != self.order {
             self.moved = (self.order, now_ms);
         }
@@ -365,12 +399,11 @@ impl Conflicts {
             }
         }
         let records = all.iter().map(|(c, _)| c.item.record.clone()).collect();
-        let work = rewrite(
-            self.bulk.clone(),
-            self.documents.clone(),
-            all,
-            sink.lease.permit(),
-        );
+        let turn = self
+            .bulk
+            .turns
+            .next(all.iter().filter_map(|(c, _)| c.item.key));
+        let work = rewrite(self.bulk.clone(), all, sink.lease.permit(), turn);
         self.running = Some((self.runtime.spawn(without_panic(work)), records));
     }
 

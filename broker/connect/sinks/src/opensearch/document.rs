@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::io::Write;
 
 use ottla_connect::converter::{json_pieces, read_json};
-use ottla_connect::data::{Notation, Schema, SchemaRef, SinkRecord, Typed, Value};
+use ottla_connect::data::{Notation, Schema, SchemaRef, SinkRecord, Typed, Value, java_f64};
 use ottla_connect::error::ConnectError;
 use ottla_connect::partition::{IndexName, time_ms};
 use ottla_connect::time::iso_timestamp;
@@ -29,6 +29,15 @@ pub enum OnNull {
     Ignore,
     Delete,
     Fail,
+}
+
+/// `routing.type`: what chooses a document's shard in place of its ID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Routing {
+    None,
+    Key,
+    /// A JSON Pointer into the document.
+    Value(String),
 }
 
 /// From where a data stream's `@timestamp` comes.
@@ -153,6 +162,7 @@ pub struct Documents {
     pub topic_key_ignore: HashSet<String>,
     pub on_null: OnNull,
     pub upsert: bool,
+    pub routing: Routing,
     pub data_stream: Option<StreamTime>,
     pub compact_maps: bool,
     /// `external.version.header`
@@ -167,6 +177,8 @@ pub struct Action {
     pub index: String,
     pub id: Option<String>,
     pub strategy: IdStrategy,
+    pub version: Option<Version>,
+    pub routing: Option<String>,
     /// Makes the index's mapping.
     pub schema: Option<SchemaRef>,
     /// Where the document begins in the output. It is empty for a delete.
@@ -174,7 +186,7 @@ pub struct Action {
 }
 
 /// The external version of a write.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Version {
     /// It replaces only lower versions.
     Above(i64),
@@ -256,7 +268,15 @@ impl Documents {
             true => Some(Version::Above(self.version(record)?)),
             false => None,
         };
-        self.action_line(&index, id.as_deref(), version, delete, out);
+        let routing = self.routing(record)?.filter(|text| !text.is_empty());
+        self.action_line(
+            &index,
+            id.as_deref(),
+            routing.as_deref(),
+            version,
+            delete,
+            out,
+        );
         let document_at = out.len();
         if !delete {
             self.document(record, out)?;
@@ -267,15 +287,46 @@ impl Documents {
             index,
             id,
             strategy,
+            version,
+            routing,
             schema: schema.filter(|_| !ignored && !delete),
             document_at,
         }))
+    }
+
+    fn routing(&self, record: &SinkRecord) -> Result<Option<String>, ConnectError> {
+        let pointer = match &self.routing {
+            Routing::None => return Ok(None),
+            Routing::Key => {
+                let wrong = || {
+                    ConnectError::data(
+                        "routing.type=key needs a key that is a string or an integer",
+                    )
+                };
+                return key_text(record).map(Some).ok_or_else(wrong);
+            }
+            Routing::Value(pointer) => pointer,
+        };
+        let mut line = Vec::new();
+        self.document(record, &mut line)?;
+        let line: serde_json::Value = serde_json::from_slice(&line).unwrap_or_default();
+        let document = if self.upsert { &line["doc"] } else { &line };
+        match document.pointer(pointer) {
+            Some(serde_json::Value::String(text)) => Ok(Some(text.clone())),
+            // As Java prints it, so that it reaches the shard to which Aiven's connector has sent it.
+            Some(number) if number.is_f64() => Ok(number.as_f64().map(java_f64)),
+            Some(number) if number.is_number() => Ok(Some(number.to_string())),
+            _ => Err(ConnectError::data(format!(
+                "the value has no string or number at {pointer} (routing.type.record.value.path)"
+            ))),
+        }
     }
 
     pub fn action_line(
         &self,
         index: &str,
         id: Option<&str>,
+        routing: Option<&str>,
         version: Option<Version>,
         delete: bool,
         out: &mut Vec<u8>,
@@ -291,6 +342,10 @@ impl Documents {
         if let Some(id) = id {
             out.extend_from_slice(b",\"_id\":");
             json_pieces::text(id, out);
+        }
+        if let Some(routing) = routing {
+            out.extend_from_slice(b",\"routing\":");
+            json_pieces::text(routing, out);
         }
         if let Some(version) = version {
             let (version, kind) = match version {
@@ -381,6 +436,17 @@ fn object(bytes: &[u8]) -> Result<Value, ConnectError> {
     }
 }
 
+fn key_text(record: &SinkRecord) -> Option<String> {
+    match &record.key.value {
+        Value::String(text) => Some(text.clone()),
+        key => match (key.as_i64(), Typed::of(record.key.schema.as_deref(), key)) {
+            (Some(number), _) => Some(number.to_string()),
+            (_, Ok(uuid @ Typed::Uuid(_))) => Some(uuid.to_string()),
+            _ => None,
+        },
+    }
+}
+
 fn id(strategy: IdStrategy, record: &SinkRecord) -> Result<Option<String>, ConnectError> {
     let id = match strategy {
         IdStrategy::None => return Ok(None),
@@ -393,17 +459,12 @@ fn id(strategy: IdStrategy, record: &SinkRecord) -> Result<Option<String>, Conne
                     "the key is null and cannot be the document's id (key.ignore is false)",
                 ));
             }
-            Value::String(text) => text.clone(),
-            key => match (key.as_i64(), Typed::of(record.key.schema.as_deref(), key)) {
-                (Some(number), _) => number.to_string(),
-                (_, Ok(uuid @ Typed::Uuid(_))) => uuid.to_string(),
-                _ => {
-                    return Err(ConnectError::data(format!(
-                        "{} cannot be a document's id: use a string or an integer",
-                        key.type_name()
-                    )));
-                }
-            },
+            key => key_text(record).ok_or_else(|| {
+                ConnectError::data(format!(
+                    "{} cannot be a document's id: use a string or an integer",
+                    key.type_name()
+                ))
+            })?,
         },
     };
     if id.is_empty() || id.len() > ID_BYTES_MAX {

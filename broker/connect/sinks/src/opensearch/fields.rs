@@ -13,7 +13,11 @@ pub fn missing(wanted: &Value, existing: &Value) -> Option<Value> {
     }
     let is_new = |new: &&Value| templates(existing).all(|old| name(old) != name(new));
     let new = Vec::from_iter(templates(wanted).filter(is_new));
-    if new.is_empty() {
+    // In these modes a dynamic template would admit fields that the owner keeps out.
+    let is_restricted = existing["dynamic"]
+        .as_str()
+        .is_some_and(|mode| mode.ends_with("_allow_templates"));
+    if new.is_empty() || is_restricted {
         return fields;
     }
     // The server replaces the whole list. The first template that matches applies, so existing ones stay ahead.
@@ -27,13 +31,12 @@ fn templates(mapping: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn missing_fields(wanted: &Value, existing: &Value) -> Option<Value> {
-    if existing.get("properties").is_none() {
-        let has_fields = properties(wanted).next().is_some();
-        return has_fields.then(|| json!({"properties": wanted["properties"]}));
-    }
     let templates = templates(existing)
         .filter_map(Value::as_object)
         .flat_map(Map::values);
+    // A strict mapping without fields accepts nothing, so it is meant to get those of the first schema.
+    let is_blank = existing.get("properties").is_none() && existing["dynamic"] == "strict";
+    let existing = if is_blank { &Value::Null } else { existing };
     added(wanted, existing, "", true, &Vec::from_iter(templates))
 }
 
@@ -42,7 +45,7 @@ fn properties(mapping: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 /// The server reads the dots in a name as objects.
-fn property<'a>(mapping: &'a Value, name: &str) -> &'a Value {
+pub fn property<'a>(mapping: &'a Value, name: &str) -> &'a Value {
     let names = name.split('.');
     names.fold(mapping, |mapping, name| &mapping["properties"][name])
 }
@@ -62,8 +65,13 @@ fn added(
     let is_dynamic = dynamic.map_or(is_dynamic, |is| *is == true || *is == "true");
     let field = |(name, field): (&String, &Value)| {
         let (found, path) = (property(existing, name), format!("{path}{name}"));
-        if found.is_null() && (!is_dynamic || templates.iter().any(|t| selects(t, &path, field))) {
+        if found.is_null() && !is_dynamic {
             return None;
+        }
+        if found.is_null()
+            && let Some(template) = templates.iter().find(|t| selects(t, &path, field))
+        {
+            return Some((name.clone(), by_template(template, field)?));
         }
         let new = match field.get("properties") {
             Some(_) => added(field, found, &format!("{path}."), is_dynamic, templates)?,
@@ -77,6 +85,31 @@ fn added(
         "nested" => Some(json!({"type": kind, "properties": fields})),
         _ => Some(json!({"properties": fields})),
     }
+}
+
+/// The mapping that the dynamic template gives a field of a logical type. It is added in advance, because the notation
+/// of the first value depends on it. `None` leaves the field to the server.
+fn by_template(template: &Value, field: &Value) -> Option<Value> {
+    let kind = field["type"]
+        .as_str()
+        .filter(|kind| ["date", "double", "keyword"].contains(kind))?;
+    let text = template["mapping"]
+        .to_string()
+        .replace("{dynamic_type}", kind);
+    if template["match_pattern"] == "regex" || text.contains("{name}") {
+        return None;
+    }
+    let mut mapping: Map<String, Value> = serde_json::from_str(&text).ok()?;
+    mapping.entry("type").or_insert(kind.into());
+    Some(mapping.into())
+}
+
+/// The mapping that the index's dynamic templates will give a field of a logical type at this path.
+pub fn predicted(index: &Value, path: &str, field: &Value) -> Option<Value> {
+    let mut all = templates(index)
+        .filter_map(Value::as_object)
+        .flat_map(Map::values);
+    by_template(all.find(|template| selects(template, path, field))?, field)
 }
 
 /// Whether the dynamic template applies to the field.
@@ -212,6 +245,25 @@ mod tests {
         assert_eq!(
             missing(&wanted, &json!({"dynamic": "strict"})),
             Some(wanted)
+        );
+    }
+
+    #[test]
+    fn the_rules_of_a_mapping_without_fields_apply() {
+        let wanted = object(json!({"s": {"type": "text"}}));
+        let keywords = json!({TEMPLATES: [{"strings": {"match_mapping_type": "string"}}]});
+        assert_eq!(missing(&wanted, &keywords), None);
+        assert_eq!(missing(&wanted, &json!({"dynamic": "false"})), None);
+    }
+
+    #[test]
+    fn a_date_gets_the_mapping_of_its_dynamic_template() {
+        let wanted = object(json!({"paid_at": {"type": "date"}}));
+        let nanos = json!({"type": "date_nanos"});
+        let existing = json!({TEMPLATES: [{"times": {"match": "*_at", "mapping": nanos}}]});
+        assert_eq!(
+            missing(&wanted, &existing),
+            Some(object(json!({"paid_at": nanos})))
         );
     }
 

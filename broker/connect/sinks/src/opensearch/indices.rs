@@ -1,24 +1,26 @@
-//! Indexes, data streams and their templates: created when they are first written to, and extended for each new
-//! schema.
+//! What a task knows about its indexes, and when it reads that again.
+//!
+//! Everything expires with time, after a failed write and when partitions are assigned. A mapping also expires with its
+//! index's UUID.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use ottla_connect::data::SchemaRef;
-use ottla_connect_sdk::clients::egress_policy::path_part;
-use ottla_connect_sdk::clients::http::{Answer, Cluster, RequestError, typed};
-use reqwest::Method;
-use serde_json::{Value, json};
-use tokio::sync::Mutex;
+use ottla_connect_sdk::clients::http::{Cluster, RequestError};
+use serde_json::Value;
 
-use super::{fields, mapping};
+use super::layout::{Layout, Rollover};
+use super::response::{Reply, Verdict};
+use super::{admin, fields, mapping, typed};
 
-const TYPE: &str = "application/json";
-/// Pairs of an index and a schema that are remembered.
-const REMEMBERED: usize = 10_000;
-/// Above templates that match all, and those that come with the server.
-const PRIORITY: u32 = 300;
+const LAYOUT_AGE: Duration = Duration::from_secs(5);
+/// If documents depend on the layout. It is per index, because so is the server's work to describe it.
+const URGENT_LAYOUT_AGE: Duration = Duration::from_millis(10);
+const MAPPING_AGE: Duration = Duration::from_secs(30);
+/// Schemas of one index, and warnings, that are remembered.
+const REMEMBERED: usize = 1000;
 
 /// Where documents go, and what they are like.
 #[derive(Debug)]
@@ -27,7 +29,7 @@ pub struct Target {
     pub schema: Option<SchemaRef>,
 }
 
-/// What is to be made.
+/// What is created if a name does not exist.
 #[derive(Clone, Debug)]
 pub enum Kind {
     Index,
@@ -36,411 +38,245 @@ pub enum Kind {
         time_field: String,
         template: Option<String>,
     },
-    /// Nothing: it is there, or the user sees to it.
+    /// Nothing, and no field is added either.
     External,
 }
 
-pub enum Prepared {
-    Ready,
-    /// There can be no such index: its records are bad.
-    Refused(RequestError),
-    Later(RequestError),
-    Never(RequestError),
-}
-
 pub struct Indices {
+    connector: String,
     kind: Kind,
     compact_maps: bool,
     /// `ottla.index.template`
     template: Option<(String, String)>,
-    /// What is known to be there: an index, and the schemas of which it has the mapping. One at a time
-    /// asks the server.
-    ready: Mutex<Ready>,
+    /// By target, with the time of the request. Both locks are held while the server is asked.
+    layouts: tokio::sync::Mutex<HashMap<String, (Arc<Layout>, Instant)>>,
+    /// By the index's name and UUID.
+    mappings: tokio::sync::Mutex<HashMap<(String, String), Mapped>>,
+    expired_at: Mutex<Instant>,
+    warnings: Mutex<HashSet<String>>,
 }
 
-#[derive(Default)]
-struct Ready {
-    template: bool,
-    indexes: HashMap<String, Schemas>,
-    pairs: usize,
-}
-
-/// Addresses of schemas, which are kept so that an address names one schema.
-#[derive(Default)]
-struct Schemas {
-    addresses: HashSet<usize>,
-    kept: Vec<SchemaRef>,
-}
-
-/// Why a request did not do what it should.
-pub enum Failed {
-    Later(RequestError),
-    Refused(RequestError),
-    Never(RequestError),
+struct Mapped {
+    mapping: Arc<Value>,
+    read_at: Instant,
+    /// The schemas whose fields it has, by address. They are kept so that an address names one schema.
+    schemas: HashMap<usize, SchemaRef>,
 }
 
 impl Indices {
-    pub fn new(kind: Kind, compact_maps: bool, template: Option<(String, String)>) -> Indices {
+    pub fn new(
+        connector: String,
+        kind: Kind,
+        compact_maps: bool,
+        template: Option<(String, String)>,
+    ) -> Indices {
         Indices {
+            connector,
             kind,
             compact_maps,
             template,
-            ready: Mutex::default(),
+            layouts: Default::default(),
+            mappings: Default::default(),
+            expired_at: Mutex::new(Instant::now()),
+            warnings: Mutex::default(),
         }
     }
 
-    pub async fn prepare(&self, cluster: &Cluster, target: &Target) -> Prepared {
-        let mut ready = self.ready.lock().await;
-        if let Some((name, body)) = self.template.as_ref().filter(|_| !ready.template) {
-            if let Err(failed) = template(cluster, name, body).await {
-                // Without it, no index is as it was meant.
-                return match failed {
-                    Failed::Later(why) => Prepared::Later(why),
-                    Failed::Refused(why) | Failed::Never(why) => Prepared::Never(why),
-                };
+    pub fn expire(&self) {
+        *self
+            .expired_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    fn is_fresh(&self, read_at: Instant, age: Duration, now: Instant) -> bool {
+        read_at + age > now
+            && read_at
+                > *self
+                    .expired_at
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Logs each text once.
+    pub fn warn(&self, text: String) {
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        if !warnings.contains(&text) {
+            tracing::warn!("{}: {text}", self.connector);
+            if warnings.len() >= REMEMBERED {
+                warnings.clear();
             }
-            ready.template = true;
+            warnings.insert(text);
         }
-        let address = target
-            .schema
-            .as_ref()
-            .map_or(0, |s| Arc::as_ptr(s) as usize);
-        let known = ready.indexes.get(&target.index);
-        if known.is_some_and(|s| s.addresses.contains(&address)) {
-            return Prepared::Ready;
-        }
-        let made = match &self.kind {
-            Kind::External => Ok(()),
-            Kind::Index => self.index(cluster, target).await,
-            Kind::DataStream {
-                time_field,
-                template,
-            } => {
-                let template = template.as_deref();
-                self.data_stream(cluster, target, time_field, template)
-                    .await
+    }
+
+    /// Creates the index or data stream if the name does not exist.
+    pub async fn layout(
+        &self,
+        cluster: &Cluster,
+        name: &str,
+        is_urgent: &(dyn Fn(&Layout) -> bool + Sync),
+    ) -> Result<Arc<Layout>, Reply> {
+        let now = Instant::now();
+        let mut layouts = self.layouts.lock().await;
+        let asked_at = Instant::now();
+        if let Some((known, read_at)) = layouts.get_mut(name) {
+            let age = match known.members.len() as u32 {
+                0 => MAPPING_AGE,
+                count if is_urgent(known) => LAYOUT_AGE.min(URGENT_LAYOUT_AGE * count),
+                _ => LAYOUT_AGE,
+            };
+            if self.is_fresh(*read_at, age, now) {
+                return Ok(known.clone());
             }
-        };
-        match made {
-            Ok(()) => {
-                if ready.pairs >= REMEMBERED {
-                    ready.indexes.clear();
-                    ready.pairs = 0;
+            // Any node can say that nothing has changed. It may lag, so a change is read from the cluster manager.
+            let local = admin::layout(cluster, name, true).await?;
+            if local.is_ok_and(|local| {
+                local.members == known.members && local.rollover == known.rollover
+            }) {
+                *read_at = asked_at;
+                return Ok(known.clone());
+            }
+        }
+        let layout = Arc::new(self.read_layout(cluster, name).await?);
+        layouts.retain(|_, (_, read_at)| *read_at + MAPPING_AGE > now);
+        layouts.insert(name.to_owned(), (layout.clone(), asked_at));
+        Ok(layout)
+    }
+
+    async fn read_layout(&self, cluster: &Cluster, name: &str) -> Result<Layout, Reply> {
+        if let Some((template, body)) = &self.template {
+            admin::create_template(cluster, template, body).await?;
+        }
+        let mut found = admin::layout(cluster, name, false).await?;
+        if let Err(status) = found {
+            match &self.kind {
+                Kind::Index => admin::create_index(cluster, name).await?,
+                Kind::DataStream {
+                    time_field,
+                    template,
+                } => {
+                    admin::create_stream(cluster, name, time_field, template.as_deref()).await?;
                 }
-                ready.pairs += 1;
-                let schemas = ready.indexes.entry(target.index.clone()).or_default();
-                schemas.addresses.insert(address);
-                schemas.kept.extend(target.schema.clone());
-                Prepared::Ready
+                // A write would create a plain index in its place.
+                Kind::External if status == 404 => {
+                    let why = format!(
+                        "{name} does not exist, and the connector writes only to existing resources"
+                    );
+                    return Err(Reply::new(Verdict::IndexFault, RequestError::new(why)));
+                }
+                Kind::External => {}
             }
-            Err(Failed::Later(why)) => Prepared::Later(why),
-            Err(Failed::Refused(why)) => Prepared::Refused(why),
-            Err(Failed::Never(why)) => Prepared::Never(why),
+            found = admin::layout(cluster, name, false).await?;
         }
-    }
-
-    /// It has gone since.
-    pub fn forget(&self, target: &Target) {
-        // Held over a request: whoever asks then finds out by itself.
-        if let Ok(mut ready) = self.ready.try_lock() {
-            ready.indexes.remove(&target.index);
-        }
-    }
-
-    fn mapping(&self, target: &Target) -> Option<Value> {
-        let schema = target.schema.as_ref()?;
-        mapping::of_document(schema, self.compact_maps)
-    }
-
-    /// An index, unless there is an index, an alias or a data stream of its name.
-    async fn index(&self, cluster: &Cluster, target: &Target) -> Result<(), Failed> {
-        let path = format!("/{}", path_part(&target.index));
-        let found = ask(cluster, Method::HEAD, &path, Bytes::new()).await?;
-        if found.is_success() {
-            return self.extend(cluster, target).await.map(|_| ());
-        }
-        // What is wrong with a name, only an answer with a body says.
-        if !matches!(found.status, 400 | 404) {
-            return Err(failure("index", &target.index, &found));
-        }
-        // Dynamic templates in this request would replace those of an index template, so they are added afterwards.
-        let mut wanted = self.mapping(target);
-        let templates = wanted
-            .as_mut()
-            .and_then(|all| all.as_object_mut()?.remove(mapping::TEMPLATES));
-        let body = match wanted {
-            Some(mapping) => json!({"mappings": mapping}).to_string(),
-            None => String::new(),
+        let warn = |index: &str, status: u16| {
+            self.warn(format!(
+                "GET /{index} returns status {status}, so documents may be duplicated if {name} rolls over. Allow the \
+                 connector to read the index and its settings"
+            ));
         };
-        let made = ask(cluster, Method::PUT, &path, body.into()).await?;
-        if made.is_success() && templates.is_none() {
-            return Ok(());
+        let mut layout = found
+            .inspect_err(|status| warn(name, *status))
+            .unwrap_or_default();
+        if matches!(self.kind, Kind::DataStream { .. })
+            && let Some(hidden) = admin::hidden_template(cluster, name).await
+        {
+            self.warn(format!("the index template {name}-template overrides {hidden}. To apply {hidden}, give it the higher priority"));
         }
-        // Another task may have been faster, perhaps with another schema.
-        if made.is_success() || made.reason().contains("resource_already_exists_exception") {
-            return self.extend(cluster, target).await.map(|_| ());
+        // A policy may cover the alias but not the names of its indexes.
+        if layout.rollover == Rollover::Alias
+            && let Some(write) = layout.members.last()
+            && let Err(status) = admin::layout(cluster, &write.name, false).await?
+        {
+            warn(&write.name, status);
+            layout.rollover = Rollover::None;
         }
-        Err(failure("index", &target.index, &made))
+        Ok(layout)
     }
 
-    /// Adds the schema's fields that the write index lacks. Returns the mapping that it had, if there is a schema.
-    async fn extend(&self, cluster: &Cluster, target: &Target) -> Result<Option<Value>, Failed> {
-        let Some(wanted) = self.mapping(target) else {
-            return Ok(None);
-        };
-        let name = &target.index;
-        let path = format!("/{}/_mapping?write_index_only=true", path_part(name));
-        let mut refused: Option<(Value, Answer)> = None;
-        loop {
-            let Some(existing) = write_mapping(cluster, name).await? else {
-                return Ok(None);
-            };
-            let Some(missing) = fields::missing(&wanted, &existing) else {
-                return Ok(Some(existing));
-            };
-            // After a conflict with another writer, fewer fields are missing.
-            if let Some((_, answer)) = refused.filter(|(asked, _)| *asked == missing) {
-                return Err(failure("mapping of", name, &answer));
-            }
-            let put = ask(cluster, Method::PUT, &path, missing.to_string().into()).await?;
-            match put.status {
-                _ if put.is_success() => return Ok(Some(existing)),
-                400 => refused = Some((missing, put)),
-                _ => return Err(failure("mapping of", name, &put)),
-            }
-        }
-    }
-
-    async fn data_stream(
+    /// Adds the schema's missing fields to the member if it `is_written`. Returns its mapping if the notation of the
+    /// target's documents depends on that.
+    pub async fn mapping(
         &self,
         cluster: &Cluster,
         target: &Target,
-        time_field: &str,
-        template_name: Option<&str>,
-    ) -> Result<(), Failed> {
-        let path = format!("/_data_stream/{}", path_part(&target.index));
-        let own = format!("{}-template", target.index);
-        let template_name = template_name.unwrap_or(&own);
-        let found = ask(cluster, Method::GET, &path, Bytes::new()).await?;
-        if !found.is_success() && found.status != 404 {
-            return Err(failure("data stream", &target.index, &found));
+        layout: &Layout,
+        member: Option<usize>,
+        is_written: bool,
+    ) -> Result<Option<Arc<Value>>, Reply> {
+        let has_index = member.is_some() || layout.members.is_empty();
+        let Some(schema) = target.schema.as_ref().filter(|_| has_index) else {
+            return Ok(None);
+        };
+        let is_rewritten = typed::is_rewritten(schema);
+        let extends =
+            is_written && mapping::is_mapped(schema) && !matches!(self.kind, Kind::External);
+        if !extends && !is_rewritten {
+            return Ok(None);
         }
-        let mut mapping = self.mapping(target).unwrap_or_else(|| json!({}));
-        mapping["properties"][time_field] = json!({"type": "date"});
-        if !found.is_success() {
-            let body = json!({
-                "index_patterns": [target.index],
-                "priority": PRIORITY,
-                "data_stream": {"timestamp_field": {"name": time_field}},
-                "template": {"mappings": mapping},
-            });
-            // With a template of the user's own name, its patterns are the user's matter.
-            template(cluster, template_name, &body.to_string()).await?;
-            let made = ask(cluster, Method::PUT, &path, Bytes::new()).await?;
-            if !made.is_success() && !made.reason().contains("resource_already_exists_exception") {
-                return Err(failure("data stream", &target.index, &made));
+        let member = member.map(|at| &layout.members[at]);
+        let key = member.map_or((target.index.clone(), String::new()), |m| {
+            (m.name.clone(), m.uuid.clone())
+        });
+        let index = admin::Index {
+            cluster,
+            target: &target.index,
+            layout,
+            member,
+        };
+        let mut mappings = self.mappings.lock().await;
+        let now = Instant::now();
+        let is_valid = |known: &Mapped| {
+            self.is_fresh(known.read_at, MAPPING_AGE, now) && known.schemas.len() < REMEMBERED
+        };
+        if !mappings.get(&key).is_some_and(is_valid) {
+            mappings.retain(|_, known| is_valid(known));
+            let mapping = Arc::new(index.mapping().await?);
+            mappings.insert(
+                key.clone(),
+                Mapped {
+                    mapping,
+                    read_at: now,
+                    schemas: HashMap::new(),
+                },
+            );
+        }
+        let known = mappings.get_mut(&key).expect("it was inserted above");
+        let address = Arc::as_ptr(schema) as usize;
+        if extends
+            && !known.schemas.contains_key(&address)
+            && let Some(wanted) = mapping::of_document(schema, self.compact_maps)
+        {
+            self.extend(&index, &wanted, &mut known.mapping).await?;
+            known.schemas.insert(address, schema.clone());
+        }
+        Ok(is_rewritten.then(|| known.mapping.clone()))
+    }
+
+    async fn extend(
+        &self,
+        index: &admin::Index<'_>,
+        wanted: &Value,
+        mapping: &mut Arc<Value>,
+    ) -> Result<(), Reply> {
+        let (name, layout) = (index.target, index.layout);
+        let lacks_fields = fields::missing(wanted, mapping).is_some();
+        if lacks_fields {
+            *mapping = Arc::new(index.extend(wanted).await?);
+        }
+        let survives_rollover = match &self.kind {
+            Kind::DataStream { template, .. } => {
+                let wanted = fields::agreeing(wanted, mapping);
+                admin::extend_template(index.cluster, name, template.as_deref(), &wanted).await?
             }
-        }
-        let Some(existing) = self.extend(cluster, target).await? else {
-            return Ok(());
+            _ => layout.rollover == Rollover::Alias || layout.has(name),
         };
-        let wanted = fields::agreeing(&mapping, &existing);
-        extend_template(cluster, template_name, &target.index, &wanted).await
-    }
-}
-
-/// The mapping of the index that receives what is written to this index, alias or data stream. `None` if an alias has
-/// no write index.
-pub async fn write_mapping(cluster: &Cluster, name: &str) -> Result<Option<Value>, Failed> {
-    let path = format!("/{}/_mapping", path_part(name));
-    let mut indexes = get(cluster, "mapping of", name, &path).await?;
-    let names: Vec<_> = indexes
-        .as_object()
-        .into_iter()
-        .flat_map(|all| all.keys())
-        .collect();
-    let backing = format!(".ds-{name}-");
-    let chosen = if names.len() == 1 || names.iter().all(|index| index.starts_with(&backing)) {
-        names.into_iter().max_by_key(|index| (index.len(), *index))
-    } else {
-        let path = format!("/{0}/_alias/{0}", path_part(name));
-        let aliases = get(cluster, "alias", name, &path).await?;
-        let is_written =
-            |index: &&String| aliases[*index]["aliases"][name]["is_write_index"] == true;
-        names.into_iter().find(is_written)
-    };
-    Ok(chosen
-        .cloned()
-        .and_then(|index| Some(indexes[index].get_mut("mappings")?.take())))
-}
-
-/// Adds fields to the template that the sink has created for a data stream, so that they survive a rollover.
-async fn extend_template(
-    cluster: &Cluster,
-    name: &str,
-    stream: &str,
-    wanted: &Value,
-) -> Result<(), Failed> {
-    let path = format!("/_index_template/{}", path_part(name));
-    // The server has no conditional update, and another task may write its own fields in between.
-    for is_written in [false, true] {
-        let found = ask(cluster, Method::GET, &path, Bytes::new()).await?;
-        match found.status {
-            _ if found.is_success() => {}
-            // A login that may not read templates has not created this one.
-            403 | 404 if !is_throttled(&found) => break,
-            _ => return Err(failure("index template", name, &found)),
+        if lacks_fields && !survives_rollover {
+            self.warn(format!(
+                "added fields to the write index of {name}. Declare them in its index template too: the server guesses \
+                 their types if it rolls over during a request"
+            ));
         }
-        let found: Value = serde_json::from_slice(&found.body).unwrap_or_default();
-        let mut body = found["index_templates"][0]["index_template"].clone();
-        let is_own = body["index_patterns"] == json!([stream])
-            && body["priority"] == PRIORITY
-            && body["composed_of"].as_array().is_none_or(Vec::is_empty);
-        let missing = fields::missing(wanted, &body["template"]["mappings"]);
-        let Some(missing) = missing.filter(|_| is_own) else {
-            break;
-        };
-        if is_written {
-            let why = format!("index template {name} was changed by another writer");
-            return Err(Failed::Later(RequestError::new(why)));
-        }
-        fields::add(&mut body["template"]["mappings"], &missing);
-        let put = ask(cluster, Method::PUT, &path, body.to_string().into()).await?;
-        if !put.is_success() {
-            return Err(failure("index template", name, &put));
-        }
-    }
-    Ok(())
-}
-
-async fn get(cluster: &Cluster, what: &str, name: &str, path: &str) -> Result<Value, Failed> {
-    let found = ask(cluster, Method::GET, path, Bytes::new()).await?;
-    if !found.is_success() {
-        return Err(failure(what, name, &found));
-    }
-    serde_json::from_slice(&found.body)
-        .map_err(|e| Failed::Later(RequestError::new(format!("{what} {name}: {e}"))))
-}
-
-/// An index template, unless there is one of its name.
-async fn template(cluster: &Cluster, name: &str, body: &str) -> Result<(), Failed> {
-    let path = format!("/_index_template/{}", path_part(name));
-    let found = ask(cluster, Method::HEAD, &path, Bytes::new()).await?;
-    if found.is_success() {
-        return Ok(());
-    }
-    if found.status != 404 {
-        return Err(failure("index template", name, &found));
-    }
-    let put = ask(cluster, Method::PUT, &path, body.to_owned().into()).await?;
-    match put.is_success() {
-        true => Ok(()),
-        false => Err(failure("index template", name, &put)),
-    }
-}
-
-async fn ask(cluster: &Cluster, method: Method, path: &str, body: Bytes) -> Result<Answer, Failed> {
-    let answer = cluster.send(method, path, typed(TYPE), body).await;
-    answer.map_err(|e| match e.permanent {
-        true => Failed::Never(e.into()),
-        false => Failed::Later(e.into()),
-    })
-}
-
-fn failure(what: &str, name: &str, answer: &Answer) -> Failed {
-    let why = RequestError::of(answer).at(format!("{what} {name}"));
-    let (kind, reason) = answer.error().unwrap_or_default();
-    match answer.status {
-        404 | 408 | 409 | 429 | 500.. => Failed::Later(why),
-        400 | 403 if passes(&kind) || is_throttled(answer) => Failed::Later(why),
-        400 if is_of_the_records(&kind, &reason) => Failed::Refused(why),
-        _ => Failed::Never(why),
-    }
-}
-
-/// Whether a refusal (400, 403) is the server's trouble, which somebody sees to: the index is blocked or closed, or
-/// the cluster has as many shards as it may, which is a `validation_exception`.
-pub fn passes(kind: &str) -> bool {
-    [
-        "cluster_block_exception",
-        "index_closed_exception",
-        "index_create_block_exception",
-        "validation_exception",
-    ]
-    .contains(&kind)
-}
-
-/// Amazon OpenSearch Service throttles with 403 as well as with 429.
-pub fn is_throttled(answer: &Answer) -> bool {
-    answer.status == 403 && String::from_utf8_lossy(&answer.body).contains("Request throttled")
-}
-
-/// Whether there can be no such index, or none with the mapping that the records ask for. All else that is refused is
-/// no reason to leave records out.
-fn is_of_the_records(kind: &str, reason: &str) -> bool {
-    let beginnings = ["data_stream [", "mapper [", "Limit of total fields"];
-    match kind {
-        "invalid_index_name_exception"
-        | "invalid_index_template_exception"
-        | "mapper_parsing_exception" => true,
-        "illegal_argument_exception" => beginnings.iter().any(|b| reason.starts_with(b)),
-        _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_servers_trouble_is_not_the_records() {
-        let failed = |status, kind: &str, reason: &str| {
-            let body = json!({"error": {"type": kind, "reason": reason}, "status": status});
-            let answer = Answer {
-                status,
-                headers: reqwest::header::HeaderMap::new(),
-                body: body.to_string().into(),
-            };
-            match failure("index", "i", &answer) {
-                Failed::Later(_) => "later",
-                Failed::Refused(_) => "refused",
-                Failed::Never(_) => "never",
-            }
-        };
-        let shards = "Validation Failed: 1: this action would add [2] total shards, but ...;";
-        for (expected, status, kind, reason) in [
-            ("later", 400, "validation_exception", shards),
-            ("later", 400, "index_closed_exception", "closed"),
-            ("later", 403, "index_create_block_exception", "blocked"),
-            ("later", 503, "", ""),
-            (
-                "refused",
-                400,
-                "invalid_index_name_exception",
-                "must be lowercase",
-            ),
-            (
-                "refused",
-                400,
-                "mapper_parsing_exception",
-                "No type specified",
-            ),
-            (
-                "refused",
-                400,
-                "illegal_argument_exception",
-                "mapper [a] cannot be changed",
-            ),
-            (
-                "never",
-                400,
-                "illegal_argument_exception",
-                "unknown setting [index.x]",
-            ),
-            ("never", 401, "security_exception", "Unauthorized"),
-            ("never", 403, "security_exception", "no permissions"),
-        ] {
-            assert_eq!(failed(status, kind, reason), expected, "{status} {kind}");
-        }
+        Ok(())
     }
 }

@@ -3,12 +3,14 @@
 use ottla_connect::config::classes::Vendor;
 use ottla_connect::config::{Check, Definition, Kind};
 use ottla_connect_sdk::clients::http::tls::tls_keys;
+use ottla_connect_sdk::sinks::blame::LIMIT_KEY;
 use ottla_connect_sdk::sinks::context::{NULL, REQUIRED, key, text};
+
+use crate::aws_access::ROLE_KEYS;
 
 const PAUSES: &str = "partitions are paused while the server is behind";
 const FOLLOWS: &str = "offsets are committed only for written documents";
 const NO_TYPES: &str = "OpenSearch has no types";
-const NO_PROXY: &str = "proxies are not supported";
 const NO_KERBEROS: &str = "Kerberos is not supported";
 
 const COMMON: &[Definition] = &[
@@ -155,6 +157,13 @@ const COMMON: &[Definition] = &[
     .check(Check::OneOfIgnoringCase(&[
         "ignore", "warn", "fail", "report",
     ])),
+    key(
+        LIMIT_KEY,
+        Kind::Int,
+        text("100"),
+        "When an index rejects this many records in a row, they are retried and not skipped; 0 never blames the index.",
+    )
+    .check(Check::AtLeast(0)),
     key("type.name", Kind::String, NULL, "Type of documents.").without_effect(NO_TYPES),
     key(
         "topic.index.map",
@@ -275,16 +284,28 @@ const CONFLUENT: &[Definition] = &[
         "alias_datastream",
     ])),
     key(
+        "max.external.resource.mappings",
+        Kind::Int,
+        text("15"),
+        "Maximum number of mapped topics.",
+    )
+    .without_effect("any number of topics can be mapped"),
+    key(
         "topic.to.external.resource.mapping",
         Kind::List,
         text(""),
         "Existing resource of each topic, as topic:resource.",
     )
     .check(Check::By(pairs)),
-    key("proxy.host", Kind::String, text(""), "Proxy.").only(&[""], NO_PROXY),
-    key("proxy.port", Kind::Int, text("8080"), "Proxy port.").without_effect(NO_PROXY),
-    key("proxy.username", Kind::String, text(""), "Proxy user name.").only(&[""], NO_PROXY),
-    key("proxy.password", Kind::Password, NULL, "Proxy password.").refused(NO_PROXY),
+    key(
+        "proxy.host",
+        Kind::String,
+        text(""),
+        "Host of an HTTP proxy; the worker's proxy if empty.",
+    ),
+    key("proxy.port", Kind::Int, text("8080"), "Proxy port."),
+    key("proxy.username", Kind::String, text(""), "Proxy user name."),
+    key("proxy.password", Kind::Password, NULL, "Proxy password."),
     key("kerberos.user.principal", Kind::String, NULL, "Principal.").refused(NO_KERBEROS),
     key(
         "kerberos.keytab.path",
@@ -362,7 +383,39 @@ const AIVEN: &[Definition] = &[
         "data.streams.existing.index.template.name",
         Kind::String,
         NULL,
-        "Index template of the data streams, created if it does not exist.",
+        "Name of the index template that is created if none matches a data stream.",
+    ),
+    key(
+        "existing.resource.type",
+        Kind::String,
+        text("none"),
+        "Whether to write to existing indexes, data streams or aliases.",
+    )
+    .check(Check::OneOfIgnoringCase(&[
+        "none",
+        "index",
+        "data_stream",
+        "index_alias",
+    ])),
+    key(
+        "topic.to.existing.resource.mapping",
+        Kind::List,
+        text(""),
+        "Existing resource of each topic, as topic:resource.",
+    )
+    .check(Check::By(pairs)),
+    key(
+        "routing.type",
+        Kind::String,
+        text("none"),
+        "Source of a document's routing value: none, the record's key, or a field of its value.",
+    )
+    .check(Check::OneOfIgnoringCase(&["none", "key", "value"])),
+    key(
+        "routing.type.record.value.path",
+        Kind::String,
+        NULL,
+        "JSON Pointer to the routing field, such as /customer/id.",
     ),
     key(
         "aws.region",
@@ -388,8 +441,6 @@ const AIVEN: &[Definition] = &[
         NULL,
         "Secret key.",
     ),
-    key("aws.sts.role.arn", Kind::String, NULL, "Role to assume.")
-        .refused("assuming a role through STS is not supported; use a web identity token"),
     key(
         "connection.trust.all.certificates",
         Kind::Boolean,
@@ -402,9 +453,14 @@ const CONFLUENT_TLS: &[Definition] = tls_keys!("elastic.https.");
 const AIVEN_TLS: &[Definition] = tls_keys!("connection.");
 
 fn pairs(value: &str) -> Result<(), String> {
+    let mut names = std::collections::HashMap::new();
     for pair in value.split(',').map(str::trim).filter(|p| !p.is_empty()) {
         match pair.split_once(':') {
-            Some((topic, name)) if !topic.is_empty() && !name.is_empty() => {}
+            Some((topic, name)) if !topic.is_empty() && !name.is_empty() => {
+                if *names.entry(topic.trim()).or_insert(name.trim()) != name.trim() {
+                    return Err(format!("{topic} is mapped to more than one name"));
+                }
+            }
             _ => return Err(format!("{pair} is not of the form topic:name")),
         }
     }
@@ -438,6 +494,6 @@ fn dataset(value: &str) -> Result<(), String> {
 pub fn tables(vendor: Vendor) -> Vec<&'static [Definition]> {
     match vendor {
         Vendor::Confluent => vec![COMMON, CONFLUENT, CONFLUENT_TLS],
-        Vendor::Aiven | Vendor::Ottla => vec![COMMON, AIVEN, AIVEN_TLS],
+        Vendor::Aiven | Vendor::Ottla => vec![COMMON, AIVEN, ROLE_KEYS, AIVEN_TLS],
     }
 }

@@ -8,12 +8,16 @@ pub const TEMPLATES: &str = "dynamic_templates";
 /// How deep schemas may lie in each other.
 const DEPTH_MAX: usize = 50;
 
+pub fn is_mapped(document: &Schema) -> bool {
+    document.kind == Type::Struct
+}
+
 /// The mapping of a document's schema, or `None` if it is no struct.
 pub fn of_document(schema: &Schema, compact_maps: bool) -> Option<Value> {
-    let mut mapping = (schema.kind == Type::Struct).then(|| of(schema, compact_maps, DEPTH_MAX))?;
+    let mut mapping = is_mapped(schema).then(|| of(schema, compact_maps, DEPTH_MAX))?;
     let mut templates = Vec::new();
     if compact_maps {
-        map_templates(schema, "", &mut templates);
+        map_templates(schema, "", false, &mut templates);
     }
     if !templates.is_empty() {
         mapping[TEMPLATES] = templates.into();
@@ -21,44 +25,57 @@ pub fn of_document(schema: &Schema, compact_maps: bool) -> Option<Value> {
     Some(mapping)
 }
 
-fn is_decimal(schema: &Schema) -> bool {
-    let element = schema.value.as_deref();
-    schema.logical_type() == Some(Logical::Decimal) || element.is_some_and(is_decimal)
+/// The types that the server may detect for a value, and the mapping that it needs.
+fn detection(schema: &Schema) -> (&'static [&'static str], Value) {
+    let mapping = of(schema, true, 1);
+    let detected: &[&str] = match mapping["type"].as_str() {
+        _ if matches!(schema.kind, Type::Float32 | Type::Float64) => {
+            return (&["double"], json!({"type": "double"}));
+        }
+        _ if matches!(
+            schema.logical_type(),
+            Some(Logical::Time | Logical::Timestamp)
+        ) =>
+        {
+            &["double", "long"]
+        }
+        Some("double") => &["double", "long"],
+        Some("text") => &["date"],
+        Some("binary" | "date" | "keyword") => &["string", "date"],
+        _ => &[],
+    };
+    (detected, mapping)
 }
 
-fn has_fractions(schema: &Schema) -> bool {
-    let mut nested = schema.fields.values().chain(&schema.value);
-    matches!(schema.kind, Type::Float32 | Type::Float64)
-        || is_decimal(schema)
-        || schema.has_fraction()
-        || nested.any(|inner| has_fractions(inner))
-}
-
-/// Each key of a map is a field, which the server would map as a `float`, or as a `long` if a decimal is whole.
-/// `prefix` is the schema's path with a final dot.
-fn map_templates(schema: &Schema, prefix: &str, templates: &mut Vec<Value>) {
+/// Each key of a map is a field, whose type the server would guess from its first value. `prefix` is the schema's path
+/// with a final dot, and with `*` for a key.
+fn map_templates(schema: &Schema, prefix: &str, is_in_map: bool, templates: &mut Vec<Value>) {
     let has_text_keys = schema.key.as_ref().is_none_or(|k| k.kind == Type::String);
     match (schema.kind, &schema.value) {
         (Type::Map, Some(value)) if has_text_keys => {
-            let detected = [
-                ("double", has_fractions(value)),
-                ("long", is_decimal(value)),
-            ];
-            for (detected, _) in detected.into_iter().filter(|(_, occurs)| *occurs) {
-                templates.push(json!({format!("ottla:{prefix}{detected}"): {
-                    "path_match": format!("{prefix}*"),
+            map_templates(value, &format!("{prefix}*."), true, templates)
+        }
+        (Type::Map, Some(value)) => {
+            map_templates(value, &format!("{prefix}value."), is_in_map, templates)
+        }
+        (_, Some(element)) => map_templates(element, prefix, is_in_map, templates),
+        (Type::Struct, _) if logical(schema).is_none() => {
+            for (name, field) in &schema.fields {
+                map_templates(field, &format!("{prefix}{name}."), is_in_map, templates);
+            }
+        }
+        _ if is_in_map => {
+            let name = prefix.strip_suffix("*.").unwrap_or(prefix);
+            let (detected, mapping) = detection(schema);
+            for detected in detected {
+                templates.push(json!({format!("ottla:{name}{detected}"): {
+                    "path_match": prefix.strip_suffix('.'),
                     "match_mapping_type": detected,
-                    "mapping": {"type": "double"},
+                    "mapping": mapping,
                 }}));
             }
         }
-        (Type::Map, Some(value)) => map_templates(value, &format!("{prefix}value."), templates),
-        (_, Some(element)) => map_templates(element, prefix, templates),
-        _ => {
-            for (name, field) in &schema.fields {
-                map_templates(field, &format!("{prefix}{name}."), templates);
-            }
-        }
+        _ => {}
     }
 }
 
@@ -68,7 +85,7 @@ fn is_untyped(schema: &Schema) -> bool {
 }
 
 /// `None` if the field has the type that carries its values.
-fn logical(schema: &Schema) -> Option<&'static str> {
+pub fn logical(schema: &Schema) -> Option<&'static str> {
     Some(match (schema.semantic(), schema.kind) {
         (Semantic::Decimal { .. }, _) => "double",
         // Not date_nanos, which has only the years 1970 to 2262.

@@ -13,12 +13,22 @@ pub struct Index {
     pub documents: HashMap<String, (i64, Option<Value>)>,
     /// The response to each of the next bulk requests.
     pub refusals: Vec<(u16, &'static str)>,
+    /// The reason for which documents with a negative `n` are rejected.
+    pub rejection: Option<&'static str>,
+    /// A request with more lines gets no response.
+    pub lines_max: Option<usize>,
+    pub requests: usize,
 }
 
 pub type Shared = Arc<Mutex<Index>>;
 
 pub async fn bulk(State(index): State<Shared>, body: String) -> (StatusCode, String) {
+    let lines_max = index.lock().unwrap().lines_max;
+    if lines_max.is_some_and(|most| body.lines().count() > most) {
+        std::future::pending::<()>().await;
+    }
     let mut index = index.lock().unwrap();
+    index.requests += 1;
     if let Some((status, text)) = index.refusals.pop() {
         return (StatusCode::from_u16(status).unwrap(), text.into());
     }
@@ -34,6 +44,15 @@ pub async fn bulk(State(index): State<Shared>, body: String) -> (StatusCode, Str
             items.push(json!({"update": {"status": 404}}));
             continue;
         };
+        let number = source.as_ref().and_then(|source| source["n"].as_i64());
+        if let Some(reason) = index
+            .rejection
+            .filter(|_| number.is_some_and(i64::is_negative))
+        {
+            let error = json!({"type": "illegal_argument_exception", "reason": reason});
+            items.push(json!({"index": {"status": 400, "error": error}}));
+            continue;
+        }
         let replaces = version + i64::from(action["version_type"] == "external_gte");
         items.push(match index.documents.get(id) {
             Some((stored, _)) if *stored >= replaces => {

@@ -3,11 +3,9 @@
 use ottla_connect_sdk::clients::http::{Answer, RequestError};
 use serde::Deserialize;
 
-use super::indices::passes;
-
 /// Only what is looked at comes back.
 pub const PATH: &str = "/_bulk?filter_path=items.*.status,items.*.error.type,items.*.error.reason,\
-                        items.*.error.index,items.*.error.header";
+                        items.*.error.index,items.*.error.header,items.*.error.caused_by.reason";
 
 /// Error types that depend on the document, its id or the index name that follows from its record.
 const DOCUMENT_ERRORS: &[&str] = &[
@@ -57,7 +55,7 @@ struct AnswerItem {
 }
 
 #[derive(Deserialize)]
-pub struct ItemResult {
+struct ItemResult {
     status: u16,
     error: Option<Box<ItemError>>,
 }
@@ -71,6 +69,8 @@ struct ItemError {
     /// Names the processor if an ingest pipeline has failed on the document.
     #[serde(default)]
     header: serde_json::Value,
+    #[serde(default)]
+    caused_by: serde_json::Value,
 }
 
 /// What one item's status means.
@@ -80,11 +80,66 @@ pub enum Verdict {
     /// A document with this id and the same or a higher version exists.
     Conflict,
     Again,
-    /// The index has gone; it is made again.
-    Gone,
+    /// The index is read-only or closed.
+    Blocked,
+    /// The index lacks something that its owner can provide, such as a higher field limit.
+    IndexFault,
     Bad,
     /// It is not known to be about the document, and no repetition helps.
     Never,
+}
+
+/// What became of an item, or of a request that prepares its index.
+#[derive(Clone)]
+pub struct Reply {
+    pub verdict: Verdict,
+    pub error: RequestError,
+    /// Of the document that it conflicts with.
+    pub stored_version: Option<i64>,
+    pub stored_index: Option<String>,
+}
+
+impl Reply {
+    pub fn new(verdict: Verdict, error: RequestError) -> Reply {
+        Reply {
+            verdict,
+            error,
+            stored_version: None,
+            stored_index: None,
+        }
+    }
+}
+
+/// Whether a refusal (400, 403) is the server's trouble, which somebody sees to: a block, or the cluster has as many
+/// shards as it may, which is a `validation_exception`.
+pub fn passes(kind: &str) -> bool {
+    [
+        "cluster_block_exception",
+        "index_closed_exception",
+        "index_create_block_exception",
+        "validation_exception",
+    ]
+    .contains(&kind)
+}
+
+/// Amazon OpenSearch Service throttles with 403 as well as with 429.
+pub fn is_throttled(answer: &Answer) -> bool {
+    answer.status == 403 && String::from_utf8_lossy(&answer.body).contains("Request throttled")
+}
+
+pub fn is_transient(answer: &Answer) -> bool {
+    matches!(answer.status, 408 | 409 | 429 | 500..) || is_throttled(answer)
+}
+
+/// The verdict for an error that is about the state of one index. A full disk blocks with 429, and is transient.
+/// Only the start of a reason counts, because the rest can quote a document.
+pub fn index_state(status: u16, kind: &str, reason: &str) -> Option<Verdict> {
+    match (status, kind) {
+        (400 | 403, "index_closed_exception") => Some(Verdict::Blocked),
+        (403, "cluster_block_exception") if reason.starts_with("index [") => Some(Verdict::Blocked),
+        (400, _) if reason.starts_with("Limit of total fields") => Some(Verdict::IndexFault),
+        _ => None,
+    }
 }
 
 impl ItemError {
@@ -98,13 +153,22 @@ impl ItemError {
 }
 
 impl ItemResult {
-    pub fn verdict(&self) -> Verdict {
+    fn verdict(&self) -> Verdict {
         let error = self.error.as_deref();
         let kind = error.map_or("", |e| e.kind.as_str());
+        let reasons = error
+            .into_iter()
+            .flat_map(|e| [e.reason.as_deref(), e.caused_by["reason"].as_str()]);
+        if let Some(verdict) = reasons
+            .flatten()
+            .find_map(|reason| index_state(self.status, kind, reason))
+        {
+            return verdict;
+        }
         match self.status {
             200..300 => Verdict::Written,
             409 if kind == "version_conflict_engine_exception" => Verdict::Conflict,
-            404 if kind == "index_not_found_exception" => Verdict::Gone,
+            404 if kind == "index_not_found_exception" => Verdict::Again,
             // A document to delete is not there; the delete is done.
             404 if kind.is_empty() => Verdict::Written,
             400 | 403 if passes(kind) => Verdict::Again,
@@ -115,34 +179,47 @@ impl ItemResult {
         }
     }
 
-    pub fn reason(&self) -> String {
+    fn reason(&self) -> String {
         let text = self.error.as_ref().map_or(String::new(), |e| {
-            format!("{}: {}", e.kind, e.reason.as_deref().unwrap_or_default())
+            let cause = e.caused_by["reason"]
+                .as_str()
+                .filter(|_| self.verdict() == Verdict::IndexFault);
+            format!(
+                "{}: {}",
+                e.kind,
+                cause.or(e.reason.as_deref()).unwrap_or_default()
+            )
         });
         format!("status {} {text}", self.status)
     }
 
-    pub fn error(&self) -> RequestError {
-        RequestError::response(self.status, self.reason())
-    }
-
     /// The version that a conflict names. The reason begins with the id, which may contain any text.
-    pub fn stored_version(&self) -> Option<i64> {
+    fn stored_version(&self) -> Option<i64> {
         let reason = self.error.as_ref()?.reason.as_ref()?;
         let (_, rest) = reason.rsplit_once("current version [")?;
         rest.split_once(']')?.0.parse().ok()
     }
 
-    pub fn into_index(self) -> Option<String> {
-        self.error?.index
+    fn into_reply(self) -> Reply {
+        match self.verdict() {
+            Verdict::Written => Reply::new(Verdict::Written, RequestError::default()),
+            verdict => Reply {
+                verdict,
+                error: RequestError::response(self.status, self.reason()),
+                stored_version: self.stored_version(),
+                stored_index: self.error.and_then(|error| error.index),
+            },
+        }
     }
 }
 
-pub fn read(answer: &Answer, items: usize) -> Result<Vec<ItemResult>, String> {
+pub fn read(answer: &Answer, items: usize) -> Result<Vec<Reply>, String> {
     match serde_json::from_slice::<BulkAnswer>(&answer.body) {
-        Ok(parsed) if parsed.items.len() == items => {
-            Ok(parsed.items.into_iter().map(|i| i.create).collect())
-        }
+        Ok(parsed) if parsed.items.len() == items => Ok(parsed
+            .items
+            .into_iter()
+            .map(|i| i.create.into_reply())
+            .collect()),
         Ok(parsed) => Err(format!(
             "the response has {} items, but the request had {items}",
             parsed.items.len()
@@ -168,7 +245,7 @@ mod tests {
         for (status, kind, reason, expected) in [
             (201, "", "", Verdict::Written),
             (404, "", "", Verdict::Written),
-            (404, "index_not_found_exception", "", Verdict::Gone),
+            (404, "index_not_found_exception", "", Verdict::Again),
             (
                 409,
                 "version_conflict_engine_exception",
@@ -180,7 +257,7 @@ mod tests {
                 400,
                 illegal,
                 "Limit of total fields [1000] has been exceeded",
-                Verdict::Bad,
+                Verdict::IndexFault,
             ),
             (
                 400,
@@ -213,7 +290,25 @@ mod tests {
                 Verdict::Never,
             ),
             (400, "routing_missing_exception", "", Verdict::Never),
-            (400, "index_closed_exception", "", Verdict::Again),
+            (400, "index_closed_exception", "", Verdict::Blocked),
+            (
+                403,
+                "cluster_block_exception",
+                "index [a] blocked by",
+                Verdict::Blocked,
+            ),
+            (
+                429,
+                "cluster_block_exception",
+                "index [a] blocked by",
+                Verdict::Again,
+            ),
+            (
+                400,
+                "mapper_parsing_exception",
+                "value: 'Limit of total fields'",
+                Verdict::Bad,
+            ),
             (400, "validation_exception", "", Verdict::Again),
             (403, "cluster_block_exception", "", Verdict::Again),
             (429, "rejected_execution_exception", "", Verdict::Again),

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_connect::data::RawRecord;
 use ottla_connect::error::ConnectError;
-use ottla_connect::sink::BadRecord;
 use ottla_connect_sdk::clients::egress_policy::path_part;
-use ottla_connect_sdk::clients::http::{Answer, Pauses, RequestError, typed};
+use ottla_connect_sdk::clients::http::Pauses;
 use ottla_connect_sdk::sinks::in_flight::Permit;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::bulk::{Batch, Bulk, Conflict, Item};
-use super::document::{Documents, Version};
-use super::indices::is_throttled;
+use super::bulk::{Batch, Bulk, Conflict, Item, Skipped};
+use super::document::Version;
+use super::placement::address;
+use super::turns::Turn;
 
 /// How a conflict is resolved.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ pub enum Compare {
 
 #[derive(Default)]
 pub struct Rewritten {
-    pub bad: Vec<BadRecord>,
+    pub bad: Vec<Skipped>,
     pub duplicates: u64,
     /// Records whose offset was another record's id.
     pub reused: Vec<Arc<RawRecord>>,
@@ -74,31 +74,18 @@ fn same(sent: &Value, stored: &Value, more_fields: bool) -> bool {
 
 /// The sources of the stored documents, in order. Null where the server does not give one.
 async fn sources(bulk: &Bulk, conflicts: &[&Conflict]) -> Result<Vec<Value>, ConnectError> {
-    if conflicts.is_empty() {
-        return Ok(Vec::new());
-    }
-    let docs = conflicts.iter().map(|conflict| {
-        let index = conflict.stored_index.as_ref();
-        json!({"_index": index.unwrap_or(&conflict.target.index), "_id": conflict.item.id})
-    });
-    let body = Bytes::from(json!({"docs": docs.collect::<Vec<_>>()}).to_string());
+    let doc = |conflict: &&Conflict| {
+        let index = conflict
+            .stored_index
+            .as_ref()
+            .unwrap_or(&conflict.target.index);
+        address(index, &conflict.item, conflict.stored_routing.as_deref())
+    };
+    let docs = conflicts.iter().map(doc).collect();
     let mut pauses = Pauses::new(bulk.retries.clone());
-    loop {
-        let answer = read(bulk, Method::POST, "/_mget", body.clone(), &mut pauses).await?;
-        let mut parsed: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-        let docs = parsed.get_mut("docs").and_then(Value::as_array_mut);
-        let docs = docs.map(std::mem::take).unwrap_or_default();
-        let mut errors = docs.iter().filter_map(|doc| doc["error"]["type"].as_str());
-        let Some(kind) = errors.find(|kind| kind.contains("shard") || kind.contains("rejected"))
-        else {
-            let source = |mut doc: Value| doc.get_mut("_source").map(Value::take);
-            return Ok(docs
-                .into_iter()
-                .map(|doc| source(doc).unwrap_or_default())
-                .collect());
-        };
-        bulk.pause(&mut pauses, RequestError::new(kind)).await?;
-    }
+    let docs = bulk.get_all("/_mget", docs, &mut pauses).await?;
+    let source = |mut doc: Value| doc.get_mut("_source").map(Value::take).unwrap_or_default();
+    Ok(docs.into_iter().map(source).collect())
 }
 
 /// False only if the server says that the index has no ingest pipeline, and stores the whole `_source`.
@@ -108,46 +95,20 @@ async fn may_alter_documents(bulk: &Bulk, index: &str) -> Result<bool, ConnectEr
         path_part(index)
     );
     let mut pauses = Pauses::new(bulk.retries.clone());
-    let answer = read(bulk, Method::GET, &path, Bytes::new(), &mut pauses).await?;
+    let answer = bulk
+        .read(Method::GET, &path, Bytes::new(), &mut pauses)
+        .await?;
     let found = serde_json::from_slice::<Value>(&answer.body);
     Ok(!answer.is_success() || found.is_ok_and(|found| found != json!({})))
 }
 
-/// Repeats a request until the response is not a transient failure.
-async fn read(
-    bulk: &Bulk,
-    method: Method,
-    path: &str,
-    body: Bytes,
-    pauses: &mut Pauses,
-) -> Result<Answer, ConnectError> {
-    loop {
-        let sent = bulk.cluster.send(
-            method.clone(),
-            path,
-            typed("application/json"),
-            body.clone(),
-        );
-        let why = match bulk.retries.requests.attempt(body.len(), sent).await {
-            Ok(answer) if matches!(answer.status, 408 | 429 | 500..) || is_throttled(&answer) => {
-                RequestError::of(&answer)
-            }
-            Ok(answer) => return Ok(answer),
-            Err(unanswered) if unanswered.permanent => {
-                return Err(RequestError::from(unanswered).into_failure());
-            }
-            Err(unanswered) => unanswered.into(),
-        };
-        bulk.pause(pauses, why).await?;
-    }
-}
-
 pub async fn rewrite(
     bulk: Arc<Bulk>,
-    documents: Arc<Documents>,
     all: Vec<(Conflict, Remedy)>,
     permit: Permit,
+    turn: Turn,
 ) -> Result<Rewritten, ConnectError> {
+    let documents = &bulk.documents;
     let compared =
         |remedy: &Remedy| matches!(remedy, Remedy::Qualify(_, how) if *how != Compare::Never);
     let asked = all.iter().filter(|(_, remedy)| compared(remedy));
@@ -195,7 +156,14 @@ pub async fn rewrite(
         };
         let (start, delete) = (batch.lines.len(), conflict.document.is_empty());
         let (index, id) = (&conflict.target.index, item.id.as_deref());
-        documents.action_line(index, id, version, delete, &mut batch.lines);
+        documents.action_line(
+            index,
+            id,
+            item.routing.as_deref(),
+            version,
+            delete,
+            &mut batch.lines,
+        );
         let document_at = batch.lines.len();
         batch.lines.extend_from_slice(&conflict.document);
         let known = batch
@@ -210,6 +178,7 @@ pub async fn rewrite(
             lines: start..batch.lines.len(),
             document_at,
             target,
+            version,
             ..item
         });
     }
@@ -220,7 +189,7 @@ pub async fn rewrite(
             bulk.connector
         );
     }
-    let outcome = bulk.write(batch, permit).await?;
+    let outcome = bulk.write(batch, permit, turn).await?;
     done.duplicates += outcome.conflicts.len() as u64;
     done.bad = outcome.bad;
     Ok(done)

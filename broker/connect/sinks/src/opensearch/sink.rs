@@ -17,9 +17,9 @@ use ottla_connect_sdk::sinks::context::Surroundings;
 use ottla_connect_sdk::sinks::in_flight::{self, Outbox};
 use sha2::{Digest, Sha256};
 
-use super::bulk::{Batch, Bulk, Item, Outcome};
+use super::bulk::{Batch, Bulk, Item, Outcome, Skipped};
 use super::conflicts::{Conflicts, OnConflict};
-use super::document::{Action, Documents, IdStrategy};
+use super::document::{Action, IdStrategy};
 use super::indices::Target;
 
 /// When a bulk request is full.
@@ -76,7 +76,6 @@ const DOCUMENT_SETTINGS: [&str; 9] = [
 ];
 
 pub struct OpenSearchSink {
-    documents: Arc<Documents>,
     conflicts: Conflicts,
     behavior: Behavior,
     limits: Limits,
@@ -89,23 +88,15 @@ pub struct OpenSearchSink {
 
 impl OpenSearchSink {
     pub fn new(
-        documents: Documents,
         behavior: Behavior,
         limits: Limits,
         waiting: in_flight::Limits,
         bulk: Bulk,
         around: Surroundings,
     ) -> OpenSearchSink {
-        let (documents, bulk) = (Arc::new(documents), Arc::new(bulk));
-        let conflicts = Conflicts::new(
-            documents.clone(),
-            bulk.clone(),
-            behavior.on_conflict,
-            waiting,
-            &around,
-        );
+        let bulk = Arc::new(bulk);
+        let conflicts = Conflicts::new(bulk.clone(), behavior.on_conflict, waiting, &around);
         OpenSearchSink {
-            documents,
             conflicts,
             behavior,
             limits,
@@ -140,7 +131,7 @@ impl OpenSearchSink {
     fn take(&mut self, record: &SinkRecord, now_ms: i64) -> Result<(), ConnectError> {
         let filling = self.filling.get_or_insert_with(|| Filling::new(now_ms));
         let start = filling.batch.lines.len();
-        let action = match self.documents.write(record, &mut filling.batch.lines) {
+        let action = match self.bulk.documents.write(record, &mut filling.batch.lines) {
             Ok(Some(action)) => action,
             nothing => {
                 filling.batch.lines.truncate(start);
@@ -204,6 +195,7 @@ impl OpenSearchSink {
             .entry((index, address))
             .or_insert_with_key(|key| {
                 let index = key.0.clone();
+                self.bulk.rejections.note_index(&record.original, &index);
                 batch.targets.push(Arc::new(Target { index, schema }));
                 batch.targets.len() - 1
             });
@@ -216,6 +208,13 @@ impl OpenSearchSink {
             id: action.id,
             key,
             order,
+            version: action.version,
+            routing: action.routing,
+            may_exist: self.conflicts.may_exist(
+                &record.original,
+                self.limits.records,
+                &mut self.outbox,
+            ),
         });
         self.outbox.hold(&record.original, bytes);
     }
@@ -223,7 +222,10 @@ impl OpenSearchSink {
     /// The batch takes nothing more.
     fn close_batch(&mut self) {
         if let Some(filling) = self.filling.take_if(|f| !f.batch.items.is_empty()) {
-            self.outbox.close(filling.batch);
+            let mut batch = filling.batch;
+            batch.is_full = batch.items.len() >= self.limits.records
+                || batch.lines.len() >= self.limits.bytes / 2;
+            self.outbox.close(batch);
             self.send();
         }
     }
@@ -232,7 +234,10 @@ impl OpenSearchSink {
         let bulk = &self.bulk;
         self.outbox.send(|batch, permit| {
             let bulk = bulk.clone();
-            async move { bulk.write(batch, permit).await }
+            let turn = bulk
+                .turns
+                .next(batch.items.iter().filter_map(|item| item.key));
+            async move { bulk.write(batch, permit, turn).await }
         });
     }
 
@@ -245,6 +250,7 @@ impl OpenSearchSink {
         let mut bad = Vec::new();
         for outcome in self.outbox.collect()? {
             bad.extend(outcome.bad);
+            self.conflicts.note_new(&outcome.new, &mut self.outbox);
             self.conflicts
                 .add(outcome.conflicts, outcome.written, &mut self.outbox)?;
         }
@@ -264,12 +270,13 @@ impl OpenSearchSink {
     }
 
     /// A document that the server does not take.
-    fn refused(&mut self, bad: BadRecord, report: &mut Report) {
+    fn refused(&mut self, Skipped { bad, is_malformed }: Skipped, report: &mut Report) {
         // Of a topic-partition that is somebody else's by now: there it is found again.
         if !self.outbox.has(&bad.record) {
             return;
         }
         match self.behavior.malformed {
+            _ if !is_malformed => report.bad.push(bad),
             Malformed::Report => report.bad.push(bad),
             Malformed::Warn => {
                 let (record, error) = (&bad.record, &bad.error);
@@ -294,6 +301,7 @@ impl SinkTask for OpenSearchSink {
 
     fn open(&mut self, partitions: Vec<Assigned>, _now_ms: i64) -> Result<(), SinkError> {
         self.conflicts.opened();
+        self.bulk.indices.expire();
         self.outbox.open(partitions);
         Ok(())
     }

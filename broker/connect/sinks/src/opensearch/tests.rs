@@ -1,6 +1,7 @@
 //! The sink against a small in-process server.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::post;
@@ -23,6 +24,7 @@ struct World {
     committed: Commit,
     position: usize,
     bad: usize,
+    is_replay: bool,
 }
 
 fn partition(partition: i32) -> TopicPartition {
@@ -84,6 +86,7 @@ impl World {
             },
             position: 0,
             bad: 0,
+            is_replay: false,
         }
     }
 
@@ -104,7 +107,10 @@ impl World {
             cluster_id: None,
         };
         self.position = self.committed.offset as usize;
-        let around = Surroundings::of_test();
+        let around = Surroundings {
+            is_replay: self.is_replay,
+            ..Surroundings::of_test()
+        };
         let props = &self.props;
         let sink = self
             .sink
@@ -133,13 +139,18 @@ impl World {
 
     /// Until no request is in flight. Commits only when the sink asks for it.
     async fn settle(&mut self) -> Result<(), SinkError> {
+        self.settle_within(usize::MAX).await
+    }
+
+    /// Also ends once the server has had this many bulk requests.
+    async fn settle_within(&mut self, requests: usize) -> Result<(), SinkError> {
         loop {
             let report = self.sink().flush(0, None)?;
             self.bad += report.bad.len();
             if report.commit {
                 self.commit();
             }
-            if report.wake_ms.is_none() {
+            if report.wake_ms.is_none() || self.index.lock().unwrap().requests >= requests {
                 return Ok(());
             }
             tokio::task::yield_now().await;
@@ -270,4 +281,102 @@ async fn a_reset_restores_a_document_that_an_older_record_has_replaced() {
     assert_eq!(world.stored()["k"], 0);
     world.catch_up().await;
     assert_eq!(world.stored()["k"], 5);
+}
+
+const FIELD_LIMIT: &str = "Limit of total fields [9] has been exceeded";
+
+/// A world whose index rejects the negative numbers.
+async fn rejecting(reason: &'static str, limit: &str, numbers: &[i64]) -> World {
+    let mut world = World::new(&[
+        ("ottla.max.consecutive.rejections", limit),
+        ("max.in.flight.requests", "1"),
+    ])
+    .await;
+    world.index.lock().unwrap().rejection = Some(reason);
+    world.log = numbers.iter().map(|n| (n.to_string(), Some(*n))).collect();
+    world
+}
+
+#[tokio::test]
+async fn a_fault_of_the_index_is_retried_until_it_is_repaired() {
+    for (reason, limit, numbers, skipped) in [
+        ("failed to parse", "3", &[-1, -2, 3, -4, -5, 6][..], 4),
+        ("failed to parse", "3", &[-1, -2, -3, 4], 0),
+        ("failed to parse", "3", &[1, 2, -3, -4, -5], 2),
+        ("failed to parse", "0", &[-1, -2, -3, -4], 4),
+        (FIELD_LIMIT, "3", &[1, -2, 3], 0),
+        (FIELD_LIMIT, "0", &[1, -2, 3], 1),
+    ] {
+        let mut world = rejecting(reason, limit, numbers).await;
+        world.open(0);
+        world.read(usize::MAX);
+        world.settle_within(8).await.unwrap();
+        world.index.lock().unwrap().rejection = None;
+        world.settle().await.unwrap();
+        assert_eq!(
+            (world.bad, world.stored().len()),
+            (skipped, numbers.len() - skipped),
+            "{reason} {limit} {numbers:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_replay_ends_at_a_fault_of_the_index() {
+    let mut world = rejecting(FIELD_LIMIT, "100", &[-1]).await;
+    world.is_replay = true;
+    world.open(0);
+    world.read(1);
+    let error = world.settle().await.unwrap_err().to_string();
+    assert!(
+        error.contains("index t cannot accept") && error.contains(FIELD_LIMIT),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn requests_shrink_after_a_timeout() {
+    let mut world = World::new(&[("read.timeout.ms", "50"), ("max.retries", "10")]).await;
+    world.index.lock().unwrap().lines_max = Some(2);
+    world.log = (0..8).map(|n| (n.to_string(), Some(n))).collect();
+    world.open(0);
+    world.catch_up().await;
+    assert_eq!(world.stored().len(), 8);
+}
+
+#[test]
+fn a_destination_key_that_cannot_be_followed_is_refused() {
+    for (keys, expected) in [
+        ("existing.resource.type=index", "set both existing"),
+        (
+            "topic.to.existing.resource.mapping=t:a",
+            "set both existing",
+        ),
+        ("topic.index.map=t:a,t:b", "more than one name"),
+        (
+            "routing.type=value routing.type.record.value.path=id",
+            "needs a JSON Pointer",
+        ),
+        (
+            "routing.type=value behavior.on.null.values=delete",
+            "cannot route the deletes",
+        ),
+        (
+            "routing.type.record.value.path=/id",
+            "needs routing.type=value",
+        ),
+        ("aws.sts.role.arn=role", "needs aws.region"),
+    ] {
+        let pairs = keys
+            .split(' ')
+            .chain(["connection.url=http://127.0.0.1:1"])
+            .filter_map(|pair| pair.split_once('='));
+        let props = pairs
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect();
+        let error = check(Vendor::Aiven, &props, &Guard::default())
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(expected), "{keys}: {error}");
+    }
 }

@@ -20,6 +20,7 @@ fn documents() -> Documents {
         topic_key_ignore: HashSet::from(["events".to_owned()]),
         on_null: OnNull::Delete,
         upsert: false,
+        routing: Routing::None,
         data_stream: None,
         compact_maps: true,
         version_header: None,
@@ -97,6 +98,26 @@ fn ids_and_versions_follow_from_the_record() {
         lines(&upsert, &record("t", "k".into(), Value::Null)),
         "{\"delete\":{\"_index\":\"t\",\"_id\":\"k\"}}\n"
     );
+}
+
+#[test]
+fn routing_comes_from_the_key_or_the_value() {
+    let by = |routing, upsert| Documents {
+        routing,
+        upsert,
+        ..documents()
+    };
+    let delete = record("t", "k\"".into(), Value::Null);
+    assert!(lines(&by(Routing::Key, false), &delete).contains(r#""routing":"k\"""#));
+    let keyless = record("events", Value::Null, r#"{"a/b":["x",7,1e7,{}]}"#.into());
+    assert!(fault(&by(Routing::Key, false), &keyless).contains("routing.type=key"));
+    for upsert in [false, true] {
+        let at = |at: usize| by(Routing::Value(format!("/a~1b/{at}")), upsert);
+        for (position, expected) in ["x", "7", "1.0E7"].into_iter().enumerate() {
+            assert!(lines(&at(position), &keyless).contains(&format!(r#""routing":"{expected}""#)));
+        }
+        assert!(fault(&at(3), &keyless).contains("no string or number at /a~1b/3"));
+    }
 }
 
 #[test]
