@@ -132,7 +132,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("broker/server/src", "kafka http server simulation"),
     ("broker/offline/src", "doctor recover"),
     ("broker/connect/sdk/src", "base clients sinks testing"),
-    ("broker/connect/s3/src", "connector audit histories"),
+    ("broker/connect/s3/src", "connector audit restore histories"),
     (
         "broker/connect/sinks/src",
         "aws_access database lambda opensearch sns webhook confluent_http histories",

@@ -27,7 +27,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use futures_util::FutureExt;
 use ottla_base::progress::Progress;
-use ottla_connect_worker::audit::{self, AuditCommand};
+use ottla_connect_worker::audit::AnyAuditCommand;
 use ottla_connect_worker::backtest::AnySqlCommand;
 use ottla_connect_worker::cli::AnyConnectorCommand;
 use ottla_connect_worker::role::{Role, Running};
@@ -135,10 +135,10 @@ enum Command {
     /// Exit code 0: the records reproduce the alert, and each is verified in every archive of the topic; 1: the output
     /// says what is not proven.
     Evidence(Box<ottla_connect_worker::cli::evidence::EvidenceCommand>),
-    /// Verify offline what connectors have delivered.
+    /// Verify offline what connectors have delivered, or restore a topic from its archive.
     Audit {
         #[command(subcommand)]
-        command: AuditCommand,
+        command: AnyAuditCommand,
     },
     /// Print a completion script. For bash: source <(ottla completions bash)
     Completions { shell: Shell },
@@ -194,7 +194,7 @@ pub fn run() -> ExitCode {
         Command::Evidence(command) => command.run(),
         Command::Audit { command } => {
             let progress = Progress::new(io::stderr().is_terminal());
-            audit::run(command, Arc::new(progress))
+            command.run(Arc::new(progress))
         }
     }
 }

@@ -44,7 +44,7 @@ pub fn event(number: usize) -> String {
     event + "\"}"
 }
 
-const SCHEMA: &str = r#"{"type":"object","required":["id"],"properties":{"id":{"type":"string"},"at":{"type":"integer"},"user":{"type":"string"},"country":{"type":"string"},"amount":{"type":"number"},"ok":{"type":"boolean"},"path":{"type":"string"},"text":{"type":"string"}}}"#;
+pub const SCHEMA: &str = r#"{"type":"object","required":["id"],"properties":{"id":{"type":"string"},"at":{"type":"integer"},"user":{"type":"string"},"country":{"type":"string"},"amount":{"type":"number"},"ok":{"type":"boolean"},"path":{"type":"string"},"text":{"type":"string"}}}"#;
 
 /// A connection that has made the topic.
 pub async fn events(broker: &Broker) -> Connection {

@@ -1,4 +1,4 @@
-//! The S3 sink, and the verification of its audit chains.
+//! The S3 sink, the verification of its audit chains, and the restore of its archives.
 //!
 //! This crate is internal to Ottla: its items may change in any release.
 
@@ -6,3 +6,4 @@ pub mod audit;
 pub mod connector;
 #[cfg(test)]
 mod histories;
+pub mod restore;

@@ -48,4 +48,5 @@ pub use ottla_security::http::{AuditQueues, common as http};
 pub mod audit {
     pub use ottla_base::progress::Meter;
     pub use ottla_connect_s3::audit::{AuditCommand, S3Options, Verify, run};
+    pub use ottla_connect_s3::restore::AnyAuditCommand;
 }

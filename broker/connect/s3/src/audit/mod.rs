@@ -18,7 +18,7 @@ mod link;
 pub mod locate;
 mod names;
 mod report;
-mod target;
+pub(crate) mod target;
 mod topic;
 mod verdict;
 
@@ -41,7 +41,7 @@ use target::Target;
 #[cfg(test)]
 pub(crate) use tests::verify_store;
 
-struct NoMeter;
+pub(crate) struct NoMeter;
 
 impl Meter for NoMeter {
     fn expect(&self, _: u64) {}
@@ -155,7 +155,7 @@ fn run_link(link: &link::Link, meter: &Arc<dyn Meter>) -> ExitCode {
     }
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime, String> {
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, String> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.enable_all().build();
     runtime.map_err(|e| format!("failed to start the async runtime: {e}"))
@@ -193,7 +193,7 @@ fn verify(options: &Verify, meter: &Arc<dyn Meter>) -> Result<Report, String> {
     Ok(report)
 }
 
-fn read_keys(options: &[String]) -> Result<Keyring, String> {
+pub(crate) fn read_keys(options: &[String]) -> Result<Keyring, String> {
     let mut keys = Keyring::default();
     for option in options {
         let (id, file) = match option.split_once('=') {

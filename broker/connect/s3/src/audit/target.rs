@@ -218,7 +218,7 @@ impl Target {
 }
 
 /// The name in the bucket, of a name that is known to be plain.
-fn below(folder: &Path, name: &str) -> Path {
+pub fn below(folder: &Path, name: &str) -> Path {
     let name = match folder.as_ref() {
         "" => name.to_owned(),
         folder => format!("{folder}/{name}"),

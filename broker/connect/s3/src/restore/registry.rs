@@ -1,0 +1,113 @@
+//! Registers the schemas of restored Avro records under the subjects of the target topic.
+
+use std::collections::HashMap;
+
+use ottla_client::rest_client::{Credentials, Method, RestClient};
+use ottla_connect::config::Props;
+use ottla_connect::config::files::parse_properties;
+use ottla_connect_sdk::base::arguments::read_text;
+use serde::Deserialize;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use super::formats::Row;
+use super::{Job, Result, text};
+
+/// Of keys and values.
+pub type SchemaIds = [Option<i32>; 2];
+
+/// Puts the ids before the key and the value, in Confluent's wire format.
+pub fn frame(row: &mut Row, ids: SchemaIds) {
+    for (part, id) in [&mut row.key, &mut row.value].into_iter().zip(ids) {
+        if let (Some(datum), Some(id)) = (part, id) {
+            *datum = [&[0][..], &id.to_be_bytes(), &datum[..]].concat().into();
+        }
+    }
+}
+
+pub struct Registry<'a> {
+    job: &'a Job,
+    /// `None` if nothing is to be registered.
+    client: Option<RestClient>,
+    /// By the hash of subject and schema. An id never changes.
+    ids: HashMap<[u8; 32], i32>,
+}
+
+#[derive(Deserialize)]
+struct Registered {
+    id: i32,
+}
+
+/// The client file has the keys of Confluent's serializers.
+fn client(url: &str, job: &Job) -> Result<RestClient> {
+    let props = match &job.options.command_config {
+        Some(file) => parse_properties(&file.to_string_lossy(), &read_text(file)?).map_err(text)?,
+        None => Props::new(),
+    };
+    let prefixed = |key: &str| props.get(&format!("schema.registry.{key}")).cloned();
+    let get = |key: &str| {
+        prefixed(key)
+            .or_else(|| props.get(key).cloned())
+            .filter(|value| !value.is_empty())
+    };
+    let client = RestClient::new(url, &prefixed).map_err(text)?;
+    let credentials = match (get("bearer.auth.token"), get("basic.auth.user.info")) {
+        (None, None) => return Ok(client),
+        (Some(token), _) => Credentials::Bearer(token),
+        (None, Some(info)) => {
+            let (username, password) = info
+                .split_once(':')
+                .ok_or("basic.auth.user.info must be USER:PASSWORD")?;
+            Credentials::Basic {
+                username: username.into(),
+                password: password.into(),
+            }
+        }
+    };
+    Ok(client.with_credentials(Some(credentials)))
+}
+
+impl<'a> Registry<'a> {
+    pub fn new(job: &'a Job) -> Result<Self> {
+        let url = job.options.reading.registry_url.as_deref();
+        let client = url.map(|url| client(url, job)).transpose()?;
+        Ok(Registry {
+            job,
+            client: client.filter(|_| !job.options.dry_run),
+            ids: HashMap::new(),
+        })
+    }
+
+    pub fn ids(&mut self, [key, value]: &[Option<String>; 2]) -> Result<SchemaIds> {
+        Ok([
+            self.id("key", key.as_deref())?,
+            self.id("value", value.as_deref())?,
+        ])
+    }
+
+    fn id(&mut self, part: &str, schema: Option<&str>) -> Result<Option<i32>> {
+        let (Some(client), Some(schema)) = (&self.client, schema) else {
+            return Ok(None);
+        };
+        let hash: [u8; 32] = Sha256::new_with_prefix(part)
+            .chain_update(schema)
+            .finalize()
+            .into();
+        if let Some(id) = self.ids.get(&hash) {
+            return Ok(Some(*id));
+        }
+        let subject = format!("{}-{part}", self.job.options.into);
+        let (path, body) = (
+            ["subjects", &subject, "versions"],
+            json!({"schema": schema}),
+        );
+        let response =
+            self.job
+                .runtime
+                .block_on(client.request(Method::POST, &path, &[], Some(&body)));
+        let Registered { id } = response
+            .map_err(|error| format!("cannot register a schema of subject {subject}: {error}"))?;
+        self.ids.insert(hash, id);
+        Ok(Some(id))
+    }
+}
