@@ -1,6 +1,9 @@
 //! Tells a record with a stray or missing field from a table whose columns were changed. Both give the same errors.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use ottla_connect_sdk::clients::http::Requests;
 
 use super::batch::Batch;
 use super::catalog;
@@ -9,14 +12,43 @@ use super::search::Outcome;
 use super::session::{Failure, Session};
 use super::sql::{Dialect, TableName};
 
+type Columns = HashMap<TableName, HashSet<String>>;
+
+/// A changed table makes a task build a new sink, which is just when it needs to know the earlier columns.
+static BY_TASK: Mutex<Vec<(Weak<Requests>, Filled)>> = Mutex::new(Vec::new());
+
 /// The columns for which the task has had a field, since it started.
-#[derive(Default)]
-pub struct Filled(HashMap<TableName, HashSet<String>>);
+#[derive(Clone, Default)]
+pub struct Filled(Arc<Mutex<Columns>>);
 
 impl Filled {
-    pub fn note(&mut self, batch: &Batch) {
+    /// The sinks of a task share its requests, which identify it.
+    pub fn of_task(requests: &Arc<Requests>) -> Filled {
+        let task = Arc::downgrade(requests);
+        let mut all = BY_TASK.lock().expect("no panic while it is held");
+        all.retain(|(other, _)| other.strong_count() > 0);
+        if let Some((_, filled)) = all.iter().find(|(other, _)| other.ptr_eq(&task)) {
+            return filled.clone();
+        }
+        let filled = Filled::default();
+        all.push((task, filled.clone()));
+        filled
+    }
+
+    fn columns(&self) -> MutexGuard<'_, Columns> {
+        self.0.lock().expect("no panic while it is held")
+    }
+
+    fn has(&self, table: &TableName, column: &str) -> bool {
+        self.columns()[table]
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(column))
+    }
+
+    pub fn note(&self, batch: &Batch) {
+        let mut columns = self.columns();
         for target in batch.targets() {
-            let names = self.0.entry(target.table.name.clone()).or_default();
+            let names = columns.entry(target.table.name.clone()).or_default();
             names.extend(target.columns().map(|column| column.name.clone()));
         }
     }
@@ -34,20 +66,22 @@ impl Filled {
                 continue;
             };
             let table = &line.target.table.name;
-            let filled = &self.0[table];
             match &fault.cause {
-                Cause::Null(column) if filled.contains(column) => fault.cause = Cause::Record,
-                Cause::Null(_) | Cause::NoColumn if session.config.dialect == Dialect::Postgres => {
+                Cause::Null(column) if self.has(table, column) => fault.cause = Cause::Record,
+                Cause::NoColumn(field) if self.has(table, field) => fault.cause = Cause::Table,
+                Cause::Null(_) | Cause::NoColumn(_)
+                    if session.config.dialect == Dialect::Postgres =>
+                {
                     if !unfilled.contains_key(table) {
                         let mut altered = catalog::altered_columns(session, table).await?;
-                        altered.retain(|column| !filled.contains(column));
+                        altered.retain(|column| !self.has(table, column));
                         unfilled.insert(table, altered);
                     }
                     match &fault.cause {
                         Cause::Null(column) if unfilled[table].contains(column) => {
                             fault.cause = Cause::Table
                         }
-                        Cause::NoColumn if !unfilled[table].is_empty() => {
+                        Cause::NoColumn(_) if !unfilled[table].is_empty() => {
                             fault.cause = Cause::LostColumn
                         }
                         _ => {}

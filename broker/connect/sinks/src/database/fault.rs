@@ -30,8 +30,8 @@ pub enum Cause {
     Reference,
     /// This NOT NULL column has no value.
     Null(String),
-    /// A field has no column.
-    NoColumn,
+    /// This field has no column.
+    NoColumn(String),
     /// The same, in a table where it may have had one.
     LostColumn,
     Table,

@@ -379,20 +379,23 @@ impl Mapper {
         }
         let is_schemaless = row.fields.iter().any(|field| field.schema.is_none());
         let refuse = |cause, why| self.by_route[&*route].refuse(&row, cause, why, config);
-        let no_column = if may_fix && columns.is_err() && !is_schemaless {
-            Cause::Record
-        } else if is_schemaless
-            || config.records_choose_topic
-            || !matches!(record.value.value, Value::Struct(_))
-        {
-            Cause::NoColumn
-        } else {
-            // Every record of its schema has the field.
-            Cause::Table
+        let is_unnamable = may_fix && columns.is_err() && !is_schemaless;
+        let no_column = |name: &str| {
+            if is_unnamable {
+                Cause::Record
+            } else if is_schemaless
+                || config.records_choose_topic
+                || !matches!(record.value.value, Value::Struct(_))
+            {
+                Cause::NoColumn(config.identifier(name))
+            } else {
+                // Every record of its schema has the field.
+                Cause::Table
+            }
         };
         match (obstacle, columns.err().filter(|_| may_fix)) {
             (Obstacle::Unfit(why), _) => refuse(Cause::Record, why),
-            (Obstacle::NoColumn(name), why) => refuse(no_column, format!(
+            (Obstacle::NoColumn(name), why) => refuse(no_column(&name), format!(
                 "{table} has no column for the field {name:.200}: {}",
                 why.as_deref().unwrap_or("add the column, or leave the field out with fields.whitelist. auto.evolve adds all but key columns")
             )),

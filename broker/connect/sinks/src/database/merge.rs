@@ -62,7 +62,9 @@ pub fn merge<'a>(batch: &'a Batch, lines: &[Line], rules: &Rules) -> Merged<'a> 
     // The index of each key's row, and whether that has several lines.
     let mut by_key: HashMap<Cells<'a>, (usize, bool)> = HashMap::new();
     for line in lines.iter().take(CELLS_MAX / width) {
-        if !is_compatible(first, &line.target) {
+        // A record with only a key updates nothing, and so fires no trigger.
+        let is_bare = |target: &Target| !rules.folds && target.columns.len() == target.keys;
+        if !is_compatible(first, &line.target) || is_bare(first) != is_bare(&line.target) {
             break;
         }
         let mut cells = vec![None; width];

@@ -65,12 +65,12 @@ pub struct Writer {
 impl Writer {
     pub fn new(config: Arc<Config>, guard: Guard, group: String, is_replay: bool) -> Writer {
         Writer {
+            filled: (!is_replay).then(|| Filled::of_task(&config.retries.requests)),
             config,
             guard,
             group,
             session: None,
             sessions: 0,
-            filled: (!is_replay).then(Filled::default),
             shrinking: None,
         }
     }
@@ -87,7 +87,7 @@ impl Writer {
         let failed = |why: String| ConnectError::new(ErrorKind::Connect, why);
         let mut pauses = Pauses::new(self.config.retries.clone());
         let shrinking = self.shrinking.take();
-        if let (Job::Write(batch), Some(filled)) = (job, &mut self.filled) {
+        if let (Job::Write(batch), Some(filled)) = (job, &self.filled) {
             filled.note(batch);
         }
         loop {

@@ -10,6 +10,7 @@ use ottla_connect::sink::{Report, SinkError};
 use ottla_connect_sdk::clients::http::{Pauses, RequestError, Retries};
 
 use super::jobs::Running;
+use super::judge::find_strays;
 use super::{DatabaseSink, fatal};
 use crate::database::batch::{Attempt, Batch};
 use crate::database::search::Outcome;
@@ -109,6 +110,7 @@ impl DatabaseSink {
             Attempt::Retry => self.release(),
             Attempt::First | Attempt::Rest => None,
         };
+        find_strays(&batch.lines, &self.filling.lines, &mut outcomes);
         let is_holding = !self.hold.partitions.is_empty();
         let mut verdict = self.judge.judge(&mut batch.lines, &outcomes, is_holding);
         if let Some(reason) = verdict.reason.take().filter(|_| !self.is_discarded) {

@@ -64,6 +64,28 @@ fn forgive(lines: &mut [Line], outcomes: &[Outcome]) {
     }
 }
 
+/// A field without a column is a stray one if it is rare among all waiting lines, and the newest of them lacks it.
+pub fn find_strays(lines: &[Line], later: &[Line], outcomes: &mut [Outcome]) {
+    let (mut by_table, mut same) = (HashMap::new(), HashMap::new());
+    for line in lines.iter().chain(later) {
+        let message = line.refusal.as_ref().map(|fault| &fault.message);
+        let (count, newest) = by_table.entry(&line.target.table.name).or_insert((0, None));
+        (*count, *newest) = (*count + 1, message);
+        *same.entry(message).or_insert(0) += 1;
+    }
+    for (line, outcome) in lines.iter().zip(outcomes) {
+        if let Outcome::Rejected(fault) = outcome
+            && fault.cause == Cause::LostColumn
+        {
+            let (count, newest) = by_table[&line.target.table.name];
+            let message = line.refusal.as_ref().map(|fault| &fault.message);
+            if same[&message] * RARE < count && newest != message {
+                fault.cause = Cause::Record;
+            }
+        }
+    }
+}
+
 impl Judge {
     pub fn new(policy: Policy, hides_row_errors: bool) -> Judge {
         Judge {
@@ -112,15 +134,14 @@ impl Judge {
             let waiting: usize = same[&(name, &fault.message)];
             let is_common = waiting * RARE >= tried[name];
             let suspect = match fault.cause {
-                Cause::LostColumn if is_common || !*is_accepting => Suspect::Destination,
-                Cause::Table => Suspect::Destination,
+                Cause::LostColumn | Cause::Table => Suspect::Destination,
                 Cause::Reference => Suspect::Either,
                 Cause::Record => Suspect::Record,
                 _ if *is_accepting => Suspect::Record,
                 _ => Suspect::Either,
             };
             let alike = match fault.cause {
-                Cause::Reference | Cause::NoColumn if is_common => waiting.max(*streak),
+                Cause::Reference | Cause::NoColumn(_) if is_common => waiting.max(*streak),
                 // A streak of exactly the limit is still skipped.
                 Cause::Record => *streak - 1,
                 _ => *streak,
@@ -267,7 +288,7 @@ mod tests {
             'r' => Cause::Record,
             'u' => Cause::Unclear,
             'f' => Cause::Reference,
-            'n' => Cause::NoColumn,
+            'n' => Cause::NoColumn("x".into()),
             'l' => Cause::LostColumn,
             't' => Cause::Table,
             _ => return Outcome::Accepted,
@@ -305,7 +326,20 @@ mod tests {
     fn a_rare_error_does_not_blame_the_table_however_large_the_batch() {
         let batch = |kind: &str| (kind.to_owned() + &".".repeat(RARE)).repeat(5);
         assert_eq!(fates(3, "l.. =l.. =l.."), "hhh hhh hhh");
-        assert_eq!(fates(3, &batch("l")), batch("x"));
+        for (fitting, expected) in [(RARE - 1, Cause::LostColumn), (RARE, Cause::Record)] {
+            let mut outcomes = [outcome('l')];
+            let refusal = outcomes[0].fault().cloned().map(Box::new);
+            let later = Vec::from_iter((0..fitting).map(|_| line('.')));
+            find_strays(
+                &[Line {
+                    refusal,
+                    ..line('l')
+                }],
+                &later,
+                &mut outcomes,
+            );
+            assert_eq!(outcomes[0].fault().unwrap().cause, expected);
+        }
         assert!(fates(3, &format!("{0} ={0}", batch("f"))).ends_with(&batch("x")));
     }
 
