@@ -140,6 +140,32 @@ impl Postgres {
         }
     }
 
+    /// Takes a base backup, which stands for a standby that receives nothing more.
+    pub fn copy_to_standby(&self) {
+        let home = self.server.directory.join("postgres");
+        let (mut backup, mut chown) = (Command::new("pg_basebackup"), Command::new("chown"));
+        backup
+            .args(["--checkpoint=fast", "--no-sync", "--pgdata=standby"])
+            .arg(format!(
+                "--dbname=postgresql://{USER}:{PASSWORD}@{}",
+                self.address()
+            ));
+        chown.args(["--recursive", "--reference=data", "standby"]);
+        for mut command in [backup, chown] {
+            let status = command.current_dir(&home).status();
+            assert!(status.is_ok_and(|status| status.success()), "{command:?}");
+        }
+    }
+
+    /// Starts the standby at the address of the killed server.
+    pub fn promote_standby(&mut self) {
+        let home = self.server.directory.join("postgres");
+        for (from, to) in [("data", "former"), ("standby", "data")] {
+            std::fs::rename(home.join(from), home.join(to)).expect("a data directory");
+        }
+        self.restart();
+    }
+
     pub fn log(&self) -> String {
         self.server.log()
     }

@@ -1,7 +1,10 @@
 //! The database sink against PostgreSQL.
 
+mod blame;
+mod debezium;
 mod files;
 mod once;
+mod owner;
 mod redshift;
 mod relay;
 mod released;
@@ -9,19 +12,23 @@ mod replay;
 mod rows;
 mod secure;
 mod speed;
+mod statements;
 mod values;
 
 use std::time::{Duration, Instant};
 
 use ottla_tests::broker::Broker;
+use ottla_tests::client::Connection;
 use serde_json::{Value, json};
 
 use super::postgres::{PASSWORD, Postgres, USER};
 use super::rest::call;
-use super::search::{NOON_MS, topic};
+use super::search::{NOON_MS, produce, topic};
+use super::sinks::records;
 use super::worker::Worker;
 
 const WAIT: Duration = Duration::from_secs(90);
+const UPSERT: &str = "insert.mode=upsert\npk.mode=record_key\npk.fields=id\ndelete.enabled=true\n";
 const WITH_SCHEMAS: &str = "value.converter=JsonConverter\nvalue.converter.schemas.enable=true\n";
 
 /// It reads the topic of its name. Later lines of `more` override the defaults.
@@ -67,6 +74,39 @@ async fn fill(broker: &Broker, name: &str, records: &[(impl AsRef<str>, impl AsR
         (key, value, NOON_MS)
     });
     topic(broker.address, name, &records.collect::<Vec<_>>()).await;
+}
+
+/// Adds these keys and values to a topic.
+async fn send(broker: &Broker, name: &str, records: &[(impl AsRef<str>, impl AsRef<str>)]) {
+    let records = records
+        .iter()
+        .map(|(key, value)| (Some(key.as_ref()), Some(value.as_ref()), NOON_MS));
+    let mut connection = Connection::open(broker.address).await.unwrap();
+    produce(&mut connection, name, &Vec::from_iter(records)).await;
+}
+
+/// The keys of a connector's dead letters, sorted, with spaces between them.
+async fn letter_keys(broker: &Broker, name: &str) -> String {
+    let letters = records(broker.address, &format!("dead-{name}"), 0).await;
+    let mut keys = Vec::from_iter(
+        letters
+            .iter()
+            .flat_map(|letter| letter.key.as_deref())
+            .map(String::from_utf8_lossy),
+    );
+    keys.sort();
+    keys.join(" ")
+}
+
+/// A connector's retries in a worker's metrics.
+fn retries(metrics: &str, name: &str) -> u64 {
+    let label = format!("\"{name}\"");
+    let lines = metrics
+        .lines()
+        .filter(|line| line.contains("total_retries{") && line.contains(&label));
+    lines
+        .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
+        .sum()
 }
 
 /// A record for JsonConverter with schemas. Each field is its schema, with its name in `field`, and its value.

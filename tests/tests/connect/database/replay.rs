@@ -7,7 +7,7 @@ use ottla_tests::broker::Broker;
 use ottla_tests::client::Connection;
 use ottla_tests::within;
 
-use super::{connector, dead_letters, fill, servers, started};
+use super::{UPSERT, connector, dead_letters, fill, servers, started};
 use crate::connect::identity::{eventually, grow};
 use crate::connect::postgres::Postgres;
 use crate::connect::replay::{command, replay};
@@ -16,7 +16,6 @@ use crate::connect::scripted::outcome;
 use crate::connect::search::{NOON_MS, produce};
 use crate::connect::worker::Worker;
 
-const UPSERT: &str = "insert.mode=upsert\npk.mode=record_key\npk.fields=id\ndelete.enabled=true\n";
 /// Its status is too long for the table, until the column is widened.
 const LONG: &str = r#"{"status":"long"}"#;
 const OK: &str = r#"{"status":"ok"}"#;

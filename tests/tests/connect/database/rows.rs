@@ -137,7 +137,7 @@ async fn rows_that_the_database_rejects_are_bad_records() {
         );
         let url = postgres.jdbc_url();
         let strict = "topics=orders\ntable.name.format=strict\nerrors.log.include.messages=false\n";
-        let mut worker = started(&broker, &[connector("orders", &url, &dead_letters("orders")), connector("strict", &url, strict)]);
+        let mut worker = started(&broker, &[connector("orders", &url, &(dead_letters("orders") + "max.retries=1\n")), connector("strict", &url, strict)]);
         let letters = async |count| {
             let letters = records(broker.address, "dead-orders", count).await;
             Vec::from_iter(letters.iter().map(|letter| String::from_utf8_lossy(letter.key.as_deref().unwrap()).into_owned()))
