@@ -14,7 +14,7 @@ mod webhook;
 
 pub use confluent_http::ConfluentHttpConnector;
 pub use database::DatabaseConnector;
-pub use lambda::LambdaConnector;
+pub use lambda::{ConfluentLambdaConnector, LambdaConnector};
 pub use opensearch::OpenSearchConnector;
 pub use sns::SnsConnector;
 pub use webhook::WebhookConnector;

@@ -37,13 +37,23 @@ const WORKERS_CONVERTER: &str =
 const PLAIN_JSON: &str = "the connector sets no converter class, so it reads plain JSON";
 
 /// The keys of any class that name Kafka topics. A SQL statement names more.
-const TOPIC_KEYS: [&str; 5] = [
+const TOPIC_KEYS: [&str; 6] = [
     "topics",
     "errors.deadletterqueue.topic.name",
     "kafka.topic",
     "ottla.audit.checkpoint.topic",
+    "reporter.result.topic.name",
     "sql.late.topic",
 ];
+
+/// With the keys that a sink derives from another vendor's, unless those are invalid.
+pub fn effective(props: &Props) -> Props {
+    let derived = match any_class(props) {
+        Ok(Class::Sink(sink)) => sink.descriptor.effective(props).ok(),
+        _ => None,
+    };
+    derived.unwrap_or_else(|| props.clone())
+}
 
 /// Refuses a connector whose resolved keys name a storage topic.
 pub fn check_topics(props: &Props, worker: &Props) -> Result<(), Problem> {
@@ -55,6 +65,7 @@ pub fn check_topics(props: &Props, worker: &Props) -> Result<(), Problem> {
         })
     };
     let is_sink = matches!(any_class(props), Ok(Class::Sink(_)));
+    let props = &effective(props);
     for key in TOPIC_KEYS {
         // A sink matches these patterns itself, and skips the storage topics.
         let is_pattern = |topic: &str| is_sink && key == "topics" && topic.trim().starts_with('^');
@@ -132,7 +143,8 @@ pub fn without_effect(given: &Props) -> Vec<(String, &'static str)> {
     let Ok(class) = any_class(given) else {
         return Vec::new();
     };
-    let tables = [CONNECTOR, LICENSE].into_iter().chain(tables(class));
+    let own = tables(class);
+    let tables = [CONNECTOR, LICENSE].into_iter().chain(own.iter().copied());
     let idle = config::without_effect(tables.flatten(), given).into_iter();
     let mut idle: Vec<_> = idle.map(|(key, why)| (key.to_owned(), why)).collect();
     for role in [Role::Consumer, Role::Producer, Role::Admin] {
@@ -140,6 +152,7 @@ pub fn without_effect(given: &Props) -> Vec<(String, &'static str)> {
     }
     for (prefix, why) in ignored_prefixes(class) {
         let keys = given.keys().filter(|key| key.starts_with(prefix));
+        let keys = keys.filter(|key| !own.iter().copied().flatten().any(|d| d.name == **key));
         idle.extend(keys.map(|key| (key.clone(), why)));
     }
     let why = match class {

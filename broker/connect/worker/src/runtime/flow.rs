@@ -24,6 +24,7 @@ pub struct Flow {
 impl Flow {
     /// A rule whose statement does not compile has no lookups and no outputs.
     pub fn of(name: &str, config: &Props) -> Flow {
+        let config = &super::classes::effective(config);
         let get = |key: &str| {
             let value = config.get(key).map(|value| value.trim().to_owned());
             value.filter(|value| !value.is_empty())

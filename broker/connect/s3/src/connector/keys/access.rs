@@ -256,4 +256,3 @@ pub const AIVEN: &[Definition] = &[
         .check(Check::Between(900, 43200)),
     STS_ENDPOINT,
 ];
-
