@@ -1,7 +1,8 @@
 //! What every sink gets from its worker, and helpers for its configuration keys.
 
-use std::sync::Arc;
+use std::any::Any;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 
 use ottla_connect::config::{DefaultValue, Definition, Importance, Kind, Props, Settings};
 use ottla_connect::error::ConnectError;
@@ -27,6 +28,8 @@ pub struct Surroundings {
     pub retries: Arc<AtomicU64>,
     /// Of one task: the requests of its sink that have not succeeded yet.
     pub requests: Arc<Requests>,
+    /// Of one task: state that its sink keeps when it is built again.
+    pub kept: Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
     /// Whether records are dead letters that are sent again.
     pub is_replay: bool,
     /// Whether statuses and logs may have the values of records.
@@ -71,6 +74,7 @@ impl Surroundings {
             commit_interval_ms: 1000,
             retries: Arc::default(),
             requests: Arc::default(),
+            kept: Arc::default(),
             is_replay: false,
             shows_records: true,
             kafka: None,

@@ -1,9 +1,9 @@
 //! Tells a record with a stray or missing field from a table whose columns were changed. Both give the same errors.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use ottla_connect_sdk::clients::http::Requests;
+use ottla_connect_sdk::sinks::context::Surroundings;
 
 use super::batch::Batch;
 use super::catalog;
@@ -14,25 +14,16 @@ use super::sql::{Dialect, TableName};
 
 type Columns = HashMap<TableName, HashSet<String>>;
 
-/// A changed table makes a task build a new sink, which is just when it needs to know the earlier columns.
-static BY_TASK: Mutex<Vec<(Weak<Requests>, Filled)>> = Mutex::new(Vec::new());
-
 /// The columns for which the task has had a field, since it started.
 #[derive(Clone, Default)]
 pub struct Filled(Arc<Mutex<Columns>>);
 
 impl Filled {
-    /// The sinks of a task share its requests, which identify it.
-    pub fn of_task(requests: &Arc<Requests>) -> Filled {
-        let task = Arc::downgrade(requests);
-        let mut all = BY_TASK.lock().expect("no panic while it is held");
-        all.retain(|(other, _)| other.strong_count() > 0);
-        if let Some((_, filled)) = all.iter().find(|(other, _)| other.ptr_eq(&task)) {
-            return filled.clone();
-        }
-        let filled = Filled::default();
-        all.push((task, filled.clone()));
-        filled
+    /// A changed table makes a task build a new sink, which is just when it needs to know the earlier columns.
+    pub fn of_task(around: &Surroundings) -> Filled {
+        let kept = around.kept.get_or_init(|| Box::new(Filled::default()));
+        let filled = kept.downcast_ref::<Filled>();
+        filled.expect("a task has one kind of sink").clone()
     }
 
     fn columns(&self) -> MutexGuard<'_, Columns> {

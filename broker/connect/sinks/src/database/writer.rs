@@ -8,6 +8,7 @@ use ottla_connect::error::{ConnectError, ErrorKind};
 use ottla_connect_sdk::base::denial::Denial;
 use ottla_connect_sdk::clients::egress_policy::Guard;
 use ottla_connect_sdk::clients::http::{Pauses, RequestError, Retries};
+use ottla_connect_sdk::sinks::context::Surroundings;
 
 use super::batch::{Attempt, Batch};
 use super::config::Config;
@@ -63,11 +64,11 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn new(config: Arc<Config>, guard: Guard, group: String, is_replay: bool) -> Writer {
+    pub fn new(config: Arc<Config>, around: &Surroundings, group: String) -> Writer {
         Writer {
-            filled: (!is_replay).then(|| Filled::of_task(&config.retries.requests)),
+            filled: (!around.is_replay).then(|| Filled::of_task(around)),
             config,
-            guard,
+            guard: around.guard.clone(),
             group,
             session: None,
             sessions: 0,

@@ -143,6 +143,7 @@ impl Worker {
             commit_interval_ms: settings.long("offset.flush.interval.ms"),
             retries: Arc::default(),
             requests: Arc::default(),
+            kept: Arc::default(),
             is_replay: false,
             shows_records: true,
             kafka: None,
@@ -455,6 +456,7 @@ impl Worker {
         let around = Surroundings {
             retries: Arc::default(),
             requests: Arc::default(),
+            kept: Arc::default(),
             shows_records: job.handler.policy.log_records,
             kafka: Some(job.kafka.clone()),
             ..around

@@ -135,12 +135,7 @@ impl DatabaseSink {
         let config = Arc::new(config);
         DatabaseSink {
             mapper: Mapper::new(config.clone()),
-            writer: Some(Writer::new(
-                config.clone(),
-                around.guard.clone(),
-                group,
-                around.is_replay,
-            )),
+            writer: Some(Writer::new(config.clone(), &around, group)),
             size: BatchSize::new(if is_limited {
                 config.batch_rows
             } else {
