@@ -333,7 +333,8 @@ impl<'a> History<'a> {
     }
 }
 
-fn set_faults(nodes: &[Proxy; 2], round: Round) {
+/// The timeouts end by themselves: their cycle could otherwise pass every lookup and fail every write.
+fn set_faults(nodes: &[Proxy; 2], round: Round, seeds: usize) {
     nodes.iter().for_each(Proxy::calm);
     let mut troubles = [
         Some(Trouble::AnswerSilent),
@@ -344,7 +345,8 @@ fn set_faults(nodes: &[Proxy; 2], round: Round) {
         None,
     ]
     .into_iter()
-    .cycle();
+    .cycle()
+    .take(6 * seeds);
     match round {
         Round::Timeouts => {
             nodes[1].set_rule(move |line| line.starts_with("POST").then(|| troubles.next()?)?)
@@ -391,7 +393,7 @@ async fn run(search: &OpenSearch, seeds: &[u64]) {
         Round::Failover,
         Round::KillDuringWrites,
     ] {
-        set_faults(&nodes, round);
+        set_faults(&nodes, round, seeds.len());
         for history in &mut all {
             if round != Round::Calm {
                 history.act();
