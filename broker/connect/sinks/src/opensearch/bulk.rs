@@ -350,7 +350,7 @@ impl Bulk {
             Verdict::IndexFault if is_too_wide(document, reply.error.shown(true)) => {
                 Evidence::Rejected(Suspect::Record, retries)
             }
-            // An index that is no longer current may stay read-only for good.
+            // An index that is no longer current may stay read-only permanently.
             Verdict::Blocked
                 if self.rejections.has_dead_letters
                     && (route.is_to_older_index()
