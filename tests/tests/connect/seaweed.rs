@@ -180,9 +180,15 @@ impl Seaweed {
 
     /// Puts bytes under a name past the S3 API, as somebody does who damages what is there.
     pub fn overwrite(&self, key: &str, body: &[u8]) {
-        let answer = self.request("PUT", key, body);
-        let status = answer.map(|(status, _)| status);
-        assert!(matches!(status, Some(200..300)), "{key}: {status:?}");
+        // A busy server can fail the first writes to a new bucket.
+        let began = Instant::now();
+        loop {
+            match self.request("PUT", key, body).map(|(status, _)| status) {
+                Some(200..300) => return,
+                Some(500..) if began.elapsed() < START_WAIT => std::thread::sleep(LOOK_AGAIN),
+                status => panic!("{key}: {status:?}"),
+            }
+        }
     }
 
     pub fn delete(&self, key: &str) {
