@@ -65,7 +65,13 @@ fn read_early(
 
 pub(crate) fn read(mode: Mode, props: &Props) -> Result<Checked, WorkerError> {
     let providers = Providers::of_worker(props)?;
-    let (aws, guard, spool) = read_early(&providers, props)?;
+    let (early, unused) = (read_early(&providers, props), AwsProviders::default());
+    let aws = match &early {
+        Ok((aws, ..)) => aws,
+        // The other keys can still be resolved, so that all errors are reported together.
+        Err(_) if providers.remote().next().is_none() => &unused,
+        Err(error) => return Err(error.clone()),
+    };
     let (resolved, watch) = aws.resolve(&providers, props, Freshness::Current)?;
     let props = resolved.reveal().clone();
     let variables = system::worker_variables();
@@ -117,6 +123,7 @@ pub(crate) fn read(mode: Mode, props: &Props) -> Result<Checked, WorkerError> {
         }
     }
     if findings.errors.is_empty() {
+        let (aws, guard, spool) = early?;
         Ok(Checked {
             providers,
             aws,
