@@ -1,5 +1,7 @@
 //! openraft's network traits over links to peers.
 
+mod heartbeat;
+
 use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
@@ -63,6 +65,7 @@ impl Network {
             peer: self.peers.get(node_of(target)),
             throttle: self.throttle.clone(),
             channel,
+            unanswered: None,
         }
     }
 }
@@ -95,6 +98,7 @@ pub(crate) struct Client {
     pub peer: Arc<Peer>,
     pub throttle: Arc<GroupThrottle>,
     channel: Channel,
+    unanswered: Option<heartbeat::Heartbeat>,
 }
 
 fn unreachable(why: impl ToString) -> Unreachable<TypeConfig> {
@@ -425,26 +429,25 @@ impl RaftNetworkV2<TypeConfig> for Client {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
+        mut input: S,
         option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, AppendItem>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
         Box::pin(async move {
+            if self.channel == Channel::Control {
+                let answer = self.heartbeat(input.next().await, &option).await?;
+                return Ok(futures_util::stream::iter(answer).boxed());
+            }
             // To openraft a follower that is spared is one that can't be reached. Waiting for it would keep the log
             // from being purged. Heartbeats go on, and bring word of its disk.
-            if self.channel == Channel::Replication {
-                let room = self.room.open_to(self.to);
-                let pause = Duration::from_millis(HEARTBEAT_MS);
-                let open = tokio::time::timeout(pause, room).await;
-                open.map_err(|_| unreachable(SPARED))?;
-            }
+            let room = self.room.open_to(self.to);
+            let pause = Duration::from_millis(HEARTBEAT_MS);
+            let open = tokio::time::timeout(pause, room).await;
+            open.map_err(|_| unreachable(SPARED))?;
             // openraft does not purge the log while it waits here.
-            let wait = match self.channel {
-                Channel::Replication => Duration::from_millis(PEER_DIAL_MS),
-                _ => option.hard_ttl(),
-            };
+            let wait = Duration::from_millis(PEER_DIAL_MS);
             let (throttle, to) = (self.throttle.clone(), self.to);
             let input = input.then(move |append: Append| {
                 let throttle = throttle.clone();

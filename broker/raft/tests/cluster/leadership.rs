@@ -95,6 +95,34 @@ async fn a_late_answer_counts_from_its_own_question() {
     cluster.agree().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_idle_leader_serves_although_responses_take_longer_than_a_heartbeat_interval() {
+    let cluster = Cluster::start(3, 3).await;
+    let leader = cluster.leader().await;
+    let group = cluster.group(leader);
+    let epoch = group.leader_epoch().expect("it leads");
+    for round_trip_ms in [2, 210, 350, 150, 300] {
+        let delay = Duration::from_millis(round_trip_ms / 2);
+        for follower in (1..=3).filter(|n| *n != leader) {
+            cluster.network.delay(leader, follower, delay);
+            cluster.network.delay(follower, leader, delay);
+        }
+        for _ in 0..1000 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            assert_eq!(group.leader_epoch(), Some(epoch), "{round_trip_ms} ms");
+        }
+    }
+    // Responses are still in flight, and must not extend the lease into the next leader's term.
+    for follower in (1..=3).filter(|n| *n != leader) {
+        cluster.network.cut(leader, follower);
+    }
+    tokio::time::sleep(Duration::from_millis(ELECTION_TIMEOUT_MIN_MS)).await;
+    assert_eq!(group.leader_epoch(), None);
+    replaced(&cluster, leader).await;
+    cluster.network.heal();
+    cluster.agree().await;
+}
+
 /// Followers may elect the one that leadership goes to at once: they are told that their promise is over.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_hands_over_serves_no_more() {
