@@ -14,6 +14,7 @@ const WAIT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug)]
 pub struct Request {
+    pub method: String,
     pub path: String,
     /// With lower-case names.
     pub headers: HashMap<String, String>,
@@ -59,7 +60,9 @@ fn read(stream: &TcpStream) -> Option<Request> {
     stream.set_read_timeout(Some(Duration::from_secs(5))).ok()?;
     let mut reader = BufReader::new(stream);
     let mut lines = (&mut reader).lines().map_while(Result::ok);
-    let path = lines.next()?.split(' ').nth(1)?.to_owned();
+    let first = lines.next()?;
+    let mut words = first.split(' ').map(str::to_owned);
+    let (method, path) = (words.next()?, words.next()?);
     let headers: HashMap<_, _> = lines
         .map_while(|line| {
             let (name, value) = line.split_once(':')?;
@@ -70,6 +73,7 @@ fn read(stream: &TcpStream) -> Option<Request> {
     let mut body = vec![0; length.parse().ok()?];
     reader.read_exact(&mut body).ok()?;
     Some(Request {
+        method,
         path,
         headers,
         body: String::from_utf8(body).expect("UTF-8"),

@@ -10,6 +10,7 @@ use ottla_tests::proxy::{Proxy, Trouble};
 use ottla_tests::within;
 
 use super::{Run, Site, TRANSACTIONS};
+use crate::connect::scripted::serve;
 use crate::connect::search::start;
 use crate::connect::sinks::objects;
 use crate::connect::speed::{fill, sink};
@@ -122,4 +123,35 @@ async fn recreated_topics_are_noticed_full_only() {
             .ends(0, "Restored 3500 records");
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_in_cold_storage_is_a_gap() {
+    let mut site = Site::new(Broker::start_with(TRANSACTIONS).await);
+    let names = ["day=1/events+0+0.json", "day=2/events+0+1.json"];
+    let store = serve(move |request| {
+        let entry = |name| {
+            format!(
+                "<Contents><Key>cold/{name}</Key><Size>2</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+            )
+        };
+        Some(if request.path.contains("list-type") {
+            (
+                200,
+                format!(
+                    "<ListBucketResult>{}</ListBucketResult>",
+                    names.map(entry).concat()
+                ),
+            )
+        } else if request.method == "GET" && request.path.ends_with("0.json") {
+            (403, "<Error><Code>InvalidObjectState</Code></Error>".into())
+        } else {
+            (200, "1\n".into())
+        })
+    });
+    site.endpoint = format!("http://{store}");
+    site.restore("cold", "--into recent")
+        .ends(1, "restore-object");
+    site.restore("cold", "--into recent --allow gaps")
+        .ends(0, "Restored 1 records");
 }

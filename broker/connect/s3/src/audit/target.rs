@@ -204,7 +204,13 @@ impl Target {
     }
 
     fn wrong(&self, error: &object_store::Error) -> String {
-        format!("{self}: {}", trace(error))
+        let remedy = match error {
+            object_store::Error::InvalidPath { .. } => {
+                ". Such a key cannot be listed: choose a prefix without it, or use a local copy"
+            }
+            _ => "",
+        };
+        format!("{self}: {}{remedy}", trace(error))
     }
 
     fn absent<T>(&self, name: &str, error: &io::Error) -> Result<Option<T>, String> {

@@ -31,6 +31,8 @@ pub struct Position {
     pub fingerprint: String,
     /// The segment's rows that are done, including those outside the range.
     pub rows: u64,
+    /// The segment's reach, once all its rows are done. Its objects may then expire too.
+    pub completed_to: Option<i64>,
     pub objects_before: u64,
     /// Written to the partition by all runs.
     pub records: u64,
@@ -54,7 +56,7 @@ struct Queue<'a> {
     start: i64,
     /// Objects that were skipped or taken.
     passed: u64,
-    loading: VecDeque<(Object, JoinHandle<Result<Loaded>>)>,
+    loading: VecDeque<(Object, JoinHandle<Result<Option<Loaded>>>)>,
 }
 
 impl Queue<'_> {
@@ -92,7 +94,7 @@ impl Queue<'_> {
     }
 
     /// Keeps committing while it waits, so that a slow store does not time a transaction out.
-    fn take(&mut self, output: &mut impl Output) -> Result<Loaded> {
+    fn take(&mut self, output: &mut impl Output) -> Result<Option<Loaded>> {
         let (object, mut task) = self.loading.pop_front().expect("peek has found an object");
         loop {
             output.tick()?;
@@ -142,11 +144,16 @@ impl<O: Output> Copier<'_, O> {
         };
         self.total.earlier = stored.records;
         let mut is_resuming = !stored.fingerprint.is_empty();
+        if let Some((reach, first)) = stored.completed_to.zip(queue.peek()?) {
+            is_resuming &= first <= reach || queue.passed > stored.objects_before;
+        }
         while let Some(first) = queue.peek()? {
             let (mut segment, objects_before) = (Segment::new(first), queue.passed);
             let mut is_audited = true;
             while queue.peek()?.is_some_and(|next| next <= segment.reach) {
-                let loaded = queue.take(self.output)?;
+                let Some(loaded) = queue.take(self.output)? else {
+                    continue;
+                };
                 loaded.found.announce(job)?;
                 is_audited &= loaded.object.records.is_some();
                 let ids = registry.ids(&loaded.found.schemas)?;
@@ -198,7 +205,7 @@ impl<O: Output> Copier<'_, O> {
         let (range, report) = (&self.job.options.range, &self.job.report);
         let (done, mut rows, mut start) = (start.rows, 0, Some(start));
         self.total.duplicates += segment.duplicates;
-        let mut present = 0;
+        let (mut present, all) = (0, segment.rows());
         segment.merge(end, report, |row, (lowest, highest)| {
             rows += 1;
             present += u64::from(range.touches(lowest, highest));
@@ -213,6 +220,7 @@ impl<O: Output> Copier<'_, O> {
                     *position = start;
                 }
                 (position.rows, position.records) = (rows, self.total.earlier + self.total.written);
+                position.completed_to = (rows == all).then_some(segment.reach);
             }
             self.output.tick()
         })?;

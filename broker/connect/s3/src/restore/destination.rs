@@ -18,12 +18,16 @@ use super::{Job, Result, text};
 pub const WAIT: Duration = Duration::from_secs(60);
 /// The least that a batch adds to its only record.
 const BATCH_OVERHEAD_BYTES: usize = 68;
+const AHEAD_KEY: &str = "message.timestamp.after.max.ms";
+const UNLIMITED_MS: &str = "9223372036854775807";
 /// A new topic keeps what it gets, whatever the brokers' defaults are.
 const NEW_CONFIGS: &[(&str, &str)] = &[
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
     ("message.timestamp.type", "CreateTime"),
+    ("message.timestamp.before.max.ms", UNLIMITED_MS),
+    (AHEAD_KEY, UNLIMITED_MS),
 ];
 
 /// Repeats an attempt for [`WAIT`] while its error is transient.
@@ -83,6 +87,8 @@ impl Destination {
             };
             job.report.note(&format!("topic {topic} is new, and gets unlimited retention and {archived} partitions{doubt}"));
             if job.options.dry_run {
+                job.report
+                    .note("a dry run checks max.message.bytes only if the topic exists");
                 return Ok(());
             }
             let new = NewTopic {
@@ -142,6 +148,8 @@ pub struct Limits {
     replaces_timestamps: bool,
     /// The oldest timestamp that is kept, and the key that says so.
     oldest: Option<(i64, &'static str)>,
+    /// How far a timestamp may be ahead of the clock.
+    ahead_ms: Option<usize>,
 }
 
 impl Limits {
@@ -165,6 +173,7 @@ impl Limits {
             partition_bytes: number("retention.bytes"),
             replaces_timestamps: has("message.timestamp.type", "LogAppendTime"),
             oldest: ages.into_iter().filter_map(oldest).max(),
+            ahead_ms: number(AHEAD_KEY),
         }
     }
 
@@ -175,7 +184,10 @@ impl Limits {
                 return Err("the topic has message.timestamp.type=LogAppendTime, which replaces the archived timestamps. \
                             Set it to CreateTime, or pass --new-timestamps".into());
             }
-            if let Some((_, key)) = self.oldest.filter(|(oldest, _)| timestamp < *oldest) {
+            let is_ahead = |ms: usize| timestamp.saturating_sub_unsigned(ms as u64) > now_ms();
+            let too_new = self.ahead_ms.is_some_and(is_ahead).then_some(AHEAD_KEY);
+            let too_old = self.oldest.filter(|(oldest, _)| timestamp < *oldest);
+            if let Some(key) = too_old.map(|(_, key)| key).or(too_new) {
                 return Err(format!(
                     "the topic would not keep a record of {}. Raise its {key}, or pass --new-timestamps",
                     iso_timestamp(timestamp)

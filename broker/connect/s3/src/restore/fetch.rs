@@ -15,6 +15,7 @@ use ottla_connect_sdk::clients::egress_policy::trace;
 use tokio::sync::Semaphore;
 
 use super::formats::{self, Found, Rows};
+use super::options::Finding;
 use super::plan::{File, Object};
 use super::scratch::{BUFFER_BYTES, failed};
 use super::{Job, Result, text};
@@ -117,8 +118,8 @@ impl Write for Download {
     }
 }
 
-/// The verified copy, and its SHA-256.
-async fn download(job: &Job, file: &File) -> Result<(std::fs::File, String)> {
+/// The verified copy, and its SHA-256. `None` if the file is in cold storage and gaps are allowed.
+async fn download(job: &Job, file: &File) -> Result<Option<(std::fs::File, String)>> {
     let unreadable = |why: String| format!("cannot read object {}: {why}", file.name);
     let download = match &job.archive {
         Target::Folder(folder) => {
@@ -136,9 +137,16 @@ async fn download(job: &Job, file: &File) -> Result<(std::fs::File, String)> {
             let path = &below(folder, &file.name);
             let download =
                 retried(|| async move { Download::of(store.get(path).await?).await }).await;
-            download
-                .map_err(|error| unreadable(trace(&error)))?
-                .map_err(failed)?
+            match download.map_err(|error| trace(&error)) {
+                Err(why) if why.contains("<Code>InvalidObjectState</Code>") => {
+                    let text = format!(
+                        "object {} is in an archive storage class, and needs `aws s3api restore-object` first",
+                        file.name
+                    );
+                    return job.report.finding(Finding::Gaps, &text).map(|()| None);
+                }
+                download => download.map_err(unreadable)?.map_err(failed)?,
+            }
         }
     };
     let found = hex(&download.hash.finish());
@@ -159,7 +167,7 @@ async fn download(job: &Job, file: &File) -> Result<(std::fs::File, String)> {
         ));
     }
     copy.rewind().map_err(failed)?;
-    Ok((copy, found))
+    Ok(Some((copy, found)))
 }
 
 pub struct Loaded {
@@ -170,10 +178,12 @@ pub struct Loaded {
     pub contents: String,
 }
 
-async fn read(job: Arc<Job>, object: Object, rows_max: u64) -> Result<Loaded> {
+async fn read(job: Arc<Job>, object: Object, rows_max: u64) -> Result<Option<Loaded>> {
     let (mut files, mut contents) = (Vec::new(), String::new());
     for file in &object.files {
-        let (copy, sha256) = download(&job, file).await?;
+        let Some((copy, sha256)) = download(&job, file).await? else {
+            return Ok(None);
+        };
         files.push((file.name.clone(), copy));
         contents += &sha256;
     }
@@ -182,21 +192,25 @@ async fn read(job: Arc<Job>, object: Object, rows_max: u64) -> Result<Loaded> {
     // The Parquet library panics on some corrupt files.
     let decoded = tokio::task::spawn_blocking(decode).await;
     let (rows, found) = decoded.map_err(|_| format!("object {} is corrupt", object.name()))??;
-    Ok(Loaded {
+    Ok(Some(Loaded {
         object,
         rows,
         found,
         contents,
-    })
+    }))
 }
 
-/// What the first record shows of the format.
-pub async fn sample(job: &Arc<Job>, object: &Object) -> Result<Found> {
-    Ok(read(job.clone(), object.clone(), 1).await?.found)
+/// Reports what the first record shows of the format.
+pub async fn announce(job: &Arc<Job>, object: &Object) -> Result<()> {
+    let sample = read(job.clone(), object.clone(), 1).await?;
+    sample.map_or(Ok(()), |sample| sample.found.announce(job))
 }
 
-pub async fn load(job: Arc<Job>, object: Object) -> Result<Loaded> {
-    let loaded = read(job, object, u64::MAX).await?;
+/// `None` for an allowed gap.
+pub async fn load(job: Arc<Job>, object: Object) -> Result<Option<Loaded>> {
+    let Some(loaded) = read(job, object, u64::MAX).await? else {
+        return Ok(None);
+    };
     let Loaded {
         object,
         rows,
@@ -220,5 +234,5 @@ pub async fn load(job: Arc<Job>, object: Object) -> Result<Loaded> {
             object.first
         ));
     }
-    Ok(loaded)
+    Ok(Some(loaded))
 }

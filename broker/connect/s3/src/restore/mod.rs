@@ -100,8 +100,7 @@ fn restore(job: &Arc<Job>) -> Result<()> {
     let plan = job.runtime.block_on(plan::make(job))?;
     job.report.planned(plan.objects, plan.bytes);
     for object in &plan.samples {
-        let found = job.runtime.block_on(fetch::sample(job, object))?;
-        found.announce(job)?;
+        job.runtime.block_on(fetch::announce(job, object))?;
     }
     let destination = Destination::open(job, &plan)?;
     let mut writer = Writer::open(job, destination, &plan)?;

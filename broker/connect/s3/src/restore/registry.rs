@@ -105,8 +105,12 @@ impl<'a> Registry<'a> {
             self.job
                 .runtime
                 .block_on(client.request(Method::POST, &path, &[], Some(&body)));
-        let Registered { id } = response
-            .map_err(|error| format!("cannot register a schema of subject {subject}: {error}"))?;
+        let Registered { id } = response.map_err(|error| {
+            format!(
+                "cannot register a schema of subject {subject}: {error}. If it is incompatible, set the subject's level to \
+                 NONE with `ottla schema compatibility` and repeat the command: a restore can meet a newer schema first"
+            )
+        })?;
         self.ids.insert(hash, id);
         Ok(Some(id))
     }

@@ -22,6 +22,8 @@ use super::{Result, names, text};
 
 pub const ORDER_NOTE: &str = "the objects did not keep offsets: where several of one partition interleave, the order \
                               of records is certain only within each object";
+const EQUAL_NOTE: &str = "objects in different directories have an equal record where their offsets may overlap: both are \
+                          restored, so it may be duplicated";
 /// Further objects share one temporary file.
 const OPEN_FILES_MAX: usize = 16;
 const OBJECTS_MAX: usize = 100_000;
@@ -60,8 +62,9 @@ impl Member {
         }
     }
 
-    /// Drops its first rows if they repeat `earlier` until either ends, and returns their number.
-    fn trim(&mut self, earlier: &Member) -> Result<u64> {
+    /// Drops its first rows if they repeat `earlier` until either ends, and returns their number. `is_repeat` has the
+    /// last word, and learns whether those rows differ from each other.
+    fn trim(&mut self, earlier: &Member, is_repeat: impl FnOnce(bool) -> bool) -> Result<u64> {
         let (mut theirs, mut ours) = (earlier.rows.frames(2), self.rows.frames(2));
         let mut skipped = 0;
         while theirs
@@ -72,10 +75,17 @@ impl Member {
             skipped += 1;
         }
         let repeated = self.count.min(earlier.count - skipped);
+        let (mut previous, mut is_varied) = (None, false);
         for _ in 0..repeated {
-            if theirs.next_body()? != ours.next_body()? {
+            let row = ours.next_body()?;
+            if theirs.next_body()? != row {
                 return Ok(0);
             }
+            is_varied |= previous.is_some() && previous != row;
+            previous = row;
+        }
+        if repeated == 0 || !is_repeat(is_varied) {
+            return Ok(0);
         }
         self.first = ours.peek()?.unwrap_or(NO_OFFSET).max(self.lowest(repeated));
         self.count -= repeated;
@@ -139,7 +149,7 @@ impl Segment {
         // Only Ottla's sink has several objects open in one directory, and only for different schemas.
         let is_sequential = object.is_foreign || found.depends_on_separator();
         let mut has_conflict = false;
-        for old in &self.members {
+        for (at, old) in self.members.iter().enumerate() {
             if new.count == 0 || !(old.first..=old.reach()).contains(&new.first) {
                 continue;
             }
@@ -149,7 +159,16 @@ impl Segment {
             let may_repeat =
                 (old.has_offsets || old.last.is_none()) && (self.duplicates > 0 || is_beside());
             let repeated = if must_repeat || may_repeat {
-                new.trim(old)?
+                new.trim(old, |_| true)?
+            } else if (old.has_offsets || old.last.is_none()) && at + 1 == self.members.len() {
+                // A sink that partitions by the wall clock repeats records in a later directory.
+                new.trim(old, |is_varied| {
+                    let is_repeat = is_varied || old.has_offsets;
+                    if !is_repeat {
+                        report.note(EQUAL_NOTE);
+                    }
+                    is_repeat
+                })?
             } else {
                 0
             };
@@ -186,6 +205,10 @@ impl Segment {
         Ok(())
     }
 
+    pub fn rows(&self) -> u64 {
+        self.members.iter().map(|member| member.count).sum()
+    }
+
     /// Equal fingerprints mean the same records in the same order.
     pub fn fingerprint(&self) -> String {
         hex(&self.contents.clone().finalize()[..16])
@@ -201,7 +224,6 @@ impl Segment {
         let is_placed = |m: &&Member| {
             m.has_offsets || m.is_dense() || m.count <= 1 + u64::from(m.last.is_some())
         };
-        let records: u64 = self.members.iter().map(|member| member.count).sum();
         match self
             .members
             .iter()
@@ -209,7 +231,7 @@ impl Segment {
             .count()
         {
             0 => true,
-            1 => self.members.len() == 1 || records > last.abs_diff(self.first),
+            1 => self.members.len() == 1 || self.rows() > last.abs_diff(self.first),
             _ => false,
         }
     }

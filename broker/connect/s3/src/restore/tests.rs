@@ -298,6 +298,56 @@ fn repeated_records_are_restored_once_and_different_ones_refused() {
 }
 
 #[test]
+fn a_later_directory_may_repeat_the_end_of_an_object() {
+    let archive = Archive::new();
+    archive.object("hour=1", &[0, 1, 2, 3]);
+    archive.object("hour=2", &[2, 3, 4]);
+    archive.gives("", "0 1 2 3 4");
+    archive.put("hour=1/t+0+0.json", "0\n1\n7\n7\n");
+    archive.put("hour=2/t+0+2.json", "7\n7\n");
+    assert!(
+        archive
+            .gives("", "0 1 7 7 7 7")
+            .contains("may be duplicated")
+    );
+}
+
+#[test]
+fn a_restore_continues_after_its_last_object_has_expired_unless_it_stopped_within_it() {
+    for (capacity, values) in [(None, "0 1 2"), (Some(1), "0")] {
+        let archive = Archive::new();
+        let mut topic = Topic {
+            capacity,
+            ..Topic::default()
+        };
+        archive.object("a", &[0, 1]);
+        let is_complete = archive.restore("", &mut topic).is_ok();
+        archive.remove("a/t+0+0.json");
+        archive.object("a", &[2]);
+        topic.capacity = None;
+        assert_eq!(archive.restore("", &mut topic).is_ok(), is_complete);
+        assert_eq!(topic.values.join(" "), values);
+    }
+}
+
+#[test]
+fn a_timestamp_too_far_ahead_is_refused() {
+    let key = "message.timestamp.after.max.ms";
+    let limits = Limits::of(&BTreeMap::from([(key.into(), "3600000".into())]), 0);
+    let check = |ms| {
+        limits.check(
+            &Row {
+                timestamp: Some(ms),
+                ..Row::default()
+            },
+            0,
+        )
+    };
+    assert!(check(1 << 44).unwrap_err().contains(key));
+    assert_eq!(check(1 << 40), Ok(()));
+}
+
+#[test]
 fn a_tombstone_keeps_its_place_and_an_unfinished_upload_deletes_nothing() {
     let archive = Archive::new();
     archive.object("a", &[0, 1, 3, 4]);
