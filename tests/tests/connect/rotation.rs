@@ -78,6 +78,35 @@ async fn an_automatic_restart_reads_secrets_again_in_both_modes() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_follows_its_reference_away_from_an_unavailable_destination() {
+    within(240, "a moved destination", async {
+        let broker = Broker::start_with(&[("group.initial.rebalance.delay.ms", "0")]).await;
+        topic(broker.address, "events", RECORD).await;
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let move_to = |status| {
+            let endpoint = serve(move |_| Some((status, String::new())));
+            std::fs::write(&file, format!("url=http://{endpoint}")).expect("a file");
+        };
+        move_to(503);
+        let mut config = json!({"name": "hook", "connector.class": "WebhookSink", "topics": "events", "max.retries": "1000",
+            "http.url": format!("${{file:{}:url}}", file.path().display())});
+        let keys = [("ottla.connect.restart.delay.ms", "0"), ("task.shutdown.graceful.timeout.ms", "100")];
+        let mut worker = Worker::prepare(broker.address, &keys, &[config.to_string()]);
+        worker.start();
+        shows(&worker, "hook", "destination_unavailable").await;
+        move_to(200);
+        commits(&worker, "hook", 1).await;
+        assert_eq!(worker.log().matches("restarts with new secrets").count(), 1);
+
+        config["config.providers"] = "own".into();
+        config["http.url"] = "http://127.0.0.1:1/${own:path}".into();
+        let (status, answer) = call(&worker, "PUT", "/connectors/hook/config", &config);
+        assert!(status == 400 && answer.to_string().contains("in the worker's file"), "{answer}");
+    })
+    .await;
+}
+
 fn in_moto(moto: &Moto, arguments: &[&str]) -> String {
     let output = Command::new(installed("moto").join("bin/python"))
         .arg("-B")

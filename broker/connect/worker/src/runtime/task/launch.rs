@@ -8,11 +8,16 @@ use ottla_connect_sdk::clients::providers::Watch;
 
 use super::Spec;
 
+/// Whether a task's references have other values now. It does not wait for a remote provider.
+pub type IsOutdated = Box<dyn Fn() -> bool + Sync>;
+
 /// The outcome of resolving a task's references.
 pub struct Resolution {
     /// `None` if the values are those of the last spec, which then stays in use.
     pub spec: Option<Spec>,
     pub watch: Arc<Watch>,
+    /// `None` if there is no reference, or the task is not to follow them.
+    pub is_outdated: Option<IsOutdated>,
 }
 
 pub struct Launch {
@@ -42,6 +47,7 @@ impl From<Spec> for Launch {
                     Ok(Resolution {
                         spec: spec.take(),
                         watch: Arc::default(),
+                        is_outdated: None,
                     })
                 })
             },

@@ -15,7 +15,7 @@ use super::probe::Probe;
 use super::rebalance::lock;
 use super::restarts::Restarts;
 use super::supervisor::{Ended, Supervisor, is_stopped};
-use super::{Control, Launch, Monitor, Spec, State, Status, Work, catching, job, run};
+use super::{Control, Launch, Monitor, Resolution, Spec, State, Status, Work, catching, job, run};
 
 /// What the thread shows to others.
 pub struct Shown {
@@ -45,7 +45,10 @@ pub fn run_on(launch: Launch, commands: Receiver<Control>, shown: &Shown) {
     let mut spec = None;
     loop {
         let continues = match life.resolve(&mut spec) {
-            Ok(watch) => life.run(spec.as_ref().expect("the first resolution has one"), &watch),
+            Ok(resolution) => life.run(
+                spec.as_ref().expect("the first resolution has one"),
+                &resolution,
+            ),
             Err(error) => {
                 *lock(&shown.watch) = Arc::default();
                 life.fail(error, Duration::ZERO, is_stopped)
@@ -60,10 +63,10 @@ pub fn run_on(launch: Launch, commands: Receiver<Control>, shown: &Shown) {
 
 impl Life<'_> {
     /// Reads the task's secrets, and replaces its spec if they have changed.
-    fn resolve(&mut self, current: &mut Option<Spec>) -> Result<Arc<Watch>, ConnectError> {
-        let resolution = catching(&mut self.launch.resolve)?
+    fn resolve(&mut self, current: &mut Option<Spec>) -> Result<Resolution, ConnectError> {
+        let mut resolution = catching(&mut self.launch.resolve)?
             .map_err(|error| ConnectError::new(ErrorKind::Connect, error.to_string()))?;
-        if let Some(spec) = resolution.spec {
+        if let Some(spec) = resolution.spec.take() {
             if let Some(earlier) = current {
                 let retries = earlier.retries.load(Ordering::Relaxed);
                 spec.retries.store(retries, Ordering::Relaxed);
@@ -75,18 +78,18 @@ impl Life<'_> {
             *current = Some(spec);
         }
         *lock(&self.shown.watch) = resolution.watch.clone();
-        Ok(resolution.watch)
+        Ok(resolution)
     }
 
     /// One run, and the pause after its failure. Returns whether another run follows.
-    fn run(&mut self, spec: &Spec, watch: &Watch) -> bool {
+    fn run(&mut self, spec: &Spec, resolution: &Resolution) -> bool {
         let Shown {
             status, refusal, ..
         } = self.shown;
         let began = Instant::now();
         spec.monitor.begin_run();
         let _checking = Probe::start(&spec.monitor, &spec.runtime);
-        let supervisor = Supervisor::new(&spec.credentials, watch, &spec.runtime);
+        let supervisor = Supervisor::new(spec, resolution);
         let (commands, paused) = (&mut self.commands, &mut self.launch.paused);
         let ended = supervisor.run(commands, paused, refusal, |commands, paused| {
             let run = || match &spec.work {
@@ -102,7 +105,11 @@ impl Life<'_> {
             }
             Ok(Ended::Renewed) => {
                 self.end_run(|_| {});
-                let renewed = if watch.has_changed() {
+                let renewed = if resolution
+                    .is_outdated
+                    .as_ref()
+                    .is_some_and(|is_outdated| is_outdated())
+                {
                     "secrets"
                 } else {
                     "certificates"

@@ -19,7 +19,7 @@ mod sources;
 mod supervisor;
 mod waiting;
 
-pub use launch::{Launch, Resolution};
+pub use launch::{IsOutdated, Launch, Resolution};
 pub use monitor::{GRACE_SECONDS, Monitor};
 pub use ottla_connect_sdk::base::job::Counts;
 pub use ottla_connect_sdk::clients::subscription::LastSubscription;

@@ -100,6 +100,10 @@ impl Monitor {
         lock(&self.run).lost = lock(&earlier.run).lost;
     }
 
+    pub(super) fn is_destination_unavailable(&self) -> bool {
+        self.requests.problem(false).is_some()
+    }
+
     pub(super) fn begin_run(&self) {
         self.reported.replace([]);
         let mut run = lock(&self.run);

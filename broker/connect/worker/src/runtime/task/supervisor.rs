@@ -14,10 +14,12 @@ use ottla_connect_sdk::clients::login::{Verdict, refused};
 use ottla_connect_sdk::clients::providers::Watch;
 use tokio::runtime::Handle;
 
-use super::Control;
 use super::rebalance::lock;
+use super::{Control, IsOutdated, Monitor, Resolution, Spec};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// How often references are resolved again while the destination is unavailable, which may be because it has moved.
+const RESOLVE_EVERY: Duration = Duration::from_secs(5);
 
 /// Why a run ended without a failure.
 pub enum Ended {
@@ -30,22 +32,22 @@ pub enum Ended {
 pub struct Supervisor<'a> {
     credentials: &'a Credentials,
     secrets: &'a Watch,
+    is_outdated: Option<&'a IsOutdated>,
+    monitor: &'a Monitor,
     runtime: &'a Handle,
     /// Of the certificates, before the run created any client.
     version: u64,
 }
 
 impl<'a> Supervisor<'a> {
-    pub fn new(
-        credentials: &'a Credentials,
-        secrets: &'a Watch,
-        runtime: &'a Handle,
-    ) -> Supervisor<'a> {
+    pub fn new(spec: &'a Spec, resolution: &'a Resolution) -> Supervisor<'a> {
         Supervisor {
-            credentials,
-            secrets,
-            runtime,
-            version: credentials.version(),
+            credentials: &spec.credentials,
+            secrets: &resolution.watch,
+            is_outdated: resolution.is_outdated.as_ref(),
+            monitor: &spec.monitor,
+            runtime: &spec.runtime,
+            version: spec.credentials.version(),
         }
     }
 
@@ -58,7 +60,7 @@ impl<'a> Supervisor<'a> {
         refusal: &Mutex<Option<String>>,
         body: impl FnOnce(&Receiver<Control>, &mut bool) -> Result<(), ConnectError>,
     ) -> Result<Ended, ConnectError> {
-        if self.credentials.is_empty() && !self.secrets.is_active() {
+        if self.credentials.is_empty() && !self.secrets.is_active() && self.is_outdated.is_none() {
             return body(commands, paused).map(|()| Ended::Stopped);
         }
         // A task that is still refused stays FAILED, without being RUNNING in between.
@@ -103,7 +105,16 @@ impl<'a> Supervisor<'a> {
         forward: &Sender<Control>,
         is_over: &AtomicBool,
     ) -> Result<Ended, ConnectError> {
+        let mut resolved_at = Instant::now();
         while !is_over.load(Ordering::Relaxed) {
+            if let Some(is_outdated) = self.is_outdated
+                && resolved_at.elapsed() >= RESOLVE_EVERY
+            {
+                resolved_at = Instant::now();
+                if self.monitor.is_destination_unavailable() && is_outdated() {
+                    return Ok(Ended::Renewed);
+                }
+            }
             if self.is_renewed() {
                 return Ok(Ended::Renewed);
             }

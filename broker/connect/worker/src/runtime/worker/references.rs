@@ -9,7 +9,30 @@ use ottla_connect_sdk::clients::owner::OWNER;
 use ottla_connect_sdk::clients::providers::{Freshness, Watch};
 
 use super::{Worker, WorkerError};
-use crate::runtime::task::{Launch, Resolution};
+use crate::runtime::task::{IsOutdated, Launch, Resolution};
+
+/// A reference to a provider that only the connector declares would be used as text.
+fn check_own_providers(shown: &Props, values: &Props) -> Result<(), WorkerError> {
+    let key = "config.providers";
+    let is_unresolved = |name: &&str| {
+        values
+            .values()
+            .any(|value| value.contains(&format!("${{{name}:")))
+    };
+    let names = shown
+        .get(key)
+        .into_iter()
+        .flat_map(|names| names.split(','));
+    match names.map(str::trim).find(is_unresolved) {
+        None => Ok(()),
+        Some(name) => Err(WorkerError::Config(vec![Problem {
+            key: key.to_owned(),
+            message: format!(
+                "{key}: declare the provider {name} in the worker's file, not in the connector"
+            ),
+        }])),
+    }
+}
 
 impl Worker {
     fn is_trusted(&self, shown: &Props) -> bool {
@@ -40,6 +63,7 @@ impl Worker {
         let (resolved, watch) = self
             .aws
             .resolve(self.providers_of(shown), shown, freshness)?;
+        check_own_providers(shown, resolved.reveal())?;
         // An owner's right to a key file is checked when the configuration is stored, and it can change its secrets later.
         let key = "connection.url";
         if shown.contains_key(OWNER)
@@ -83,6 +107,13 @@ impl Worker {
         self.is_trusted(shown) && self.refers_to_aws(shown)
     }
 
+    fn comparison(self: Arc<Self>, shown: Props, values: Props) -> IsOutdated {
+        Box::new(move || {
+            let resolved = self.resolve(&shown, Freshness::Cached);
+            resolved.is_ok_and(|resolved| *resolved.reveal() != values)
+        })
+    }
+
     /// What starts one task of a connector. Never blocks.
     pub(crate) fn launch(
         self: &Arc<Self>,
@@ -100,8 +131,11 @@ impl Worker {
             let (resolved, mut watch) = worker.resolve_and_watch(&shown, Freshness::Current)?;
             let values = resolved.reveal();
             let reload = values.get("config.action.reload");
+            let mut is_outdated = None;
             if reload.is_some_and(|action| action.trim().eq_ignore_ascii_case("none")) {
                 watch.disable();
+            } else if resolved.given().next().is_some() {
+                is_outdated = Some(worker.clone().comparison(shown.clone(), values.clone()));
             }
             let mut spec = None;
             if last.as_ref() != Some(values) {
@@ -111,6 +145,7 @@ impl Worker {
             Ok(Resolution {
                 spec,
                 watch: Arc::new(watch),
+                is_outdated,
             })
         };
         Launch {
