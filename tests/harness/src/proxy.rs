@@ -57,6 +57,7 @@ struct Shared {
     server: SocketAddr,
     silence: Duration,
     rule: Mutex<Rule>,
+    authorization: Mutex<Option<String>>,
     made: Mutex<BTreeMap<Trouble, u64>>,
     requests: AtomicU64,
     delay: watch::Sender<Duration>,
@@ -92,6 +93,7 @@ impl Proxy {
             server,
             silence,
             rule: Mutex::new(Box::new(|_| None)),
+            authorization: Mutex::default(),
             made: Mutex::default(),
             requests: AtomicU64::new(0),
             delay: watch::Sender::new(Duration::ZERO),
@@ -133,6 +135,11 @@ impl Proxy {
         *self.shared.rule.lock().expect("no panic") = Box::new(rule);
     }
 
+    /// From now on, a request gets 401 unless its `Authorization` header has this value.
+    pub fn require_authorization(&self, value: &str) {
+        *self.shared.authorization.lock().expect("no panic") = Some(value.to_owned());
+    }
+
     /// Holds each request for this long. Those held so far go to the server now, even if their clients have left.
     pub fn set_delay(&self, delay: Duration) {
         self.shared.delay.send_replace(delay);
@@ -158,7 +165,18 @@ impl Drop for Proxy {
 impl Shared {
     fn trouble(&self, request: &Request) -> Option<Trouble> {
         let line = request.head.lines().next().unwrap_or_default();
-        let trouble = self.rule.lock().expect("no panic")(line)?;
+        let has = |value: &str| {
+            let mut headers = request
+                .head
+                .lines()
+                .filter_map(|line| line.split_once(": "));
+            headers
+                .any(|(name, given)| name.eq_ignore_ascii_case("authorization") && given == value)
+        };
+        let trouble = match self.authorization.lock().expect("no panic").as_deref() {
+            Some(required) if !has(required) => Trouble::Refused(401),
+            _ => self.rule.lock().expect("no panic")(line)?,
+        };
         *self
             .made
             .lock()

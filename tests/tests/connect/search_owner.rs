@@ -6,8 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use ottla_tests::batch::now_ms;
 use ottla_tests::broker::Broker;
 use ottla_tests::client::{Connection, Topic};
@@ -40,10 +42,11 @@ enum Mode {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Round {
     Calm,
-    /// Responses are lost or late.
+    /// One of the two nodes answers reads, but fails every other write or lookup.
     Timeouts,
     /// One of the two nodes is down.
     Failover,
+    RotatedPassword,
     /// Before the written records are committed.
     KillAfterWrites,
     KillDuringWrites,
@@ -119,7 +122,7 @@ impl<'a> History<'a> {
             .put(&format!("_index_template/{}", self.name), template);
     }
 
-    fn connector(&mut self, url: &str) -> String {
+    fn connector(&mut self, url: &str, secret: &Path) -> String {
         let own = match self.mode {
             Mode::Replace => "behavior.on.null.values=delete",
             Mode::Upsert => "behavior.on.null.values=delete\nindex.write.method=upsert",
@@ -129,7 +132,9 @@ impl<'a> History<'a> {
         let (name, size) = (&self.name, 3 + self.random.below(12));
         let keys = format!(
             "{DEAD}errors.deadletterqueue.topic.name={name}-dead\nschema.ignore=false\nbatch.size={size}\n\
-             read.timeout.ms=60000\nretry.backoff.ms=20\n{own}\n"
+             read.timeout.ms=60000\nretry.backoff.ms=20\n{own}\n\
+             connection.username=app\nconnection.password=${{file:{}:password}}\n",
+            secret.display()
         );
         connector(name, name, url, &keys)
     }
@@ -333,8 +338,16 @@ impl<'a> History<'a> {
     }
 }
 
-/// The timeouts end by themselves: their cycle could otherwise pass every lookup and fail every write.
-fn set_faults(nodes: &[Proxy; 2], round: Round, seeds: usize) {
+/// The server has no security plugin, so the proxies check the password.
+fn set_password(nodes: &[Proxy; 2], secret: &Path, password: &str) {
+    std::fs::write(secret, format!("password={password}")).expect("a file");
+    let login = BASE64_STANDARD.encode(format!("app:{password}"));
+    for node in nodes {
+        node.require_authorization(&format!("Basic {login}"));
+    }
+}
+
+fn set_faults(nodes: &[Proxy; 2], round: Round) {
     nodes.iter().for_each(Proxy::calm);
     let mut troubles = [
         Some(Trouble::AnswerSilent),
@@ -345,8 +358,7 @@ fn set_faults(nodes: &[Proxy; 2], round: Round, seeds: usize) {
         None,
     ]
     .into_iter()
-    .cycle()
-    .take(6 * seeds);
+    .cycle();
     match round {
         Round::Timeouts => {
             nodes[1].set_rule(move |line| line.starts_with("POST").then(|| troubles.next()?)?)
@@ -375,11 +387,19 @@ async fn run(search: &OpenSearch, seeds: &[u64]) {
             connection.create_topic(topic).await.expect("a topic");
         }
     }
-    let files = Vec::from_iter(all.iter_mut().map(|history| history.connector(&url)));
+    let secret = tempfile::NamedTempFile::new().expect("a file");
+    set_password(&nodes, secret.path(), "first-secret");
+    let files = Vec::from_iter(
+        all.iter_mut()
+            .map(|history| history.connector(&url, secret.path())),
+    );
     let start = |commit_interval_ms| {
         let keys = [
             ("offset.flush.interval.ms", commit_interval_ms),
             ("value.converter.schemas.enable", "true"),
+            ("config.providers", "env,file"),
+            ("config.providers.file.class", "FileConfigProvider"),
+            ("ottla.connect.restart.delay.ms", "100"),
         ];
         let mut worker = Worker::prepare(broker.address, &keys, &files);
         worker.start();
@@ -391,9 +411,13 @@ async fn run(search: &OpenSearch, seeds: &[u64]) {
         Round::KillAfterWrites,
         Round::Timeouts,
         Round::Failover,
+        Round::RotatedPassword,
         Round::KillDuringWrites,
     ] {
-        set_faults(&nodes, round, seeds.len());
+        set_faults(&nodes, round);
+        if round == Round::RotatedPassword {
+            set_password(&nodes, secret.path(), "second-secret");
+        }
         for history in &mut all {
             if round != Round::Calm {
                 history.act();
@@ -449,5 +473,6 @@ async fn documents_equal_the_topic_whatever_the_owner_does() {
     let search = OpenSearch::start();
     for seeds in seeds.chunks(SEEDS_AT_ONCE) {
         run(&search, seeds).await;
+        println!("seeds {seeds:?} passed");
     }
 }

@@ -2,13 +2,14 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_client::Backoff;
 use ottla_client::http::{Answer, Failed};
 use reqwest::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, Url};
+use tokio::time::Instant;
 
 use super::sigv4::Signer;
 use crate::clients::aws::AwsError;
@@ -17,6 +18,9 @@ use crate::clients::proxy::{LOGIN_REQUIRED, explain};
 /// A node that did not answer is left out this long, doubled each time.
 const AWAY_FIRST: Duration = Duration::from_millis(500);
 const AWAY_LAST: Duration = Duration::from_secs(30);
+/// It is also left out for this many requests. A retry then reaches another node, however long its backoff is and
+/// whatever it reads before it writes.
+const AWAY_REQUESTS: usize = 16;
 /// Answers above this are not read: a bulk answer is some hundred bytes an item.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Time-outs double up to this, so that a slow server is not asked for ever in vain.
@@ -60,7 +64,8 @@ impl From<AwsError> for NoAnswer {
 
 struct Health {
     backoff: Backoff,
-    away_until: Option<Instant>,
+    /// The time and the request number from which the node is used again.
+    away_until: Option<(Instant, usize)>,
 }
 
 struct Node {
@@ -121,18 +126,22 @@ impl Cluster {
         }
     }
 
-    /// The next node that is not away; if all are, the next one.
+    /// The next node that is not away. If all are, the one whose last failure is the oldest.
     fn node(&self) -> &Node {
-        let start = self.next.fetch_add(1, Ordering::Relaxed);
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
         let now = Instant::now();
-        let around = (0..self.nodes.len()).map(|i| &self.nodes[(start + i) % self.nodes.len()]);
-        let mut around = around.peekable();
-        let first = *around.peek().expect("there is a node");
-        let here = |node: &&Node| {
+        let around = (0..self.nodes.len()).map(|i| &self.nodes[(number + i) % self.nodes.len()]);
+        let returns_at = |node: &&Node| {
             let health = node.health.lock().expect("no panic while it is held");
-            health.away_until.is_none_or(|until| until <= now)
+            let (time, request) = health.away_until?;
+            (time > now || request > number).then_some(request)
         };
-        around.find(here).unwrap_or(first)
+        around.min_by_key(returns_at).expect("there is a node")
+    }
+
+    fn leave_out(&self, health: &mut Health) {
+        let request = self.next.load(Ordering::Relaxed) + AWAY_REQUESTS;
+        health.away_until = Some((Instant::now() + health.backoff.next_delay(), request));
     }
 
     /// Asks a node. The path goes behind the node's URL; without one, that URL is asked as it is.
@@ -148,16 +157,20 @@ impl Cluster {
         let mut health = node.health.lock().expect("no panic while it is held");
         match asked {
             Ok(answer) => {
-                // A gateway speaks for a node that does not.
-                if matches!(answer.status, 502..=504) {
-                    health.leave();
+                // One node may be overloaded, or down behind its gateway.
+                if matches!(answer.status, 408 | 429 | 500..) {
+                    self.leave_out(&mut health);
                 } else {
-                    *health = Health::default();
+                    // This request may be older than a failure, so the count of requests stays.
+                    health.backoff.reset();
+                    if let Some((time, _)) = &mut health.away_until {
+                        *time = Instant::now();
+                    }
                 }
                 Ok(answer)
             }
             Err(NoAnswer { error, is_denial }) => {
-                health.leave();
+                self.leave_out(&mut health);
                 if error.timed_out {
                     let longest = READ_LAST.max(self.read_first).as_millis() as u64;
                     let doubled = |ms: u64| Some((ms * 2).min(longest));
@@ -247,12 +260,6 @@ impl Default for Health {
     }
 }
 
-impl Health {
-    fn leave(&mut self) {
-        self.away_until = Some(Instant::now() + self.backoff.next_delay());
-    }
-}
-
 fn gzip(body: &[u8]) -> Bytes {
     use std::io::Write;
     let fast = flate2::Compression::fast();
@@ -306,19 +313,32 @@ mod tests {
         })
     }
 
+    fn fail(cluster: &Cluster, node: &Node) -> String {
+        cluster.leave_out(&mut node.health.lock().unwrap());
+        node.name.clone()
+    }
+
     #[test]
     fn a_node_that_fails_is_left_out_until_all_do() {
         let cluster = cluster(&["http://a:1", "http://b:1", "http://c:1"]);
-        cluster.nodes[1].health.lock().unwrap().leave();
+        fail(&cluster, &cluster.nodes[1]);
         let names: Vec<_> = (0..6).map(|_| cluster.node().name.clone()).collect();
         assert!(!names.contains(&"http://b:1".to_owned()), "{names:?}");
         assert!(
             names.contains(&"http://a:1".to_owned()) && names.contains(&"http://c:1".to_owned())
         );
-        for node in &cluster.nodes {
-            node.health.lock().unwrap().leave();
-        }
-        cluster.node();
+        let failed = [(); 6].map(|()| fail(&cluster, cluster.node()));
+        assert_eq!(failed[2], "http://b:1");
+        assert_eq!(failed[..3], failed[3..]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_retry_reaches_another_node_after_any_backoff() {
+        let cluster = cluster(&["http://a:1", "http://b:1"]);
+        let failed = fail(&cluster, cluster.node());
+        tokio::time::sleep(2 * AWAY_LAST).await;
+        assert!((0..AWAY_REQUESTS).all(|_| cluster.node().name != failed));
+        assert!((0..2).any(|_| cluster.node().name == failed));
     }
 
     #[test]
