@@ -181,3 +181,78 @@ async fn a_rare_field_waits_for_its_renamed_column_but_a_stray_one_does_not_full
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn valid_rows_wait_although_their_errors_look_like_those_of_bad_ones() {
+    within(240, "ambiguous errors", async {
+        let (broker, postgres) = servers().await;
+        postgres.sql(
+            "CREATE TABLE tenant (n int); CREATE TYPE state AS ENUM ('old'); CREATE TABLE labels (state state);
+             CREATE TABLE serials (id serial PRIMARY KEY, n int); INSERT INTO serials SELECT generate_series(1, 10000);
+             CREATE TABLE users (id text PRIMARY KEY, mail text UNIQUE); INSERT INTO users VALUES ('ann', 'taken')",
+        );
+        let row = r#"{"n":1}"#;
+        fill(&broker, "routed", &[("stray", row), ("tenant", row)]).await;
+        fill(&broker, "unborn", &[("created", row); 150]).await;
+        let state = |n| ("k", json!({"state": if n % 10 == 0 { "old" } else { "new" }}).to_string());
+        fill(&broker, "labels", &Vec::from_iter((0..200).map(state))).await;
+        fill(&broker, "serials", &[("k", row); 3]).await;
+        fill(&broker, "users", &[("bob", r#"{"mail":"taken"}"#), ("eve", r#"{"mail":"free"}"#)]).await;
+        let route = "transforms=route\ntransforms.route.type=io.confluent.connect.transforms.ExtractTopic$Key\n";
+        let cases = [
+            ("routed", route, 3, "ALTER TABLE away RENAME TO tenant"),
+            ("unborn", route, 150, "CREATE TABLE created (n int)"),
+            ("labels", "", 200, "ALTER TYPE state ADD VALUE 'new'"),
+            ("serials", "", 3, "SELECT setval('serials_id_seq', 10000)"),
+            ("users", UPSERT, 2, "UPDATE users SET mail = 'other' WHERE id = 'ann'"),
+        ];
+        let files = cases.map(|(name, keys, ..)| {
+            connector(name, &postgres.jdbc_url(), &(dead_letters(name) + keys + "max.retries=100\nottla.linger.ms=1000\n"))
+        });
+        let worker = started(&broker, &files);
+        assert_eq!(outcome(&worker, "routed", 2).await, Ok(()));
+        postgres.sql("ALTER TABLE tenant RENAME TO away");
+        send(&broker, "routed", &[("tenant", row)]).await;
+        for (name, .., repair) in cases {
+            wait_until(name, || retries(&worker.metrics(), name) > 1).await;
+            postgres.sql(repair);
+        }
+        for (name, _, count, _) in cases {
+            assert_eq!(outcome(&worker, name, count).await, Ok(()));
+            assert_eq!(letter_keys(&broker, name).await, if name == "routed" { "stray" } else { "" });
+        }
+        let counts = ["tenant", "created", "labels", "serials", "users"].map(|table| postgres.sql(&format!("SELECT count(*) FROM {table}")));
+        assert_eq!(counts, ["2", "150", "200", "10003", "3"]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_sees_the_stored_value_of_a_column_that_an_upsert_omits() {
+    within(240, "partial upserts", async {
+        let (broker, postgres) = servers().await;
+        let records = [
+            ("a", r#"{"public":false,"body":"long","title":"A"}"#),
+            ("a", r#"{"public":true,"body":"__debezium_unavailable_value"}"#),
+            ("b", r#"{"public":true,"body":"short","title":"B"}"#),
+            ("draft", r#"{"public":false}"#),
+            ("empty", r#"{"public":true}"#),
+        ];
+        let mut files = Vec::new();
+        for (name, size) in [("singly", 1), ("merged", 4)] {
+            postgres.sql(&format!(
+                "CREATE TABLE {name} (id text PRIMARY KEY, public bool, body text, title varchar(9) DEFAULT 'none',
+                   CHECK (NOT public OR body IS NOT NULL AND title <> 'none'))"
+            ));
+            fill(&broker, name, &records).await;
+            files.push(connector(name, &postgres.jdbc_url(), &format!("{UPSERT}{}batch.size={size}\n", dead_letters(name))));
+        }
+        let worker = started(&broker, &files);
+        for name in ["singly", "merged"] {
+            assert_eq!(outcome(&worker, name, 5).await, Ok(()));
+            assert_eq!(postgres.sql(&format!("TABLE {name} ORDER BY id")), "a|t|long|A\nb|t|short|B\ndraft|f|NULL|none");
+            assert_eq!(letter_keys(&broker, name).await, "empty");
+        }
+    })
+    .await;
+}

@@ -272,6 +272,41 @@ async fn rows_follow_restores_moved_offsets_and_recreated_topics_full_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn offsets_as_keys_stop_a_task_whose_log_has_lost_written_records() {
+    within(240, "a truncated log", async {
+        let (broker, postgres) = servers().await;
+        postgres.sql("CREATE TABLE events (t text, p int, o bigint, n int, PRIMARY KEY (t, p, o))");
+        let mut connection = events(&broker, 1).await;
+        let keys = "insert.mode=upsert\npk.mode=kafka\npk.fields=t,p,o\n";
+        let mut worker = started(&broker, &[connector("events", &postgres.jdbc_url(), keys)]);
+        send(&mut connection, 0, 0..3).await;
+        assert_eq!(outcome(&worker, "events", 3).await, Ok(()));
+        worker.stop();
+
+        // As if the brokers had been restored to a time before two more records.
+        postgres.sql(
+            "INSERT INTO events VALUES ('events', 0, 3, 3), ('events', 0, 4, 4);
+             UPDATE ottla_connect_offsets SET next_offset = 5, last_record = '4:lost'",
+        );
+        let rows = "SELECT string_agg(n::text, ' ' ORDER BY o) FROM events";
+        // The log first ends before the written offsets, and then beyond them.
+        send(&mut connection, 0, 10..11).await;
+        worker.start();
+        status_with(&worker, "events", "can have the keys of other rows");
+        worker.stop();
+        send(&mut connection, 0, 11..13).await;
+        worker.start();
+        status_with(&worker, "events", "can have the keys of other rows");
+        assert_eq!(postgres.sql(rows), "0 1 2 3 4");
+
+        postgres.sql("DELETE FROM events WHERE o >= 3");
+        move_offset(&worker, Some(3));
+        postgres.wait_for(rows, "0 1 2 10 11 12");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_outage_is_a_problem_with_few_attempts_and_bounded_memory_full_only() {
     const RECORDS: usize = 200_000;
     within(400, "an outage", async {

@@ -9,6 +9,12 @@ use ottla_connect::config::Settings;
 
 pub const LIMIT_KEY: &str = "ottla.max.consecutive.rejections";
 
+/// An error is rare if fewer than one in this many records have it.
+const RARE: usize = 50;
+
+/// Records can name their destinations, so beyond this number the shorter streaks are forgotten.
+const STREAKS_MAX: usize = 1000;
+
 /// Successes of full batches after which a reduced size doubles. Each failure of a doubled size doubles the number.
 const GROW_AFTER: u32 = 16;
 const GROW_AFTER_MAX: u32 = 1024;
@@ -86,6 +92,16 @@ impl Policy {
     }
 }
 
+/// Scattered records with a rare error say nothing about the destination, however many of them a large batch has.
+pub fn is_rare(alike: usize, records: usize) -> bool {
+    alike * RARE < records
+}
+
+/// Records that are most of a batch count as one streak, although a few others between them are accepted.
+pub fn is_dominant(alike: usize, records: usize) -> bool {
+    alike * 4 > records * 3
+}
+
 /// The records that each table or index has rejected since it last accepted one. A retry must not count a record
 /// again, so count an attempt in a clone, and keep the clone once its records are written or skipped.
 #[derive(Clone, Debug, Default)]
@@ -100,6 +116,11 @@ impl Streaks {
 
     /// Returns the length of the streak.
     pub fn rejected(&mut self, destination: &str) -> usize {
+        if self.0.len() > STREAKS_MAX {
+            let mut lengths = Vec::from_iter(self.0.values().copied());
+            let median = *lengths.select_nth_unstable(STREAKS_MAX / 2).1;
+            self.0.retain(|_, length| *length > median);
+        }
         let streak = self.0.entry(destination.to_owned()).or_default();
         *streak += 1;
         *streak
@@ -188,6 +209,16 @@ mod tests {
         assert_eq!(streaks.rejected("orders"), 2);
         streaks.accepted("orders");
         assert_eq!(streaks.rejected("orders"), 1);
+    }
+
+    #[test]
+    fn many_names_do_not_displace_a_long_streak() {
+        let mut streaks = Streaks::default();
+        for n in 1..=3 * STREAKS_MAX {
+            assert_eq!(streaks.rejected("orders"), n);
+            streaks.rejected(&n.to_string());
+            assert!(streaks.0.len() <= STREAKS_MAX + 1);
+        }
     }
 
     #[test]

@@ -32,11 +32,11 @@ impl Target {
         self.columns.iter().map(|index| &self.table.columns[*index])
     }
 
-    /// The columns of this version of its table that an upsert omits, although a new row would need them.
+    /// The columns of this version of its table that an upsert omits, although a constraint needs their values.
     pub fn omitted<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = &'a Column> {
         table.columns.iter().filter(move |column| {
             self.action == Action::Upsert
-                && !(column.is_nullable || column.has_default)
+                && column.is_constrained()
                 && self.columns().all(|own| own.name != column.name)
         })
     }

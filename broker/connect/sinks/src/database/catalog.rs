@@ -1,8 +1,14 @@
-//! What PostgreSQL's catalog says about a table besides its columns. None of it is kept beyond a transaction.
+//! What PostgreSQL's catalog says about a table besides its columns. Each transaction reads what it needs again.
+
+use std::collections::HashMap;
 
 use super::session::{Failure, Session, columns};
 use super::sql::{Dialect, TableName};
 use super::table::{Generated, Table};
+
+/// The expression of a column's default.
+const DEFAULT: &str =
+    "coalesce(pg_get_expr(adbin, adrelid), pg_get_expr(typdefaultbin, 0), 'NULL')";
 
 /// How far a table allows upserts to be merged.
 pub struct Rules {
@@ -32,12 +38,20 @@ fn oid(name: &TableName) -> String {
     )
 }
 
-/// Partitions can have their own triggers and constraints. The bits of `tgtype` are 1 for ROW, 2 for BEFORE and 4 for INSERT.
-fn rules_query(name: &TableName) -> String {
-    let table = oid(name);
+/// Partitions can have their own triggers and constraints.
+fn with_family(table: &str) -> String {
     format!(
         "WITH RECURSIVE family AS (
-           SELECT {table} AS id UNION SELECT inhrelid FROM pg_catalog.pg_inherits JOIN family ON inhparent = id),
+           SELECT {table} AS id UNION SELECT inhrelid FROM pg_catalog.pg_inherits JOIN family ON inhparent = id)"
+    )
+}
+
+/// The bits of `tgtype` are 1 for ROW, 2 for BEFORE and 4 for INSERT.
+fn rules_query(name: &TableName) -> String {
+    let table = oid(name);
+    let with_family = with_family(&table);
+    format!(
+        "{with_family},
          triggers AS (SELECT * FROM pg_catalog.pg_trigger JOIN family ON tgrelid = id WHERE NOT tgisinternal AND tgenabled <> 'D'),
          constraints AS (SELECT * FROM pg_catalog.pg_constraint JOIN family ON conrelid = id),
          indexes AS (SELECT * FROM pg_catalog.pg_index JOIN family ON indrelid = id WHERE indisunique OR indisexclusion),
@@ -51,7 +65,7 @@ fn rules_query(name: &TableName) -> String {
          SELECT NOT EXISTS (SELECT FROM triggers WHERE tgtype & 7 = 7 OR cardinality(tgattr::int2[]) > 0),
            NOT EXISTS (SELECT FROM triggers WHERE tgtype & 1 = 1 OR coalesce(tgoldtable, tgnewtable) IS NOT NULL)
              AND NOT EXISTS (SELECT FROM constraints WHERE confrelid = id AND confupdtype <> 'a'),
-           attname, format_type(atttypid, atttypmod), coalesce(pg_get_expr(adbin, adrelid), pg_get_expr(typdefaultbin, 0), 'NULL'),
+           attname, format_type(atttypid, atttypmod), {DEFAULT},
            attidentity <> '', attname IN (SELECT name FROM used WHERE NOT is_check), attname IN (SELECT name FROM used WHERE is_check)
          FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type t ON t.oid = atttypid
            LEFT JOIN pg_catalog.pg_attrdef ON adrelid = attrelid AND adnum = attnum
@@ -89,6 +103,29 @@ pub async fn rules(session: &Session, table: &Table) -> Result<Option<Rules>, Fa
         });
     }
     Ok(Some(rules))
+}
+
+/// The defaults of the columns that a CHECK uses, if the user may read and insert them.
+pub async fn checked_defaults(
+    session: &Session,
+    name: &TableName,
+) -> Result<HashMap<String, String>, Failure> {
+    let table = oid(name);
+    let query = format!(
+        "{} SELECT attname, {DEFAULT} FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type t ON t.oid = atttypid
+           LEFT JOIN pg_catalog.pg_attrdef ON adrelid = attrelid AND adnum = attnum
+         WHERE attrelid = {table} AND has_column_privilege(attrelid, attnum, 'INSERT')
+           AND has_column_privilege(attrelid, attnum, 'SELECT') AND attname IN (
+             SELECT attname FROM pg_catalog.pg_constraint
+               JOIN pg_catalog.pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
+             WHERE contype = 'c' AND conrelid = ANY (ARRAY(SELECT id FROM family)))",
+        with_family(&table)
+    );
+    let rows = session.query(&query).await?;
+    let pairs = rows.iter().map(columns::<2>);
+    Ok(pairs
+        .map(|[name, default]| (name.to_owned(), default.to_owned()))
+        .collect())
 }
 
 /// The columns that were added, renamed, changed or dropped after the table was created. Their rows in the catalog are

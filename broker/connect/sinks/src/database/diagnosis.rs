@@ -1,4 +1,4 @@
-//! Tells a record with a stray or missing field from a table whose columns were changed. Both give the same errors.
+//! Tells a bad record from a table that was changed, where both give the same error.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -7,10 +7,14 @@ use ottla_connect_sdk::sinks::context::Surroundings;
 
 use super::batch::Batch;
 use super::catalog;
+use super::config::Action;
 use super::fault::Cause;
 use super::search::Outcome;
 use super::session::{Failure, Session};
-use super::sql::{Dialect, TableName};
+use super::sql::{Dialect, TableName, quoted};
+use super::table::{Generated, Table};
+
+const UNIQUE_VIOLATION: &str = "23505";
 
 type Columns = HashMap<TableName, HashSet<String>>;
 
@@ -36,15 +40,40 @@ impl Filled {
             .any(|name| name.eq_ignore_ascii_case(column))
     }
 
+    fn has_table(&self, table: &TableName) -> bool {
+        self.columns().keys().any(|known| {
+            known.name == table.name && (table.schema.is_none() || known.schema == table.schema)
+        })
+    }
+
+    /// Whether the detail of a unique violation names one column that only its default fills, such as a sequence that is
+    /// behind the table's rows.
+    fn is_duplicate_default(&self, table: &Table, detail: &str) -> bool {
+        let key = detail
+            .split_once(")=(")
+            .and_then(|(start, _)| start.split_once('('));
+        table.columns.iter().any(|column| {
+            key.is_some_and(|(_, name)| name == column.name || name == quoted(&column.name))
+                && column.has_default
+                && column.generated != Generated::Expression
+                && !self.has(&table.name, &column.name)
+        })
+    }
+
     pub fn note(&self, batch: &Batch) {
         let mut columns = self.columns();
-        for target in batch.targets() {
+        for target in batch
+            .targets()
+            .iter()
+            .filter(|target| target.table.exists())
+        {
             let names = columns.entry(target.table.name.clone()).or_default();
             names.extend(target.columns().map(|column| column.name.clone()));
         }
     }
 
-    /// Blames the table if the error can be due to an altered column that no record fills. The batch must be noted.
+    /// Blames the table if the error can be due to a column that no record fills, or if the table is gone.
+    /// The batch must be noted.
     pub async fn diagnose(
         &self,
         session: &Session,
@@ -58,6 +87,15 @@ impl Filled {
             };
             let table = &line.target.table.name;
             match &fault.cause {
+                Cause::NoTable if self.has_table(table) => fault.cause = Cause::Table,
+                Cause::NoTable => fault.cause = Cause::Record,
+                Cause::Record if fault.code == UNIQUE_VIOLATION => {
+                    if self.is_duplicate_default(&line.target.table, &fault.detail) {
+                        fault.cause = Cause::Table;
+                    } else if line.target.action != Action::Insert {
+                        fault.cause = Cause::Taken;
+                    }
+                }
                 Cause::Null(column) if self.has(table, column) => fault.cause = Cause::Record,
                 Cause::NoColumn(field) if self.has(table, field) => fault.cause = Cause::Table,
                 Cause::Null(_) | Cause::NoColumn(_)

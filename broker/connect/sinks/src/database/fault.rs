@@ -28,6 +28,10 @@ pub enum Cause {
     Unclear,
     /// A foreign key, which a later row may satisfy.
     Reference,
+    /// Another row has a unique value, which a record of another partition may change.
+    Taken,
+    /// The record names a table that does not exist.
+    NoTable,
     /// This NOT NULL column has no value.
     Null(String),
     /// This field has no column.

@@ -210,10 +210,11 @@ impl Plan {
 
 impl Known {
     fn refuse(&self, row: &Row<'_>, cause: Cause, why: String, config: &Config) -> Mapped {
-        let is_final = cause == Cause::Record && !config.tolerates_errors;
-        let Some(table) = self.table.clone().filter(|_| !is_final) else {
+        if matches!(cause, Cause::Record | Cause::NoTable) && !config.tolerates_errors {
             return Mapped::Bad(why);
-        };
+        }
+        let missing = || Arc::new(Table::missing(self.name.clone()));
+        let table = self.table.clone().unwrap_or_else(missing);
         let names = Vec::from_iter(row.fields.iter().map(|field| config.identifier(field.name)));
         let columns = table.find(&names).into_iter().flatten().collect();
         let target = Target {
@@ -401,10 +402,14 @@ impl Mapper {
             )),
             (Obstacle::NoTable, _) if row.action == Action::Delete && config.creates => Mapped::Skipped,
             (Obstacle::NoTable, Some(why)) if !is_schemaless => Mapped::Bad(format!("cannot create {table}: {why}")),
-            (Obstacle::NoTable, why) => no_table(format!(
-                "the table {table} does not exist: {}",
-                why.as_deref().unwrap_or("create it, or set auto.create=true")
-            )),
+            (Obstacle::NoTable, why) => {
+                let remedy = why.as_deref().unwrap_or("create it, or set auto.create=true");
+                let why = format!("the table {table} does not exist: {remedy}");
+                match config.records_choose_topic {
+                    true => refuse(Cause::NoTable, why),
+                    false => Mapped::Failed(why),
+                }
+            }
             (Obstacle::TableKind, _) => no_table(format!("{table} is of a kind that table.types does not list")),
         }
     }

@@ -169,16 +169,24 @@ fn value(target: &Target, position: usize) -> String {
     )
 }
 
-/// PostgreSQL checks NOT NULL before it looks for a conflict, so an omitted column needs the existing row's value.
+/// PostgreSQL evaluates NOT NULL and CHECK before it looks for a conflict, so an omitted column needs the existing row's value.
 fn existing(target: &Target, column: &Column) -> String {
     let is_row = target.list(0..target.keys, " AND ", |n, key| {
         format!("t.{key} = {}", value(target, n))
     });
-    format!(
-        "(SELECT t.{} FROM {} t WHERE {is_row} LIMIT 1)",
-        quoted(&column.name),
-        target.table.name
-    )
+    let row = format!("FROM {} t WHERE {is_row} LIMIT 1", target.table.name);
+    let stored = format!("(SELECT t.{} {row})", quoted(&column.name));
+    match column
+        .checked_default
+        .as_ref()
+        .filter(|_| column.has_default)
+    {
+        Some(default) => format!(
+            "CASE WHEN (SELECT true {row}) THEN {stored} ELSE ({default})::{} END",
+            column.cast
+        ),
+        None => stored,
+    }
 }
 
 fn insert(target: &Target, arrays: usize, value: impl Fn(usize, &Column) -> String) -> String {
@@ -214,9 +222,9 @@ fn merged_statement(target: &Target, rules: &Rules, is_optional: &[bool], update
     let rule = |n: usize| &rules.columns[target.columns[n]];
     let lacks = |n: usize| format!("substr(u.c{count}, {}, 1) = '0'", n + 1);
     let insert = insert(target, count + 1, |n, column| {
-        let absent = match (is_optional[n], column.has_default, column.is_nullable) {
-            (true, true, _) => format!("({})::{}", rule(n).default, column.cast),
-            (true, false, false) => existing(target, column),
+        let absent = match is_optional[n] {
+            true if column.is_constrained() => existing(target, column),
+            true if column.has_default => format!("({})::{}", rule(n).default, column.cast),
             _ => return value(target, n),
         };
         format!(

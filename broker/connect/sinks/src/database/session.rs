@@ -68,6 +68,8 @@ impl From<tokio_postgres::Error> for Failure {
         match (code.get(..2).unwrap_or_default(), code) {
             (_, "55P03") => Failure::Locked(described),
             (_, "57014" | "53200" | "25P04") => Failure::TooLarge(described),
+            // PgBouncer has this one code for its errors.
+            (_, "08P01") if message.contains("authentication failed") => denied(&described),
             // 42701: another task has added the column first.
             ("08" | "40" | "53" | "57" | "58", _) | (_, "25006" | "25P03" | "55006" | "42701") => {
                 Failure::Transient(described)
@@ -330,6 +332,10 @@ mod tests {
     async fn the_sqlstate_decides_whether_a_failure_is_a_denial() {
         let refused = login("28P01", "password authentication failed").await;
         assert!(matches!(refused, Failure::Denied(_)), "{refused:?}");
+        let pooled = login("08P01", "SASL authentication failed").await;
+        assert!(matches!(pooled, Failure::Denied(_)), "{pooled:?}");
+        let busy = login("08P01", "no more connections allowed").await;
+        assert!(matches!(busy, Failure::Transient(_)), "{busy:?}");
         let missing = login("3D000", "database \"accessdenied\" does not exist").await;
         assert!(matches!(missing, Failure::Fatal(_)), "{missing:?}");
     }

@@ -1,5 +1,8 @@
 //! An existing table, as the catalog describes it.
 
+use std::collections::HashMap;
+
+use super::catalog;
 use super::config::Action;
 use super::session::{Failure, Session, columns};
 use super::sql::{Dialect, TableName};
@@ -138,6 +141,15 @@ pub struct Column {
     /// Whether omitting the column may differ from writing NULL.
     pub has_default: bool,
     pub generated: Generated,
+    /// For upserts, if a CHECK uses the column: the expression of its default.
+    pub checked_default: Option<String>,
+}
+
+impl Column {
+    /// Whether a row that omits it may fail NOT NULL or a CHECK.
+    pub fn is_constrained(&self) -> bool {
+        self.checked_default.is_some() || !(self.is_nullable || self.has_default)
+    }
 }
 
 #[derive(Debug)]
@@ -167,7 +179,7 @@ fn postgres_query(name: &TableName) -> String {
            FROM base JOIN pg_catalog.pg_type t ON t.oid = type WHERE typtype = 'd' OR typcategory = 'A')
          SELECT nspname, relkind, relkind <> 'v' AND NOT relrowsecurity AND NOT relhasrules, attname, typname,
            CASE typname WHEN 'money' THEN 1::pg_catalog.money::text ELSE modifier::text END,
-           format_type(type, -1), attnotnull, has_default, is_array, typtype, generation
+           format_type(type, -1), attnotnull, has_default, is_array, typtype, generation, relchecks > 0 OR relhassubclass
          FROM base JOIN pg_catalog.pg_type t ON t.oid = type JOIN pg_catalog.pg_class c ON c.oid = attrelid
            JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
          WHERE typtype <> 'd' AND typcategory <> 'A' ORDER BY attnum"
@@ -182,7 +194,7 @@ fn redshift_query(name: &TableName) -> String {
     };
     format!(
         "SELECT nspname, relkind, true, attname, typname, atttypmod, format_type(atttypid, atttypmod), attnotnull,
-           atthasdef, false, typtype, ''::text
+           atthasdef, false, typtype, ''::text, false
          FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type t ON t.oid = atttypid
            JOIN pg_catalog.pg_class c ON c.oid = attrelid JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
          WHERE relname = {} AND {in_schema} AND attnum > 0 AND NOT attisdropped ORDER BY attnum",
@@ -216,6 +228,20 @@ async fn check_policies(session: &Session, name: &TableName) -> Result<(), Failu
 }
 
 impl Table {
+    /// The target of lines that wait for their table.
+    pub fn missing(name: TableName) -> Table {
+        Table {
+            name,
+            kind: String::new(),
+            takes_copy: false,
+            columns: Vec::new(),
+        }
+    }
+
+    pub fn exists(&self) -> bool {
+        !self.kind.is_empty()
+    }
+
     pub async fn describe(session: &Session, name: &TableName) -> Result<Option<Table>, Failure> {
         let dialect = session.config.dialect;
         let query = match dialect {
@@ -223,12 +249,17 @@ impl Table {
             Dialect::Redshift => redshift_query(name),
         };
         let rows = session.query(&query).await?;
-        let Some([schema, kind, takes_copy]) = rows.first().map(columns::<3>) else {
+        let Some([schema, kind, takes_copy, .., may_have_checks]) = rows.first().map(columns::<13>)
+        else {
             return Ok(None);
         };
         if takes_copy != "t" {
             check_policies(session, name).await?;
         }
+        let checked = match may_have_checks == "t" && session.config.action == Action::Upsert {
+            true => catalog::checked_defaults(session, name).await?,
+            false => HashMap::new(),
+        };
         let described = rows.iter().map(|row| {
             let [
                 _,
@@ -266,6 +297,7 @@ impl Table {
                     "s" | "v" => Generated::Expression,
                     _ => Generated::No,
                 },
+                checked_default: checked.get(name).filter(|_| generation.is_empty()).cloned(),
             }
         });
         Ok(Some(Table {

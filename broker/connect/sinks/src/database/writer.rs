@@ -319,7 +319,10 @@ async fn is_stale(session: &Session, batch: &Batch) -> Result<bool, Failure> {
     let refused = Vec::from_iter(batch.lines.iter().filter(|line| line.refusal.is_some()));
     for (name, targets) in by_table {
         let Some(table) = Table::describe(session, name).await? else {
-            return Ok(true);
+            if targets.iter().any(|target| target.table.exists()) {
+                return Ok(true);
+            }
+            continue;
         };
         // Any change can make a refused record fit.
         let mut refusing = refused.iter().map(|line| &line.target.table);

@@ -25,7 +25,7 @@ use super::turns::Turn;
 /// Unlike a search, this also finds documents that are not refreshed yet.
 const LOOKUP: &str = "/_mget?_source=false&filter_path=docs.found,docs._version,docs.error.type";
 
-/// A lookup takes no further index once it has this many IDs.
+/// The most IDs in one lookup.
 const LOOKUP_IDS: usize = 2000;
 
 /// How an item reaches its index.
@@ -93,6 +93,13 @@ impl Place {
 struct Stored {
     member: usize,
     version: i64,
+}
+
+/// An item, by its position, and an index that may have its ID.
+struct Lookup<'a> {
+    at: usize,
+    member: usize,
+    index: &'a Member,
 }
 
 /// By target. `None` for those without an item in the request.
@@ -247,47 +254,52 @@ impl Bulk {
         retried: bool,
         pauses: &mut Pauses,
     ) -> Result<Vec<Vec<Stored>>, ConnectError> {
-        let mut stored = vec![Vec::new(); items.len()];
-        let (mut wanted, now_ms) = (Vec::new(), now_ms());
+        let (mut wanted, mut deferred, now_ms) = (Vec::new(), Vec::new(), now_ms());
         for (at, item) in items.iter().enumerate() {
             let Some(Ok(layout)) = &layouts[item.target] else {
                 continue;
             };
+            let members = layout.members.iter().enumerate();
+            let mut lookups = members.map(|(member, index)| Lookup { at, member, index });
             if self.is_change(item, layout) {
-                wanted.extend((layout.members.len() > 1).then_some((at, layout, None)));
+                // A change goes to the write index anyway, unless an older one has its document.
+                if layout.members.last().is_some_and(|last| !last.is_read_only) {
+                    deferred.extend(lookups.next_back());
+                }
+                wanted.extend(lookups);
             } else if layout.rollover != Rollover::None
                 && item.id.is_some()
                 && (item.may_exist || retried)
             {
-                wanted.push((
-                    at,
-                    layout,
-                    item.record.timestamp.filter(|time| *time <= now_ms),
-                ));
+                let produced_ms = item.record.timestamp.filter(|time| *time <= now_ms);
+                let is_too_old = |member| produced_ms.is_some_and(|ms| layout.predates(member, ms));
+                wanted.extend(lookups.filter(|lookup| !is_too_old(lookup.member)));
             }
         }
-        let most = wanted
-            .iter()
-            .map(|(_, layout, _)| layout.members.len())
-            .max();
-        let (mut asked, mut docs) = (Vec::new(), Vec::new());
-        for member in 0..most.unwrap_or(0) {
-            for &(at, layout, produced_ms) in &wanted {
-                if let Some(index) = layout.members.get(member)
-                    && !produced_ms.is_some_and(|time| layout.predates(member, time))
-                {
-                    let routing = items[at].routing.as_deref().or(index.routing.as_deref());
-                    docs.push(address(&index.name, items[at], routing));
-                    asked.push((at, member, &index.name));
-                }
-            }
-            if docs.len() < LOOKUP_IDS && Some(member + 1) < most {
-                continue;
-            }
-            let found = self
-                .get_all(LOOKUP, std::mem::take(&mut docs), pauses)
-                .await?;
-            for ((at, member, index), doc) in asked.drain(..).zip(found) {
+        let mut stored = vec![Vec::new(); items.len()];
+        self.find(items, wanted, &mut stored, pauses).await?;
+        deferred.retain(|lookup| !stored[lookup.at].is_empty());
+        self.find(items, deferred, &mut stored, pauses).await?;
+        Ok(stored)
+    }
+
+    /// Adds the documents that exist to `stored`.
+    async fn find(
+        &self,
+        items: &[&Item],
+        mut lookups: Vec<Lookup<'_>>,
+        stored: &mut [Vec<Stored>],
+        pauses: &mut Pauses,
+    ) -> Result<(), ConnectError> {
+        // Each request then involves few shards.
+        lookups.sort_by_key(|lookup| lookup.member);
+        for lookups in lookups.chunks(LOOKUP_IDS) {
+            let docs = Vec::from_iter(lookups.iter().map(|&Lookup { at, index, .. }| {
+                let routing = items[at].routing.as_deref().or(index.routing.as_deref());
+                address(&index.name, items[at], routing)
+            }));
+            let found = self.get_all(LOOKUP, docs, pauses).await?;
+            for (&Lookup { at, member, index }, doc) in lookups.iter().zip(found) {
                 if doc["found"] == true {
                     let version = doc["_version"].as_i64().unwrap_or_default();
                     stored[at].push(Stored { member, version });
@@ -295,13 +307,14 @@ impl Bulk {
                     && doc["error"]["type"] != "index_not_found_exception"
                 {
                     self.indices.warn(format!(
-                        "cannot look for documents in {index}, so they may be duplicated after a rollover. Open the \
-                         index, and allow the connector to read it (_mget)"
+                        "cannot look for documents in {}, so they may be duplicated after a rollover. Open the index, \
+                         and allow the connector to read it (_mget)",
+                        index.name
                     ));
                 }
             }
         }
-        Ok(stored)
+        Ok(())
     }
 
     /// What was written directly to an index must be written again if the index has left its alias meanwhile.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ottla_connect::config::{Props, Settings};
 use ottla_connect::data::RawRecord;
 use ottla_connect_sdk::base::system::now_ms;
-use ottla_connect_sdk::sinks::blame::{Decision, Policy, Rejection, Streaks, Suspect};
+use ottla_connect_sdk::sinks::blame::{Decision, Policy, Rejection, Streaks, Suspect, is_dominant};
 use serde_json::Value;
 
 use super::document::Indexes;
@@ -126,6 +126,7 @@ impl Rejections {
                 lengths.remove(RETIRED);
             }
         }
+        count_dominant(items, &mut rejections);
         for (at, &(index, evidence)) in items.iter().enumerate() {
             if matches!(evidence, Evidence::Accepted) {
                 streaks.accepted(index);
@@ -134,6 +135,22 @@ impl Rejections {
             }
         }
         rejections
+    }
+}
+
+/// Joins the streaks of an index that rejects most of its documents in a request.
+fn count_dominant(items: &[(&str, Evidence)], rejections: &mut HashMap<usize, Rejection>) {
+    let mut counts = HashMap::<&str, (usize, usize)>::new();
+    for (index, evidence) in items {
+        let (rejected, all) = counts.entry(*index).or_default();
+        *rejected += usize::from(matches!(evidence, Evidence::Rejected(Suspect::Record, _)));
+        *all += 1;
+    }
+    for (at, rejection) in rejections {
+        let (rejected, all) = counts[items[*at].0];
+        if is_dominant(rejected, all) {
+            rejection.alike = rejection.alike.max(rejected);
+        }
     }
 }
 
@@ -193,14 +210,19 @@ mod tests {
     }
 
     #[test]
-    fn late_records_stop_a_task_only_if_many_come_together() {
+    fn records_stop_a_task_only_if_many_come_together() {
         let props = Props::from_iter([("connection.url".to_owned(), "127.0.0.1".to_owned())]);
         let rejections = Rejections::new(
             &super::super::settings(Vendor::Aiven, &props).unwrap(),
             &props,
         );
         let late = |retries| ("yesterday", Evidence::Rejected(Suspect::Either, retries));
+        let [bad, good] = [Evidence::Rejected(Suspect::Record, 0), Evidence::Accepted]
+            .map(|evidence| ("today", evidence));
         for (items, expected) in [
+            ([bad, good].repeat(150), Decision::Skip),
+            ([bad, bad, bad, bad, good].repeat(24), Decision::Skip),
+            ([bad, bad, bad, bad, good].repeat(25), Decision::Stop),
             (
                 [late(0), ("today", Evidence::Accepted)].repeat(150),
                 Decision::Retry,

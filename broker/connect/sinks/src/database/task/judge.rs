@@ -6,14 +6,13 @@ use std::sync::Arc;
 
 use ottla_connect::data::RawRecord;
 use ottla_connect_sdk::clients::http::RequestError;
-use ottla_connect_sdk::sinks::blame::{Decision, Policy, Rejection, Streaks, Suspect};
+use ottla_connect_sdk::sinks::blame::{
+    Decision, Policy, Rejection, Streaks, Suspect, is_dominant, is_rare,
+};
 
 use crate::database::batch::{Batch, Line};
 use crate::database::fault::Cause;
 use crate::database::search::Outcome;
-
-/// An error is rare if fewer than one in this many lines of a batch have it. It then says nothing about the table.
-const RARE: usize = 50;
 
 #[derive(Default)]
 pub struct Verdict {
@@ -79,7 +78,7 @@ pub fn find_strays(lines: &[Line], later: &[Line], outcomes: &mut [Outcome]) {
         {
             let (count, newest) = by_table[&line.target.table.name];
             let message = line.refusal.as_ref().map(|fault| &fault.message);
-            if same[&message] * RARE < count && newest != message {
+            if is_rare(same[&message], count) && newest != message {
                 fault.cause = Cause::Record;
             }
         }
@@ -132,20 +131,23 @@ impl Judge {
             };
             *streak = reached[index].max(*streak);
             let waiting: usize = same[&(name, &fault.message)];
-            let is_common = waiting * RARE >= tried[name];
+            let is_common = !is_rare(waiting, tried[name]);
             let suspect = match fault.cause {
                 Cause::LostColumn | Cause::Table => Suspect::Destination,
-                Cause::Reference => Suspect::Either,
+                Cause::Reference | Cause::Taken => Suspect::Either,
                 Cause::Record => Suspect::Record,
                 _ if *is_accepting => Suspect::Record,
                 _ => Suspect::Either,
             };
-            let alike = match fault.cause {
-                Cause::Reference | Cause::NoColumn(_) if is_common => waiting.max(*streak),
-                // A streak of exactly the limit is still skipped.
-                Cause::Record => *streak - 1,
-                _ => *streak,
+            let counts_all = is_dominant(waiting, tried[name])
+                || is_common && matches!(fault.cause, Cause::Reference | Cause::NoColumn(_));
+            let alike = if counts_all {
+                waiting.max(*streak)
+            } else {
+                *streak
             };
+            // A streak of exactly the limit is still skipped.
+            let alike = alike - usize::from(fault.cause == Cause::Record);
             let retries = lines[index].retries;
             rejections.push((
                 index,
@@ -291,6 +293,7 @@ mod tests {
             'n' => Cause::NoColumn("x".into()),
             'l' => Cause::LostColumn,
             't' => Cause::Table,
+            'q' => Cause::Taken,
             _ => return Outcome::Accepted,
         };
         Outcome::Rejected(Fault::own(cause.clone(), format!("{cause:?}")))
@@ -324,9 +327,9 @@ mod tests {
 
     #[test]
     fn a_rare_error_does_not_blame_the_table_however_large_the_batch() {
-        let batch = |kind: &str| (kind.to_owned() + &".".repeat(RARE)).repeat(5);
+        let batch = |kind: &str| (kind.to_owned() + &".".repeat(50)).repeat(5);
         assert_eq!(fates(3, "l.. =l.. =l.."), "hhh hhh hhh");
-        for (fitting, expected) in [(RARE - 1, Cause::LostColumn), (RARE, Cause::Record)] {
+        for (fitting, expected) in [(49, Cause::LostColumn), (50, Cause::Record)] {
             let mut outcomes = [outcome('l')];
             let refusal = outcomes[0].fault().cloned().map(Box::new);
             let later = Vec::from_iter((0..fitting).map(|_| line('.')));
@@ -347,6 +350,8 @@ mod tests {
     fn only_records_at_fault_are_skipped() {
         for (what, limit, batches, expected) in [
             ("scattered", 3, "rrr.rr.r", "xxx.xx.x"),
+            ("most of a batch", 3, "rrr.rrr", "hhhhhhh"),
+            ("a unique value", 3, "q. =q.", "hh x."),
             ("a long streak", 3, "r.rrrr.", "x.hhhhh"),
             ("one at a time", 3, "r r r r =r =.", "x x x h h ."),
             ("deletes prove nothing", 3, "rrdrr", "hhhhh"),

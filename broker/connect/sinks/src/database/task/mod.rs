@@ -24,7 +24,7 @@ use super::config::{Action, Config, KeyMode};
 use super::mapper::{Mapped, Mapper, Preparation};
 use super::partition::{Partition, Restart};
 use super::sql::Dialect;
-use super::writer::Writer;
+use super::writer::{Job, Writer};
 use hold::Hold;
 use jobs::{Finished, Running};
 use judge::Judge;
@@ -465,16 +465,21 @@ impl SinkTask for DatabaseSink {
             self.preparation = None;
             self.take_waiting(now_ms, &mut report)?;
         }
-        if self.config.key_mode == KeyMode::Kafka
-            && let Some((name, _)) = self.partitions.iter().find(|(_, open)| open.is_truncated)
-        {
-            return Err(truncated(name));
-        }
         // A batch that has just come back may have dead letters of this flush.
         if (was_sealed || self.sealed.is_none())
             && let Some(job) = self.next_job(now_ms)
         {
+            let is_write = matches!(job, Job::Write(_));
             self.start(job);
+            // The next batch is encoded while the database works.
+            if is_write {
+                self.take_waiting(now_ms, &mut report)?;
+            }
+        }
+        if self.config.key_mode == KeyMode::Kafka
+            && let Some((name, _)) = self.partitions.iter().find(|(_, open)| open.is_truncated)
+        {
+            return Err(truncated(name));
         }
         self.awaits_letters = false;
         self.apply_backpressure(&mut report);
