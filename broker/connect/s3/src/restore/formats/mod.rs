@@ -120,7 +120,9 @@ fn open(name: &str, mut file: File, reading: &Reading) -> Result<(&'static str, 
         [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(file)),
         [0x28, 0xb5, 0x2f, 0xfd] => Box::new(zstd::Decoder::new(file).map_err(text)?),
         b"\x82SNA" => {
-            return Err("Snappy streams are not supported. Restore from a decompressed copy".into());
+            return Err(
+                "Snappy streams are not supported. Restore from a decompressed copy".into(),
+            );
         }
         _ => Box::new(file),
     };

@@ -165,8 +165,10 @@ impl Judge {
     /// `is_partial`: other lines are held, which may be the parents of these or part of their streak. Such lines join
     /// them, and are judged at the next retry.
     pub fn judge(&mut self, lines: &mut [Line], outcomes: &[Outcome], is_partial: bool) -> Verdict {
+        // A repair can take effect during a search, so what such a table has rejected before it gets another attempt.
+        let mut repaired = HashSet::new();
         if !is_partial {
-            self.stopped.clear();
+            repaired = std::mem::take(&mut self.stopped);
             forgive(lines, outcomes);
         }
         let (policy, names) = (self.policy, destinations(lines));
@@ -191,7 +193,9 @@ impl Judge {
             let decision = policy.judge(rejection);
             line.retries += u32::from(decision == Decision::Retry && !joins);
             let is_first = !verdict.blocked.contains_key(&line.partition);
-            if decision == Decision::Skip && !joins {
+            let may_be_repaired =
+                repaired.contains(&*names[index]) && !self.stopped.contains(&*names[index]);
+            if decision == Decision::Skip && !joins && !may_be_repaired {
                 verdict.bad.extend(is_first.then_some((index, text)));
                 continue;
             }
@@ -351,6 +355,12 @@ mod tests {
         for (what, limit, batches, expected) in [
             ("scattered", 3, "rrr.rr.r", "xxx.xx.x"),
             ("most of a batch", 3, "rrr.rrr", "hhhhhhh"),
+            (
+                "a repair during a search",
+                3,
+                "rrrrr =rr... =r....",
+                "hhhhh hhhhh x....",
+            ),
             ("a unique value", 3, "q. =q.", "hh x."),
             ("a long streak", 3, "r.rrrr.", "x.hhhhh"),
             ("one at a time", 3, "r r r r =r =.", "x x x h h ."),
