@@ -328,7 +328,22 @@ fn promises_are_kept() {
         println!("seed {seed}: {what}");
         judge(*seed, &apart(*seed, "whole"));
     }
-    let (seeds, all) = run_seeds("whole");
+    let (seeds, mut all) = run_seeds("whole");
+    // A few histories can lack an event by chance, and every change to the brokers draws them again.
+    let next = child::number("OTTLA_SIM_FIRST").unwrap_or(0) + seeds;
+    let mut spare = next..next + 8;
+    while coverage(&all) < seeds {
+        let Some(seed) = spare.next() else {
+            panic!("too little happened: {all:?}");
+        };
+        let answer = apart(seed, "whole");
+        judge(seed, &answer);
+        all += answer.counts;
+    }
+}
+
+/// The number of seeds for which there are enough events of every kind.
+fn coverage(all: &Counts) -> u64 {
     let seen = [all.acknowledged / 50, all.commits / 5, all.elections / 4];
     let done = [
         all.crashes,
@@ -340,9 +355,7 @@ fn promises_are_kept() {
         all.splits,
         all.deletions * 2,
     ];
-    for count in seen.into_iter().chain(done) {
-        assert!(count >= seeds, "too little happened: {all:?}");
-    }
+    seen.into_iter().chain(done).min().unwrap_or(0)
 }
 
 #[test]

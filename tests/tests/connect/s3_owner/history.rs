@@ -143,7 +143,7 @@ impl<'a> History<'a> {
         let rounding = self.logins.reference(&format!("{name}-rounding"));
         format!(
             "name={name}\nconnector.class=S3Sink\ntopics={name}\ns3.bucket.name={name}\ns3.region=us-east-1\n\
-             store.url={url}\naws.access.key.id={name}\naws.secret.access.key={secret}\n\
+             store.url={url}\naws.access.key.id=key-{name}\naws.secret.access.key={secret}\n\
              value.converter=JsonConverter\nformat.class={format:?}Format\ns3.compression.type=gzip\n\
              flush.size={flush_size}\nottla.rotate.idle.ms=100\nottla.audit.enable={is_audited}\n\
              ottla.allow.rounding={rounding}\nretry.backoff.ms=1000\nerrors.tolerance=all\n\

@@ -38,9 +38,9 @@ impl<'a> Logins<'a> {
             .expect("it is renamed");
     }
 
-    /// The user's name is also its access key.
+    /// The access key is `key-USER`. The worker hides it in its log, so it must not be the connector's name.
     pub fn set(&self, user: &str, secret: &str, actions: &[&str]) {
-        let credentials = json!([{"accessKey": user, "secretKey": secret}]);
+        let credentials = json!([{"accessKey": format!("key-{user}"), "secretKey": secret}]);
         let mut all = self.identities.lock().unwrap();
         all.insert(
             user.into(),
