@@ -224,6 +224,10 @@ impl Shared {
             Some(Trouble::AnswerLate) => tokio::time::sleep(Duration::from_secs(1)).await,
             _ => {}
         }
+        // A client must not send its next request on this connection, and not every server says so.
+        if let Some(end) = answer.iter().position(|byte| *byte == b'\n') {
+            answer.splice(end + 1..end + 1, *b"Connection: close\r\n");
+        }
         client.write_all(&answer).await
     }
 }
