@@ -105,10 +105,11 @@ impl Life<'_> {
             }
             Ok(Ended::Renewed) => {
                 self.end_run(|_| {});
-                let renewed = if resolution
-                    .is_outdated
-                    .as_ref()
-                    .is_some_and(|is_outdated| is_outdated())
+                let renewed = if resolution.watch.has_changed()
+                    || resolution
+                        .is_outdated
+                        .as_ref()
+                        .is_some_and(|is_outdated| is_outdated())
                 {
                     "secrets"
                 } else {
