@@ -1,4 +1,4 @@
-//! Tells a bad record from a table that was changed, where both give the same error.
+//! Decides whether the record or the table is at fault, where both give the same error.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
