@@ -13,7 +13,7 @@ use ottla_proto::limits::{
 use ottla_proto::metadata::Image;
 use ottla_proto::metadata::records::Recovery;
 
-use super::{Metadata, TRANSACTION_STATE_TOPIC};
+use super::Metadata;
 
 /// A sink connector continues at the log start offset by itself. It needs its old offset to report what it has missed.
 const CONNECTOR_GROUPS: &str = "connect-";
@@ -29,9 +29,9 @@ pub fn restore_warnings(image: &Image) -> Vec<String> {
         restored start. Restart the consumers before the producers";
     let transactions = "partitions end at different times, so a transaction can be restored in some of its partitions and \
         missing or aborted in others. If its offsets are restored and its output is not, reset its consumer group";
-    let mut warnings = vec![groups];
+    // The bucket can have transactions although this metadata predates the first one.
+    let mut warnings = vec![groups, transactions];
     warnings.extend((!image.records_recovered_starts()).then_some(STARTS_NOT_RECORDED));
-    warnings.extend(image.topic(TRANSACTION_STATE_TOPIC).map(|_| transactions));
     warnings.into_iter().map(str::to_owned).collect()
 }
 

@@ -13,7 +13,15 @@ pub struct Attempts<'a> {
 
 impl<'a> Attempts<'a> {
     /// Valid only if the partition is still not served afterwards, because a merge reuses its input's version and epoch.
-    pub async fn list(bucket: &'a Bucket, home: Home, cluster: &str, epoch: i32) -> Result<Self> {
+    ///
+    /// `epoch` is the recovery's, and excludes the objects of earlier ones. It is `None` if the directory has had no
+    /// earlier one, because an attempt's epoch rises with the clock and with the moves in a running original.
+    pub async fn list(
+        bucket: &'a Bucket,
+        home: Home,
+        cluster: &str,
+        epoch: Option<i32>,
+    ) -> Result<Self> {
         let mut listing = bucket.listing(&home.directory(cluster), None);
         let mut objects = Vec::new();
         while let Some(page) = listing.next_page().await? {
@@ -21,7 +29,7 @@ impl<'a> Attempts<'a> {
             objects.extend(names.filter(|name| {
                 !name.is_page
                     && name.stamp.version == 0
-                    && !is_generation_after(epoch, name.stamp.leader_epoch)
+                    && epoch.is_none_or(|own| !is_generation_after(own, name.stamp.leader_epoch))
             }));
         }
         Ok(Attempts { bucket, objects })

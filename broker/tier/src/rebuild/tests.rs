@@ -356,7 +356,7 @@ async fn a_second_restore_takes_no_object_of_an_abandoned_recovery() {
         next.entries().await.0.contains(&abandoned)
     };
     assert!(is_taken("id-before").await);
-    own.delete_abandoned(rebuilt.epoch).await;
+    own.delete_abandoned(Some(rebuilt.epoch)).await;
     assert!(!is_taken("id-after").await);
 }
 
@@ -375,6 +375,8 @@ async fn objects_in_use_only_copies_and_other_writers_objects_are_not_abandoned(
         own.put(offsets, Some(&own.stamp(version, epoch))).await;
     }
     parent.delete(&parent.index.objects[1..2]).await;
-    own.delete_abandoned(epoch).await;
+    own.delete_abandoned(Some(epoch)).await;
     assert_eq!(own.keys().await.len(), 5);
+    own.delete_abandoned(None).await;
+    assert_eq!(own.keys().await.len(), 4, "an attempt of any age");
 }

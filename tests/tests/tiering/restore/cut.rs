@@ -4,8 +4,10 @@ use ottla_tests::client::CALL_WAIT;
 use ottla_tests::history::Recorder;
 use ottla_tests::workload::{Producer, Session, Tcp, Versions};
 use ottla_tests::{http, within};
+use tokio::task::block_in_place;
 
 use super::super::log::{EARLIEST_LOCAL, LATEST};
+use super::super::mock::{Fault, Mock};
 use super::super::{Metrics, TEST_SECONDS, prepare, wait_until};
 use super::clusters::{commit, committed, committed_keys, transact};
 use super::*;
@@ -124,6 +126,51 @@ async fn torn_transactions_stay_aborted_after_lost_pages_an_adoption_merges_and_
         assert_row(&recover(&broker, &[]), "torn", (0, 26), "tiered");
         broker.restart().await;
         assert_eq!(committed_keys(&log).await, "whole undone");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_deletes_the_copies_of_an_attempt_of_the_day_before() {
+    within(TEST_SECONDS, "two attempts", async {
+        let mock = Mock::start().await;
+        let mut broker = mock.broker(&[OFTEN]);
+        broker.restart().await;
+        tear(&mut broker).await;
+        for _ in 0..2 {
+            let before = mock.keys(".manifest");
+            let has_new = async || mock.keys(".manifest").iter().any(|k| !before.contains(k));
+            wait_until("a backup", true, has_new).await;
+        }
+        destroy(&mut broker);
+        let originals = mock.keys("/topics/");
+        let copies = || {
+            let mut keys = mock.keys(".log");
+            keys.retain(|key| !originals.contains(key));
+            keys
+        };
+
+        mock.set_rule(|method, key| {
+            (method == "PUT" && !key.contains("/topics/")).then_some(Fault::Refuse)
+        });
+        assert!(!block_in_place(|| attempt(&broker, &[])).status.success());
+        let mut abandoned = copies();
+        assert!(!abandoned.is_empty());
+        for key in &mut abandoned {
+            let [nonce, epoch, head] = key.rsplitn(3, '-').collect::<Vec<_>>()[..] else {
+                panic!("{key}");
+            };
+            let earlier = format!("{head}-{}-{nonce}", epoch.parse::<i32>().unwrap() - 86_400);
+            mock.rename(key, &earlier);
+            *key = earlier;
+        }
+
+        mock.calm();
+        let report = block_in_place(|| recover(&broker, &[]));
+        abandoned.retain(|key| copies().contains(key));
+        assert_eq!(abandoned, [""; 0]);
+        broker.restart().await;
+        assert_aborted(&Log::open(broker.address, "torn").await, &report).await;
     })
     .await;
 }

@@ -36,6 +36,7 @@ fn restore(broker: &mut Broker, backups: &Backups) -> String {
     broker.kill9();
     backups.put_back(broker);
     let report = backups.plan(&[]).expect("a plan");
+    assert_has(&report, "a transaction can be restored in some of its");
     backups.apply(broker, &[]).expect("a restore");
     report
 }

@@ -129,6 +129,8 @@ impl Held<'_> {
         };
         self.check_bucket(context).await?;
         let (home, (_, epoch)) = (self.home, self.epochs()?);
+        let is_first = ancestors::planned(&self.image(), home).is_some();
+        let epoch = (!is_first).then_some(epoch);
         let attempts = Attempts::list(context.bucket(), home, &context.cluster, epoch).await?;
         let (_, index) = state_of(&self.replica, home)?;
         if self.replica.group.leader_epoch() != Some(self.term)

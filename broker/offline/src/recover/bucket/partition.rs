@@ -349,8 +349,8 @@ impl Restorer<'_> {
         let mut history = self.rebuild(home, known, epoch_base, Some(target)).await?;
         history.clusters.retain(|name| **name != *output.cluster);
         if let Ok(index) = Index::of(&history.tiered.log) {
-            let (bucket, epoch) = (self.reader.bucket(), history.epoch_base);
-            let attempts = Attempts::list(bucket, home, &output.cluster, epoch).await?;
+            let attempts =
+                Attempts::list(self.reader.bucket(), home, &output.cluster, None).await?;
             attempts.delete_abandoned(&index).await?;
         }
         output.progress.save(home, &history).await?;

@@ -295,7 +295,7 @@ impl Cluster {
         }
     }
 
-    pub async fn delete_abandoned(&self, epoch: i32) {
+    pub async fn delete_abandoned(&self, epoch: Option<i32>) {
         let attempts = Attempts::list(&self.bucket, HOME, &self.name, epoch).await;
         attempts
             .unwrap()
