@@ -25,6 +25,10 @@ use super::source::Source;
 use super::{BucketError, batches};
 use crate::recover::survivor::clock_seconds;
 
+/// Only a backup or a later object shows where a recovery has ended the log.
+const UNFINISHED_RECOVERY: &str =
+    "was being recovered during the backup, so it can have records that this recovery left out";
+
 /// The epoch base of a restored partition whose highest known leader epoch is `highest`, if enough epochs are left. Clients
 /// may have seen the epochs of a later move, or of an earlier restore from the same source.
 pub fn epoch_base_after(highest: i64, now_ms: i64) -> Option<i32> {
@@ -306,6 +310,10 @@ impl Restorer<'_> {
             restored.later_recovery = later_recovery(&history.tiered.epochs, recorded_epoch, last)
                 // This plan's abort markers have its epoch base.
                 .filter(|start| start.epoch < history.epoch_base);
+            let Home { topic_id, index } = entry.home;
+            if self.image.awaits_rebuild(topic_id, index) && restored.later_recovery.is_none() {
+                notes.push(UNFINISHED_RECOVERY.to_owned());
+            }
             if let Some(output) = &self.output {
                 let mut writer = output.writer.lock().await;
                 entry.tiered = Some(writer.push(history.tiered.encode()).await?);

@@ -259,6 +259,16 @@ impl Ledger {
         self.eras[era].ends.insert(place, end);
     }
 
+    /// For a recovery that no backup has. Unless an object shows it, the next era continues the log that preceded it.
+    pub fn forget_recovery(&mut self, era: usize, place: Place) {
+        let cluster = self.eras[era].cluster;
+        if self.objects_of(place).all(|o| o.cluster != cluster) {
+            self.journal.cover("a recovery without a trace");
+            self.eras[era].ends.remove(&place);
+            self.eras[era].markers.retain(|(other, _)| *other != place);
+        }
+    }
+
     pub fn note_snapshots(&mut self) {
         self.since_snapshots.clear();
         self.objects

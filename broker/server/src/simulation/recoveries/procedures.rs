@@ -144,6 +144,16 @@ pub async fn restore_bucket(
                 planned => break planned?,
             }
         };
+        let is_drill = cluster.era == original.era;
+        for place in TIERED.into_iter().filter(|_| !is_drill) {
+            let is_warned = |row: &str| {
+                let name = [place.topic, &place.index.to_string()];
+                row.split_whitespace().take(2).eq(name) && row.contains("was being recovered")
+            };
+            if report.lines().any(is_warned) {
+                cluster.ledger().forget_recovery(original.era, place);
+            }
+        }
         cluster.note(report);
         for node in world.nodes() {
             let mut volume = original.world.volume(node).replacement();
