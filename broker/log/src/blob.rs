@@ -22,6 +22,7 @@ pub(crate) type Key = [u8; 16];
 const PREFIX_BYTES: u64 = RECORD_HEADER_BYTES + size_of::<Key>() as u64;
 /// Linux cuts longer requests to the disk's read-ahead size, which can be this small.
 const PREFETCH_BYTES: u64 = 128 << 10;
+const PAGE_BYTES: u64 = 4 << 10;
 
 /// The position of a batch in a blob file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,12 +80,12 @@ impl<'a> Reader<'a> {
 
     /// Starts to load records into the page cache, so that the disk works on all at once. A later read reports any error.
     pub(crate) fn prefetch(&mut self, records: &[(Key, Reference)]) {
-        let Some((_, last)) = records.last() else {
+        let Some((within, byte)) = probe(records) else {
             return;
         };
-        // Advice for cached pages is not free. If the last byte is cached, the others probably are.
-        let (before, end) = (blocks_read(), last.record().end);
-        self.advise(last, end - 1..end);
+        // Advice for cached pages is not free. If one of the last pages is cached, the others probably are.
+        let before = blocks_read();
+        self.advise(within, byte..byte + 1);
         if blocks_read() == before {
             return;
         }
@@ -150,12 +151,24 @@ impl<'a> Reader<'a> {
 }
 
 /// Splits records into those that are adjacent in a file.
-fn runs(records: &[(Key, Reference)]) -> impl Iterator<Item = &[(Key, Reference)]> {
+fn runs(records: &[(Key, Reference)]) -> impl DoubleEndedIterator<Item = &[(Key, Reference)]> {
     records.chunk_by(|a, b| a.1.is_followed_by(&b.1))
 }
 
 fn extent(run: &[(Key, Reference)]) -> Range<u64> {
     run[0].1.record().start..run[run.len() - 1].1.record().end
+}
+
+/// A byte near the end of these records, in a page that has only these if there is one. A read of another partition can
+/// have cached a page that they share.
+fn probe(records: &[(Key, Reference)]) -> Option<(&Reference, u64)> {
+    let last = &records.last()?.1;
+    let inner = runs(records).rev().find_map(|run| {
+        let Range { start, end } = extent(run);
+        let page = (end / PAGE_BYTES).checked_sub(1)? * PAGE_BYTES;
+        (page >= start).then_some((&run[0].1, page))
+    });
+    inner.or(Some((last, last.record().end - 1)))
 }
 
 /// The blocks that this thread has requested from disks.
@@ -192,7 +205,44 @@ mod tests {
 
     use super::*;
 
+    /// The records of one of two partitions whose batches alternate in file 1.
+    fn interleaved(partition: u64, size: u64) -> Vec<(Key, Reference)> {
+        let record = |at: u64| {
+            let (file, offset) = (1, at * (PREFIX_BYTES + size) + PREFIX_BYTES);
+            (Key::default(), Reference { file, offset, size })
+        };
+        (partition..16).step_by(2).map(record).collect()
+    }
+
+    #[test]
+    fn no_read_blocks_after_a_prefetch_although_the_neighbours_are_cached() {
+        let folder = tempfile::tempdir().unwrap();
+        let (own, others) = (interleaved(0, 60_000), interleaved(1, 60_000));
+        let mut reader = Reader::new(folder.path());
+        let file = File::create(reader.path(&own[0].1)).unwrap();
+        io::Write::write_all(&mut &file, &vec![1; 1 << 20]).unwrap();
+        file.sync_all().unwrap();
+        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+        for records in [others, own] {
+            reader.prefetch(&records);
+            let before = blocks_read();
+            for (_, reference) in &records {
+                let (file, mut buffer) = (reader.file(reference), Vec::with_capacity(64 << 10));
+                fill(file.unwrap(), reference.record(), &mut buffer).unwrap();
+            }
+            assert_eq!(blocks_read() - before, 0);
+        }
+    }
+
     proptest! {
+        #[test]
+        fn the_probed_page_has_no_other_partition(partition in 0..2u64, size in 2 * PAGE_BYTES..1 << 20) {
+            let records = interleaved(partition, size);
+            let (last, (_, byte)) = (records[7].1.record(), probe(&records).unwrap());
+            let page = byte / PAGE_BYTES * PAGE_BYTES;
+            prop_assert!(last.start <= page && page + PAGE_BYTES <= last.end);
+        }
+
         #[test]
         fn no_batch_is_taken_for_a_reference(bytes in prop::collection::vec(any::<u8>(), 0..70)) {
             let encoded = [&[1], &bytes[..], &[0]].concat();
