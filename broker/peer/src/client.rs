@@ -20,17 +20,16 @@ use ottla_proto::peer::peer_client::PeerClient;
 use ottla_proto::peer::{self, IntroduceReply, IntroduceRequest, PeerInfo};
 use ottla_raft::{Channel, ConnectError, Connection, Transport};
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::codegen::{Service, http::Uri};
-use tonic::metadata::AsciiMetadataValue;
+use tonic::Status;
+use tonic::codegen::Service;
+use tonic::codegen::http::{HeaderMap, HeaderValue, Uri};
 use tonic::transport::{Channel as TonicChannel, Endpoint};
-use tonic::{Request, Status};
 
 use crate::fallback::Fallback;
 use crate::offers::Kind;
-use crate::{CHANNEL, CLUSTER, DEPTH, NODE, PeerServer, Stream, offers, pump, resolver};
+use crate::{CHANNEL, CLUSTER, NODE, PeerServer, Stream, link, offers, resolver};
 
 /// Where a node may listen for its peers, as far as it is known now, the likeliest first. A node that has
 /// moved answers at one of them: who answers is checked.
@@ -112,8 +111,8 @@ impl Transport for GrpcTransport {
     ) -> BoxFuture<'static, Result<Connection, ConnectError>> {
         let transport = self.clone();
         Box::pin(async move {
-            let (mut client, _) = transport.negotiate(node).await?;
-            open(&transport.me, &mut client, channel).await
+            let (mut http, _) = transport.greeted(node).await?;
+            link::open(&mut http, link_headers(&transport.me, channel)?).await
         })
     }
 }
@@ -129,6 +128,11 @@ impl GrpcTransport {
         &self,
         node: NodeId,
     ) -> Result<(PeerClient<TonicChannel>, u32), ConnectError> {
+        let (http, version) = self.greeted(node).await?;
+        Ok((client(http), version))
+    }
+
+    async fn greeted(&self, node: NodeId) -> Result<(TonicChannel, u32), ConnectError> {
         let addresses = (self.addresses)(node);
         // A node without an address must not be contacted.
         if let Some(server) = self.offers.as_ref().filter(|_| !addresses.is_empty())
@@ -157,11 +161,12 @@ impl GrpcTransport {
         &self,
         stream: Box<dyn Stream>,
         node: NodeId,
-    ) -> Result<(PeerClient<TonicChannel>, u32), ConnectError> {
-        let mut client = client(http2(endpoint(), stream).await?);
-        let reply = client.hello(self.me.hello()).await.map_err(unreachable)?;
+    ) -> Result<(TonicChannel, u32), ConnectError> {
+        let http = http2(endpoint(), stream).await?;
+        let reply = client(http.clone()).hello(self.me.hello()).await;
+        let reply = reply.map_err(unreachable)?;
         peer::check_reply(&self.me, node, reply.get_ref()).map_err(unreachable)?;
-        Ok((client, reply.get_ref().version))
+        Ok((http, reply.get_ref().version))
     }
 
     /// Connects to `node` at `address` and offers it connections to `server`, until that connection fails. `Ok` if the
@@ -257,7 +262,9 @@ pub async fn introduce_via(
     address: &HostPort,
     request: IntroduceRequest,
 ) -> Result<IntroduceReply, ConnectError> {
-    let reply = dial(dialer, address).await?.introduce(request).await;
+    let reply = client(dial(dialer, address).await?)
+        .introduce(request)
+        .await;
     let reply = reply.inspect_err(|status| dialer.first_call_failed(address, status));
     Ok(reply.map_err(unreachable)?.into_inner())
 }
@@ -268,14 +275,14 @@ async fn greet(
     me: &PeerInfo,
     node: NodeId,
     addresses: Vec<HostPort>,
-) -> Result<(PeerClient<TonicChannel>, u32), ConnectError> {
+) -> Result<(TonicChannel, u32), ConnectError> {
     let greet = |address: HostPort| async move {
-        let mut client = dial(dialer, &address).await?;
-        let reply = client.hello(me.hello()).await;
+        let http = dial(dialer, &address).await?;
+        let reply = client(http.clone()).hello(me.hello()).await;
         let reply = reply.inspect_err(|status| dialer.first_call_failed(&address, status));
         let reply = reply.map_err(unreachable)?;
         peer::check_reply(me, node, reply.get_ref()).map_err(unreachable)?;
-        Ok((client, reply.get_ref().version))
+        Ok((http, reply.get_ref().version))
     };
     let mut failure = None;
     let (mut waiting, mut tries) = (addresses.into_iter().peekable(), FuturesUnordered::new());
@@ -331,12 +338,8 @@ pub async fn connect_tcp(address: &HostPort) -> Result<TcpStream, ConnectError> 
     Ok(socket)
 }
 
-async fn dial(
-    dialer: &dyn Dial,
-    address: &HostPort,
-) -> Result<PeerClient<TonicChannel>, ConnectError> {
-    let socket = dialer.connect(address).await?;
-    Ok(client(http2(endpoint(), socket).await?))
+async fn dial(dialer: &dyn Dial, address: &HostPort) -> Result<TonicChannel, ConnectError> {
+    http2(endpoint(), dialer.connect(address).await?).await
 }
 
 fn endpoint() -> Endpoint {
@@ -357,20 +360,12 @@ fn client(channel: TonicChannel) -> PeerClient<TonicChannel> {
         .max_encoding_message_size(PEER_MESSAGE_BYTES)
 }
 
-async fn open(
-    me: &PeerInfo,
-    client: &mut PeerClient<TonicChannel>,
-    channel: Channel,
-) -> Result<Connection, ConnectError> {
-    let (sender, frames) = mpsc::channel(DEPTH);
-    let mut request = Request::new(ReceiverStream::new(frames));
-    let metadata = request.metadata_mut();
-    metadata.insert(NODE, AsciiMetadataValue::from(me.node_id));
-    metadata.insert(CLUSTER, me.cluster_id.parse().map_err(unreachable)?);
-    metadata.insert(CHANNEL, AsciiMetadataValue::from_static(channel.name()));
-    let answers = client.link(request).await.map_err(unreachable)?;
-    let receiver = pump(answers.into_inner());
-    Ok(Connection { sender, receiver })
+fn link_headers(me: &PeerInfo, channel: Channel) -> Result<HeaderMap, ConnectError> {
+    let mut headers = HeaderMap::new();
+    headers.insert(NODE, HeaderValue::from(me.node_id));
+    headers.insert(CLUSTER, me.cluster_id.parse().map_err(unreachable)?);
+    headers.insert(CHANNEL, HeaderValue::from_static(channel.name()));
+    Ok(headers)
 }
 
 /// A connector that has dialled already: how it went wrong must be known exactly.

@@ -7,8 +7,6 @@ use std::sync::{Arc, OnceLock, RwLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::BoxStream;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -24,16 +22,14 @@ use ottla_proto::peer::{
     self, ControlReply, ControlRequest, Frame, HelloReply, HelloRequest, IntroduceReply,
     IntroduceRequest, KnownRegistration, PeerIdentity, PeerInfo, control_reply, control_request,
 };
-use ottla_raft::{Channel, Connection, Groups};
-use tokio::sync::{mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
+use ottla_raft::{Channel, Groups};
+use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service, http};
-use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::offers::{Caller, Kind, Offers};
-use crate::{CHANNEL, CLUSTER, DEPTH, NODE, Stream, pump};
+use crate::{CHANNEL, CLUSTER, NODE, Stream, link};
 
 const HTTP2_DEFAULT_WINDOW_BYTES: u32 = 65_535;
 
@@ -309,8 +305,13 @@ impl Service<http::Request<Incoming>> for Gate {
             return Box::pin(async move { Ok(response.await) });
         }
         let path = request.uri().path();
-        let may_be_long = path.ends_with("/Link") || path.ends_with("/Control");
-        match may_be_long && caller.get().is_some() {
+        if path == link::PATH {
+            let response = self.calls.accept_link(request);
+            return Box::pin(std::future::ready(Ok(
+                response.unwrap_or_else(Status::into_http)
+            )));
+        }
+        match path.ends_with("/Control") && caller.get().is_some() {
             true => self.known.call(request),
             false => self.unknown.call(request),
         }
@@ -320,13 +321,13 @@ impl Service<http::Request<Incoming>> for Gate {
 impl Calls {
     /// Who makes a call, and for which channel: the node that has said hello on this connection, and
     /// names itself and its cluster again.
-    fn caller(&self, metadata: &MetadataMap) -> Result<(NodeId, Channel), Status> {
+    fn caller(&self, headers: &http::HeaderMap) -> Result<(NodeId, Channel), Status> {
         let Some(&node) = self.caller.get() else {
             return Err(Status::failed_precondition(
                 "the first call must be a hello",
             ));
         };
-        let text = |key: &str| metadata.get(key).and_then(|value| value.to_str().ok());
+        let text = |key: &str| headers.get(key).and_then(|value| value.to_str().ok());
         if text(CLUSTER) != Some(&self.server.member()?.me.cluster_id) {
             return Err(Status::failed_precondition(
                 "the node belongs to another cluster",
@@ -340,6 +341,23 @@ impl Calls {
         let channel =
             channel.ok_or_else(|| Status::invalid_argument("a link must name its channel"));
         Ok((node, channel?))
+    }
+
+    fn accept_link(
+        &self,
+        request: http::Request<Incoming>,
+    ) -> Result<http::Response<Body>, Status> {
+        let (node, channel) = self.caller(request.headers())?;
+        let groups = self.server.member()?.groups.clone();
+        let (connection, response) = link::accept(request.into_body());
+        let mut stopped = self.stopped.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = groups.serve(node, channel, connection) => {}
+                _ = stopped.wait_for(|stopped| *stopped) => {}
+            }
+        });
+        Ok(response)
     }
 }
 
@@ -355,7 +373,7 @@ fn heartbeat_in(request: &control_request::Kind) -> Option<peer::BrokerHeartbeat
 
 #[tonic::async_trait]
 impl Peer for Calls {
-    type LinkStream = BoxStream<'static, Result<Frame, Status>>;
+    type LinkStream = tokio_stream::Empty<Result<Frame, Status>>;
 
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
         let (member, request) = (self.server.member()?, request.get_ref());
@@ -415,22 +433,11 @@ impl Peer for Calls {
         Ok(Response::new(reply))
     }
 
+    /// [`Gate`] takes this call before it gets here.
     async fn link(
         &self,
-        request: Request<Streaming<Frame>>,
+        _: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        let (node, channel) = self.caller(request.metadata())?;
-        let (sender, answers) = mpsc::channel(DEPTH);
-        let receiver = pump(request.into_inner());
-        let groups = self.server.member()?.groups.clone();
-        let mut stopped = self.stopped.clone();
-        tokio::spawn(async move {
-            let connection = Connection { sender, receiver };
-            tokio::select! {
-                () = groups.serve(node, channel, connection) => {}
-                _ = stopped.wait_for(|stopped| *stopped) => {}
-            }
-        });
-        Ok(Response::new(ReceiverStream::new(answers).map(Ok).boxed()))
+        Err(Status::internal("a link has bypassed its handler"))
     }
 }
