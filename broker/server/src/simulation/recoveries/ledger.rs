@@ -79,6 +79,10 @@ pub struct Era {
     cluster: usize,
     /// Where each log ended after the recovery.
     ends: BTreeMap<Place, i64>,
+    /// How many backups the first broker has written since then. The first may have begun earlier.
+    backups: BTreeMap<Place, usize>,
+    /// Where the bucket has no trace of the recovery, so later eras continue the log that preceded it.
+    forgotten: BTreeSet<Place>,
     /// The offsets of the markers and empty batches that it has served. The previous era can have records there.
     pub markers: BTreeSet<(Place, i64)>,
     /// The highest offsets of DeleteRecords requests.
@@ -160,11 +164,13 @@ impl Ledger {
     /// Whether the record is or was in that era's log.
     pub fn holds(&self, era: usize, (offset, serial): Stored) -> bool {
         let Written { era: first, place } = self.written[serial];
-        let keeps = |later: &Era| {
-            later.ends.get(&place).is_none_or(|end| offset < *end)
-                && !later.markers.contains(&(place, offset))
+        let keeps = |at: usize| {
+            let later = &self.eras[at];
+            (at < era && later.forgotten.contains(&place))
+                || (later.ends.get(&place).is_none_or(|end| offset < *end)
+                    && !later.markers.contains(&(place, offset)))
         };
-        first <= era && self.eras[first + 1..era + 1].iter().all(keeps)
+        first <= era && (first + 1..=era).all(keeps)
     }
 
     /// The records before this offset may be gone on purpose. An original deletes for its descendants too.
@@ -259,13 +265,22 @@ impl Ledger {
         self.eras[era].ends.insert(place, end);
     }
 
-    /// For a recovery that no backup has. Unless an object shows it, the next era continues the log that preceded it.
+    /// A restore has warned of this era's recovery. That counts only if neither a backup nor an object can show it.
     pub fn forget_recovery(&mut self, era: usize, place: Place) {
-        let cluster = self.eras[era].cluster;
-        if self.objects_of(place).all(|o| o.cluster != cluster) {
+        let Era {
+            cluster, backups, ..
+        } = &self.eras[era];
+        if backups.get(&place) < Some(&2) && self.objects_of(place).all(|o| o.cluster != *cluster) {
             self.journal.cover("a recovery without a trace");
-            self.eras[era].ends.remove(&place);
-            self.eras[era].markers.retain(|(other, _)| *other != place);
+            self.eras[era].forgotten.insert(place);
+        }
+    }
+
+    fn count_backup(&mut self, cluster: usize) {
+        let era = self.era_of(cluster);
+        let Era { ends, backups, .. } = &mut self.eras[era];
+        for place in ends.keys() {
+            *backups.entry(*place).or_default() += 1;
         }
     }
 
@@ -406,6 +421,9 @@ impl Observer for Witness {
         let (mut ledger, cluster) = (self.ledger(), self.cluster);
         if key.contains("/adopted-by.") {
             ledger.journal.cover("an adoption");
+        }
+        if key.contains("/backups/1/") && key.ends_with(".manifest") {
+            ledger.count_backup(cluster);
         }
         if home(key).is_none() || !key.ends_with(".log") {
             return ledger
