@@ -185,6 +185,7 @@ impl Task {
             work.counts.lag += (partition.queue.end - partition.progress.position.next()) as u64;
         }
         let now = setup.cluster.now();
+        let interval_ms = setup.config.commit_interval.as_millis() as i64;
         let quality = Quality::new(setup, marks, &partitions);
         let mut task = Task {
             feed: Feed::new(setup, &partitions)?,
@@ -195,9 +196,11 @@ impl Task {
             has_batched_lag: false,
             is_shedding: false,
             copies: Copies::default(),
-            // A repartitioned event passes through two transactions.
-            commit_ms: setup.config.commit_interval.as_millis() as i64
-                / if outbox.is_some() { 2 } else { 1 },
+            // A repartitioned event waits for two intervals, and also for a second commit and fetch.
+            commit_ms: match outbox {
+                Some(_) => interval_ms * 2 / 5,
+                None => interval_ms,
+            },
             committed: (now, 0),
             started_at: now,
             checked_at: 0,
