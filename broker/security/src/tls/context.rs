@@ -153,7 +153,7 @@ fn dropped_intermediate<'a>(new: &Identity, old: &'a Identity) -> Option<&'a X50
     let is_complete = new.issuers.iter().any(|issuer| signed(issuer, &new.leaf));
     let mut issuers = old.issuers.iter();
     let dropped = issuers.find(|issuer| signed(issuer, &new.leaf) && !signed(issuer, issuer));
-    drop(ErrorStack::get());
+    super::clear_errors();
     dropped.filter(|_| !is_complete)
 }
 

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use openssl::asn1::Asn1TimeRef;
-use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Public};
 use openssl::x509::{CrlStatus, X509, X509Crl, X509Ref, X509StoreContextRef, X509VerifyResult};
 use ottla_base::properties;
@@ -50,8 +49,7 @@ impl Crl {
             let _ = self.signer.set(key.clone());
         }
         let is_signer = self.signer.get().is_some_and(|own| own.public_eq(&key));
-        // A mismatch leaves errors in this thread's queue, where they would fail the handshake.
-        drop(ErrorStack::get());
+        super::clear_errors();
         is_signer
     }
 
@@ -167,7 +165,7 @@ impl Crls {
 
 fn read(path: &Path) -> Result<Vec<Arc<Crl>>, String> {
     let lists = read_file(path).and_then(|bytes| parse(&bytes));
-    drop(ErrorStack::get());
+    super::clear_errors();
     lists
 }
 

@@ -36,6 +36,13 @@ pub use trial::Uses;
 
 use openssl::error::ErrorStack;
 
+/// Empties this thread's queue of OpenSSL errors. Call it after any use of OpenSSL that can leave some: the next TLS read
+/// on this thread that has to wait would report them as its own, and so end an unrelated connection.
+#[doc(hidden)]
+pub fn clear_errors() {
+    drop(ErrorStack::get());
+}
+
 /// OpenSSL's reasons for a failure, without its source locations.
 fn reasons(stack: &ErrorStack) -> String {
     let mut reasons: Vec<_> = stack.errors().iter().filter_map(|e| e.reason()).collect();

@@ -57,8 +57,7 @@ impl Material {
             let trusted = read(source).and_then(|content| trusted(content, password));
             trusted.map_err(|cause| source.error(cause))
         });
-        // Parsing leaves errors in this thread's queue, where they would fail an unrelated TLS read.
-        drop(ErrorStack::get());
+        super::clear_errors();
         trusted.transpose()
     }
 }

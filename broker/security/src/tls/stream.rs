@@ -13,7 +13,7 @@ use openssl::x509::X509VerifyResult;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio_openssl::SslStream;
 
-use super::reasons;
+use super::{clear_errors, reasons};
 
 /// The most plaintext in one record.
 const RECORD_BYTES: usize = 16 << 10;
@@ -126,6 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<S> {
         if let Some(error) = self.read_error.take() {
             return Poll::Ready(Err(error));
         }
+        clear_errors();
         ready!(Pin::new(&mut self.tls).poll_read(cx, buf)).map_err(readable)?;
         // OpenSSL returns one record per call. Also decrypt the others that have arrived.
         while buf.remaining() > 0 && !self.tls.get_ref().incoming.rest().is_empty() {

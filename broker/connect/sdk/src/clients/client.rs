@@ -119,7 +119,10 @@ impl KafkaConfig {
             config.set("client.id", self.client_id());
         }
         let version = login.as_ref().map_or(0, |l| l.apply_stores(&mut config));
-        let inner = Arc::new(config.create_with_context::<C, T>(context)?);
+        let created = config.create_with_context::<C, T>(context);
+        // librdkafka reads `ssl.ca.pem` until that fails, and leaves the error.
+        ottla_security::tls::clear_errors();
+        let inner = Arc::new(created?);
         if let Some(tokens) = login.as_ref().and_then(|login| login.tokens.as_ref()) {
             let failed = |e| KafkaError::ClientCreation(format!("failed to start a thread: {e}"));
             tokens.add(inner.clone()).map_err(failed)?;
@@ -303,7 +306,32 @@ impl<C: ProducerContext + 'static> Native for ThreadedProducer<C> {
 
 #[cfg(test)]
 mod tests {
+    use openssl::ec::{EcGroup, EcKey};
+    use openssl::{asn1::Asn1Time, error::ErrorStack, hash::MessageDigest, nid::Nid};
+    use openssl::{pkey::PKey, x509::X509};
+
     use super::*;
+
+    #[test]
+    fn a_new_client_leaves_no_error_for_the_threads_other_tls_connections() {
+        let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap();
+        let key = PKey::from_ec_key(EcKey::generate(&curve).unwrap()).unwrap();
+        let (mut authority, now) = (
+            X509::builder().unwrap(),
+            Asn1Time::days_from_now(0).unwrap(),
+        );
+        authority.set_not_before(&now).unwrap();
+        authority.set_not_after(&now).unwrap();
+        authority.set_pubkey(&key).unwrap();
+        authority.sign(&key, MessageDigest::sha256()).unwrap();
+        let pem = String::from_utf8(authority.build().to_pem().unwrap()).unwrap();
+        let mut config = KafkaConfig::default();
+        config
+            .set("security.protocol", "ssl")
+            .set("ssl.ca.pem", pem);
+        let _consumer = config.consumer().unwrap();
+        assert_eq!(ErrorStack::get().errors().len(), 0);
+    }
 
     #[test]
     fn bootstrap_servers_are_read_as_librdkafka_reads_them() {

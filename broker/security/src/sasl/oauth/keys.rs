@@ -172,8 +172,7 @@ impl Key {
             _ => Ok(false),
         }
         .inspect(|_| {
-            // A failed check leaves entries in the thread's error queue, which a TLS connection would take for its own.
-            drop(ErrorStack::get());
+            crate::tls::clear_errors();
         })
     }
 }

@@ -158,3 +158,16 @@ proptest! {
         prop_assert!(first == pieces.concat() && second == first);
     }
 }
+
+#[tokio::test]
+async fn an_error_that_another_library_left_on_the_thread_ends_no_connection() {
+    let (mut server, mut client) = connected(1 << 16).await;
+    let unrelated = openssl::x509::X509::from_pem(b"none").unwrap_err();
+    unrelated.put();
+    let mut byte = [0];
+    let mut cx = Context::from_waker(Waker::noop());
+    let read = Pin::new(&mut server).poll_read(&mut cx, &mut ReadBuf::new(&mut byte));
+    assert!(read.is_pending(), "{read:?}");
+    client.write_all(b"a").await.unwrap();
+    assert_eq!(server.read_u8().await.unwrap(), b'a');
+}
