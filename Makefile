@@ -68,7 +68,7 @@ NAME ?= audit
 # Seconds per target of `make fuzz`.
 FUZZ_SECONDS ?= 600
 # Options of `ottla-loadtest compare` for `make bench`: the published table, which takes about 23 minutes on two cores.
-BENCH ?= --summary
+BENCH ?= --summary --kafka-fsync
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
 E2E := OTTLA_BIN=$(OTTLA) cargo test $(TEST_FLAGS) --test e2e -- --nocapture

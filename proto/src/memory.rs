@@ -71,12 +71,15 @@ impl MemoryShares {
             usize::try_from(bytes.min(2048 * MB)).unwrap_or(usize::MAX)
         };
         let memtable = share(1, 16).min(Self::MEMTABLE_BYTES_MAX);
+        // The tail cache takes what the memtables cannot use of their share.
+        let unused = (share(1, 16) - memtable) as u64 * Self::MEMTABLES as u64;
+        let tail_cache = (share(3, 64) as u64 + unused).try_into();
         MemoryShares {
             budget_bytes,
             memtable_bytes: memtable,
             small_memtable_bytes: share(1, 128).min(Self::MEMTABLE_BYTES_MAX / 4),
             block_cache_bytes: share(7, 128),
-            tail_cache_bytes: share(3, 64),
+            tail_cache_bytes: tail_cache.unwrap_or(usize::MAX),
             append_queue_bytes: share(1, 16),
             peer_bytes: share(1, 128).min(PEER_IN_FLIGHT_BYTES),
             fetch_bytes: share(3, 32),
@@ -132,10 +135,10 @@ mod tests {
         for budget in [MIN_MEMORY_BYTES, 512 * MB, 2048 * MB, 4096 * MB, 1 << 40] {
             let shares = MemoryShares::of(budget);
             let rest = budget - shares.total_bytes();
-            // Above 1 GiB the memtables stop growing.
-            match budget <= 1024 * MB {
+            // Above 2 GiB some shares stop growing.
+            match budget <= 2048 * MB {
                 true => assert_eq!(rest, budget / 128 * 3, "{shares:?}"),
-                false => assert!(rest >= budget / 8, "{shares:?}"),
+                false => assert!(rest > budget / 128 * 3, "{shares:?}"),
             }
             assert!(shares.small_memtable_bytes >= 2 * MB as usize, "{shares:?}");
         }

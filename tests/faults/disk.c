@@ -6,6 +6,7 @@
  * - fails syncs, writes and reads of chosen kinds of files with a chosen errno;
  * - delays syncs, or answers them and does nothing;
  * - blocks syncs, writes or reads until told otherwise;
+ * - counts writes and syncs;
  * - lets files grow up to a quota, and answers statvfs accordingly;
  * - loses power: undoes every write, truncation, creation, rename and unlink that was not synced, and
  *   ends the process. Data counts as synced by fsync or fdatasync of its file, a name by fsync of its
@@ -57,6 +58,9 @@ struct control {
   volatile uint32_t read_fails;
   volatile uint32_t failed_reads;
   volatile uint32_t hung;         /* the operations that block */
+  volatile uint32_t blocked;      /* how many do now */
+  volatile uint32_t writes[6];    /* by the number of the kind's bit */
+  volatile uint32_t syncs[6];
 };
 
 /* A write or truncation that is not synced: what was there before. */
@@ -304,7 +308,10 @@ __attribute__((constructor)) static void start(void) {
 /* --- faults --- */
 
 static void hang(int fd, uint32_t operation) {
-  while (control && (control->hung & operation) && kind_of_fd(fd)) usleep(10000);
+  if (!control || !(control->hung & operation) || !kind_of_fd(fd)) return;
+  __sync_fetch_and_add(&control->blocked, 1);
+  while (control->hung & operation) usleep(10000);
+  __sync_fetch_and_sub(&control->blocked, 1);
 }
 
 static int fails(int kind, volatile uint32_t *error, volatile uint32_t *which, volatile uint32_t *left,
@@ -390,6 +397,7 @@ static ssize_t put(int fd, const void *bytes, size_t length, off_t at, int moves
   if (!kind)
     return moves ? syscall(SYS_write, fd, bytes, length) : syscall(SYS_pwrite64, fd, bytes, length, at);
   hang(fd, WRITES);
+  __sync_fetch_and_add(&control->writes[__builtin_ctz(kind)], 1);
   ssize_t n = -1;
   pthread_mutex_lock(&lock);
   if (!WRITE_FAILS(kind)) {
@@ -408,6 +416,20 @@ static ssize_t put(int fd, const void *bytes, size_t length, off_t at, int moves
 ssize_t write(int fd, const void *bytes, size_t length) { return put(fd, bytes, length, 0, 1); }
 ssize_t pwrite(int fd, const void *bytes, size_t length, off_t at) { return put(fd, bytes, length, at, 0); }
 ssize_t pwrite64(int fd, const void *bytes, size_t length, off_t at) { return put(fd, bytes, length, at, 0); }
+
+/* One write, so that it fails or is torn as a whole. */
+ssize_t pwritev(int fd, const struct iovec *parts, int count, off_t at) {
+  size_t length = 0;
+  for (int i = 0; i < count; i++) length += parts[i].iov_len;
+  char *whole = malloc(length + 1), *end = whole;
+  if (!whole) die("memory");
+  for (int i = 0; i < count; i++) end = mempcpy(end, parts[i].iov_base, parts[i].iov_len);
+  ssize_t n = put(fd, whole, length, at, 0);
+  int error = errno;
+  free(whole);
+  errno = error;
+  return n;
+}
 
 static int read_fails(int fd) {
   hang(fd, READS);
@@ -430,6 +452,10 @@ static ssize_t get(int fd, void *bytes, size_t length, off_t at) {
 
 ssize_t pread(int fd, void *bytes, size_t length, off_t at) { return get(fd, bytes, length, at); }
 ssize_t pread64(int fd, void *bytes, size_t length, off_t at) { return get(fd, bytes, length, at); }
+
+ssize_t preadv(int fd, const struct iovec *parts, int count, off_t at) {
+  return read_fails(fd) ? -1 : syscall(SYS_preadv, fd, parts, count, at, 0);
+}
 
 static int cut(int fd, off_t size) {
   if (!kind_of_fd(fd)) return syscall(SYS_ftruncate, fd, size);
@@ -467,6 +493,7 @@ static int sync_file(int fd, int number) {
   int kind = kind_of_fd(fd);
   if (!kind) return syscall(number, fd);
   hang(fd, SYNCS);
+  __sync_fetch_and_add(&control->syncs[__builtin_ctz(kind)], 1);
   if (control->sync_delay_us) usleep(control->sync_delay_us);
   pthread_mutex_lock(&lock);
   int result = -1;

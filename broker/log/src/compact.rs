@@ -23,6 +23,9 @@ const PIECE_BYTES_MIN: u64 = 4 << 10;
 const PIECE_BYTES_MAX: u64 = 64 << 20;
 /// RocksDB's default for the first level behind level 0.
 const LEVEL_BYTES: u64 = 256 << 20;
+const LEVEL_BYTES_MIN: u64 = 256 << 10;
+/// That level holds what this many flushes write.
+const LEVEL_FLUSHES: u64 = 16;
 
 /// What is done to the files of the last level.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -41,6 +44,8 @@ pub(crate) struct Compactor {
     compactions: Arc<Compactions>,
     /// How large sorted files become, by column family.
     piece_bytes: BTreeMap<&'static str, u64>,
+    /// The same for the first level behind level 0.
+    level_bytes: BTreeMap<&'static str, u64>,
 }
 
 impl Compactor {
@@ -49,6 +54,7 @@ impl Compactor {
             db,
             compactions,
             piece_bytes: Default::default(),
+            level_bytes: Default::default(),
         }
     }
 
@@ -60,6 +66,21 @@ impl Compactor {
             if self.piece_bytes.insert(name, piece) != Some(piece) {
                 self.set(name, "target_file_size_base", piece);
             }
+        }
+    }
+
+    /// Sizes the first level behind level 0 by the sorted bytes of a flush, which follows each `flushed_bytes` of the
+    /// family's `stored_bytes`.
+    ///
+    /// A flush has keys of every busy partition, so each compaction of level 0 rewrites that level. With blob files a flush
+    /// has few keys, and RocksDB's default would rewrite those of a whole terabyte for them.
+    pub(crate) fn fit_level(&mut self, name: &'static str, flushed_bytes: u64, stored_bytes: u64) {
+        let Some(level) = level_bytes(self.db.sorted_bytes(name), flushed_bytes, stored_bytes)
+        else {
+            return;
+        };
+        if self.level_bytes.insert(name, level).unwrap_or(LEVEL_BYTES) != level {
+            self.set(name, "max_bytes_for_level_base", level);
         }
     }
 
@@ -79,7 +100,8 @@ impl Compactor {
         }
         self.drop_dead_files(name);
         self.set(name, "max_compaction_bytes", COMPACTION_BYTES);
-        self.set(name, "max_bytes_for_level_base", LEVEL_BYTES);
+        let level = self.level_bytes.get(name).unwrap_or(&LEVEL_BYTES);
+        self.set(name, "max_bytes_for_level_base", *level);
     }
 
     /// RocksDB's call does not say how it ended; its listener does.
@@ -140,6 +162,11 @@ impl Compactor {
                 continue;
             }
             drop(rows);
+            let upper = self.db.above_last_level(name).into_iter();
+            let upper = upper.filter_map(|file| Some((file.level, file.start_key?, file.end_key?)));
+            if revives_rows(&Vec::from_iter(upper), from, to) {
+                continue;
+            }
             match self.db.inner.delete_file_in_range_cf(&family, from, to) {
                 Ok(()) => tracing::info!(
                     file = file.name,
@@ -153,10 +180,30 @@ impl Compactor {
     }
 }
 
+/// RocksDB deletes the files within a range in every level. One of them can have the tombstones for a deeper one that
+/// reaches beyond the range, and so stays. `upper` has the level and the ends of each file above the last level.
+fn revives_rows(upper: &[(i32, Vec<u8>, Vec<u8>)], from: &[u8], to: &[u8]) -> bool {
+    let overlapping = upper
+        .iter()
+        .filter(|(_, start, end)| &start[..] <= to && from <= &end[..]);
+    let (deleted, kept): (Vec<&_>, Vec<&_>) =
+        overlapping.partition(|(_, start, end)| from <= &start[..] && &end[..] <= to);
+    deleted
+        .iter()
+        .any(|(level, ..)| kept.iter().any(|(deeper, ..)| deeper > level))
+}
+
 /// What compacting a stretch writes of which nothing lives, at most: what comes from level 0 is compacted with all of the
 /// next level, and of the others the files at both ends.
 pub(crate) fn stretch_cost(sorted_bytes: u64) -> u64 {
     sorted_bytes.min(LEVEL_BYTES) + 2 * piece_bytes(sorted_bytes)
+}
+
+/// `None` while the family is too small for it to matter.
+fn level_bytes(sorted_bytes: u64, flushed_bytes: u64, stored_bytes: u64) -> Option<u64> {
+    let flushes = (stored_bytes / flushed_bytes).max(1);
+    let level = (LEVEL_FLUSHES * sorted_bytes / flushes).next_power_of_two();
+    (flushes >= LEVEL_FLUSHES).then(|| level.clamp(LEVEL_BYTES_MIN, LEVEL_BYTES))
 }
 
 fn piece_bytes(sorted_bytes: u64) -> u64 {
@@ -181,6 +228,19 @@ fn pieces(mut ends: Vec<Vec<u8>>) -> Vec<Range> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_range_is_not_dropped_with_the_tombstones_of_a_file_that_stays() {
+        let file = |level, start: &str, end: &str| (level, start.into(), end.into());
+        for (upper, expected) in [
+            ([file(4, "c", "d"), file(5, "a", "c")], true),
+            ([file(4, "a", "c"), file(5, "c", "d")], false),
+            ([file(4, "c", "d"), file(5, "b", "e")], false),
+            ([file(4, "c", "d"), file(5, "f", "g")], false),
+        ] {
+            assert_eq!(revives_rows(&upper, b"b", b"e"), expected, "{upper:?}");
+        }
+    }
 
     #[test]
     fn pieces_are_all_keys_and_do_not_overlap() {

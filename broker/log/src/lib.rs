@@ -59,4 +59,4 @@ pub use lifetime::Lifetime;
 pub use memory::MemoryStore;
 pub use options::StoreOptions;
 pub use rocks::{RocksStore, StoreStats};
-pub use store::{BATCH_HEAD_BYTES, Done, IndexRow, Op, Store, StoreError, Write};
+pub use store::{BATCH_HEAD_BYTES, BatchRead, Done, IndexRow, Op, Store, StoreError, Write};

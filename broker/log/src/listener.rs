@@ -30,6 +30,8 @@ pub(crate) struct Compactions {
     failed: AtomicU64,
     /// Column families in which an automatic compaction found corruption. RocksDB would retry it every second.
     damaged: Mutex<BTreeSet<String>>,
+    #[cfg(test)]
+    pub read_keys: AtomicU64,
 }
 
 impl Compactions {
@@ -47,6 +49,8 @@ impl Compactions {
         if !is_automatic {
             count_rewritten(job.total_output_bytes());
         }
+        #[cfg(test)]
+        (self.read_keys).fetch_add(job.input_records(), Ordering::Relaxed);
         let Err(error) = job.status() else { return };
         self.failed.fetch_add(1, Ordering::Relaxed);
         if is_automatic && is_of_a_read(error.as_ref()) {

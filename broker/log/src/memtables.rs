@@ -17,7 +17,7 @@ use crate::rocks::Database;
 
 /// Each flush starts a write-ahead log. With direct write they stay too small to reach RocksDB's limit on their size, so
 /// all column families are flushed after this many, which releases the logs.
-const FLUSHES_PER_FULL_FLUSH: u64 = 4;
+pub(crate) const FLUSHES_PER_FULL_FLUSH: u64 = 4;
 
 pub(crate) struct Memtables {
     memtable_bytes: u64,

@@ -1,85 +1,164 @@
-//! Reads a partition's batches along its route.
+//! Reads the batches of partitions along their routes.
 //!
-//! One iterator lists where the batches are. Those in blob files are then read by [`Reader`].
+//! One iterator for each partition lists where its batches are. Those in blob files are then read together by [`Reader`].
 
 mod rows;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod together_tests;
 
 use bytes::Bytes;
 use ottla_proto::ids::PartitionId;
 use rocksdb::SnapshotWithThreadMode;
 
 use crate::batch::batch_span;
-use crate::blob::{Key, Reader, Reference};
+use crate::blob::{Found, Key, Reader, Record};
 use crate::keys;
 use crate::lifetime::Class;
 use crate::rocks::{Database, Db, damaged};
 use crate::routes::{self, Segment};
-use crate::store::StoreError;
+use crate::store::{BatchRead, Batches, StoreError};
 use rows::{Rows, Value};
 
-/// See [`Store::batches`](crate::Store::batches). `failed` is given a read error and the offset at which it occurred.
+/// Is given a partition, a read error and the offset at which it occurred.
+type Failed<'a> = &'a dyn Fn(PartitionId, String, i64) -> StoreError;
+
+/// See [`Store::batches_of`](crate::Store::batches_of).
 pub(crate) fn batches(
     db: &Database,
-    partition: PartitionId,
-    (offset, end_offset): (i64, i64),
+    reads: &[BatchRead],
     max_bytes: usize,
-    failed: impl Fn(String, i64) -> StoreError,
-) -> Result<Vec<Bytes>, StoreError> {
-    match View::new(db, partition, end_offset) {
-        Some(view) => collect(view.containing(offset), offset, max_bytes, failed),
-        None => Ok(Vec::new()),
+    failed: Failed,
+) -> Vec<Batches> {
+    let view = |read: &BatchRead| View::new(db, read.partition, read.offsets.end);
+    let views = Vec::from_iter(reads.iter().map(view));
+    let mut reader = Reader::of(db);
+    let (mut readings, mut left) = (Vec::new(), max_bytes);
+    for (read, view) in reads.iter().zip(&views) {
+        let (offset, max_bytes) = (read.offsets.start, read.max_bytes.min(left));
+        let begin = |view| {
+            Reading::begin(
+                View::containing(view, offset),
+                offset,
+                max_bytes,
+                &mut reader,
+            )
+        };
+        let reading = view.as_ref().map(begin);
+        left = left.saturating_sub(reading.as_ref().map_or(0, |reading| reading.bytes));
+        readings.push(reading);
+        if left == 0 {
+            break;
+        }
     }
+    finish(readings, &mut reader, failed)
 }
 
-fn collect(
-    mut cursor: Cursor,
+/// Reads what is listed, and starts to load what the next reads of the same sizes will need.
+fn finish(mut readings: Vec<Option<Reading>>, reader: &mut Reader, failed: Failed) -> Vec<Batches> {
+    let lists = readings.iter().flatten().map(|it| &it.list.blobs[..]);
+    let found = reader.read(&Vec::from_iter(lists));
+    let mut ahead = Vec::new();
+    for (reading, found) in readings.iter_mut().flatten().zip(found) {
+        let has_blobs = !found.batches.is_empty();
+        reading.take(found);
+        if has_blobs && reading.error.is_none() && reading.max_bytes > 1 {
+            ahead.push(reading.cursor.blobs(reading.max_bytes));
+        }
+    }
+    reader.prefetch(&Vec::from_iter(ahead.iter().map(Vec::as_slice)));
+    let result = |it: Option<Reading>| it.map_or(Ok(Vec::new()), |it| it.result(failed));
+    readings.into_iter().map(result).collect()
+}
+
+enum Error {
+    Unreadable(String),
+    /// An intact record that holds something else than its key says.
+    Wrong(StoreError),
+}
+
+/// One partition's part of a read.
+struct Reading<'a> {
+    cursor: Cursor<'a>,
     offset: i64,
     max_bytes: usize,
-    failed: impl Fn(String, i64) -> StoreError,
-) -> Result<Vec<Bytes>, StoreError> {
-    let (db, partition) = (cursor.view.db, cursor.view.partition);
-    let mut reader = Reader::new(db.inner.path());
-    let (mut found, mut next) = (Vec::new(), offset);
-    let mut budget = Budget::new(max_bytes);
-    // Only reading an earlier batch tells whether it reaches the offset, and so whether it counts.
-    let wanted = keys::batch(partition, offset);
-    let mut is_uncertain = cursor.rows.item().is_some_and(|(key, _)| key < &wanted[..]);
-    let status = loop {
-        let mut alone = Budget::new(0);
-        let list = cursor.list(match is_uncertain {
-            true => &mut alone,
-            false => &mut budget,
-        });
-        let mut batches = Vec::with_capacity(list.keys.len());
-        let status = list.read(&mut reader, &mut batches);
-        for (key, batch) in list.keys.iter().zip(batches) {
-            let what = || format!("the batch of {partition} at key {key:02x?}");
-            let (base, last) = batch_span(&batch).ok_or_else(|| damaged(&what(), "too short"))?;
-            if *key != keys::batch(partition, base) {
-                let detail = format!("the batch header has offset {base}");
-                return Err(damaged(&what(), detail));
+    /// Listed and not read yet.
+    list: List,
+    found: Vec<Bytes>,
+    /// Those of `found` and `list`.
+    bytes: usize,
+    /// The offset after `found`.
+    next: i64,
+    error: Option<Error>,
+}
+
+impl<'a> Reading<'a> {
+    fn begin(cursor: Cursor<'a>, offset: i64, max_bytes: usize, reader: &mut Reader) -> Self {
+        let wanted = keys::batch(cursor.view.partition, offset);
+        let is_earlier = cursor.rows.item().is_some_and(|(key, _)| key < &wanted[..]);
+        let mut budget = Budget::new(max_bytes);
+        let mut reading = Reading {
+            cursor,
+            offset,
+            max_bytes,
+            list: List::default(),
+            found: Vec::new(),
+            bytes: 0,
+            next: offset,
+            error: None,
+        };
+        // Only reading an earlier batch tells whether it reaches the offset, and so whether it counts.
+        if is_earlier {
+            reading.list = reading.cursor.list(&mut Budget::new(0));
+            reading.take(reader.read(&[&reading.list.blobs]).remove(0));
+            if let Some(batch) = reading.found.first() {
+                budget.take(batch.len());
             }
-            if last >= offset {
-                if is_uncertain {
-                    budget.take(batch.len());
+        }
+        if reading.error.is_none() {
+            reading.list = reading.cursor.list(&mut budget);
+        }
+        reading.bytes = budget.bytes;
+        reading
+    }
+
+    /// Moves the listed batches to `found`, up to the first one that is unreadable.
+    fn take(&mut self, blobs: Found) {
+        let (list, partition) = (std::mem::take(&mut self.list), self.cursor.view.partition);
+        for (key, batch) in list.keys.iter().zip(list.merge(blobs.batches)) {
+            let span = batch_span(&batch);
+            let is_right = |(base, _): &(i64, i64)| *key == keys::batch(partition, *base);
+            let Some((_, last)) = span.filter(is_right) else {
+                let what = format!("the batch of {partition} at key {key:02x?}");
+                let detail = span.map(|(base, _)| format!("the batch header has offset {base}"));
+                let error = damaged(&what, detail.as_deref().unwrap_or("too short"));
+                self.error = Some(Error::Wrong(error));
+                return;
+            };
+            if last >= self.offset {
+                self.next = last + 1;
+                self.found.push(batch);
+            }
+        }
+        if let Some(error) = blobs.status.err().or(list.error) {
+            self.error = Some(Error::Unreadable(error));
+        }
+    }
+
+    fn result(self, failed: Failed) -> Batches {
+        match self.error {
+            None => Ok(self.found),
+            Some(Error::Wrong(error)) => Err(error),
+            Some(Error::Unreadable(error)) => {
+                let error = failed(self.cursor.view.partition, error, self.next);
+                // The intact batches before the corruption are served; the next read starts at it.
+                match self.found.is_empty() {
+                    true => Err(error),
+                    false => Ok(self.found),
                 }
-                next = last + 1;
-                found.push(batch);
             }
         }
-        if status.is_err() || !std::mem::take(&mut is_uncertain) {
-            if status.is_ok() && !list.blobs.is_empty() && max_bytes > 1 {
-                cursor.prefetch(&mut reader, max_bytes);
-            }
-            break status.and(list.status);
-        }
-    };
-    match status.map_err(|error| failed(error, next)) {
-        // The intact batches before the corruption are served; the next read starts at it.
-        Err(error) if found.is_empty() => Err(error),
-        _ => Ok(found),
     }
 }
 
@@ -121,35 +200,35 @@ impl Budget {
 
     fn take(&mut self, size: usize) -> bool {
         let fits = self.bytes == 0 || self.bytes + size <= self.max_bytes;
-        self.bytes += size;
+        self.bytes += if fits { size } else { 0 };
         self.is_spent = self.bytes + size > self.max_bytes;
         fits
     }
 }
 
 /// The batches of one read, before their blob files are read.
+#[derive(Default)]
 struct List {
     keys: Vec<Key>,
     /// The batches that are stored with their key, each after its number of preceding blobs.
     inline: Vec<(usize, Bytes)>,
-    blobs: Vec<(Key, Reference)>,
-    /// An error that cut the list short.
-    status: Result<(), String>,
+    blobs: Vec<Record>,
+    /// What cut the list short.
+    error: Option<String>,
 }
 
 impl List {
-    /// Appends the batches in order, up to the first one that is unreadable.
-    fn read(&self, reader: &mut Reader, batches: &mut Vec<Bytes>) -> Result<(), String> {
-        let mut blobs = Vec::with_capacity(self.blobs.len());
-        let status = reader.read(&self.blobs, &mut blobs);
+    /// The batches in order, up to the first blob that was not read.
+    fn merge(&self, blobs: Vec<Bytes>) -> Vec<Bytes> {
         let (read, mut blobs) = (blobs.len(), blobs.into_iter());
+        let mut batches = Vec::with_capacity(self.keys.len());
         for (before, batch) in self.inline.iter().filter(|(before, _)| *before <= read) {
             let taken = read - blobs.len();
             batches.extend(blobs.by_ref().take(before - taken));
             batches.push(batch.clone());
         }
         batches.extend(blobs);
-        status
+        batches
     }
 }
 
@@ -259,19 +338,19 @@ impl Cursor<'_> {
             keys,
             inline,
             blobs,
-            status,
+            error: status.err(),
         }
     }
 
-    /// Starts to load what the next read of this size will need. That read reports any error.
-    fn prefetch(&mut self, reader: &mut Reader, max_bytes: usize) {
+    /// What the next read of this size will need. That read reports any error.
+    fn blobs(&mut self, max_bytes: usize) -> Vec<Record> {
         let mut blobs = Vec::new();
         let _ = self.walk(&mut Budget::new(max_bytes), |key, value| {
             if let Value::Blob(reference) = value {
                 blobs.push((key, reference));
             }
         });
-        reader.prefetch(&blobs);
+        blobs
     }
 
     /// An error also invalidates the iterator, and must not be mistaken for the end.

@@ -34,6 +34,7 @@ use crate::health::{Health, Pressure};
 use crate::keys;
 use crate::lifetime::Class;
 use crate::listener::Compactions;
+use crate::memtables::FLUSHES_PER_FULL_FLUSH;
 use crate::options::StoreOptions;
 use crate::rocks::Database;
 use crate::writer::Job;
@@ -51,6 +52,7 @@ pub(crate) struct Reclaimer {
     freed: Arc<Freed>,
     queue: Sender<Job>,
     log_ahead_bytes: u64,
+    memtable_bytes: u64,
     erasure: Erasure,
     /// Consecutive failed sweeps of a family, and when the last one ended.
     failures: BTreeMap<Class, (u32, Instant)>,
@@ -88,6 +90,7 @@ impl Reclaimer {
             freed,
             queue,
             log_ahead_bytes: options.log_ahead_bytes(),
+            memtable_bytes: options.memory.memtable_bytes as u64,
             failures: BTreeMap::new(),
             blocked: BTreeSet::new(),
             stuck: BTreeMap::new(),
@@ -105,11 +108,14 @@ impl Reclaimer {
 
     pub(crate) fn run(mut self) {
         let look = Duration::from_millis(RECLAIM_LOOK_MS);
+        // Until then RocksDB has its default, and merges the upper levels into the last one.
+        self.fit_levels();
         self.rest(look, Pressure::None);
         while !self.freed.is_closing() {
             let (began, pressure) = (Instant::now(), self.health.pressure());
             let has_more = !self.is_hindered() && {
                 self.compactor.fit_pieces();
+                self.fit_levels();
                 let has_more = self.pass(pressure);
                 self.erase(SystemTime::now()) || has_more
             };
@@ -125,6 +131,18 @@ impl Reclaimer {
                 }
             }
         }
+    }
+
+    fn fit_levels(&mut self) {
+        let mut total = 0;
+        for class in self.db.classes() {
+            let stored = self.usage(class).total();
+            self.compactor
+                .fit_level(class.name(), self.memtable_bytes, stored);
+            total += stored;
+        }
+        let flushed = FLUSHES_PER_FULL_FLUSH * self.memtable_bytes;
+        self.compactor.fit_level(keys::INDEX, flushed, total);
     }
 
     /// Ends early when disk pressure rises above `pressure`, or when much is deleted.

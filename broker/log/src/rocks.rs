@@ -1,7 +1,9 @@
 //! The real store: RocksDB behind [`Store`].
 
+mod database;
+
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Sender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -9,120 +11,28 @@ use std::time::Instant;
 use bytes::Bytes;
 use ottla_base::supervisor;
 use ottla_proto::ids::{GroupId, PartitionId};
-use rocksdb::{
-    BoundColumnFamily, DBWithThreadMode, Direction, FlushOptions, IteratorMode, LiveFile,
-    MultiThreaded, ReadOptions,
-};
+use rocksdb::{BoundColumnFamily, Direction, IteratorMode, ReadOptions};
 
-use crate::direct::OpenFiles;
+pub(crate) use self::database::{Database, Db, classes, family, number, property};
 use crate::freed::Freed;
 use crate::health::{Health, Trouble};
 use crate::keys::{self, StateKey, Table, Tag};
-use crate::lifetime::{Class, Lifetime};
+use crate::lifetime::Lifetime;
 use crate::listener::{Compactions, Listener};
 use crate::open::{self, Opened};
-use crate::options::{Families, StoreOptions};
+use crate::options::StoreOptions;
 use crate::read;
 use crate::reclaim::Reclaimer;
 use crate::routes::{RouteMap, Routes};
 use crate::space::Monitor;
-use crate::store::{IndexRow, Store, StoreError, Write, is_corruption, take_rows};
+use crate::store::{
+    BatchRead, Batches, IndexRow, Store, StoreError, Write, is_corruption, take_rows,
+};
 use crate::syncer::Syncer;
 use crate::unreadable::Unreadable;
 use crate::writer::{Job, Writer};
 
 type KeyValue = (Box<[u8]>, Box<[u8]>);
-
-pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
-
-pub(crate) struct Database {
-    pub(crate) files: OpenFiles,
-    pub(crate) inner: Db,
-    pub(crate) families: Families,
-    pub(crate) routes: Routes,
-}
-
-pub(crate) fn family<'a>(db: &'a Db, name: &str) -> Arc<BoundColumnFamily<'a>> {
-    db.cf_handle(name)
-        .expect("every column family was opened with the database")
-}
-
-/// The column families that hold batches.
-pub(crate) fn classes(db: &Db) -> Vec<Class> {
-    Class::among(&db.cf_names())
-}
-
-/// An integer property of a column family, 0 if it is unavailable.
-pub(crate) fn property(db: &Db, name: &str, property: &str) -> u64 {
-    let value = db.property_int_value_cf(&family(db, name), property);
-    value.ok().flatten().unwrap_or(0)
-}
-
-/// A row of the node that is a number, 0 where there is none.
-pub(crate) fn number(db: &Db, key: StateKey) -> Result<u64, rocksdb::Error> {
-    let row = db.get_cf(&family(db, keys::STATE), key.encode())?;
-    let number = row.and_then(|row| Some(u64::from_be_bytes(row.try_into().ok()?)));
-    Ok(number.unwrap_or(0))
-}
-
-impl Database {
-    pub(crate) fn family(&self, name: &str) -> Arc<BoundColumnFamily<'_>> {
-        family(&self.inner, name)
-    }
-    pub(crate) fn raft(&self) -> Arc<BoundColumnFamily<'_>> {
-        self.family(keys::RAFT)
-    }
-    pub(crate) fn index(&self) -> Arc<BoundColumnFamily<'_>> {
-        self.family(keys::INDEX)
-    }
-    pub(crate) fn state(&self) -> Arc<BoundColumnFamily<'_>> {
-        self.family(keys::STATE)
-    }
-    pub(crate) fn tables(&self) -> Arc<BoundColumnFamily<'_>> {
-        self.family(keys::TABLES)
-    }
-
-    pub(crate) fn classes(&self) -> Vec<Class> {
-        classes(&self.inner)
-    }
-
-    pub(crate) fn property(&self, name: &str, which: &str) -> u64 {
-        property(&self.inner, name, which)
-    }
-
-    /// A property's sum over all column families.
-    fn sum(&self, which: &str) -> u64 {
-        let names = self.inner.cf_names();
-        names.iter().map(|name| self.property(name, which)).sum()
-    }
-
-    pub(crate) fn sorted_bytes(&self, name: &str) -> u64 {
-        self.property(name, "rocksdb.live-sst-files-size")
-    }
-
-    /// Bytes that are in memtables and not in files yet.
-    pub(crate) fn unflushed_bytes(&self) -> u64 {
-        self.sum("rocksdb.cur-size-all-mem-tables")
-    }
-
-    /// The sorted files of a column family's last level; none while all of them are in level 0.
-    pub(crate) fn last_level(&self, name: &str) -> Vec<LiveFile> {
-        let mut files = self.inner.live_files().unwrap_or_default();
-        files.retain(|file| file.column_family_name == name && file.level > 0);
-        let last = files.iter().map(|file| file.level).max();
-        files.retain(|file| Some(file.level) == last);
-        files
-    }
-
-    /// Writes all memtables to files, and waits for that.
-    pub(crate) fn flush(&self) -> Result<(), rocksdb::Error> {
-        let names = self.inner.cf_names();
-        let families: Vec<_> = names.iter().map(|name| self.family(name)).collect();
-        let families: Vec<_> = families.iter().collect();
-        self.inner
-            .flush_cfs_opt(&families, &FlushOptions::default())
-    }
-}
 
 /// RocksDB with its writer thread, and one that gives disk space back. Dropping it waits until all
 /// submitted writes are on disk.
@@ -132,7 +42,7 @@ pub struct RocksStore {
     queue: Option<Sender<Job>>,
     freed: Arc<Freed>,
     #[cfg(test)]
-    compactions: Arc<Compactions>,
+    pub(crate) compactions: Arc<Compactions>,
     /// Ends the space monitor when it is dropped.
     monitoring: Option<Sender<()>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -187,7 +97,9 @@ impl RocksStore {
         });
         let durable = Arc::new(durable);
         let syncer = Syncer::new(db.files.0.clone(), health.clone(), durable.clone());
-        let (rounds, unsynced) = channel();
+        // A writer far ahead would delay each sync until all of its blob data is written.
+        let ((rounds, unwritten), (written, unsynced)) = (sync_channel(1), channel());
+        let blobs = syncer.clone();
         let writer = Writer::new(
             db.clone(),
             health.clone(),
@@ -219,6 +131,7 @@ impl RocksStore {
         let (monitoring, stop) = channel();
         let threads = [
             spawn("log-writer", move || writer.run(writes))?,
+            spawn("log-blobs", move || blobs.write(unwritten, written))?,
             spawn("log-sync", move || syncer.run(unsynced))?,
             spawn("log-space", move || monitor.run(stop))?,
             spawn("log-reclaim", move || reclaimer.run())?,
@@ -304,6 +217,22 @@ impl RocksStore {
     fn unreadable(&self, error: rocksdb::Error) -> StoreError {
         self.health.note_damage(error.as_ref());
         io(error)
+    }
+
+    fn unreadable_batch(&self, partition: PartitionId, error: String, from: i64) -> StoreError {
+        let what = format!("partition {partition}, from offset {from}: {error}");
+        // Too many connections say nothing about the disk.
+        if error.contains("Too many open files") {
+            return StoreError::Io(what.into());
+        }
+        self.unreadable.note(partition, from);
+        if self.health.note_damage(&what) {
+            self.send(Job::FlushDirect);
+        }
+        match is_corruption(&error) {
+            true => damaged("a batch", what),
+            false => StoreError::Io(what.into()),
+        }
     }
 
     fn scan<'a>(
@@ -483,22 +412,13 @@ impl Store for RocksStore {
         end_offset: i64,
         max_bytes: usize,
     ) -> Result<Vec<Bytes>, StoreError> {
-        let failed = |error: String, from: i64| {
-            let what = format!("partition {partition}, from offset {from}: {error}");
-            // Too many connections say nothing about the disk.
-            if error.contains("Too many open files") {
-                return StoreError::Io(what.into());
-            }
-            self.unreadable.note(partition, from);
-            if self.health.note_damage(&what) {
-                self.send(Job::FlushDirect);
-            }
-            match is_corruption(&error) {
-                true => damaged("a batch", what),
-                false => StoreError::Io(what.into()),
-            }
-        };
-        read::batches(&self.db, partition, (offset, end_offset), max_bytes, failed)
+        let read = BatchRead::new(partition, offset..end_offset, max_bytes);
+        self.batches_of(&[read], max_bytes).remove(0)
+    }
+
+    fn batches_of(&self, reads: &[BatchRead], max_bytes: usize) -> Vec<Batches> {
+        let failed = |partition, error, from| self.unreadable_batch(partition, error, from);
+        read::batches(&self.db, reads, max_bytes, &failed)
     }
 
     fn index_at(

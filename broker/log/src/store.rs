@@ -1,5 +1,6 @@
 //! The door to storage: what can be written and read, and nothing about how.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -156,7 +157,28 @@ impl Op {
     }
 }
 
-/// Called once, from the writer thread, with the outcome of a write. Must be quick.
+/// One partition's part of [`Store::batches_of`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BatchRead {
+    pub partition: PartitionId,
+    pub offsets: Range<i64>,
+    pub max_bytes: usize,
+}
+
+impl BatchRead {
+    pub fn new(partition: PartitionId, offsets: Range<i64>, max_bytes: usize) -> BatchRead {
+        BatchRead {
+            partition,
+            offsets,
+            max_bytes,
+        }
+    }
+}
+
+pub(crate) type Batches = Result<Vec<Bytes>, StoreError>;
+
+/// Called once, from one of the store's threads, with the outcome of a write. Must be quick.
 pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// An atomic set of operations.
@@ -246,6 +268,27 @@ pub trait Store: Send + Sync + 'static {
         end_offset: i64,
         max_bytes: usize,
     ) -> Result<Vec<Bytes>, StoreError>;
+
+    /// [`Store::batches`] for several partitions, which a store can read in the order of its files. Each read is also
+    /// limited to what the earlier ones have left of `max_bytes`. The results end once nothing is left, but never before
+    /// the first.
+    fn batches_of(
+        &self,
+        reads: &[BatchRead],
+        max_bytes: usize,
+    ) -> Vec<Result<Vec<Bytes>, StoreError>> {
+        let (mut results, mut left) = (Vec::new(), max_bytes);
+        for read in reads {
+            let Range { start, end } = read.offsets;
+            let result = self.batches(read.partition, start, end, read.max_bytes.min(left));
+            left = left.saturating_sub(result.iter().flatten().map(Bytes::len).sum());
+            results.push(result);
+            if left == 0 {
+                break;
+            }
+        }
+        results
+    }
 
     /// Makes later reads verify the files again. Ottla's own stores cache no batches, so they need not implement it.
     fn evict_cached_batches(&self) {}

@@ -1,10 +1,12 @@
-//! Syncs directly written batches on a thread of its own, so that the writer prepares the next ones meanwhile.
+//! Writes large batches to their blob files on one thread and syncs them on another, so that the writer prepares the next
+//! ones meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, Sender};
 use std::time::Instant;
 
+use metrics::Counter;
 use ottla_base::stages;
 
 use crate::direct::Files;
@@ -18,6 +20,7 @@ pub(crate) struct Round {
     /// The number of the sync that they need, if any.
     pub sync: Option<u64>,
     pub result: Result<(), StoreError>,
+    /// When its current stage began.
     pub queued: Instant,
 }
 
@@ -34,8 +37,10 @@ pub(crate) struct Syncer {
     files: Arc<Files>,
     health: Arc<Health>,
     durable: Arc<Durable>,
-    /// Rounds that were handed to the thread and are not acknowledged yet.
+    /// Rounds that were handed to the threads and are not acknowledged yet.
     pub pending: AtomicUsize,
+    syncs: Counter,
+    sync_micros: Counter,
 }
 
 impl Syncer {
@@ -50,7 +55,22 @@ impl Syncer {
             health,
             durable,
             pending,
+            syncs: metrics::counter!("ottla_log_flush_total"),
+            sync_micros: metrics::counter!("ottla_log_flush_micros_total"),
         })
+    }
+
+    /// Passes each round on to [`Syncer::run`] once its blob data is written, until the writer ends.
+    pub(crate) fn write(&self, queue: Receiver<Round>, written: Sender<Round>) {
+        for mut round in queue {
+            // An error is final, so the sync reports it.
+            let _ = self.files.write_queued();
+            stages::WRITE.record(round.queued.elapsed());
+            round.queued = Instant::now();
+            if let Err(refused) = written.send(round) {
+                refused.0.acknowledge(Err(StoreError::Closed));
+            }
+        }
     }
 
     /// Acknowledges rounds in order, until the writer ends.
@@ -76,7 +96,7 @@ impl Syncer {
         let began = Instant::now();
         // An error that is no failure is a full disk during shutdown.
         let failed = |_| self.health.failure().unwrap_or(StoreError::DiskFull);
-        self.files.sync().map_err(failed)?;
+        self.files.sync_written().map_err(failed)?;
         self.record(number, began)
     }
 
@@ -84,8 +104,8 @@ impl Syncer {
     pub(crate) fn record(&self, number: u64, began: Instant) -> Result<(), StoreError> {
         let took = began.elapsed();
         stages::SYNC.record(took);
-        metrics::counter!("ottla_log_flush_total").increment(1);
-        metrics::counter!("ottla_log_flush_micros_total").increment(took.as_micros() as u64);
+        self.syncs.increment(1);
+        self.sync_micros.increment(took.as_micros() as u64);
         match self.durable.set(|mark| mark.syncs = number) {
             // A later sync records a higher number once there is space.
             Err(e) if e.kind() == std::io::ErrorKind::StorageFull => Ok(()),

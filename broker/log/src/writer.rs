@@ -5,16 +5,18 @@
 //! time that fits the processor's cache, because it copies each chunk three times (batch, WAL,
 //! memtable); the batch's buffer is used again, so that it neither grows nor faults in anew.
 //!
-//! Large batches go straight to a blob file (`direct`). The syncer thread syncs and acknowledges those, and every write
-//! that follows while it is busy.
+//! Large batches go straight to a blob file (`direct`). The threads of `syncer.rs` write, sync and acknowledge those, and
+//! every write that follows while they are busy.
 
 use std::collections::HashSet;
 use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, Sender, SyncSender};
+use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::Instant;
 
+use bytes::Bytes;
+use metrics::Counter;
 use ottla_base::stages;
 use ottla_proto::ids::PartitionId;
 use ottla_proto::limits::{INDEX_INTERVAL_BYTES, SYNC_BYTES, WRITE_BATCH_BYTES};
@@ -59,11 +61,13 @@ pub(crate) struct Writer {
     db: Arc<Database>,
     health: Arc<Health>,
     syncer: Arc<Syncer>,
-    rounds: Sender<Round>,
+    rounds: SyncSender<Round>,
     /// Syncs so far; each writes its number.
     syncs: u64,
     batch: WriteBatch,
     destination: Destination,
+    /// Those of the batches in `batch` that go straight to a blob file.
+    bodies: Vec<Bytes>,
     /// The partitions of which `batch` has rows in [`Table::Aborted`].
     aborting: HashSet<PartitionId>,
     freed: Arc<Freed>,
@@ -71,6 +75,8 @@ pub(crate) struct Writer {
     memtables: Memtables,
     /// Set by the first failed write. The routes in memory may be ahead of the database from then on.
     failure: Option<StoreError>,
+    written_bytes: Counter,
+    direct_bytes: Counter,
 }
 
 impl Writer {
@@ -78,7 +84,7 @@ impl Writer {
         db: Arc<Database>,
         health: Arc<Health>,
         syncer: Arc<Syncer>,
-        rounds: Sender<Round>,
+        rounds: SyncSender<Round>,
         syncs: u64,
         freed: Arc<Freed>,
         memory: &MemoryShares,
@@ -91,11 +97,14 @@ impl Writer {
             syncs,
             batch: WriteBatch::default(),
             destination: Destination::Default,
+            bodies: Vec::new(),
             aborting: HashSet::new(),
             freed,
             placement: Placement::default(),
             memtables: Memtables::new(memory),
             failure: None,
+            written_bytes: metrics::counter!("ottla_log_write_bytes_total"),
+            direct_bytes: metrics::counter!("ottla_log_direct_write_bytes_total"),
         }
     }
 
@@ -128,7 +137,7 @@ impl Writer {
                     break;
                 }
             }
-            metrics::counter!("ottla_log_write_bytes_total").increment(bytes as u64);
+            self.written_bytes.increment(bytes as u64);
             self.write(&mut writes);
             let began = Instant::now();
             self.memtables.wrote(bytes, &self.db, &self.health);
@@ -173,6 +182,8 @@ impl Writer {
             }
             if is_direct {
                 self.count_direct(&write.ops);
+                self.bodies
+                    .extend(write.ops.iter().filter_map(direct::body));
             }
             waiting.push(write.done);
         }
@@ -207,7 +218,7 @@ impl Writer {
                 total += bytes as u64;
             }
         }
-        metrics::counter!("ottla_log_direct_write_bytes_total").increment(total);
+        self.direct_bytes.increment(total);
     }
 
     /// Commits the batch and acknowledges `waiting`, or leaves the sync and the acknowledgement to the syncer thread.
@@ -228,18 +239,17 @@ impl Writer {
             || self.syncer.pending.load(Ordering::Acquire) > 0;
         let began = Instant::now();
         let result = self.commit(sync && !is_deferred);
-        let ended = Instant::now();
-        // A write that RocksDB also syncs counts as a sync.
-        stages::WRITE.record(if sync && !is_deferred { began } else { ended } - taken);
         self.freed.add(deletions);
         let sync = (sync && result.is_ok()).then_some(self.syncs);
         let round = Round {
             waiting,
             sync,
             result,
-            queued: ended,
+            queued: taken,
         };
         if !is_deferred {
+            // A write that RocksDB also syncs counts as a sync.
+            stages::WRITE.record(sync.map_or_else(Instant::now, |_| began) - taken);
             return round
                 .acknowledge(sync.map_or(Ok(()), |number| self.syncer.record(number, began)));
         }
@@ -320,7 +330,7 @@ impl Writer {
         let (db, began) = (self.db.clone(), Instant::now());
         self.begin(Destination::Wal);
         let (family, mut is_whole) = (db.family(class.name()), true);
-        let mut reader = Reader::new(db.inner.path());
+        let mut reader = Reader::of(&db);
         for key in keys {
             match read::value(&db, &mut reader, (class, key), None) {
                 Ok(Some(value)) => self.batch.put_cf(&family, key, value),
@@ -342,6 +352,9 @@ impl Writer {
     fn commit(&mut self, sync: bool) -> Result<(), StoreError> {
         let mut options = self.destination.options();
         options.set_sync(sync);
+        if self.destination == Destination::BlobFile {
+            self.db.files.expect(self.bodies.drain(..));
+        }
         let result = loop {
             if let Some(failure) = self.health.failure().or_else(|| self.failure.clone()) {
                 break Err(failure);

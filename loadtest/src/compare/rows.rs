@@ -148,6 +148,18 @@ pub const ROWS: &[Row] = &[
         )
     },
     row(
+        "produce-stored",
+        "1 KB records, 16 partitions, acks=all, after 40 GB were stored",
+        &[
+            Fill {
+                records: 40_000_000,
+                partitions: 16,
+            },
+            Run("produce"),
+        ],
+        STREAM,
+    ),
+    row(
         "produce-1",
         "1 KB records, 1 partition, acks=all",
         &[Run("produce --partitions 1")],

@@ -132,7 +132,7 @@ pub const FRAME_STEPS: usize = 12;
 pub const FRAME_STEP_BYTES_MIN: usize = 16 << 10;
 /// Partitions of which the record with the highest timestamp is remembered.
 pub const NEWEST_RECORDS: usize = 10_000;
-/// Parallel reads of the disk within one fetch.
+/// Parallel lookups of aborted transactions within one fetch.
 pub const COLD_READS_PER_FETCH: usize = 4;
 /// How long a stopping broker waits for requests that are being answered.
 pub const SHUTDOWN_WAIT_MS: u64 = 10_000;

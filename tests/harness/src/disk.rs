@@ -52,7 +52,10 @@ mod field {
     pub const READ_FAILS: u64 = 76;
     pub const FAILED_READS: u64 = 80;
     pub const HUNG: u64 = 84;
-    pub const BYTES: u64 = 88;
+    pub const BLOCKED: u64 = 88;
+    pub const WRITES: u64 = 92;
+    pub const SYNCS: u64 = 116;
+    pub const BYTES: u64 = 144;
 }
 
 /// Faults for the files below one folder.
@@ -180,6 +183,16 @@ impl Disk {
     /// To be called before the next start.
     pub fn power_is_back(&self) {
         self.put(field::LOSE_POWER, 0);
+    }
+
+    /// The operations that [`Disk::hang`] blocks now.
+    pub fn blocked(&self) -> u32 {
+        self.get(field::BLOCKED)
+    }
+
+    /// The system calls so far that have written and synced files of one kind.
+    pub fn writes_and_syncs(&self, kind: u32) -> [u32; 2] {
+        [field::WRITES, field::SYNCS].map(|all| self.get(all + 4 * u64::from(kind.ilog2())))
     }
 
     pub fn failed_syncs(&self) -> u32 {

@@ -2,6 +2,7 @@
 //!
 //! `probe.rs` tries the failing disk itself; the others try the broker on it.
 
+mod counts;
 mod damage;
 mod direct;
 mod errors;

@@ -36,6 +36,9 @@ namespace {
 
 using Files = std::shared_ptr<const void>;
 
+// A blob record's header, its key and the head of its batch. RocksDB passes on the rest without buffering it.
+constexpr size_t kBlobBufferBytes = 64;
+
 class ForwardedFile final : public FSWritableFile {
  public:
   ForwardedFile(const OttlaHooks* hooks, Files files, const void* file)
@@ -63,6 +66,7 @@ class ForwardedFile final : public FSWritableFile {
   }
 
   IOStatus Flush(const IOOptions&, IODebugContext*) override { return IOStatus::OK(); }
+  size_t GetRequiredBufferAlignment() const override { return kBlobBufferBytes; }
   bool IsSyncThreadSafe() const override { return true; }
   uint64_t GetFileSize(const IOOptions&, IODebugContext*) override { return size_; }
 
@@ -125,6 +129,10 @@ class ForwardingFileSystem final : public FileSystemWrapper {
         (options.open_contract | FileOpenContract::kNoReadersWhileOpenForWrite) != options.open_contract;
     IOStatus status;
     const void* created = hooks_->create(files_.get(), path.c_str(), recycled, is_read_while_open, &status);
+    if (created && path.ends_with(".blob")) {
+      // The caller sizes its buffer by this local variable. RocksDB's option would also apply to flushes.
+      const_cast<FileOptions&>(options).writable_file_max_buffer_size = kBlobBufferBytes;
+    }
     file->reset(created ? new ForwardedFile(hooks_, files_, created) : nullptr);
     return status;
   }

@@ -15,9 +15,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_base::Backoff;
 
+use super::flushers::Flushers;
 use super::pace::Pace;
+use super::queue::{Queue, Run};
 use super::replay::Restored;
 use crate::health::Health;
 use crate::listener::kind;
@@ -42,15 +45,24 @@ const MARGIN_BYTES: u64 = 4 << 10;
 const LOG_PADDING: u8 = 5;
 
 pub(super) struct Handle {
-    file: File,
-    path: PathBuf,
-    is_blob: bool,
+    pub file: File,
+    pub path: PathBuf,
+    pub is_blob: bool,
     /// The end of a WAL's padding, or of the older records in a recycled one.
     padded_bytes: AtomicU64,
 }
 
 /// Bytes for an offset of a WAL.
-struct Held(Arc<Handle>, u64, Vec<u8>);
+pub(super) struct Held(Arc<Handle>, u64, Vec<u8>);
+
+impl Held {
+    pub fn push(list: &mut Vec<Held>, file: &Arc<Handle>, offset: u64, data: &[u8]) {
+        match list.last_mut() {
+            Some(Held(last, _, bytes)) if Arc::ptr_eq(last, file) => bytes.extend_from_slice(data),
+            _ => list.push(Held(file.clone(), offset, data.to_vec())),
+        }
+    }
+}
 
 #[derive(Default)]
 struct Unsynced {
@@ -67,9 +79,12 @@ pub(crate) struct Files {
     /// If false, RocksDB writes all files itself, and only rule 4 applies.
     is_enabled: bool,
     health: Arc<Health>,
+    pub(super) queue: Mutex<Queue>,
+    /// Keeps the parts that are taken from the queue in order.
+    writing: Mutex<()>,
     unsynced: Mutex<Unsynced>,
-    /// The kernel reports a write-back error to only one caller, so syncs must not overlap.
-    syncing: Mutex<()>,
+    /// The kernel reports a write-back error to only one caller, so the syncs of a file must not overlap.
+    syncing: Mutex<Flushers>,
     error: OnceLock<String>,
     is_closing: AtomicBool,
     /// Set once the database is open.
@@ -98,6 +113,8 @@ impl Files {
             directory: directory.to_owned(),
             is_enabled,
             health,
+            queue: Mutex::default(),
+            writing: Mutex::default(),
             unsynced: Mutex::default(),
             syncing: Mutex::default(),
             error: OnceLock::new(),
@@ -126,7 +143,8 @@ impl Files {
 
     /// Whether a sync of blob data is due or under way.
     pub(crate) fn is_holding(&self) -> bool {
-        lock(&self.unsynced).is_holding
+        let is_queued = lock(&self.queue).is_active();
+        is_queued || lock(&self.unsynced).is_holding
     }
 
     /// Ends the start-up, during which no blob file is deleted and a full disk is an error.
@@ -201,6 +219,16 @@ impl Files {
         })))
     }
 
+    /// See [`Queue::expect`].
+    pub(crate) fn expect(&self, bodies: impl Iterator<Item = Bytes>) {
+        lock(&self.queue).expect(bodies);
+    }
+
+    /// See [`Queue::read`].
+    pub(crate) fn read_queued(&self, path: &Path, offset: u64, buffer: &mut [u8]) -> usize {
+        lock(&self.queue).read(path, offset, buffer)
+    }
+
     pub(super) fn append(
         &self,
         file: &Arc<Handle>,
@@ -208,36 +236,54 @@ impl Files {
         data: &[u8],
     ) -> Result<(), String> {
         self.check()?;
-        if !file.is_blob {
-            let mut unsynced = lock(&self.unsynced);
-            if unsynced.is_holding {
-                match unsynced.held.last_mut() {
-                    Some(Held(last, _, bytes)) if Arc::ptr_eq(last, file) => {
-                        bytes.extend_from_slice(data)
-                    }
-                    _ => unsynced
-                        .held
-                        .push(Held(file.clone(), offset, data.to_vec())),
-                }
+        let is_queued = lock(&self.queue).push(file, offset, data);
+        match is_queued {
+            true => Ok(()),
+            false => self.append_to_log(file, offset, data),
+        }
+    }
+
+    /// Writes the blob data that was appended before the call.
+    pub(crate) fn write_queued(&self) -> Result<(), String> {
+        let _alone = lock(&self.writing);
+        loop {
+            self.check()?;
+            let (runs, records) = lock(&self.queue).take();
+            runs.iter().try_for_each(|run| self.write_run(run))?;
+            for Held(file, offset, bytes) in &records {
+                self.append_to_log(file, *offset, bytes)?;
+            }
+            if lock(&self.queue).finish() {
                 return Ok(());
             }
         }
-        self.write(file, offset, data)
     }
 
-    fn write(&self, file: &Arc<Handle>, offset: u64, data: &[u8]) -> Result<(), String> {
-        self.pace.wrote(data.len());
-        if !file.is_blob {
-            self.pad(file, offset, data.len())?;
+    fn write_run(&self, run: &Run) -> Result<(), String> {
+        self.pace.wrote(run.bytes);
+        self.with_space("While appending to file", &run.file.path, || run.write())?;
+        let unsynced = &mut *lock(&self.unsynced);
+        unsynced.is_holding = true;
+        insert(&mut unsynced.blobs, &run.file);
+        Ok(())
+    }
+
+    fn append_to_log(&self, file: &Arc<Handle>, offset: u64, data: &[u8]) -> Result<(), String> {
+        let mut unsynced = lock(&self.unsynced);
+        if unsynced.is_holding {
+            Held::push(&mut unsynced.held, file, offset, data);
+            return Ok(());
         }
+        drop(unsynced);
+        self.write_log(file, offset, data)
+    }
+
+    fn write_log(&self, file: &Arc<Handle>, offset: u64, data: &[u8]) -> Result<(), String> {
+        self.pace.wrote(data.len());
+        self.pad(file, offset, data.len())?;
         let write = || file.file.write_all_at(data, offset);
         self.with_space("While appending to file", &file.path, write)?;
-        let unsynced = &mut *lock(&self.unsynced);
-        unsynced.is_holding |= file.is_blob;
-        match file.is_blob {
-            true => insert(&mut unsynced.blobs, file),
-            false => insert(&mut unsynced.logs, file),
-        }
+        insert(&mut lock(&self.unsynced).logs, file);
         Ok(())
     }
 
@@ -259,8 +305,14 @@ impl Files {
     }
 
     /// Makes everything durable that was appended to any file before the call. Appends may continue meanwhile.
-    pub(crate) fn sync(&self) -> Result<(), String> {
-        let _alone = lock(&self.syncing);
+    pub(super) fn sync(&self) -> Result<(), String> {
+        self.write_queued()?;
+        self.sync_written()
+    }
+
+    /// The same for what was appended before the last [`Files::write_queued`] that has returned.
+    pub(crate) fn sync_written(&self) -> Result<(), String> {
+        let flushers = &mut *lock(&self.syncing);
         self.check()?;
         let (blobs, mut held, has_new_names) = {
             let all = &mut *lock(&self.unsynced);
@@ -270,14 +322,14 @@ impl Files {
                 take(&mut all.has_new_names),
             )
         };
-        self.sync_data(&blobs)?;
+        self.sync_data(flushers, &blobs)?;
         if has_new_names {
             let synced = File::open(&self.directory).and_then(|directory| directory.sync_all());
             synced.map_err(|error| self.fail("While fsync", &self.directory, &error))?;
         }
         let logs = loop {
             for Held(file, offset, bytes) in &held {
-                self.write(file, *offset, bytes)?;
+                self.write_log(file, *offset, bytes)?;
             }
             let mut unsynced = lock(&self.unsynced);
             // Later records wait for the next sync only if there is new blob data.
@@ -287,18 +339,16 @@ impl Files {
             }
             held = take(&mut unsynced.held);
         };
-        self.sync_data(&logs)
+        self.sync_data(flushers, &logs)
     }
 
-    fn sync_data(&self, files: &[Arc<Handle>]) -> Result<(), String> {
-        files.iter().try_for_each(|file| {
-            let synced = file.file.sync_data();
-            synced.map_err(|error| self.fail("While fdatasync", &file.path, &error))
-        })
+    fn sync_data(&self, flushers: &mut Flushers, files: &[Arc<Handle>]) -> Result<(), String> {
+        let synced = flushers.sync(files);
+        synced.map_err(|(file, error)| self.fail("While fdatasync", &file.path, &error))
     }
 
     pub(super) fn close(&self, file: &Handle, size: u64) -> Result<(), String> {
-        self.check()?;
+        self.write_queued()?;
         if file.padded_bytes.load(Ordering::Relaxed) <= size {
             return Ok(());
         }

@@ -5,18 +5,21 @@
 
 mod ffi;
 mod files;
+mod flushers;
 mod pace;
+mod queue;
 mod replay;
 #[cfg(test)]
 mod tests;
 
+use bytes::Bytes;
 use rocksdb::{WriteBatch, WriteOptions};
 
 pub(crate) use files::{CLOSING, Files, OpenFiles};
 pub(crate) use replay::{Replay, Restored, varint};
 
 use crate::options::BLOB_BYTES_MIN;
-use crate::store::Op;
+use crate::store::{BATCH_HEAD_BYTES, Op};
 use crate::verify::looks_like_footer;
 
 /// For less, writing twice takes less time than syncing a second file.
@@ -95,4 +98,14 @@ pub(crate) fn blob(op: &Op) -> Option<(usize, &[u8])> {
         _ => return None,
     };
     (size >= BLOB_BYTES_MIN).then_some((size, end))
+}
+
+/// The same value without its head. RocksDB appends that to the blob file in one piece.
+pub(crate) fn body(op: &Op) -> Option<Bytes> {
+    blob(op)?;
+    match op {
+        Op::PutBatch { body, .. } => Some(body.clone()),
+        Op::ReplaceBatch { batch, .. } => Some(batch.slice(BATCH_HEAD_BYTES..)),
+        _ => None,
+    }
 }

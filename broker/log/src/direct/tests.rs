@@ -174,9 +174,112 @@ fn a_wal_record_is_written_only_after_the_blob_data_before_it_is_synced() {
     files.append(&old, 2, b"c").unwrap();
     files.append(&new, 0, b"d").unwrap();
     assert_eq!(logs(), ["a", ""]);
+    files.write_queued().unwrap();
+    assert_eq!(logs(), ["a", ""]);
     files.sync().unwrap();
     files.append(&new, 1, b"e").unwrap();
     assert_eq!(logs(), ["abc", "de"]);
+}
+
+#[test]
+fn a_sync_leaves_the_wal_records_of_unwritten_blob_data_behind() {
+    let directory = tempdir().unwrap();
+    let path = directory.path();
+    let files = Files::new(path, true, Arc::new(Health::new(path)));
+    let names = ["1.log", "2.blob", "3.blob"];
+    let [log, first, second] =
+        names.map(|n| files.create(&path.join(n), None, true).unwrap().unwrap());
+    let contents = || names.map(|name| fs::read_to_string(path.join(name)).unwrap());
+    for (file, offset, data) in [
+        (&first, 0, "x"),
+        (&second, 0, "y"),
+        (&first, 1, "z"),
+        (&log, 0, "a"),
+    ] {
+        files.append(file, offset, data.as_bytes()).unwrap();
+    }
+    files.write_queued().unwrap();
+    files.append(&second, 1, b"w").unwrap();
+    files.append(&log, 1, b"b").unwrap();
+    files.sync_written().unwrap();
+    assert_eq!(contents(), ["a", "xz", "y"]);
+    files.append(&log, 2, b"c").unwrap();
+    assert_eq!(contents(), ["a", "xz", "y"]);
+    files.sync().unwrap();
+    assert_eq!(contents(), ["abc", "xz", "yw"]);
+    assert!(!files.is_holding());
+}
+
+#[test]
+fn only_the_headers_of_batches_are_copied_between_rocksdb_and_the_file() {
+    let directory = tempdir().unwrap();
+    let store = open(directory.path());
+    // More pieces than one system call takes, and a batch that stays with its key.
+    let sizes = [vec![LARGE, 100, 600], vec![8000; 700]].concat();
+    let batches = (0..).zip(&sizes).map(|(offset, size)| batch(offset, *size));
+    store.write(batches.map(op).collect()).unwrap();
+    let replacement = Op::ReplaceBatch {
+        partition: PARTITION,
+        base_offset: 0,
+        batch: batch(0, LARGE),
+        freed_bytes: 0,
+    };
+    store.write(vec![replacement]).unwrap();
+    let file_headers = 30 * blob_files(directory.path()).len();
+    let copied = store.db.files.queue.lock().unwrap().copied_bytes;
+    assert_eq!(copied, file_headers + 64 * sizes.len());
+    (0..)
+        .zip(sizes)
+        .for_each(|(offset, size)| assert_has(&store, offset, size));
+}
+
+#[test]
+fn a_batch_is_readable_before_it_is_in_its_file() {
+    let directory = tempdir().unwrap();
+    let (path, store) = (directory.path(), open(directory.path()));
+    put(&store, 0, LARGE);
+    let file = path.join(blob_files(path).remove(0));
+    let written = file.metadata().unwrap().len();
+    // No round follows this write, so it stays in the queue.
+    let (family, key) = (store.db.family(keys::LOG), keys::batch(PARTITION, 1));
+    store
+        .db
+        .inner
+        .put_cf(&family, key, batch(1, LARGE))
+        .unwrap();
+    assert_eq!(file.metadata().unwrap().len(), written);
+    let found = store.batches(PARTITION, 0, 2, usize::MAX).unwrap();
+    assert!(found == [batch(0, LARGE), batch(1, LARGE)]);
+    // The failure of any file is final for all.
+    let missing = path.join("missing/1.blob");
+    assert!(store.db.files.create(&missing, None, true).is_err());
+    assert!(store.db.files.write_queued().is_err());
+    assert_has(&store, 1, LARGE);
+    assert_eq!(store.take_unreadable(&|_| true), []);
+    assert_eq!(file.metadata().unwrap().len(), written);
+}
+
+#[test]
+fn queued_bytes_are_readable_while_a_part_of_them_is_written() {
+    let directory = tempdir().unwrap();
+    let path = directory.path().join("1.blob");
+    let files = Files::new(
+        directory.path(),
+        true,
+        Arc::new(Health::new(directory.path())),
+    );
+    let blob = files.create(&path, None, true).unwrap().unwrap();
+    files.append(&blob, 0, b"ab").unwrap();
+    files.write_queued().unwrap();
+    files.append(&blob, 2, b"cd").unwrap();
+    files.queue.lock().unwrap().take();
+    files.append(&blob, 4, b"e").unwrap();
+    files.append(&blob, 5, b"fg").unwrap();
+    for (offset, stored, expected) in [(1, 1, b".cde"), (3, 0, b"defg"), (7, 4, b"....")] {
+        let mut buffer = *b"....";
+        assert_eq!(files.read_queued(&path, offset, &mut buffer), stored);
+        assert_eq!(&buffer, expected);
+    }
 }
 
 #[test]
@@ -349,7 +452,8 @@ fn a_write_that_finds_the_disk_full_frees_the_ballast_itself() {
     let files = Files::new(path, true, health);
     files.opened(Default::default());
     let blob = files.create(&blob, None, true).unwrap().unwrap();
-    assert!(files.append(&blob, 0, b"value").is_err());
+    files.append(&blob, 0, b"value").unwrap();
+    assert!(files.write_queued().is_err());
     assert!(!ballast.exists());
 }
 

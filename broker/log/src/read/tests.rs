@@ -141,8 +141,10 @@ fn a_read_keeps_its_files_while_their_batches_are_deleted_and_reclaimed() {
         let mut reclaimer = store.reclaimer(&options);
         (0..2).for_each(|_| _ = reclaimer.pass(Pressure::Full));
         assert_eq!(store.db.property(keys::LOG, "rocksdb.num-blob-files"), 0);
-        let found = collect(cursor, 0, usize::MAX, |error, _| panic!("{error}"));
-        assert!(found.unwrap() == written);
+        let mut reader = Reader::of(&store.db);
+        let reading = Reading::begin(cursor, 0, usize::MAX, &mut reader);
+        let mut found = finish(vec![Some(reading)], &mut reader, &|_, e, _| panic!("{e}"));
+        assert!(found.remove(0).unwrap() == written);
     }
 }
 

@@ -56,7 +56,7 @@ impl Reclaimer {
         let directory = self.db.inner.path();
         let path = directory.join(format!("{:06}.blob", file.number));
         let keys = record_keys(&path).map_err(|e| format!("{}: {e}", path.display()))?;
-        let (mut reader, mut live) = (Reader::new(directory), Vec::new());
+        let (mut reader, mut live) = (Reader::of(&self.db), Vec::new());
         for key in keys {
             let batch = read::value(&self.db, &mut reader, (class, key), Some(file.number))?;
             live.extend(batch.map(|batch| (key, batch.len() as u64)));

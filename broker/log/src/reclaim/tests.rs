@@ -3,6 +3,7 @@ mod model;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_proto::ids::PartitionId;
@@ -396,4 +397,30 @@ fn flushed_batches_survive_the_loss_of_their_route() {
     };
     let store = RocksStore::open(folder.path(), &options).unwrap();
     assert_eq!((store.losses(), count(&store, KEPT)), (1, 20));
+}
+
+#[test]
+fn compactions_rewrite_a_key_a_few_times_however_much_is_stored() {
+    const FLUSH_BATCHES: i64 = 800;
+    let (_folder, store) = new_store();
+    let mut reclaimer = reclaimer(&store);
+    reclaimer.memtable_bytes = 600 * FLUSH_BATCHES as u64;
+    let family = store.db.family(keys::LOG);
+    for flush in 0..128 {
+        let offsets = flush * FLUSH_BATCHES..(flush + 1) * FLUSH_BATCHES;
+        let ops = offsets.map(|n| put(PartitionId(n as u64 % 16), n, vec![0; 536]));
+        store.write(ops.collect()).unwrap();
+        store.db.inner.flush_cf(&family).unwrap();
+        store
+            .db
+            .inner
+            .wait_for_compact(&Default::default())
+            .unwrap();
+        reclaimer.compactor.fit_pieces();
+        reclaimer.fit_levels();
+    }
+    let keys = store.compactions.read_keys.load(Ordering::Relaxed);
+    // RocksDB's default levels rewrite each key 11 times here, and more with each flush.
+    let rewrites = keys / (128 * FLUSH_BATCHES as u64);
+    assert!((1..8).contains(&rewrites), "{rewrites}");
 }

@@ -3,19 +3,71 @@
 //! A local read can race with the deletion of uploaded records, and then skips them. So each local result counts only if
 //! its first offset is still local afterwards.
 
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_log::StoreError;
 use ottla_proto::limits::REMOTE_READ_WAIT_MS;
-use ottla_raft::{AbortedTransaction, RemoteLog, off_reactor};
+use ottla_raft::{AbortedTransaction, Group, RemoteLog, off_reactor};
 use ottla_tier::{Index, Reader, RemoteError};
 
 use crate::partitions::topics::Replica;
 
+/// Each has an iterator open until the read ends.
+const PARTITIONS_PER_READ: usize = 256;
+
 /// Empty on a broker without remote storage.
 pub type RemoteReader = Arc<OnceLock<Arc<Reader>>>;
+
+/// Some of a partition's committed offsets, and the most to read of them.
+#[derive(Clone)]
+pub struct ColdRead {
+    pub replica: Replica,
+    pub offsets: Range<i64>,
+    pub max_bytes: usize,
+}
+
+impl ColdRead {
+    fn is_local(&self) -> bool {
+        !self.replica.partition.is_remote(self.offsets.start)
+    }
+
+    /// [`Replica::read_cold`] for the first of `reads`, and for as many of the next as one pass over the disk serves.
+    /// Each is also limited to what the earlier ones have left of `max_bytes`.
+    pub async fn some_of(
+        reads: &[ColdRead],
+        max_bytes: usize,
+    ) -> Vec<Result<Vec<Bytes>, StoreError>> {
+        let local = reads.iter().take(PARTITIONS_PER_READ);
+        let local = Vec::from_iter(local.take_while(|read| read.is_local()).cloned());
+        if !local.is_empty() {
+            let read = move || {
+                let parts = local.iter().map(|read| {
+                    let Replica {
+                        group, partition, ..
+                    } = &read.replica;
+                    (&**group, &**partition, read.offsets.clone(), read.max_bytes)
+                });
+                Ok(Group::read_together(&Vec::from_iter(parts), max_bytes))
+            };
+            let mut results = off_reactor(read)
+                .await
+                .unwrap_or_else(|error| vec![Err(error)]);
+            let read = reads.iter().take(results.len());
+            results.truncate(read.take_while(|read| read.is_local()).count());
+            if !results.is_empty() {
+                return results;
+            }
+        }
+        let Some(first) = reads.first() else {
+            return Vec::new();
+        };
+        let (Range { start, end }, max_bytes) = (&first.offsets, first.max_bytes.min(max_bytes));
+        vec![first.replica.read_cold(*start, *end, max_bytes).await]
+    }
+}
 
 impl Replica {
     /// The reader and the index of the remote tier.

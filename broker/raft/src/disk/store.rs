@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
-use ottla_log::{IndexRow, Lifetime, Op, StateKey, Store, StoreError, Table, Tag, Trouble, Write};
+use ottla_log::{
+    BatchRead, IndexRow, Lifetime, Op, StateKey, Store, StoreError, Table, Tag, Trouble, Write,
+};
 use ottla_proto::ids::{GroupId, PartitionId};
 use ottla_proto::limits::BATCH_OVERHEAD_BYTES;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -136,6 +138,10 @@ impl Store for MonitoredStore {
 
     fn batches(&self, id: PartitionId, from: i64, to: i64, max: usize) -> Result<Vec<Bytes>> {
         self.read(|store| store.batches(id, from, to, max))
+    }
+
+    fn batches_of(&self, reads: &[BatchRead], max: usize) -> Vec<Result<Vec<Bytes>>> {
+        self.read(|store| store.batches_of(reads, max))
     }
 
     fn evict_cached_batches(&self) {

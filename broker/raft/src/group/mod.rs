@@ -14,6 +14,7 @@ pub mod trim;
 pub mod usage;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
-use ottla_log::{IndexRow, StoreError, Trouble};
+use ottla_log::{BatchRead, IndexRow, StoreError, Trouble};
 use ottla_proto::ids::{GroupId, NodeId, PartitionId};
 use ottla_proto::limits::PRODUCER_MEMORY_LIMIT;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -147,6 +148,16 @@ impl Group {
             voters.len() == 1 && voters[0].len() == 1
         };
         (alone || self.lease.holds(&self.raft)).then_some(term as i32)
+    }
+
+    /// Waits while this leader's lease has lapsed but its followers still wait for it, so that it may yet be renewed.
+    #[doc(hidden)]
+    pub async fn wait_for_lease(&self) {
+        let (lease, raft) = (&self.lease, &self.raft);
+        let (began, limit) = (Instant::now(), self.tuning.election_max);
+        while began.elapsed() < limit && lease.would_hold(raft, limit) && !lease.holds(raft) {
+            tokio::time::sleep(self.tuning.heartbeat / 10).await;
+        }
     }
 
     /// Waits until this replica serves as leader; the leader epoch.
@@ -285,13 +296,44 @@ impl Group {
         let log = &self.log;
         let read = |end| log.committed_batches(partition.id, offset, end, max_bytes);
         let found = log.gaps.read_before(partition.id, offset..end_offset, read);
-        found.map_err(|error| match error {
+        found.map_err(|error| self.unreadable(error))
+    }
+
+    /// [`Group::read`] for partitions of any groups of one node, within the limits of
+    /// [`Store::batches_of`](ottla_log::Store::batches_of). Blocks on the disk.
+    #[doc(hidden)]
+    pub fn read_together(
+        reads: &[(&Group, &Partition, Range<i64>, usize)],
+        max_bytes: usize,
+    ) -> Vec<Result<Vec<Bytes>, StoreError>> {
+        let Some((first, ..)) = reads.first() else {
+            return Vec::new();
+        };
+        let stored = reads.iter().map(|(group, partition, offsets, max_bytes)| {
+            let end = group.log.gaps.readable_end(partition.id, offsets.clone());
+            BatchRead::new(partition.id, offsets.start..end, *max_bytes)
+        });
+        let results = first
+            .log
+            .store
+            .batches_of(&Vec::from_iter(stored), max_bytes);
+        let results = results.into_iter().zip(reads);
+        let results = results.map(|(result, (group, partition, offsets, _))| match result {
+            // The offsets can be in a gap, or in a write that is still queued.
+            Ok(found) if found.is_empty() => group.read(partition, offsets.start, offsets.end, 1),
+            result => result.map_err(|error| group.unreadable(error)),
+        });
+        results.collect()
+    }
+
+    fn unreadable(&self, error: StoreError) -> StoreError {
+        match error {
             // Clients try again, and soon find another leader, or this replica healed.
             StoreError::Damaged { .. } if !self.is_alone() => {
                 StoreError::Healing(error.to_string().into())
             }
             error => error,
-        })
+        }
     }
 
     /// The last row of the sparse index at or below `offset`. Blocks on the disk.

@@ -357,6 +357,8 @@ impl GroupLog {
         cached: &mut Vec<CachedAt>,
     ) -> Result<(), StoreError> {
         let context = context(entry, group_entry);
+        let is_own = |vote: Vote| vote.leader_id().voted_for == self.replica;
+        let is_leader = self.vote().is_none_or(is_own);
         // One allocation holds the heads of all batches of the entry.
         let mut heads = BytesMut::with_capacity(group_entry.commands.len() * BATCH_HEAD_BYTES);
         let mut outcomes = Vec::with_capacity(group_entry.commands.len());
@@ -391,6 +393,7 @@ impl GroupLog {
                 match &meta.copied {
                     // Readers come later, if at all.
                     Some(copied) => ops.extend(self.note_compacted(id, copied, &head, body)),
+                    None if !is_leader && !partition.has_readers() => partition.evict(base_offset),
                     None => {
                         partition.cache(base_offset, last_offset, head.clone(), body.clone());
                         let size = BATCH_HEAD_BYTES + body.len() + BATCH_OVERHEAD_BYTES;

@@ -102,6 +102,8 @@ async fn write(
     sender: mpsc::Sender<Frame>,
 ) {
     while let Some(first) = waiting.recv().await {
+        // One sync completes the appends of several groups.
+        tokio::task::yield_now().await;
         let mut frame = Frame::default();
         let mut next = Some(first);
         let mut count = 0;

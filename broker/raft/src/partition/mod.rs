@@ -1,6 +1,7 @@
 //! A partition as this replica serves it: its state, its recent batches, and who waits for more.
 //! Hot path: every produce passes [`Partition::stage`] and `commit`, every fetch `read_cached`.
 
+mod cached;
 pub mod producer_cache;
 pub mod producer_memory;
 mod remote;
@@ -15,8 +16,6 @@ use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::Bytes;
-use ottla_log::BATCH_HEAD_BYTES;
 use ottla_proto::ids::{GroupId, PartitionId};
 use ottla_proto::limits::PARTITION_PULL_SILENCE_MS;
 use tokio::time::Instant;
@@ -25,20 +24,13 @@ use crate::model::command::Command;
 use crate::model::state::PartitionState;
 use crate::model::step::producers_of;
 use crate::model::transactions::AbortedTransaction;
+use crate::partition::cached::CachedBatch;
 use crate::partition::producer_cache::ProducerCache;
 use crate::partition::producer_memory::{Footprint, ProducerAccount};
 use crate::partition::sizes::{Cut, Sizes, Sizing};
 pub(crate) use crate::partition::tail_cache::{CachedAt, TailCache};
 use crate::partition::transactions::RecentAborts;
 pub use crate::partition::waiter::Waiter;
-
-/// A recent batch, in the two parts it is written in.
-struct CachedBatch {
-    base_offset: i64,
-    last_offset: i64,
-    head: Bytes,
-    body: Bytes,
-}
 
 #[derive(Default)]
 struct Inner {
@@ -49,6 +41,8 @@ struct Inner {
     producer_cache: ProducerCache,
     /// A contiguous run of batches that ends at the log end; may be empty.
     cache: VecDeque<CachedBatch>,
+    /// When a reader last looked into the cache.
+    read: Option<Instant>,
     recent_aborts: RecentAborts,
     /// The last run of offsets that this process has applied outside any transaction.
     plain: Range<i64>,
@@ -267,40 +261,6 @@ impl Partition {
         self.inner().tail.producers.get(id).is_some()
     }
 
-    pub(crate) fn cache(&self, base_offset: i64, last_offset: i64, head: Bytes, body: Bytes) {
-        let cache = &mut self.inner().cache;
-        assert!(
-            cache.back().is_none_or(|b| b.last_offset < base_offset),
-            "the cache is in order"
-        );
-        cache.push_back(CachedBatch {
-            base_offset,
-            last_offset,
-            head,
-            body,
-        });
-    }
-
-    /// Drops cached batches up to and with the one at `base_offset`.
-    pub(crate) fn evict(&self, base_offset: i64) {
-        let mut inner = self.inner();
-        inner.recent_aborts.forget_before(base_offset + 1);
-        let cache = &mut inner.cache;
-        while cache.front().is_some_and(|b| b.base_offset <= base_offset) {
-            cache.pop_front();
-        }
-    }
-
-    /// Drops cached batches that end before `offset`: the disk has others by now.
-    pub fn forget_cached_before(&self, offset: i64) {
-        let mut inner = self.inner();
-        inner.recent_aborts.forget_before(offset);
-        let cache = &mut inner.cache;
-        while cache.front().is_some_and(|b| b.last_offset < offset) {
-            cache.pop_front();
-        }
-    }
-
     /// Takes a committed step into the visible state. Whoever waits is to be woken by [`Partition::wake`] once all of
     /// the entry is visible. `step` is the command, and the index of its entry. `change` returns what it aborted.
     pub(crate) fn commit(
@@ -372,16 +332,6 @@ impl Partition {
         }
     }
 
-    /// After a rewind some of the log's end may have been staged again without its data: a cache that
-    /// does not end there has a gap.
-    pub(crate) fn drop_broken_cache(&self) {
-        let mut inner = self.inner();
-        let end = inner.tail.log_end_offset;
-        if inner.cache.back().is_some_and(|b| b.last_offset + 1 != end) {
-            inner.cache.clear();
-        }
-    }
-
     /// Takes the state that a snapshot brought, and wakes who waits. `renewed`: what compaction has left
     /// of the data is not what was known.
     pub(crate) fn install(&self, state: PartitionState, renewed: bool) {
@@ -405,16 +355,6 @@ impl Partition {
     /// Log end offset at the end of the log, which may lie above the high watermark.
     pub(crate) fn tail_end(&self) -> i64 {
         self.inner().tail.log_end_offset
-    }
-
-    /// The body of the batch at `base_offset`, if it is in the cache.
-    pub(crate) fn cached_body(&self, base_offset: i64) -> Option<Bytes> {
-        let inner = self.inner();
-        let at = inner
-            .cache
-            .binary_search_by_key(&base_offset, |b| b.base_offset)
-            .ok()?;
-        Some(inner.cache[at].body.clone())
     }
 
     pub(crate) fn reclaimed(&self) -> Reclaimed {
@@ -503,73 +443,6 @@ impl Partition {
         known
             .then(|| inner.compacted.sizes.cut(position, bytes))
             .flatten()
-    }
-
-    /// Bytes of record data from `offset` to the high watermark, as far as the cache knows, up to
-    /// `enough`; `None` if `offset` lies before the cache (then there is plenty).
-    pub fn cached_bytes(&self, offset: i64, enough: usize) -> Option<usize> {
-        let inner = self.inner();
-        let first = inner.cache.partition_point(|b| b.last_offset < offset);
-        if inner
-            .cache
-            .get(first)
-            .is_none_or(|b| b.base_offset > offset)
-        {
-            return None;
-        }
-        let end = inner.applied.log_end_offset;
-        let mut bytes = 0;
-        for batch in inner
-            .cache
-            .range(first..)
-            .take_while(|b| b.base_offset < end)
-        {
-            bytes += BATCH_HEAD_BYTES + batch.body.len();
-            if bytes >= enough {
-                break;
-            }
-        }
-        Some(bytes)
-    }
-
-    /// Whole batches from the one that holds `offset`, with base offsets below `end_offset`, as
-    /// slices of what the producer sent. The first is returned whatever its size. `None` if `offset`
-    /// lies before the cache. A caller that passes the high watermark as the end sees committed data.
-    pub fn read_cached(
-        &self,
-        offset: i64,
-        end_offset: i64,
-        max_bytes: usize,
-    ) -> Option<Vec<Bytes>> {
-        // Their aborted transactions are in the bucket, and a lookup there covers one chunk at a time.
-        if self.is_remote(offset) {
-            return None;
-        }
-        let inner = self.inner();
-        let first = inner.cache.partition_point(|b| b.last_offset < offset);
-        if inner
-            .cache
-            .get(first)
-            .is_none_or(|b| b.base_offset > offset)
-        {
-            return None;
-        }
-        let mut found = Vec::new();
-        let mut bytes = 0;
-        for batch in inner
-            .cache
-            .range(first..)
-            .take_while(|b| b.base_offset < end_offset)
-        {
-            let size = BATCH_HEAD_BYTES + batch.body.len();
-            if !found.is_empty() && bytes + size > max_bytes {
-                break;
-            }
-            bytes += size;
-            found.push(batch.head.clone());
-            found.push(batch.body.clone());
-        }
-        Some(found)
     }
 }
 

@@ -115,8 +115,13 @@ impl Lease {
     }
 
     pub fn holds(&self, raft: &Raft) -> bool {
+        self.would_hold(raft, self.length)
+    }
+
+    /// Whether a lease of this length would hold.
+    pub fn would_hold(&self, raft: &Raft, length: Duration) -> bool {
         let fence = self.began + Duration::from_micros(self.fence_us.load(Ordering::Acquire));
-        self.quorum(raft, |at| at >= fence && at.elapsed() < self.length)
+        self.quorum(raft, |at| at >= fence && at.elapsed() < length)
     }
 
     /// Whether of each set of voters a majority has answered, at a time that counts, what this replica asked

@@ -190,6 +190,8 @@ async fn write(
             first = items.recv() => first,
         };
         let Some(first) = first else { return };
+        // Other groups that are ready to run add their appends, which then share a frame and the follower's sync.
+        tokio::task::yield_now().await;
         let (mut frame, mut bytes) = (Frame::default(), 0);
         let mut next = Some(first);
         while let Some(item) = next {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_proto::limits::{ELECTION_TIMEOUT_MAX_MS, GROUP_ENTRY_BYTES};
 use ottla_raft::{AppendError, Group, Ticket};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::harness::{Cluster, batch, read, values};
 
@@ -99,4 +99,28 @@ async fn a_late_append_of_an_earlier_epoch_does_not_disturb_the_current_one() {
     assert_eq!(late.outcome().await, Err(AppendError::NotLeader));
     current.outcome().await.unwrap();
     assert_eq!(stored(&group), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lapsed_lease_is_waited_for_only_until_followers_can_elect() {
+    for is_healed in [true, false] {
+        let cluster = Cluster::start(1, 3).await;
+        cluster.append(vec![batch(1, 1, 0, None)]).await;
+        let leader = cluster.leader().await;
+        let group = cluster.group(leader);
+        let (epoch, began) = (group.leader_epoch(), Instant::now());
+        cluster
+            .network
+            .isolate(leader, (1..=3).filter(|n| *n != leader));
+        while group.leader_epoch().is_some() {
+            sleep(Duration::from_millis(10)).await;
+        }
+        if is_healed {
+            cluster.network.heal();
+        }
+        group.wait_for_lease().await;
+        assert_eq!(group.leader_epoch(), epoch.filter(|_| is_healed));
+        // The clock is simulated.
+        assert!(began.elapsed() < Duration::from_millis(ELECTION_TIMEOUT_MAX_MS + 50));
+    }
 }

@@ -360,3 +360,34 @@ async fn old_records_leave_at_the_rate_that_is_set(as_snapshot: bool) {
     assert!(began.elapsed().as_secs() >= least, "{:?}", began.elapsed());
     cluster.agree().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_caches_batches_only_while_they_are_read_there() {
+    let cluster = Cluster::start(1, 3).await;
+    let leader = cluster.leader().await;
+    let follower = leader % 3 + 1;
+    let is_cached = |node, offset| {
+        let partition = cluster.group(node).partition(PartitionId(1));
+        partition.read_cached(offset, offset + 2, 1).is_some()
+    };
+    let append = async |value| {
+        fill(&cluster, 1, value, 1).await;
+        let partition = cluster.group(follower).partition(PartitionId(1));
+        let is_applied = || partition.bounds().high_watermark == 2 * (value as i64 + 1);
+        cluster.until("the follower has it", is_applied).await;
+    };
+    append(0).await;
+    assert_eq!(cluster.groups(follower).tail_cache_bytes(), 0);
+    assert_eq!(
+        (is_cached(leader, 0), is_cached(follower, 0)),
+        (true, false)
+    );
+    append(1).await;
+    assert!(is_cached(follower, 2));
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    append(2).await;
+    assert!(!is_cached(follower, 4));
+    append(3).await;
+    let all = values(&read(&cluster.group(follower), 1, 0));
+    assert_eq!(all, [(0, 0), (2, 1), (4, 2), (6, 3)]);
+}

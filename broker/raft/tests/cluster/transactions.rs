@@ -177,6 +177,8 @@ impl World {
                 self.write(60).await;
                 tokio::time::sleep(Duration::from_secs(5)).await;
                 self.cluster.restart(late).await;
+                // A follower with readers caches what it gets from the log.
+                self.cluster.group(late).partition(P).read_cached(0, 0, 1);
                 self.cluster.agree().await;
                 let (partition, from) = (self.cluster.group(late).partition(P), self.reference.end);
                 let last = partition.bounds().high_watermark - 1;

@@ -55,8 +55,7 @@ pub async fn open(
         },
     }
     let configured = config.values().get("ottla.storage.page.cache.bytes");
-    let default = Ok(memory.budget_bytes / 2);
-    if let Ok(bytes) = configured.map_or(default, |text| text.trim().parse()) {
+    if let Some(bytes) = configured.and_then(|text| text.trim().parse().ok()) {
         store.limit_page_cache(bytes);
     }
     // Release 0.1.0 supports neither additional column families nor direct write, so the format marker must keep it out first.

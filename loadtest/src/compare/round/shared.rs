@@ -17,7 +17,7 @@ const WARM_UP: [&str; 4] = [
     "many-producers --client=librdkafka --connections=8 --seconds=1",
     "end-to-end --client=librdkafka --rate=10000/s --seconds=1.5",
 ];
-/// Fills Ottla's page cache window, as in a broker that has been running for a while.
+/// Fills Ottla's caches, as in a broker that has been running for a while.
 const BULK_WARM_UP: &str =
     "produce --batch-bytes=250000 --records=1200000 --warmup-seconds=0 --no-verify";
 const JAVA_WARM_UP: &str = "end-to-end --client=java --rate=5000/s --seconds=2";
@@ -66,7 +66,7 @@ impl<'a> Round<'a> {
         let topic = match of.row.steps {
             // A new topic would make Kafka's followers back off during the window.
             [Step::Run(line)] => stream_topic(self.producing(line, of.options)?.partitions),
-            [Step::Fill { .. }, ..] => "filled".to_string(),
+            [Step::Fill { records, .. }, ..] => format!("filled-{records}"),
             _ => of.row.name.to_string(),
         };
         if topic != self.topic {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::workloads::{CHART, Case, JAVA, MISSED_RECORDS, OWN, READ_RECORDS};
+use super::workloads::{BEHIND_RECORDS, CHART, Case, JAVA, MISSED_RECORDS, OWN, READ_RECORDS};
 use crate::args::CompareArgs;
 use crate::compare::figures::label;
 use crate::compare::floor::Floor;
@@ -202,11 +202,12 @@ impl Outcome<'_> {
         let megabytes = |records| brief(self.args.fill_records.unwrap_or(records) as f64 * 1024e-6);
         let _ = writeln!(
             out,
-            "\n{}. Runs: {}; each figure is their median, and the better one is bold. Reads cover {} MB, and the \
-             returning broker has missed {} MB. The bulk producers have 32 MiB of buffer each, and Java's have \
-             `batch.size=262144`.",
+            "\n{}. Runs: {}; each figure is their median, and the better one is bold. The backlog has {} MB, the \
+             other reads cover {} MB, and the returning broker has missed {} MB. The bulk producers have 32 MiB of \
+             buffer each, and Java's have `batch.size=262144` unless the row says otherwise.",
             self.labels,
             self.args.runs,
+            megabytes(BEHIND_RECORDS),
             megabytes(READ_RECORDS),
             megabytes(MISSED_RECORDS),
         );

@@ -5,8 +5,10 @@ use crate::compare::rows::Step::{Evict, Failover, Fill, Read, Return, Run};
 use crate::compare::rows::{END_TO_END, Row, SILENCE, SMALL, STREAM, Step, row};
 use crate::error::{LoadError, Result};
 
-/// Records of 1 KB that all read workloads share.
+/// Records of 1 KB that the reads of recent data and from disk share.
 pub const READ_RECORDS: u64 = 500_000;
+/// Records of 1 KB by which a consumer is behind.
+pub const BEHIND_RECORDS: u64 = 2_000_000;
 /// Records of 1 KB that the returning broker misses.
 pub const MISSED_RECORDS: u64 = 600_000;
 /// The `--scenario` that selects the points of the chart.
@@ -64,8 +66,16 @@ const READ: &[&str] = &[
     "own_cores",
     "share_from_disk",
 ];
+const RATE_AND_CPU: &[(&str, &str)] = &[
+    ("mb_per_s", "MB/s"),
+    ("broker_cpu_s_per_gb", "broker CPU s/GB"),
+];
 const FILL: Step = Fill {
     records: READ_RECORDS,
+    partitions: 16,
+};
+const BACKLOG: Step = Fill {
+    records: BEHIND_RECORDS,
     partitions: 16,
 };
 
@@ -89,10 +99,7 @@ const fn produce(brokers: usize) -> Workload {
     };
     Workload {
         options: BULK,
-        lines: &[
-            ("mb_per_s", "MB/s"),
-            ("broker_cpu_s_per_gb", "broker CPU s/GB"),
-        ],
+        lines: RATE_AND_CPU,
         ..workload("produce", brokers, row)
     }
 }
@@ -117,7 +124,7 @@ const fn end_to_end(brokers: usize, row: Row) -> Workload {
 const fn consume(name: &'static str, what: &'static str, steps: &'static [Step]) -> Workload {
     Workload {
         options: &[],
-        lines: &[("mb_per_s", "MB/s")],
+        lines: RATE_AND_CPU,
         ..workload(name, 1, row(name, what, steps, READ))
     }
 }
@@ -153,6 +160,18 @@ macro_rules! point {
 
 pub const WORKLOADS: &[Workload] = &[
     produce(1),
+    // librdkafka has its default batch size in the row above.
+    Workload {
+        scenario: "produce-default",
+        row: Row {
+            name: "produce-default",
+            what: "Produce with the default batch size",
+            ..produce(1).row
+        },
+        clients: &[JAVA],
+        options: &[BULK[0]],
+        ..produce(1)
+    },
     produce(3),
     many_producers(1),
     many_producers(3),
@@ -181,6 +200,7 @@ pub const WORKLOADS: &[Workload] = &[
     point!(40),
     point!(80),
     end_to_end(3, steady!(10, 4)),
+    consume("consume-behind", "Read a backlog", &[BACKLOG, Read]),
     consume("consume", "Read recent data", &[FILL, Read]),
     consume("consume-cold", "Read from disk", &[FILL, Evict, Read]),
     // The last on its cluster, because the broker stays down.

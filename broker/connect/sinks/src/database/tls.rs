@@ -127,6 +127,8 @@ impl Tls {
             .filter(|text| !text.contains('\0'))
             .unwrap_or_default();
         let store = Pkcs12::from_der(&bytes).and_then(|store| store.parse2(password));
+        // Parsing leaves errors in this thread's queue, where they would fail an unrelated TLS read.
+        drop(openssl::error::ErrorStack::get());
         let (key, mut chain) = match store {
             Ok(store) => {
                 let issuers = store.ca.into_iter().flatten();

@@ -225,7 +225,13 @@ impl<'a> Appender<'a> {
         let Replica {
             group, partition, ..
         } = replica;
-        let (current, _) = replica.terms().map_err(Error::Unavailable)?;
+        let mut terms = replica.terms();
+        // After a refusal, the batches that a producer without idempotence has in flight would overtake this one.
+        if terms.is_err() {
+            group.wait_for_lease().await;
+            terms = replica.terms();
+        }
+        let (current, _) = terms.map_err(Error::Unavailable)?;
         if group.is_deleted(partition.id) {
             return Err(NOT_LEADER);
         }

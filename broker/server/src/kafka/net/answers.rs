@@ -52,6 +52,7 @@ pub(super) struct Writer {
     services: Arc<Services>,
     /// How long an answer may take once the client sends nothing more.
     patience: Duration,
+    responses: metrics::Counter,
 }
 
 impl Writer {
@@ -67,6 +68,7 @@ impl Writer {
             gone,
             services,
             patience: Duration::from_millis(CLOSED_CLIENT_WAIT_MS),
+            responses: metrics::counter!("kafka_server_socketservermetrics_responses_total"),
         }
     }
 
@@ -153,7 +155,7 @@ impl Writer {
         if self.write.flush().now_or_never().transpose()?.is_none() {
             timeout(Duration::from_millis(RESPONSE_WAIT_MS), self.write.flush()).await??;
         }
-        metrics::counter!("kafka_server_socketservermetrics_responses_total").increment(1);
+        self.responses.increment(1);
         Ok(())
     }
 }

@@ -389,10 +389,10 @@ pub(super) static DEFS: &[ConfigDef] = &[
     ),
     long_unset(
         "ottla.storage.page.cache.bytes",
-        "How many bytes of the newest records stay in the page cache. Older ones are evicted as new ones are \
-         written, which reuses their memory and saves CPU on virtual machines. The last three seconds always \
-         stay. Raise it if consumers lag further behind and the machine has the memory; -1 leaves eviction to \
-         the kernel. If unset: half of `ottla.memory.bytes`, in addition to that budget. Has no effect if \
+        "How many bytes of the newest records stay in the page cache, in addition to `ottla.memory.bytes`. Older \
+         ones are evicted as new ones are written. That saves CPU on a virtual machine whose host takes unused \
+         memory back, but consumers that are further behind read from disk. The last three seconds always stay. \
+         If unset or -1, the kernel evicts when it needs the memory. Has no effect if \
          `ottla.storage.direct.write` is false. Specific to Ottla.",
     )
     .at_least(-1),

@@ -4,12 +4,12 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use ottla_log::StoreError;
 use ottla_node::base::memory_quota::FetchRoom;
+use ottla_node::partitions::remote::ColdRead;
 use ottla_node::partitions::topics::Replica;
-use ottla_proto::limits::{COLD_READS_PER_FETCH, FETCH_READ_BYTES};
+use ottla_proto::limits::FETCH_READ_BYTES;
 use ottla_wire::fetch;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -27,20 +27,12 @@ pub(super) struct Answer {
     pub partition: fetch::Partition,
 }
 
-/// A read that has to go to the disk.
-struct Cold<'a> {
-    /// The index of its answer.
-    answer: usize,
-    replica: &'a Replica,
-    offsets: Range<i64>,
-    /// What the partition's own limit allows.
-    max_bytes: usize,
-}
-
 /// The reads from disk of one fetch.
 #[derive(Default)]
-struct ColdReads<'a> {
-    reads: Vec<Cold<'a>>,
+struct ColdReads {
+    reads: Vec<ColdRead>,
+    /// The index of each read's answer.
+    answers: Vec<usize>,
     /// What they may read together.
     bytes: usize,
     /// What the request allows the first batch. It can exceed `bytes`, so that a short quota stops no consumer.
@@ -103,9 +95,9 @@ impl Fetch<'_> {
             }
             let reserved = budget.min(FETCH_READ_BYTES).min(max_on_disk - cold.bytes);
             (left, cold.bytes, none_yet) = (left - reserved, cold.bytes + reserved, false);
-            cold.reads.push(Cold {
-                answer: i,
-                replica,
+            cold.answers.push(i);
+            cold.reads.push(ColdRead {
+                replica: replica.clone(),
                 offsets: offset..end,
                 max_bytes: limit.min(FETCH_READ_BYTES),
             });
@@ -195,65 +187,38 @@ impl Fetch<'_> {
         (is_served && offset < end).then_some(end)
     }
 
-    /// Reads from disk as much as the quota allows, a few partitions at a time. What they do not use is left to the next
-    /// ones. Returns the part of the quota that the records hold.
+    /// Reads from disk as much as the quota allows. What a partition does not use is left to the next ones. Returns the
+    /// part of the quota that the records hold.
     async fn read_disk(
         &self,
-        cold: ColdReads<'_>,
+        cold: ColdReads,
         answers: &mut [Answer],
     ) -> Option<OwnedSemaphorePermit> {
         let room = &self.services.fetch_room;
         let mut permit = room.reserve(cold.bytes.max(1), self.deadline).await?;
-        let (mut left, mut held) = (permit.num_permits(), 0);
-        let mut reads = cold.reads.iter();
-        while left > 0 && reads.len() > 0 {
-            let (mut unassigned, mut running) = (left, Vec::new());
-            while unassigned > 0
-                && running.len() < COLD_READS_PER_FETCH
-                && let Some(read) = reads.next()
-            {
-                let budget = read.max_bytes.min(unassigned);
-                unassigned -= budget;
-                let Range { start, end } = read.offsets;
-                running.push(async move {
-                    (
-                        read,
-                        budget,
-                        read.replica.read_cold(start, end, budget).await,
-                    )
-                });
-            }
-            let mut oversized = None;
-            for (read, budget, result) in join_all(running).await {
-                let partition = &mut answers[read.answer].partition;
+        let (mut left, mut held, mut next) = (permit.num_permits(), 0, 0);
+        while left > 0 && next < cold.reads.len() {
+            for result in ColdRead::some_of(&cold.reads[next..], left).await {
+                let (read, answer) = (&cold.reads[next], cold.answers[next]);
+                let partition = &mut answers[answer].partition;
+                next += 1;
                 let records = result.unwrap_or_else(|error| {
                     partition.error_code = Refusal::from(error).code;
                     Vec::new()
                 });
                 // A batch that is discarded counts too, so that a fetch reads few of them.
-                let bytes = size(&records);
+                let (bytes, budget) = (size(&records), read.max_bytes.min(left));
                 left = left.saturating_sub(bytes);
-                if oversized.is_some() {
+                if bytes > budget && (held > 0 || bytes > cold.first_batch_bytes) {
                     continue;
-                } else if bytes <= budget {
+                }
+                if bytes <= permit.num_permits() {
                     (partition.records, held) = (records, held + bytes);
-                } else if held == 0 && bytes <= cold.first_batch_bytes {
-                    if bytes <= permit.num_permits() {
-                        (partition.records, held) = (records, bytes);
-                    } else {
-                        oversized = Some((read, records));
-                    }
+                    continue;
                 }
-                // The first batch may have used what was assigned to this one.
-                if held > permit.num_permits() {
-                    held -= size(&std::mem::take(&mut partition.records));
-                }
-            }
-            if let Some((read, records)) = oversized {
                 drop(permit);
-                let partition = &mut answers[read.answer].partition;
                 let offsets = read.offsets.clone();
-                let charged = charge_batch(room, read.replica, offsets, records, self.deadline);
+                let charged = charge_batch(room, &read.replica, offsets, records, self.deadline);
                 let charged = charged.await.unwrap_or_else(|error| {
                     partition.error_code = Refusal::from(error).code;
                     None
