@@ -67,7 +67,7 @@ SEED ?=
 NAME ?= audit
 # Seconds per target of `make fuzz`.
 FUZZ_SECONDS ?= 600
-# Options of `ottla-loadtest compare` for `make bench`: the published table, which takes about 23 minutes on two cores.
+# Options of `ottla-loadtest compare` for `make bench`: the published table, which takes up to an hour on two cores.
 BENCH ?= --summary --kafka-fsync
 TOOLS := $(OTTLA_TEST_CACHE)/tools
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
@@ -188,7 +188,7 @@ fuzz-short: FUZZ = 20
 fuzz fuzz-short: setup-tests
 	@command -v $(TOOLS)/bin/cargo-fuzz > /dev/null || \
 		CARGO_TARGET_DIR=$(TOOLS)/target cargo install --locked --root $(TOOLS) cargo-fuzz@0.13.2
-	for target in request batch schema payload; do \
+	for target in request batch schema payload link; do \
 		RUSTC_BOOTSTRAP=1 CARGO_TARGET_DIR=$(OTTLA_TEST_CACHE)/fuzz-target PATH=$(TOOLS)/bin:$$PATH \
 		cargo fuzz run --fuzz-dir tests/fuzz --sanitizer none $$target -- -max_total_time=$(FUZZ) || exit 1; \
 	done

@@ -109,9 +109,10 @@ async fn a_lapsed_lease_is_waited_for_only_until_followers_can_elect() {
         let leader = cluster.leader().await;
         let group = cluster.group(leader);
         let (epoch, began) = (group.leader_epoch(), Instant::now());
-        cluster
-            .network
-            .isolate(leader, (1..=3).filter(|n| *n != leader));
+        let stall = Duration::from_millis(if is_healed { 500 } else { 5000 });
+        for follower in (1..=3).filter(|node| *node != leader) {
+            cluster.network.delay(follower, leader, stall);
+        }
         while group.leader_epoch().is_some() {
             sleep(Duration::from_millis(10)).await;
         }
