@@ -65,6 +65,8 @@ fn read_calls() -> u64 {
 fn interleaved_partitions_take_one_system_call_per_megabyte() {
     let (_folder, store) = open();
     interleave(&store, 100, 5, |_| SIZE);
+    // A process's first read also looks up the number of cores.
+    store.batches_of(&all_of(1), 1);
     let before = read_calls();
     let results = store.batches_of(&all_of(100), usize::MAX);
     // The counter includes its own read.
