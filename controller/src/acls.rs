@@ -91,7 +91,7 @@ impl Binding {
         Ok(())
     }
 
-    fn to_acl(&self) -> Result<Acl, AclError> {
+    pub(crate) fn to_acl(&self) -> Result<Acl, AclError> {
         self.check_codes(false)?;
         let acl = Acl {
             resource_type: self.resource_type,

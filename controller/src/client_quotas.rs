@@ -82,7 +82,10 @@ pub fn decide(image: &Image, request: &AlterQuotas) -> Decision<Reply> {
     decision
 }
 
-fn alter(image: &Image, alteration: &Alteration) -> Result<Vec<MetadataRecord>, QuotaError> {
+pub(crate) fn alter(
+    image: &Image,
+    alteration: &Alteration,
+) -> Result<Vec<MetadataRecord>, QuotaError> {
     let entity = parse(&alteration.entity)?;
     let current = image.client_quotas().get(&entity);
     let (mut keys, mut records) = (BTreeSet::new(), Vec::new());

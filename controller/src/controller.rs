@@ -474,7 +474,7 @@ impl<L: MetadataLog> Controller<L> {
     }
 
     /// The server's configuration as it is now: with the dynamic defaults of all brokers.
-    fn decide_on<R>(
+    pub(crate) fn decide_on<R>(
         &self,
         image: &Image,
         decide: impl FnOnce(&Image, &ServerConfig) -> Decision<R>,
@@ -492,7 +492,7 @@ impl<L: MetadataLog> Controller<L> {
         }
     }
 
-    fn space(&self) -> MutexGuard<'_, Space> {
+    pub(crate) fn space(&self) -> MutexGuard<'_, Space> {
         self.space.lock().expect("never poisoned")
     }
 
@@ -540,7 +540,7 @@ fn batches(records: Vec<MetadataRecord>) -> Vec<Vec<MetadataRecord>> {
 }
 
 /// Kafka's tools take a topic id that starts with a dash, in their base64, for an option.
-fn new_topic_id(image: &Image) -> Uuid {
+pub(crate) fn new_topic_id(image: &Image) -> Uuid {
     loop {
         let id = Uuid::new_v4();
         let starts_with_dash = id.as_bytes()[0] >> 2 == 62;

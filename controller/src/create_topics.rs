@@ -177,16 +177,7 @@ pub(crate) fn decide_avoiding(
     new_topic_id: &mut dyn FnMut() -> Uuid,
     oversized: BTreeSet<GroupId>,
 ) -> Decision<Reply> {
-    let mut creation = Creation {
-        image,
-        server,
-        placer: Placer::new(image).avoiding(oversized),
-        next_partition_id: image.next_partition_id().0,
-        partitions: 0,
-        normalized: BTreeMap::new(),
-        restored: BTreeSet::new(),
-        records: Vec::new(),
-    };
+    let mut creation = Creation::new(image, server, oversized);
     let mut names = BTreeMap::new();
     for topic in &request.topics {
         *names.entry(topic.name.as_str()).or_insert(0) += 1;
@@ -224,7 +215,7 @@ struct Creation<'a> {
     partitions: usize,
     /// New names, by what must differ between any two.
     normalized: BTreeMap<String, &'a str>,
-    /// The ids of restored topics.
+    /// The ids of restored and mirrored topics.
     restored: BTreeSet<Uuid>,
     records: Vec<MetadataRecord>,
 }
@@ -237,6 +228,19 @@ struct Layout {
 }
 
 impl<'a> Creation<'a> {
+    fn new(image: &'a Image, server: &'a ServerConfig, oversized: BTreeSet<GroupId>) -> Self {
+        Creation {
+            image,
+            server,
+            placer: Placer::new(image).avoiding(oversized),
+            next_partition_id: image.next_partition_id().0,
+            partitions: 0,
+            normalized: BTreeMap::new(),
+            restored: BTreeSet::new(),
+            records: Vec::new(),
+        }
+    }
+
     fn create(
         &mut self,
         topic: &'a NewTopic,
@@ -433,6 +437,7 @@ pub(crate) fn partition_record(
     })
 }
 
+pub(crate) mod mirror;
 mod restore;
 #[cfg(test)]
 mod tests;

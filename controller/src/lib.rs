@@ -7,7 +7,7 @@
 //!
 //! One file per operation: [`create_topics`], [`create_partitions`], [`delete_topics`],
 //! [`alter_configs`], [`elect_leaders`], [`reassignments`], [`pins`], [`balance`], [`producer_ids`], [`brokers`], [`leaders`], [`features`], [`bootstrap`].
-//! `placement.rs` chooses replication groups for new partitions, `empty_groups.rs` removes unused ones,
+//! `links/` defines cluster links and their topics. `placement.rs` chooses replication groups for new partitions, `empty_groups.rs` removes unused ones,
 //! `racks.rs` rates their spread over racks, `topic_name.rs` knows what a topic may be called,
 //! `sessions.rs` which brokers are alive, [`space`] which moves fit their destinations.
 //!
@@ -33,6 +33,7 @@ pub mod elect_leaders;
 mod empty_groups;
 pub mod features;
 pub mod leaders;
+mod links;
 mod load;
 mod log;
 mod memory_log;

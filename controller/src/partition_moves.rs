@@ -124,7 +124,7 @@ impl<'a> PartitionMoves<'a> {
 }
 
 /// One step for a move, and one for the elections of each of the two groups.
-fn has_epochs_left(image: &Image, partition: &Partition) -> bool {
+pub(crate) fn has_epochs_left(image: &Image, partition: &Partition) -> bool {
     let term = image.group(partition.group).map_or(0, |g| g.leader_epoch);
     partition.epoch_base.saturating_add(term) <= i32::MAX - 3 * LEADER_EPOCHS_PER_GROUP
 }
@@ -141,7 +141,7 @@ pub(crate) fn copy(
 }
 
 /// What the partition will be in the group. Its leader epochs go on above all that the former group has had.
-fn to_copy(
+pub(crate) fn to_copy(
     image: &Image,
     partition: &Partition,
     id: PartitionId,

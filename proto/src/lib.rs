@@ -3,6 +3,8 @@
 pub mod config;
 pub mod ids;
 pub mod limits;
+#[doc(hidden)]
+pub mod links;
 pub mod memory;
 pub mod metadata;
 pub mod peer;

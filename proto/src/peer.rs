@@ -32,6 +32,8 @@ impl control_request::Kind {
                         extension::Kind::RenewSession(_)
                         | extension::Kind::CallerState(_)
                         | extension::Kind::HealthQuestion(_)
+                        | extension::Kind::LinkChange(_)
+                        | extension::Kind::LinkCall(_)
                         | extension::Kind::Backlogs(_),
                     ) => 4,
                     _ => 3,

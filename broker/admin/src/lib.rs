@@ -8,6 +8,8 @@ pub mod groups;
 pub mod health;
 #[doc(hidden)]
 pub mod history;
+#[doc(hidden)]
+pub mod links;
 mod log_dirs;
 pub mod metadata;
 #[doc(hidden)]

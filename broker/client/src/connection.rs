@@ -85,7 +85,13 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Connection, Error> {
         let opened = async {
-            let stream = Stream::connect(address, config.security.tls.as_ref(), timeout).await?;
+            let stream = match &config.security.dialer {
+                Some(dial) => within(timeout, dial(address))
+                    .await
+                    .flatten()
+                    .map_err(ErrorKind::Connect)?,
+                None => Stream::connect(address, config.security.tls.as_ref(), timeout).await?,
+            };
             let mut connection = Connection::over(stream, address, config);
             if let Some(client) = &config.security.sasl {
                 connection.log_in(client, timeout).await?;

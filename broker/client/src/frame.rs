@@ -14,6 +14,8 @@ use crate::error::ErrorKind;
 /// A response may have one array element or tagged field per this many bytes of the size limit. An element
 /// decodes into about 256 bytes at most, so a decoded response takes about four times the limit at most.
 const LIMIT_BYTES_PER_ELEMENT: usize = 64;
+const FIRST_BUFFER_BYTES: usize = 16 << 10;
+const GROWTH_FACTOR: usize = 31;
 
 pub fn encode<R: Request>(
     request: &R,
@@ -54,12 +56,17 @@ pub async fn read(
             "frame length {announced} is not between 0 and {max_bytes} bytes"
         )));
     };
-    // The buffer grows with the bytes received, not with the announced length.
+    // The buffer grows with the bytes received, not with the announced length, and ends with no spare capacity.
     let mut frame = Vec::new();
     let mut limited = stream.take(length as u64);
-    limited.read_to_end(&mut frame).await.map_err(lost)?;
-    if frame.len() < length {
-        return Err(ErrorKind::Lost(closed()));
+    while frame.len() < length {
+        if frame.len() == frame.capacity() {
+            let step = (frame.len() * GROWTH_FACTOR).max(FIRST_BUFFER_BYTES);
+            frame.reserve_exact(step.min(length - frame.len()));
+        }
+        if limited.read_buf(&mut frame).await.map_err(lost)? == 0 {
+            return Err(ErrorKind::Lost(closed()));
+        }
     }
     Ok(frame.into())
 }

@@ -39,8 +39,12 @@ pub use batches::{Batches, committed_fetch};
 pub use connection::{Config, Connection, log_in_on};
 pub use error::{ConfigError, Error, ErrorKind, RouteError};
 pub use ottla_base::Backoff;
+#[doc(hidden)]
+pub use ottla_wire::origin;
 pub use partitioner::murmur2_partition;
 pub use router::{Failover, Router, metadata_request};
+#[doc(hidden)]
+pub use security::Dialer;
 pub use security::Security;
 pub use settings::librdkafka_settings;
 #[doc(hidden)]

@@ -83,6 +83,7 @@ impl BrokerLogins {
             security: Security {
                 tls: self.security.tls.clone(),
                 sasl: Some(client),
+                dialer: None,
             },
             max_response_bytes: RESPONSE_BYTES_MAX,
         };

@@ -1,15 +1,24 @@
 //! The TLS and SASL configuration of a client.
 
+use std::io;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
 use ottla_security::{sasl, tls};
 
 use crate::error::ConfigError;
 use crate::settings::{protocol, tls_value};
+use crate::stream::Stream;
+
+/// Opens a stream to `HOST:PORT`, in place of TCP and TLS.
+pub type Dialer = Arc<dyn Fn(&str) -> BoxFuture<'static, io::Result<Stream>> + Send + Sync>;
 
 /// The default is plaintext without authentication.
 #[derive(Clone, Default)]
 pub struct Security {
     pub(crate) tls: Option<tls::Connector>,
     pub(crate) sasl: Option<sasl::Client>,
+    pub(crate) dialer: Option<Dialer>,
 }
 
 impl Security {
@@ -28,7 +37,13 @@ impl Security {
                 .ends_with("SSL")
                 .then(|| tls::Connector::new(&|key| tls_value(&lookup, key)))
                 .transpose()?,
+            dialer: None,
         })
+    }
+
+    #[doc(hidden)]
+    pub fn with_dialer(self, dialer: Option<Dialer>) -> Security {
+        Security { dialer, ..self }
     }
 
     pub fn tls(&self) -> Option<&tls::Connector> {

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod controller_client;
 pub mod coordinator;
 pub mod health;
+pub mod links;
 pub mod metadata;
 pub mod partitions;
 pub mod security;

@@ -10,8 +10,8 @@
 //!
 //! Invariants:
 //! 1. A command is answered after its entry is on disk on a majority and applied here.
-//! 2. Offsets of a partition are dense: base offset = log end offset before it. A copy from another group has the
-//!    offsets that its batches had there.
+//! 2. Offsets of a partition are dense: base offset = log end offset before it. A copy from another group or cluster
+//!    has the offsets that its batches had there.
 //! 3. Nothing above the high watermark is ever shown to a client.
 //! 4. A replica serves as leader only after it has applied an entry of its own term, and only while a
 //!    majority has answered it lately (see [`Group::leader_epoch`]).
@@ -47,6 +47,8 @@ pub use log::loss_recovery::{Remains, takeover};
 pub use log::split::{Role, split_replica};
 pub use model::command::{BatchMeta, Command, Copied, GroupEntry, Outcome, Payload, ProducerMeta};
 pub use model::max_timestamps::Maxima;
+#[doc(hidden)]
+pub use model::mirror::{Mirror, MirrorMode};
 pub use model::producers::{
     LastMarker, ProducerPage, ProducerState, Producers, RememberedBatch, next_sequence,
 };

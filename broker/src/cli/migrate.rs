@@ -39,6 +39,9 @@ pub enum MigrateCommand {
         /// Compare only groups whose whole name matches; '' for none. Default: all but console-consumer-* and __*.
         #[arg(long, value_name = "REGEX")]
         groups: Option<String>,
+        /// Set the target's offsets of the groups that would resume at another record, then compare again.
+        #[arg(long)]
+        apply_seeks: bool,
     },
 }
 
@@ -89,30 +92,52 @@ pub fn run(command: MigrateCommand) -> ExitCode {
 
 async fn report(command: &MigrateCommand, common: &Common) -> Result<Report, String> {
     let (servers, file) = (common.source.as_deref(), common.source_config.as_deref());
-    let source = cluster("source", servers, file)?;
+    let (servers, config) = connection("source", servers, file)?;
+    let source = || Cluster::new("source", servers.clone(), config.clone());
     match command {
         MigrateCommand::Check(_) => {
-            migrate::check(&source, &APIS.each_ref().map(|api| api.key)).await
+            migrate::check(&source(), &APIS.each_ref().map(|api| api.key)).await
         }
         MigrateCommand::Verify {
             target,
             target_config,
             topics,
             groups,
+            apply_seeks,
             ..
         } => {
-            let target = cluster("target", target.as_deref(), target_config.as_deref())?;
+            let target = || connection("target", target.as_deref(), target_config.as_deref());
             let selection = Selection::new(topics.as_deref(), groups.as_deref())?;
-            migrate::verify(source, target, &selection).await
+            let verify = async || {
+                let (servers, config) = target()?;
+                migrate::verify(
+                    source(),
+                    Cluster::new("target", servers, config),
+                    &selection,
+                )
+                .await
+            };
+            let mut report = verify().await?;
+            if *apply_seeks {
+                let (servers, config) = target()?;
+                let seeks =
+                    migrate::apply_seeks(&ottla_admin::Cluster::new(servers, config), &report)
+                        .await;
+                if !seeks.is_empty() {
+                    report = verify().await?;
+                    report.extend(seeks);
+                }
+            }
+            Ok(report)
         }
     }
 }
 
-fn cluster(
-    side: &'static str,
+fn connection(
+    side: &str,
     servers: Option<&str>,
     path: Option<&Path>,
-) -> Result<Cluster, String> {
+) -> Result<(Vec<String>, Config), String> {
     let (option, file_option) = (format!("--{side}"), format!("--{side}-config"));
     let endpoints = Endpoints::with_names((&option, servers), (&file_option, path))?;
     if !endpoints.names_brokers() {
@@ -125,5 +150,5 @@ fn cluster(
         security: endpoints.security()?,
         max_response_bytes: ADMIN_ANSWER_BYTES,
     };
-    Ok(Cluster::new(side, endpoints.brokers()?, config))
+    Ok((endpoints.brokers()?, config))
 }

@@ -21,6 +21,8 @@ pub mod fetch;
 pub mod guard;
 pub mod legacy;
 pub mod newer;
+#[doc(hidden)]
+pub mod origin;
 mod response;
 pub mod share;
 pub mod streams;

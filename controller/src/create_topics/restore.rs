@@ -104,7 +104,7 @@ impl<'a> Creation<'a> {
     }
 
     /// The topic keeps its configs and its replication factor.
-    fn extend(
+    pub(super) fn extend(
         &mut self,
         topic: &Topic,
         num_partitions: i32,

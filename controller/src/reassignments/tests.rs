@@ -132,7 +132,7 @@ fn a_move_is_cancelled_once() {
     assert_eq!(alter(&mut cluster, &[a, b]), [Ok(()), Ok(())]);
     assert_eq!(group(&cluster), (vec![1, 2, 3], vec![], vec![5, 6, 7]));
     assert_eq!(listed(&cluster)[0].removing, [5, 6, 7]);
-    assert_eq!(listed(&cluster)[0].adding, []);
+    assert!(listed(&cluster)[0].adding.is_empty());
     assert_eq!(
         alter(&mut cluster, &[a, b]),
         [not_moving.clone(), not_moving]

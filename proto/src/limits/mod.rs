@@ -4,6 +4,7 @@
 
 mod clients;
 mod coordinator;
+mod links;
 mod migrate;
 mod placement;
 mod producers;
@@ -16,6 +17,8 @@ mod transactions;
 
 pub use clients::*;
 pub use coordinator::*;
+#[doc(hidden)]
+pub use links::*;
 pub use migrate::*;
 pub use ottla_base::limits::*;
 pub use placement::*;

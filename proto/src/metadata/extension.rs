@@ -24,7 +24,7 @@ impl From<Kind> for MetadataRecord {
     }
 }
 
-fn decode(config: &Config) -> Option<Kind> {
+pub(super) fn decode(config: &Config) -> Option<Kind> {
     let bytes = BASE64_STANDARD.decode(config.value()).ok()?;
     Extension::decode(&*bytes).ok()?.kind
 }
@@ -33,6 +33,9 @@ fn decode(config: &Config) -> Option<Kind> {
 pub(super) fn level(config: &Config) -> i16 {
     match decode(config) {
         Some(Kind::Restore(_) | Kind::EpochBase(_)) => super::RESTORE_LEVEL,
+        Some(Kind::Link(_) | Kind::LinkSettings(_) | Kind::LinkItem(_) | Kind::Mirror(_)) => {
+            super::LINKS_LEVEL
+        }
         Some(Kind::Pins(_)) => super::PINS_LEVEL,
         Some(Kind::RecoveredStart(_)) => super::recoveries::STARTS_LEVEL,
         Some(Kind::Recovery(_) | Kind::Replacement(_) | Kind::Disconnect(_) | Kind::Split(_))
@@ -46,6 +49,10 @@ impl Image {
             Kind::Recovery(recovery) => self.replay_recovery(&recovery),
             Kind::RecoveredStart(start) => self.replay_recovered_start(start),
             Kind::EpochBase(raised) => self.replay_epoch_base(raised),
+            Kind::Link(link) => self.replay_link(link),
+            Kind::LinkSettings(settings) => self.replay_link_settings(settings),
+            Kind::LinkItem(item) => self.replay_link_item(item),
+            Kind::Mirror(mirror) => self.replay_mirror(mirror),
             Kind::Pins(pins) => self.replay_pins(&pins),
             Kind::Restore(restore) => self.replay_restore(restore),
             Kind::Split(split) => self.replay_split(split),

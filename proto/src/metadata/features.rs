@@ -24,7 +24,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// | 0 | The formats of release 0.1.0, to which the cluster can be rolled back. |
 /// | 1 | Data directory format 3. Every node speaks peer version 2, and reads the configs that `config/stored.rs` gates. Producers have rows, batches are stored by lifetime, and empty groups are removed. Transactions, share groups, group configs, ACLs, SCRAM credentials and client quotas are available. |
 /// | 2 | Data directory format 4. SQL rules write state format 2. The metadata records recoveries and disconnected users, and can hold the voters. Replicas can store gaps. Raft groups are split. Streams groups are available. Share state can hold pending dead letters. |
-/// | 3 | Data directory format 5. The metadata stores a pin for each partition. |
+/// | 3 | Data directory format 5. The metadata stores a pin for each partition. Cluster links are available. |
 pub const OTTLA_VERSION: &str = "ottla.version";
 
 /// KIP-890. Clients use the transaction protocol v2 from level 2 on. The classic protocol works at every level.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::links::Links;
 use super::records::{PinState, Recovery, Restore, ScramDecoyKey, SecurityProtocol};
 use super::security::{Acls, ClientQuotas, ScramUsers};
 use super::{SharedMap, Split};
@@ -166,6 +167,7 @@ pub struct Image {
     pub(super) recovered_starts: SharedMap<(Uuid, i32), i64>,
     /// By topic id.
     pub(super) restores: SharedMap<Uuid, Arc<[Restore]>>,
+    pub(super) links: Links,
     /// Of partitions and copies. Unpinned ones have no entry.
     pub(super) pins: SharedMap<PartitionId, PinState>,
     /// Of the groups that hold a partition with an entry in `pins`.
@@ -204,6 +206,7 @@ impl Default for Image {
             recoveries: SharedMap::default(),
             recovered_starts: SharedMap::default(),
             restores: SharedMap::default(),
+            links: Links::default(),
             pins: SharedMap::default(),
             pin_counts: SharedMap::default(),
             groups: SharedMap::default(),

@@ -10,6 +10,7 @@
 //! - `follower.rs`: the log from where it begins, snapshots among its records.
 //! - `extension.rs`: how the records from `ottla.version` 2 on are stored.
 //! - `disconnects.rs`: orders to end a user's connections.
+//! - `links.rs`: links to other clusters, and their topics.
 //! - `pins.rs`: partitions that the balancer does not move.
 //! - `recoveries.rs`: where the logs of recovered partitions ended.
 //! - `rebuilds.rs`: which partitions wait for their objects, and which clusters wrote those.
@@ -23,6 +24,7 @@ mod extension;
 mod features;
 mod follower;
 mod image;
+mod links;
 mod pins;
 mod rebuilds;
 mod record;
@@ -44,6 +46,8 @@ pub use image::{
     AUDIT_TOPIC, Broker, CLUSTER_METADATA_TOPIC, ConfigMap, Group, Image, Listener, Partition,
     PartitionHome, QUORUM_RESOURCE, Topic, is_internal_topic,
 };
+#[doc(hidden)]
+pub use links::{LINKS_LEVEL, is_link_secret};
 pub use pins::{LIST_PINS_TAG, PIN_TAG, PINS_LEVEL, UNPIN_TAG, pin_records};
 pub use rebuilds::{ANCESTORS_RESOURCE, Ancestor};
 pub use record::{DecodeError, MetadataRecord, decode, encode, encoded_len, records};

@@ -238,7 +238,10 @@ impl Image {
         Ok(())
     }
 
-    fn topic_mut(&mut self, id: Option<records::Uuid>) -> Result<&mut Topic, ReplayError> {
+    pub(super) fn topic_mut(
+        &mut self,
+        id: Option<records::Uuid>,
+    ) -> Result<&mut Topic, ReplayError> {
         let id = uuid(id, "topic id")?;
         let name = self.topic_names.get(&id);
         let topic = name.and_then(|name| self.topics.get_mut(name));
@@ -381,6 +384,7 @@ impl Image {
             self.recovered_starts.remove(&(id, index));
         }
         self.restores.remove(&id);
+        self.links.mirrors.remove(&id);
         self.topic_configs.remove(&*name);
         Ok(())
     }

@@ -14,7 +14,9 @@ use super::records::{self, ScramDecoyKey, ScramKeys, ScramMechanism};
 use super::replay::{Replayed, impossible};
 
 /// One ACL. ACLs sort by resource type and name first.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct Acl {
     /// Kafka's code, one of [`Acl::RESOURCE_TYPES`].
     pub resource_type: i8,

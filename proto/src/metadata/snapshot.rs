@@ -34,6 +34,7 @@ pub fn snapshot(image: &Image) -> Vec<MetadataRecord> {
     }));
     out.extend(image.all_pin_records());
     out.extend(image.restore_records());
+    out.extend(image.link_records());
     out.extend(image.all_recovery_records());
     out.extend(image.replaced.iter().map(|(id, replicas)| {
         let (group_id, replicas) = (id.0, replicas.to_vec());

@@ -145,6 +145,10 @@ impl Extend<Finding> for Report {
 }
 
 impl Report {
+    pub(super) fn findings(&self) -> &[Finding] {
+        &self.findings
+    }
+
     pub fn add(&mut self, finding: Finding) {
         self.findings.push(finding);
     }

@@ -67,7 +67,7 @@ impl Part {
 }
 
 impl<'a> Decoded<'a> {
-    pub(super) fn stored(record: &'a RawRecord) -> Decoded<'a> {
+    pub(crate) fn stored(record: &'a RawRecord) -> Decoded<'a> {
         Decoded {
             record,
             key: record.key.as_ref().map(Part::stored),

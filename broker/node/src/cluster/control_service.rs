@@ -32,6 +32,7 @@ use crate::controller_client::{
     ForwardedClient, LocalController, features_from_wire, features_to_wire,
 };
 use crate::health::Health;
+use crate::links::{self, Links};
 use crate::metadata::Metadata;
 use crate::security::audit::AuditLog;
 use crate::share::{ShareGroups, dead_letters};
@@ -60,6 +61,11 @@ impl From<ControllerError> for Refused {
 
 fn refused(why: impl ToString) -> Refused {
     Refused::Because(why.to_string())
+}
+
+fn running<T>(service: &OnceLock<Weak<T>>) -> Result<Arc<T>, Refused> {
+    let service = service.get().and_then(Weak::upgrade);
+    service.ok_or_else(|| refused("the node is starting or stopping"))
 }
 
 fn error_codes(codes: Vec<i16>) -> control_reply::Kind {
@@ -95,6 +101,7 @@ pub struct ControlService {
     share_groups: OnceLock<Weak<ShareGroups>>,
     audit_log: OnceLock<Weak<AuditLog>>,
     health: OnceLock<Weak<Health>>,
+    links: OnceLock<Weak<Links>>,
     /// Counts refusals of others because this node runs alone.
     refused_others: watch::Sender<u64>,
     /// Voters that are about to stop.
@@ -121,6 +128,7 @@ impl ControlService {
             share_groups: OnceLock::new(),
             audit_log: OnceLock::new(),
             health: OnceLock::new(),
+            links: OnceLock::new(),
             refused_others: watch::Sender::new(0),
             leaving: Mutex::default(),
             searches: Arc::default(),
@@ -171,9 +179,9 @@ impl ControlService {
         assert!(first.is_ok(), "probes are served once");
     }
 
-    fn transactions(&self) -> Result<Arc<Transactions>, Refused> {
-        let transactions = self.transactions.get().and_then(Weak::upgrade);
-        transactions.ok_or_else(|| refused("the broker is starting or stopping"))
+    pub fn serve_links(&self, links: Weak<Links>) {
+        let first = self.links.set(links);
+        assert!(first.is_ok(), "links are served once");
     }
 
     pub async fn answer(&self, caller: NodeId, request: ControlRequest) -> ControlReply {
@@ -201,27 +209,26 @@ impl ControlService {
             return piece.map(control_reply::Kind::Piece).map_err(refused);
         }
         if let Some(Kind::VerifyTransaction(asked)) = request.kind {
-            let transactions = self.transactions()?;
+            let transactions = running(&self.transactions)?;
             return Ok(error_codes(transactions.answer_verification(asked).await));
         }
         if let Some(extension) = request.kind.as_ref().and_then(Kind::extension) {
             return self.extension(caller, extension).await;
         }
         if let Some(Kind::WriteMarkers(asked)) = request.kind {
-            let transactions = self.transactions()?;
+            let transactions = running(&self.transactions)?;
             return Ok(error_codes(
                 transactions.answer_markers(caller, asked).await,
             ));
         }
         if let Some(Kind::Share(calls)) = request.kind {
-            let share_groups = self.share_groups()?;
+            let share_groups = running(&self.share_groups)?;
             return Ok(control_reply::Kind::Share(
                 share_groups.store.answer(calls).await,
             ));
         }
         if let Some(Kind::Audit(records)) = request.kind {
-            let log = self.audit_log.get().and_then(Weak::upgrade);
-            let log = log.ok_or_else(|| refused("the broker is starting or stopping"))?;
+            let log = running(&self.audit_log)?;
             return Ok(error_codes(vec![log.append(records).await]));
         }
         if let Some(Kind::Features(_)) = request.kind {
@@ -288,45 +295,40 @@ impl ControlService {
         }
     }
 
-    fn share_groups(&self) -> Result<Arc<ShareGroups>, Refused> {
-        let share_groups = self.share_groups.get().and_then(Weak::upgrade);
-        share_groups.ok_or_else(|| refused("the broker is starting or stopping"))
-    }
-
     async fn extension(&self, caller: NodeId, request: peer::Extension) -> Reply {
         use peer::extension::Kind;
         if let Some(Kind::FindTransactions(asked)) = request.kind {
-            return Ok(error_codes(self.transactions()?.find_open(asked).await));
+            return Ok(error_codes(
+                running(&self.transactions)?.find_open(asked).await,
+            ));
         }
         if let Some(Kind::DeadLetters(letters)) = request.kind {
-            let share_groups = self.share_groups()?;
+            let share_groups = running(&self.share_groups)?;
             let appended = share_groups.dead_letters.append(letters).await;
             appended.map_err(refused)?;
             return Ok(control_reply::Kind::Done(Done {}));
         }
         if let Some(Kind::Probe(probe)) = request.kind {
-            let health = self.health.get().and_then(Weak::upgrade);
-            let health = health.ok_or_else(|| refused("the node is starting or stopping"))?;
+            let health = running(&self.health)?;
             return Ok(control_reply::Kind::carrying(&health.answer(probe).await));
         }
         if let Some(Kind::HealthQuestion(question)) = request.kind {
-            let health = self.health.get().and_then(Weak::upgrade);
-            let health = health.ok_or_else(|| refused("the node is starting or stopping"))?;
+            let health = running(&self.health)?;
             let answer = health.answer_question(&question).await;
             return Ok(control_reply::Kind::carrying(&answer));
         }
         if let Some(Kind::Backlogs(query)) = request.kind {
-            let health = self.health.get().and_then(Weak::upgrade);
-            let health = health.ok_or_else(|| refused("the node is starting or stopping"))?;
+            let health = running(&self.health)?;
             let reply = health.answer_backlogs(query).await;
             return Ok(control_reply::Kind::carrying(&reply));
         }
         if let Some(Kind::MissingObject(missing)) = request.kind {
-            let health = self.health.get().and_then(Weak::upgrade);
-            health
-                .ok_or_else(|| refused("the node is starting or stopping"))?
-                .suspect_object(missing);
+            running(&self.health)?.suspect_object(missing);
             return Ok(control_reply::Kind::Done(Done {}));
+        }
+        if let Some(Kind::LinkCall(call)) = request.kind {
+            let reply = Box::pin(running(&self.links)?.answer(&call)).await;
+            return Ok(control_reply::Kind::carrying(&reply));
         }
         if let Some(Kind::CallerState(_)) = request.kind {
             return Ok(control_reply::Kind::carrying(
@@ -343,6 +345,10 @@ impl ControlService {
             }
             Some(Kind::CreateDeadLetterTopic(name)) => {
                 self.create(vec![dead_letters::new_topic(name)]).await
+            }
+            Some(Kind::LinkChange(change)) => {
+                let reply = links::answer_change(&self.controller, &change).await?;
+                Ok(control_reply::Kind::carrying(&reply))
             }
             Some(Kind::DiskUsage(usage)) => {
                 let reserved = self.controller.report_usage(caller, usage, Instant::now());

@@ -437,7 +437,7 @@ impl Controllers {
         }
     }
 
-    async fn catch_up(&self, offset: i64) {
+    pub(crate) async fn catch_up(&self, offset: i64) {
         let mut image = self.metadata.watch();
         let reached = image.wait_for(|image| image.applied_offset() >= offset);
         let wait = Duration::from_millis(METADATA_COMMIT_WAIT_MS);
@@ -447,7 +447,7 @@ impl Controllers {
     }
 
     /// Asks whoever is the active controller, for as long as there is none that takes it.
-    async fn ask(
+    pub(crate) async fn ask(
         &self,
         kind: control_request::Kind,
         wait_ms: u64,

@@ -75,6 +75,7 @@ pub struct Health {
     pub history: History,
     /// Kept current by tiered storage.
     pub tiering_problems: Arc<Problems>,
+    pub link_problems: Arc<Problems>,
     node_problems: Problems,
     cluster: Latest<cluster::View>,
     open_transactions: Latest<Vec<Finding>>,
@@ -93,6 +94,7 @@ impl Health {
             starts: Starts::default(),
             history: History::default(),
             tiering_problems: Arc::default(),
+            link_problems: Arc::default(),
             node_problems: Problems::default(),
             cluster: Latest::new(),
             open_transactions: Latest::new(),

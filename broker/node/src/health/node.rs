@@ -17,7 +17,8 @@ impl Health {
             .into_iter()
             .chain(self.blocked_connections())
             .chain(self.corrupt_topics())
-            .chain(self.tiering_problems.list());
+            .chain(self.tiering_problems.list())
+            .chain(self.link_problems.list());
         self.node_problems
             .replace(found.chain(self.controller_problems()));
         self.node_problems.list()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_base::problems::{Problem, Severity, SubjectType};
 use ottla_proto::metadata::is_internal_topic;
+use ottla_proto::metadata::records::MirrorState;
 
 use super::Sources;
 use super::finding::{Culprit, Finding, named};
@@ -120,7 +121,12 @@ type Open = BTreeMap<(Arc<str>, i64), (i64, Vec<i32>)>;
 fn long_open(sources: &Sources, now_ms: i64) -> Open {
     let mut found = Open::new();
     for served in sources.topics.all() {
-        if is_internal_topic(&served.topic.name) {
+        // Only the source can end the transactions of a mirror.
+        let is_mirror = served
+            .mirror
+            .as_ref()
+            .is_some_and(|m| m.state() == MirrorState::Following);
+        if is_mirror || is_internal_topic(&served.topic.name) {
             continue;
         }
         for (index, replica) in served.replicas() {

@@ -7,8 +7,9 @@ use std::sync::{Arc, RwLock};
 use ottla_log::{Lifetime, Store};
 use ottla_proto::config::{self, ServerConfig, TopicCompression, TopicConfig, TopicTiering};
 use ottla_proto::ids::PartitionId;
+use ottla_proto::metadata::records::{Mirror, MirrorState};
 use ottla_proto::metadata::{Image, TIERED_STORAGE_VERSION, Topic, is_internal_topic};
-use ottla_raft::{Group, Groups, Partition};
+use ottla_raft::{Group, Groups, MirrorMode, Partition};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -93,13 +94,47 @@ pub struct ServedTopic {
     pub counts: Arc<TopicCounts>,
     /// Whether any of its partitions has a recovery in the metadata.
     pub is_recovered: bool,
+    /// Set if the topic has been part of a link.
+    pub mirror: Option<Arc<Mirror>>,
     /// The replicas that are not served until they are rebuilt from their objects, with the indexes of their partitions.
     pub held: Vec<(i32, Replica)>,
     /// By partition: its replica here, or why there is none.
     replicas: Vec<Result<Replica, Unavailable>>,
 }
 
+/// The position that the partitions of a linked topic are to reach.
+pub(crate) fn position(mirror: &Mirror) -> (u32, MirrorMode) {
+    let mode = match mirror.state() {
+        MirrorState::ReadOnly => MirrorMode::ReadOnly,
+        MirrorState::Following => MirrorMode::Following,
+        MirrorState::Writable => MirrorMode::Writable,
+    };
+    (mirror.generation, mode)
+}
+
 impl ServedTopic {
+    /// The link that keeps clients from changing the partition. The metadata or the log, whichever is further, decides.
+    ///
+    /// # Errors
+    /// The partition is about to become writable.
+    pub fn mirroring_link(&self, replica: &Replica) -> Result<Option<&str>, Unavailable> {
+        let Some(mirror) = &self.mirror else {
+            return Ok(None);
+        };
+        let applied = replica
+            .partition
+            .with_state(|state| state.mirror().map(|m| m.position()));
+        match (applied, position(mirror)) {
+            (Some(applied), wanted) if applied >= wanted && applied.1 == MirrorMode::Writable => {
+                Ok(None)
+            }
+            (applied, wanted) if applied > Some(wanted) || wanted.1 == MirrorMode::Writable => {
+                Err(Unavailable::NotLeader)
+            }
+            _ => Ok(Some(&mirror.link)),
+        }
+    }
+
     pub fn replica(&self, index: i32) -> Result<&Replica, Unavailable> {
         let index = usize::try_from(index).map_err(|_| Unavailable::UnknownPartition)?;
         let replica = self.replicas.get(index);
@@ -364,6 +399,7 @@ impl Topics {
             counts: before.map(|t| t.counts.clone()).unwrap_or_default(),
             is_recovered: (0..replicas.len() as i32)
                 .any(|index| !image.recoveries(topic.id, index).is_empty()),
+            mirror: image.mirror(topic.id).cloned(),
             held,
             replicas,
         }

@@ -47,9 +47,11 @@ impl Replica {
 
     /// Whether a transaction has been open for longer than its coordinator would allow: it is hanging.
     pub fn has_late_transaction(&self, now_ms: i64, max_timeout_ms: i64) -> bool {
-        let oldest = self
-            .partition
-            .with_state(|s| s.transactions.oldest().copied());
+        let oldest = self.partition.with_state(|s| {
+            s.own_transactions()
+                .next()
+                .and(s.transactions.oldest().copied())
+        });
         let late_ms = max_timeout_ms.saturating_add(LATE_TRANSACTION_GRACE_MS);
         oldest.is_some_and(|open| now_ms.saturating_sub(open.started_ms) > late_ms)
     }

@@ -154,7 +154,8 @@ impl Transactions {
 
 fn outcome_code(outcome: &Outcome) -> i16 {
     let error = match outcome {
-        Outcome::Appended { .. } => return 0,
+        // A read-only partition stores no marker for a transaction without records.
+        Outcome::Appended { .. } | Outcome::Duplicate { .. } => return 0,
         Outcome::InvalidProducerEpoch { .. } => ResponseError::InvalidProducerEpoch,
         Outcome::CoordinatorFenced { .. } => ResponseError::TransactionCoordinatorFenced,
         Outcome::Away | Outcome::UnknownPartition => ResponseError::NotLeaderOrFollower,

@@ -79,7 +79,7 @@ impl Transactions {
                     leader_epoch,
                 };
                 replica.partition.with_state(|state| {
-                    for (producer_id, &open) in state.transactions.iter() {
+                    for (producer_id, &open) in state.own_transactions() {
                         if producer_id < recovery.next_producer_id && open.started_ms <= until_ms {
                             let (topic, replica) = (served.topic.clone(), replica.clone());
                             found.push(Candidate {

@@ -17,6 +17,7 @@ use crate::format::staged;
 pub use crate::format::staged::staged_for;
 use crate::format::tombstones;
 use crate::model::command::{Command, Outcome};
+use crate::model::mirror::MIRROR_ONLY;
 use crate::model::remote::{REMOTE_ONLY, RemoteLog};
 use crate::model::state::{EpochStart, PartitionState};
 use crate::model::step::partition_of;
@@ -45,6 +46,8 @@ pub struct PartitionEnd {
     /// What its leader epochs have on top of its group's terms.
     epoch_base: i32,
     remote: Option<RemoteLog>,
+    /// It has been part of a link.
+    is_mirror: bool,
     /// Its own rows are missing or damaged, so that it may end elsewhere; or it is a copy that is not complete.
     pub is_unclear: bool,
     /// A snapshot that is being received has put batches behind the end, up to here.
@@ -246,6 +249,7 @@ impl GroupCheck {
             epoch_base: state.epoch_base(),
             is_unclear: staged.is_unclear || (state.is_copying() && state.remote().is_none()),
             remote: state.remote().cloned(),
+            is_mirror: state.mirror().is_some(),
             epochs: state.epochs,
             transactions: state.transactions,
             position_bytes: state.position_bytes,
@@ -338,7 +342,8 @@ impl GroupCheck {
                     };
                     let follows = follows && meta.offsets >= 1;
                     let was_unclear = partition.is_unclear;
-                    partition.is_unclear |= !follows || meta.copied.is_some();
+                    partition.is_unclear |=
+                        !follows || (meta.copied.is_some() && !partition.is_mirror);
                     if !follows && !was_unclear {
                         let detail = format!(
                             "Raft log entry {index} appends {} offsets at {base_offset}, expected at {expected}",
@@ -351,6 +356,10 @@ impl GroupCheck {
                     let start = partition.log_start_offset.max(*log_start_offset);
                     partition.log_start_offset = start;
                     partition.trim_remote(*log_start_offset);
+                    if partition.is_mirror && start > partition.log_end_offset {
+                        partition.log_end_offset = start;
+                        partition.transactions.forget_open();
+                    }
                     let end = partition.log_end_offset;
                     if start > end && !std::mem::replace(&mut partition.is_unclear, true) {
                         let detail = format!(
@@ -378,6 +387,17 @@ impl GroupCheck {
                 }
                 (
                     Command::Adopt {
+                        epoch_base: MIRROR_ONLY,
+                        state,
+                        ..
+                    },
+                    Outcome::Adopted,
+                ) => {
+                    partition.epoch_base = partition.epoch_base.max(state.epoch_base());
+                    partition.is_mirror = true;
+                }
+                (
+                    Command::Adopt {
                         state, epoch_base, ..
                     },
                     Outcome::Adopted,
@@ -388,6 +408,7 @@ impl GroupCheck {
                     partition.transactions = state.transactions.clone();
                     partition.epoch_base = *epoch_base;
                     partition.remote = state.remote().cloned();
+                    partition.is_mirror = state.mirror().is_some();
                     partition.is_unclear = false;
                 }
                 (Command::Remove { .. }, Outcome::Removed) => {

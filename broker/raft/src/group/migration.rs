@@ -359,13 +359,14 @@ impl GroupLog {
     pub(crate) fn note_compacted(
         &self,
         id: PartitionId,
-        copied: &Copied,
+        (copied, is_mirror): (&Copied, bool),
         head: &[u8],
         body: &[u8],
     ) -> Option<Op> {
         let header = [head, &body[..body.len().min(HEADER_BYTES - head.len())]].concat();
         let has_lost = has_lost_records(&header) == Some(true);
-        let is_behind_gap = copied.after > 0 && copied.base_offset > copied.after;
+        // A move gets its log start offset last, and a mirror first.
+        let is_behind_gap = (copied.after > 0 || is_mirror) && copied.base_offset > copied.after;
         (has_lost || is_behind_gap).then(|| Op::PutState {
             key: StateKey::cleaner(self.id, id),
             value: Bytes::new(),

@@ -365,7 +365,7 @@ impl GroupLog {
         for command in &group_entry.commands {
             let id = partition_of(command);
             let partition = self.partition_for(command)?;
-            let (outcome, index_row, leader_epoch) = partition.stage(|state| {
+            let (outcome, index_row, leader_epoch, is_mirror) = partition.stage(|state| {
                 let outcome = decide(state, command, &context);
                 let leader_epoch = match command {
                     Command::Append { meta, .. } => state.batch_epoch(meta, &context),
@@ -374,7 +374,7 @@ impl GroupLog {
                 let aborted = aborted_by(state, command, &outcome);
                 ops.extend(aborted.map(|row| aborted_rows::put(id, &row)));
                 let index_row = advance(state, command, &outcome, &context);
-                (outcome, index_row, leader_epoch)
+                (outcome, index_row, leader_epoch, state.is_following())
             });
             if outcome == Outcome::TooManyProducers {
                 self.producers.memory.refused(
@@ -390,11 +390,14 @@ impl GroupLog {
             {
                 let head = put_head(&mut heads, base_offset, meta, leader_epoch);
                 let last_offset = base_offset + meta.offsets as i64 - 1;
-                match &meta.copied {
+                if let Some(copied) = &meta.copied {
+                    ops.extend(self.note_compacted(id, (copied, is_mirror), &head, body));
+                }
+                match meta.copied {
                     // Readers come later, if at all.
-                    Some(copied) => ops.extend(self.note_compacted(id, copied, &head, body)),
-                    None if !is_leader && !partition.has_readers() => partition.evict(base_offset),
-                    None => {
+                    Some(_) if !is_mirror => {}
+                    _ if !is_leader && !partition.has_readers() => partition.evict(base_offset),
+                    _ => {
                         partition.cache(base_offset, last_offset, head.clone(), body.clone());
                         let size = BATCH_HEAD_BYTES + body.len() + BATCH_OVERHEAD_BYTES;
                         cached.push((partition, base_offset, size));

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_log::{BATCH_HEAD_BYTES, StoreError, batch_span, has_lost_records};
-use ottla_proto::ids::PartitionId;
 
 use crate::format::rows;
+use crate::format::tombstones::tombstones_end;
 use crate::format::wire::{self, WireError};
 use crate::log::{GroupLog, lock};
-use crate::model::command::{Command, GroupEntry, Outcome, Payload};
+use crate::model::command::{BatchMeta, Command, GroupEntry, Outcome, Payload};
 use crate::model::types::{Entry, EntryPayload, LogId};
 
 impl GroupLog {
@@ -122,20 +122,20 @@ impl GroupLog {
         let decided = entry.commands.iter().zip(entry.outcomes());
         let mut appended = decided.filter_map(|(command, outcome)| match (command, outcome) {
             (Command::Append { meta, .. }, Outcome::Appended { base_offset }) => {
-                Some((meta.partition, *base_offset, meta.offsets))
+                Some((meta, *base_offset))
             }
             _ => None,
         });
         wire::with_bodies(entry, || {
-            let (partition, base_offset, offsets) =
-                appended.next().ok_or(WireError::Missing("an append"))?;
-            self.body(partition, base_offset, offsets)
+            let (meta, base_offset) = appended.next().ok_or(WireError::Missing("an append"))?;
+            self.body(meta, base_offset)
         })
     }
 
     /// The body of one batch, exactly as it was appended. A compacted one has the same offsets, and may
     /// even be as long; its number of records tells.
-    fn body(&self, id: PartitionId, base_offset: i64, offsets: i32) -> Result<Bytes, WireError> {
+    fn body(&self, meta: &BatchMeta, base_offset: i64) -> Result<Bytes, WireError> {
+        let (id, offsets) = (meta.partition, meta.offsets);
         if let Some(body) = self.partition(id).cached_body(base_offset) {
             return Ok(body);
         }
@@ -146,7 +146,11 @@ impl GroupLog {
             .ok_or(WireError::Missing("a batch"))?;
         // A copy has what compaction left of the original, and is not compacted itself before it is complete.
         let is_copying = self.partition(id).with_state(|state| state.is_copying());
-        let has_lost = has_lost_records(&batch).map(|lost| lost && !is_copying);
+        // A mirrored batch may have arrived compacted. The caller checks its length. A rewrite of the same length is
+        // harmless unless it has removed a tombstone.
+        let is_as_copied = is_copying
+            || (meta.copied.is_some() && tombstones_end(&*self.store, self.id, id)? <= base_offset);
+        let has_lost = has_lost_records(&batch).map(|lost| lost && !is_as_copied);
         match (batch_span(&batch), has_lost) {
             (Some((base, last)), Some(false))
                 if base == base_offset && last + 1 == base + offsets as i64 =>

@@ -71,7 +71,7 @@ pub enum Command {
         copy: PartitionId,
     },
     /// Makes a copy that ends at `end` what the partition was when it was released: all that its batches do not tell.
-    /// [`Command::set_remote`] also takes this form.
+    /// [`Command::set_remote`] and `Command::set_mirror` also take this form.
     Adopt {
         partition: PartitionId,
         end: i64,

@@ -7,11 +7,12 @@
 use ottla_proto::ids::PartitionId;
 
 use crate::model::command::{BatchMeta, Copied, Outcome};
+use crate::model::mirror::Mirror;
 use crate::model::producers::ProducerState;
 use crate::model::remote::RemoteLog;
 use crate::model::state::{EntryContext, PartitionState};
 
-/// Where a partition's data has moved: to another group, or to remote storage.
+/// Where a partition's data has moved: to another group, to remote storage, or between clusters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Moved {
     /// The partition's leader epochs are its group's terms and this on top, so that they never go back, whatever the
@@ -19,6 +20,7 @@ pub struct Moved {
     pub epoch_base: i32,
     pub phase: Phase,
     pub remote: Option<RemoteLog>,
+    pub mirror: Option<Mirror>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,11 +45,10 @@ impl PartitionState {
     }
 
     pub(crate) fn set_moved(&mut self, phase: Phase, epoch_base: i32) {
-        let remote = self.moved.take().and_then(|moved| moved.remote);
         let moved = Moved {
             epoch_base,
             phase,
-            remote,
+            ..*self.moved.take().unwrap_or_default()
         };
         self.moved = (moved != Moved::default()).then(|| Box::new(moved));
     }
@@ -164,6 +165,7 @@ impl PartitionState {
             epoch_base,
             phase: Phase::Served,
             remote: former.remote().cloned(),
+            mirror: former.mirror().cloned(),
         }));
     }
 

@@ -4,6 +4,7 @@ pub mod command;
 pub mod id_set;
 pub mod max_timestamps;
 pub mod migration_state;
+pub mod mirror;
 pub mod producers;
 pub mod remote;
 pub mod runtime;

@@ -47,7 +47,7 @@ pub struct PartitionState {
     /// Position of the last row written to the sparse index.
     pub indexed_position_bytes: Option<u64>,
     pub removed: bool,
-    /// `None` for one that was never moved by itself, nor tiered.
+    /// `None` for one that was never moved by itself, tiered or mirrored.
     pub moved: Option<Box<Moved>>,
 }
 
@@ -88,6 +88,9 @@ impl PartitionState {
     pub fn decide_append(&self, meta: &BatchMeta, context: &EntryContext) -> Outcome {
         if self.removed {
             return Outcome::UnknownPartition;
+        }
+        if let Some(outcome) = self.decide_mirror_append(meta) {
+            return outcome;
         }
         if let Some(copied) = &meta.copied {
             return self.decide_copy(copied);
@@ -133,7 +136,9 @@ impl PartitionState {
         match offset {
             _ if self.removed => Outcome::UnknownPartition,
             _ if !self.is_served() => Outcome::Away,
-            o if o < 0 || o > self.log_end_offset => Outcome::OffsetOutOfRange,
+            o if o < 0 || (o > self.log_end_offset && !self.is_following()) => {
+                Outcome::OffsetOutOfRange
+            }
             o => Outcome::Trimmed {
                 log_start_offset: o.max(self.first_offset()),
             },
@@ -158,6 +163,7 @@ impl PartitionState {
         context: &EntryContext,
     ) -> Option<IndexRow> {
         match meta.copied {
+            Some(_) if self.mirror().is_some() => {}
             Some(_) => self.begin_copy(),
             None => assert_eq!(base_offset, self.log_end_offset, "offsets are dense"),
         }
@@ -200,6 +206,7 @@ impl PartitionState {
     ) {
         let (now_ms, timestamp_ms) = (context.time_ms, meta.max_timestamp_ms);
         let expiration_ms = self.expiration_ms(producer.id, context);
+        let is_foreign = self.has_foreign_transactions();
         let producers = &mut self.producers;
         if meta.transaction.is_some() {
             // Inline producers can be evicted, which would unfence them.
@@ -207,6 +214,7 @@ impl PartitionState {
             self.transactions.append(meta, base_offset, now_ms);
         }
         match &meta.transaction {
+            _ if is_foreign => {}
             Some(TransactionMeta::Marker(marker)) => {
                 let marker = (marker, base_offset);
                 producers.remember_marker(producer, marker, timestamp_ms, now_ms, expiration_ms);
@@ -234,6 +242,7 @@ impl PartitionState {
     }
 
     pub fn trim(&mut self, log_start_offset: i64) {
+        self.skip_missed(log_start_offset);
         self.trim_remote(log_start_offset);
         self.trim_local(log_start_offset);
         let first = self.first_offset();

@@ -4,6 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use ottla_proto::ids::PartitionId;
 
 use crate::model::command::{BatchMeta, Command, GroupEntry, Outcome};
+use crate::model::mirror::MIRROR_ONLY;
 use crate::model::remote::REMOTE_ONLY;
 use crate::model::state::{EntryContext, PartitionState};
 use crate::model::transactions::AbortedTransaction;
@@ -86,6 +87,11 @@ pub(crate) fn decide(state: &PartitionState, command: &Command, context: &EntryC
             state: proposed,
             ..
         } => state.decide_remote(proposed),
+        Command::Adopt {
+            epoch_base: MIRROR_ONLY,
+            state: proposed,
+            ..
+        } => state.decide_mirror(proposed),
         Command::Adopt { end, .. } => state.decide_adopt(*end),
     }
 }
@@ -117,6 +123,14 @@ pub(crate) fn advance(
             },
             Outcome::Adopted,
         ) => state.adopt_remote(proposed),
+        (
+            Command::Adopt {
+                epoch_base: MIRROR_ONLY,
+                state: proposed,
+                ..
+            },
+            Outcome::Adopted,
+        ) => state.adopt_mirror(proposed, context.leader_epoch),
         (
             Command::Adopt {
                 state: former,

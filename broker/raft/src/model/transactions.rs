@@ -125,6 +125,11 @@ impl Transactions {
         open.producer_epoch = open.producer_epoch.max(new.producer_epoch);
     }
 
+    pub(crate) fn forget_open(&mut self) {
+        self.open.clear();
+        self.by_offset.clear();
+    }
+
     /// The row that an abort marker of this producer would get. `None` if it has no open transaction.
     pub(crate) fn abort_row(
         &self,

@@ -13,6 +13,7 @@ use ottla_node::base::identity::list;
 use ottla_node::cluster::quorum_readiness::Voting;
 use ottla_node::controller_client::session::Session;
 use ottla_node::health::Health;
+use ottla_node::links::Links;
 use ottla_node::metadata::Metadata;
 use ottla_node::metadata::replicas::{awaits_leader, is_behind};
 use ottla_node::partitions::topics::{Topics, Unavailable};
@@ -39,6 +40,7 @@ pub struct Board {
     pub topics: Arc<Topics>,
     pub metadata: Arc<Metadata>,
     pub health: Arc<Health>,
+    pub links: Arc<Links>,
     pub groups: Arc<Groups>,
     pub voting: Arc<Voting>,
     pub session: Arc<Session>,
@@ -55,6 +57,7 @@ impl Board {
         self.write_quorum(text);
         self.write_followers(text);
         self.health.write(text);
+        self.links.write(text);
     }
 
     /// What others count on and this node does not have yet.

@@ -9,6 +9,7 @@ use ottla_node::controller_client::Controllers;
 use ottla_node::controller_client::session::Session;
 use ottla_node::coordinator::Coordinators;
 use ottla_node::health::Health;
+use ottla_node::links::Links;
 use ottla_node::metadata::Metadata;
 use ottla_node::partitions::max_timestamp_cache::Newest;
 use ottla_node::partitions::topics::Topics;
@@ -53,6 +54,7 @@ pub struct Services {
     /// Share sessions, records in flight, and stored share state.
     pub share_groups: Arc<ShareGroups>,
     pub health: Arc<Health>,
+    pub links: Arc<Links>,
     /// The operator's requests about the bucket of tiered storage.
     pub bucket_requests: Arc<Requests>,
     pub fetch_sessions: FetchSessions,
@@ -60,7 +62,7 @@ pub struct Services {
     /// Newest records of partitions whose log had to be searched for them.
     pub newest: Newest,
     /// Memory of records on their way out.
-    pub fetch_room: FetchRoom,
+    pub fetch_room: Arc<FetchRoom>,
     /// Memory of requests being read.
     pub request_room: RequestRoom,
     /// True once the broker stops: long polls end.

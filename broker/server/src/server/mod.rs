@@ -282,6 +282,7 @@ impl Server {
             topics: topics.clone(),
             metadata: metadata.clone(),
             health: services.health.clone(),
+            links: services.links.clone(),
             groups: groups.clone(),
             voting: node.voting.clone(),
             session: services.session.clone(),

@@ -34,6 +34,7 @@ use ottla_node::controller_client::session::Session;
 use ottla_node::controller_client::{ControlError, Controllers};
 use ottla_node::coordinator::Coordinators;
 use ottla_node::health::{Health, Sources};
+use ottla_node::links::{self, Links};
 use ottla_node::metadata::Metadata;
 use ottla_node::metadata::voters::KnownVoters;
 use ottla_node::partitions::max_timestamp_cache::Newest;
@@ -392,6 +393,22 @@ impl Node {
             share_groups: share_groups.clone(),
         });
         control.serve_health(Arc::downgrade(&health));
+        let fetch_room = Arc::new(FetchRoom::new(memory.fetch_bytes));
+        let request_room = request_room(&config, memory);
+        let links = Links::new(links::Dependencies {
+            topics: topics.clone(),
+            metadata: metadata.clone(),
+            controllers: controllers.clone(),
+            coordinators: coordinators.clone(),
+            share_groups: share_groups.clone(),
+            fetch_room: fetch_room.clone(),
+            max_batch_bytes: request_room.largest_bytes(true),
+            problems: health.link_problems.clone(),
+        });
+        control.serve_links(Arc::downgrade(&links));
+        if is_broker {
+            tasks.spawn("links", links.clone().run());
+        }
         let services = Arc::new(Services {
             security: Security {
                 authorizer,
@@ -414,8 +431,9 @@ impl Node {
             guard_limits: GuardLimits::default(),
             bucket_requests: Arc::default(),
             newest: Newest::default(),
-            fetch_room: FetchRoom::new(memory.fetch_bytes),
-            request_room: request_room(&config, memory),
+            fetch_room,
+            request_room,
+            links,
             stopping: stopped,
         });
         control.serve(Arc::<Services>::downgrade(&services));

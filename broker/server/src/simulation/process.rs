@@ -183,6 +183,7 @@ impl Process {
                 topics: services.topics.clone(),
                 metadata: services.metadata.clone(),
                 health: services.health.clone(),
+                links: services.links.clone(),
                 groups: self.groups.clone(),
                 voting: node.voting.clone(),
                 session: services.session.clone(),

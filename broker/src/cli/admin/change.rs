@@ -24,6 +24,10 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
+    pub fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
     /// Shows a plan and asks whether to apply it. Returns `false` for a dry run.
     pub fn ask(
         &self,

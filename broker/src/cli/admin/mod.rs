@@ -13,6 +13,7 @@ mod feature;
 mod group;
 mod group_settings;
 mod health;
+mod link;
 pub mod output;
 mod partition;
 mod problems;
@@ -47,6 +48,8 @@ pub enum Command {
     Cluster(Noun<cluster::Command>),
     /// List partitions, move their replicas, and elect their leaders.
     Partition(Noun<partition::Command>),
+    /// Mirror the topics of another cluster at the same offsets, and switch over.
+    Link(Noun<link::Command>),
     /// Inspect transactions, and abort those that block consumers.
     Transaction(Noun<transaction::Command>),
     /// Show feature levels, and raise them to finish an upgrade.
@@ -69,6 +72,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Group(noun) => noun.run(group::run),
         Command::Cluster(noun) => noun.run(cluster::run),
         Command::Partition(noun) => noun.run(partition::run),
+        Command::Link(noun) => noun.run(link::run),
         Command::Transaction(noun) => noun.run(transaction::run),
         Command::Feature(noun) => noun.run(feature::run),
         Command::Quota(noun) => noun.run(quota::run),

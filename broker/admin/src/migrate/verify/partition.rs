@@ -123,7 +123,7 @@ pub fn judge_group(
     let repair = |finding: Finding| {
         match expected {
         Some(offset) if expected != position.target => finding.action(format!(
-            "Stop the group and wait for MirrorMaker, or reset its target offset to {offset} with `ottla group seek`."
+            "Stop the group and wait for MirrorMaker, or reset its target offset to {offset} with --apply-seeks or `ottla group seek`."
         )),
         Some(_) => finding.action("The target has deleted these records. Let the group read them on the source first."),
         None => finding.action("Wait until the target has the source's records."),

@@ -24,6 +24,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 pub use ottla_client::RouteError as BrokerError;
+use ottla_client::origin::{ORIGIN_TAG, Origin};
 use ottla_client::{Backoff, Config, Connection, Failover, Router, metadata_request};
 use ottla_connect::sink::TopicPartition;
 use tokio::runtime::Handle;
@@ -40,6 +41,8 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 pub struct Described {
     pub cluster_id: Option<String>,
     pub topic_ids: HashMap<String, String>,
+    /// For a topic that a link has moved here: the cluster that first had it.
+    pub origins: HashMap<String, String>,
     pub partition_counts: HashMap<String, i32>,
     pub leaders: HashMap<TopicPartition, Leader>,
     /// Those that the ACLs hide.
@@ -157,6 +160,7 @@ impl Brokers {
         topics: impl Iterator<Item = &'a str>,
     ) -> Result<Described, BrokerError> {
         let request = metadata_request(Some(&Vec::from_iter(topics)));
+        let request = request.with_unknown_tagged_field(ORIGIN_TAG, Default::default());
         let metadata = self.router.metadata(4..=12, &request);
         let (response, brokers) = self.runtime.block_on(metadata)?;
         let mut described = Described {
@@ -176,6 +180,11 @@ impl Brokers {
             }
             let count = topic.partitions.len() as i32;
             described.partition_counts.insert(name.to_string(), count);
+            if let Some(origin) = Origin::of(topic).filter(|origin| origin.is_writable) {
+                described
+                    .origins
+                    .insert(name.to_string(), origin.cluster_id);
+            }
             if !topic.topic_id.is_nil() {
                 let id = URL_SAFE_NO_PAD.encode(topic.topic_id.as_bytes());
                 described.topic_ids.insert(name.to_string(), id);

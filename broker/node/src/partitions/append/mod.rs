@@ -57,6 +57,8 @@ pub struct Batch {
 pub enum Error {
     Unavailable(Unavailable),
     NotEnoughReplicas,
+    /// The topic is a mirror of this link.
+    Mirrored(String),
     /// Validation found the batch or some of its records invalid.
     Rejected(Rejection),
     /// Too many large batches wait for validation.
@@ -152,6 +154,11 @@ impl<'a> Appender<'a> {
         let Replica {
             group, partition, ..
         } = replica;
+        if let Some(link) = topic.mirroring_link(replica).map_err(Error::Unavailable)? {
+            // Only the leader is sure to have seen a promotion.
+            replica.terms().map_err(Error::Unavailable)?;
+            return Err(Error::Mirrored(link.to_owned()));
+        }
         let forget_producer = match topic.is_recovered {
             true => lost_sequences::forget_producer(self.metadata, replica, &batch.records)
                 .await

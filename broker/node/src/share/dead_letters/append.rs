@@ -53,6 +53,7 @@ fn describe(error: Error) -> String {
     match error {
         Error::Unavailable(_) => "the broker does not lead the partition".to_owned(),
         Error::NotEnoughReplicas => "fewer than min.insync.replicas are in sync".to_owned(),
+        Error::Mirrored(link) => format!("the topic is a read-only mirror of link {link}"),
         Error::Rejected(rejection) => rejection.error.to_string(),
         Error::Recompression { error, .. } | Error::Batch(error) => error.to_string(),
         Error::Store(error) => error.to_string(),

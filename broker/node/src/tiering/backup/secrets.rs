@@ -7,7 +7,7 @@ use ottla_proto::config::ServerConfig;
 use ottla_proto::config::definitions::broker::find_with_prefix;
 use ottla_proto::limits::BACKUP_PART_BYTES;
 use ottla_proto::metadata::records::ConfigResource;
-use ottla_proto::metadata::{ANCESTORS_RESOURCE, MetadataRecord, QUORUM_RESOURCE};
+use ottla_proto::metadata::{ANCESTORS_RESOURCE, MetadataRecord, QUORUM_RESOURCE, is_link_secret};
 use ottla_wire::batch;
 
 pub const ENCRYPTION_KEY: &str = "ottla.remote.backup.encryption.key";
@@ -57,6 +57,7 @@ impl Cipher {
 pub(super) fn is_secret(record: &MetadataRecord) -> bool {
     match record {
         MetadataRecord::ScramCredential(_) | MetadataRecord::ScramDecoyKey(_) => true,
+        _ if is_link_secret(record) => true,
         MetadataRecord::Config(config) => {
             let key = &config.key;
             config.resource_type() == ConfigResource::Broker

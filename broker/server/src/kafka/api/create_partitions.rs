@@ -1,7 +1,7 @@
 //! CreatePartitions v0 to v3 (KIP-195, KIP-599). Answers once the new partitions can be worked with on
 //! this broker; REQUEST_TIMED_OUT if that takes longer than the request's timeout.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::RequestContext;
 use super::brokers;
-use super::errors::{NONE, Refusal, audit_topic};
+use super::errors::{NONE, Refusal, audit_topic, mirrored};
 pub(super) use super::throttle::mutations::create_partitions as handle;
 use crate::kafka::services::Services;
 
@@ -23,16 +23,17 @@ pub(super) async fn apply(
     _: &RequestContext,
     mut request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let managed = request
-        .topics
-        .extract_if(.., |topic| topic.name.as_str() == AUDIT_TOPIC)
-        .count();
+    let (image, mut managed) = (services.metadata.current(), Vec::new());
+    request.topics.retain(|topic| {
+        let link = image.topic(&topic.name).and_then(|known| image.mirroring_link(known.id));
+        let refusal = link.map(mirrored).or((topic.name.as_str() == AUDIT_TOPIC).then(audit_topic));
+        let is_free = refusal.is_none();
+        managed.extend(refusal.map(|refusal| (topic.name.to_string(), refusal)));
+        is_free
+    });
     let mut response = create(services, request).await;
-    if managed > 0 {
-        response
-            .results
-            .push(result(AUDIT_TOPIC.to_owned(), Some(audit_topic())));
-    }
+    let managed = BTreeMap::from_iter(managed).into_iter();
+    response.results.extend(managed.map(|(name, refusal)| result(name, Some(refusal))));
     response
 }
 

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::RequestContext;
 use super::brokers;
-use super::errors::{NONE, Refusal, offset_of};
+use super::errors::{NONE, Refusal, mirrored, offset_of};
 use crate::kafka::services::Services;
 
 /// What a client cannot take for an offset.
@@ -82,6 +82,9 @@ impl Trims {
         let topic = topic.as_ref().map_err(|error| *error)?;
         let replica = topic.replica(index)?;
         replica.lead(-1)?;
+        if let Some(link) = topic.mirroring_link(replica)? {
+            return Err(mirrored(link));
+        }
         check(&topic.topic.name, &topic.config)?;
         let log_start_offset = target(offset, replica.partition.bounds().high_watermark)?;
         if let Some(&(group, at)) = self.places.get(&replica.partition.id) {

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::RequestContext;
 use super::brokers;
-use super::errors::{NONE, Refusal, audit_topic, share_state_topic};
+use super::errors::{NONE, Refusal, audit_topic, mirrored, share_state_topic};
 pub(super) use super::throttle::mutations::delete_topics as handle;
 use crate::kafka::services::Services;
 
@@ -40,6 +40,9 @@ pub(super) async fn apply(
             TopicKey::Name(name) => Some(name.as_str()),
             TopicKey::Id(id) => image.topic_by_id(*id).map(|topic| &*topic.name),
         };
+        if let Some(link) = name.and_then(|name| image.mirroring_link(image.topic(name)?.id)) {
+            return Err(refused(&key, mirrored(link)));
+        }
         match name {
             Some(AUDIT_TOPIC) => Err(refused(&key, audit_topic())),
             Some(SHARE_STATE_TOPIC) if image.feature(SHARE_VERSION) > 0 => {

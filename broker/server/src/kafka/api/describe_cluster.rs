@@ -3,7 +3,7 @@
 //!
 //! A request with the tagged field [`REPORT_TAG`] also gets this broker's health report. One with [`BUCKET_TAG`] is an
 //! operator's request about the bucket of tiered storage. [`HISTORY_TAG`] asks for its recent throughput and lag.
-//! [`GROUP_TAG`] carries a request about groups.
+//! [`GROUP_TAG`] carries a request about groups, and [`LINK_TAG`] one about links.
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
@@ -14,8 +14,10 @@ use ottla_base::group_requests::{self, GROUP_TAG};
 use ottla_base::history::HISTORY_TAG;
 use ottla_base::problems::REPORT_TAG;
 use ottla_node::health::parse_group_request;
+use ottla_node::links::RequestError;
 use ottla_node::tiering::admin::{BUCKET_TAG, QueryError};
 use ottla_proto::config::QuorumVoter;
+use ottla_proto::links::{self, LINK_TAG};
 
 use super::RequestContext;
 use super::brokers::{self, Endpoint, NOBODY};
@@ -73,6 +75,13 @@ pub(super) async fn handle(
             Err(refusal) => return refused(request.endpoint_type, refusal),
         }
     }
+    if request.unknown_tagged_fields.contains_key(&LINK_TAG) {
+        match Box::pin(answer_about_links(services, &request)).await {
+            Ok(json) => drop(response.unknown_tagged_fields.insert(LINK_TAG, json)),
+            Err(refusal) => return refused(request.endpoint_type, refusal),
+        }
+        context.wait_for_place(services).await;
+    }
     if let Some(query) = request.unknown_tagged_fields.get(&REPORT_TAG) {
         context.wait_for_place(services).await;
         if let Some(report) = services.health.report(&context.access(services), query) {
@@ -109,6 +118,21 @@ async fn answer_about_groups(
         .answer_group_request(&access, request)
         .await?
         .into())
+}
+
+/// As [`group_request`].
+pub(super) fn link_request(request: &DescribeClusterRequest) -> Option<links::Request> {
+    let tags = &request.unknown_tagged_fields;
+    links::Request::parse(tags.get(&LINK_TAG).filter(|_| tags.len() == 1)?)
+}
+
+async fn answer_about_links(services: &Services, request: &DescribeClusterRequest) -> Result<Bytes, Refusal> {
+    let malformed = || Refusal::new(ResponseError::InvalidRequest, "The request about links is malformed.");
+    match services.links.request(link_request(request).ok_or_else(malformed)?).await {
+        Ok(response) => Ok(response.encode()),
+        Err(RequestError::Refused(why)) => Err(Refusal::new(ResponseError::InvalidRequest, why)),
+        Err(RequestError::Unavailable(why)) => Err(Refusal::new(ResponseError::RequestTimedOut, why)),
+    }
 }
 
 pub(super) fn is_controller_listener(services: &Services, context: &RequestContext) -> bool {

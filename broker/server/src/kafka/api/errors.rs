@@ -147,12 +147,20 @@ impl From<Rejection> for Refusal {
     }
 }
 
+/// No client retries this error.
+pub(super) fn mirrored(link: &str) -> Refusal {
+    let message =
+        format!("The topic is a read-only mirror of link {link}. Use its source, or promote it.");
+    Refusal::new(ResponseError::PolicyViolation, message)
+}
+
 impl From<append::Error> for Refusal {
     fn from(error: append::Error) -> Refusal {
         use append::Error::*;
         match error {
             Unavailable(error) => error.into(),
             NotEnoughReplicas => ResponseError::NotEnoughReplicas.into(),
+            Mirrored(link) => mirrored(&link),
             Rejected(rejection) => rejection.into(),
             Busy => stream_is_busy(),
             Recompression { codec, error } => Refusal {

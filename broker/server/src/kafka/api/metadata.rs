@@ -4,7 +4,8 @@
 //! request's consent) is waited for a moment, so that most clients never see it half made;
 //! LEADER_NOT_AVAILABLE is what the others see, as in Kafka.
 //!
-//! A request with the tagged field [`LIST_PINS_TAG`] also gets each topic's pinned partitions.
+//! A request with the tagged field [`LIST_PINS_TAG`] also gets each topic's pinned partitions, and one with
+//! [`ORIGIN_TAG`] the origin of each linked topic.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use ottla_proto::metadata::{AUDIT_TOPIC, Image, LIST_PINS_TAG, Topic, is_interna
 use ottla_security::acl::Operation::Describe;
 use ottla_security::acl::ResourceType;
 use tokio::time::Instant;
+use ottla_wire::origin::{ORIGIN_TAG, Origin};
 use uuid::Uuid;
 
 use super::RequestContext;
@@ -70,13 +72,21 @@ pub(super) async fn handle(
     let mut view = ClusterView::new(services, &context.peer.listener, no_listener);
     let image = view.image.clone();
     let lists_pins = request.unknown_tagged_fields.contains_key(&LIST_PINS_TAG);
+    let lists_origins = request.unknown_tagged_fields.contains_key(&ORIGIN_TAG);
     let mut describe = |topic: &Topic| {
         let partitions = view.placements(topic, 0..topic.partitions.len());
-        let described = described(
+        let mut described = described(
             topic,
             partitions,
             request.include_topic_authorized_operations,
         );
+        if lists_origins && let Some(mirror) = image.mirror(topic.id) {
+            let origin = Origin {
+                cluster_id: mirror.origin_cluster_id.clone(),
+                is_writable: image.mirroring_link(topic.id).is_none(),
+            };
+            described.unknown_tagged_fields.insert(ORIGIN_TAG, origin.encode());
+        }
         match lists_pins {
             true => described.with_unknown_tagged_field(LIST_PINS_TAG, pins(&image, topic).into()),
             false => described,

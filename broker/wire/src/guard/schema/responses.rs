@@ -1,7 +1,9 @@
 //! Responses that `ottla-client` decodes as a producer or consumer. The client does not send a request whose
 //! response is neither here nor in `admin_responses`.
 
-use super::{Api, api, array, boolean, bytes, int16, int32, int32s, int64, string, strings, uuid};
+use super::{
+    Api, api, array, boolean, bytes, int16, int32, int32s, int64, string, strings, structure, uuid,
+};
 
 pub(super) const APIS: &[Api] = &[
     api(0, "Produce")
@@ -25,26 +27,42 @@ pub(super) const APIS: &[Api] = &[
             ]),
             int32("ThrottleTimeMs"),
         ]),
-    api(1, "Fetch").version_range(11, 11).of(&[
-        int32("ThrottleTimeMs"),
-        int16("ErrorCode"),
-        int32("SessionId"),
-        array("Responses").of(&[
-            string("Topic"),
-            array("Partitions").of(&[
-                int32("PartitionIndex"),
-                int16("ErrorCode"),
-                int64("HighWatermark"),
-                int64("LastStableOffset"),
-                int64("LogStartOffset"),
-                array("AbortedTransactions")
-                    .nullable()
-                    .of(&[int64("ProducerId"), int64("FirstOffset")]),
-                int32("PreferredReadReplica"),
-                bytes("Records").nullable(),
+    api(1, "Fetch")
+        .version_range(11, 13)
+        .flexible_since(12)
+        .of(&[
+            int32("ThrottleTimeMs"),
+            int16("ErrorCode"),
+            int32("SessionId"),
+            array("Responses").of(&[
+                string("Topic").until(12),
+                uuid("TopicId").since(13),
+                array("Partitions").of(&[
+                    int32("PartitionIndex"),
+                    int16("ErrorCode"),
+                    int64("HighWatermark"),
+                    int64("LastStableOffset"),
+                    int64("LogStartOffset"),
+                    structure("DivergingEpoch")
+                        .of(&[int32("Epoch"), int64("EndOffset")])
+                        .since(12)
+                        .tag(0),
+                    structure("CurrentLeader")
+                        .of(&[int32("LeaderId"), int32("LeaderEpoch")])
+                        .since(12)
+                        .tag(1),
+                    structure("SnapshotId")
+                        .of(&[int64("EndOffset"), int32("Epoch")])
+                        .since(12)
+                        .tag(2),
+                    array("AbortedTransactions")
+                        .nullable()
+                        .of(&[int64("ProducerId"), int64("FirstOffset")]),
+                    int32("PreferredReadReplica"),
+                    bytes("Records").nullable(),
+                ]),
             ]),
         ]),
-    ]),
     api(2, "ListOffsets")
         .version_range(5, 9)
         .flexible_since(6)

@@ -1,7 +1,7 @@
 //! The chains of one task: locates them when they are opened, and checkpoints their heads.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -37,8 +37,29 @@ pub struct Opening {
     pub archive_tag: u64,
     /// The first and last offset of each planned segment, in order.
     pub planned: Vec<(i64, i64)>,
-    pub cluster_id: Option<String>,
+    pub cluster: Option<Clusters>,
     pub topic_id: Option<String>,
+}
+
+/// The clusters whose chain a partition can continue. A chain keeps its cluster id when a link moves its topic.
+pub struct Clusters {
+    pub own: String,
+    /// The cluster that first had the topic.
+    pub origin: String,
+    /// The one that the chain's manifests name, once one has been read.
+    pub found: OnceLock<String>,
+}
+
+impl Clusters {
+    pub fn new(own: Option<String>, origin: Option<String>) -> Option<Clusters> {
+        let origin = origin.or(own.clone())?;
+        let (own, found) = (own.unwrap_or(origin.clone()), OnceLock::new());
+        Some(Clusters { own, origin, found })
+    }
+
+    pub fn of_manifests(&self) -> &str {
+        self.found.get().unwrap_or(&self.origin)
+    }
 }
 
 pub struct Auditor {
@@ -108,7 +129,7 @@ impl Auditor {
 
     /// Starts to locate the chains, and returns them in the same order. If one cannot continue, none is located.
     pub fn open(&mut self, openings: Vec<Opening>) -> Result<Vec<Chain>, ConnectError> {
-        if openings.iter().any(|opening| opening.cluster_id.is_none()) {
+        if openings.iter().any(|opening| opening.cluster.is_none()) {
             let message = "the brokers did not report the cluster ID, which manifests require";
             return Err(ConnectError::new(ErrorKind::Connect, message));
         }
@@ -193,8 +214,16 @@ impl Auditor {
             return;
         }
         self.last_heads.clone_from(&heads);
+        // One that all of its chains accept.
+        let cluster_id = chain.opening().cluster.as_ref().map(|first| {
+            let mut all = self.chains.values().flat_map(|c| &c.opening().cluster);
+            match all.all(|each| each.origin == first.origin) {
+                true => first.origin.clone(),
+                false => first.own.clone(),
+            }
+        });
         let snapshot = Snapshot {
-            cluster_id: chain.opening().cluster_id.clone().unwrap_or_default(),
+            cluster_id: cluster_id.unwrap_or_default(),
             series: self.series,
             time_ms,
             heads,

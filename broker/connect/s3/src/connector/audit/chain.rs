@@ -126,7 +126,7 @@ impl Chain {
         let mut manifest = Manifest::new(
             segment.link,
             (
-                opening.cluster_id.as_deref().unwrap_or_default(),
+                opening.cluster.as_ref().map_or("", |c| c.of_manifests()),
                 &audit.connector,
             ),
             (&partition.topic, partition.partition),

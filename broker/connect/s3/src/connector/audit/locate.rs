@@ -190,7 +190,11 @@ impl Locator<'_> {
             &manifest.cluster_id,
             &manifest.connector,
             &manifest.algorithm,
-        )
+        )?;
+        if let Some(cluster) = &self.opening.cluster {
+            cluster.found.get_or_init(|| manifest.cluster_id.clone());
+        }
+        Ok(())
     }
 
     fn check_checkpoint(&self, Known { head, checkpoint }: &Known) -> Result<(), ConnectError> {
@@ -218,9 +222,10 @@ impl Locator<'_> {
         connector: &str,
         algorithm: &str,
     ) -> Result<(), ConnectError> {
-        let own_cluster = self.opening.cluster_id.as_deref().unwrap_or_default();
+        let cluster = self.opening.cluster.as_ref();
+        let (own_cluster, origin) = cluster.map_or(("", ""), |c| (&c.own, &c.origin));
         let scheme = Scheme::of(algorithm);
-        let why = if cluster_id != own_cluster {
+        let why = if cluster_id != own_cluster && cluster_id != origin {
             format!(
                 "the chain belongs to cluster {cluster_id}, but this is cluster {own_cluster}. To continue, \
                  {NEW_CHAIN}"

@@ -31,7 +31,7 @@ use ottla_connect::partition::Naming;
 use sha2::{Digest, Sha256};
 
 use super::directory::{bucket_name, bucket_url};
-pub use auditor::{Auditor, Opening};
+pub use auditor::{Auditor, Clusters, Opening};
 pub use chain::Chain;
 pub use reader::ArchiveReader;
 

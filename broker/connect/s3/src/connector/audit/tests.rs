@@ -103,7 +103,7 @@ fn opening(partition: i32, offset: i64) -> Opening {
         link: Link::default(),
         archive_tag: 0,
         planned: Vec::new(),
-        cluster_id: Some("cluster".into()),
+        cluster: Clusters::new(Some("cluster".into()), None),
         topic_id: Some("id".into()),
     }
 }
@@ -224,6 +224,31 @@ async fn a_replaced_manifest_is_not_linked_to() {
     let next = Task::start(&bucket, OLD_KEY, task.committed(10, &[])).await;
     let error = next.err().unwrap();
     assert!(error.message.contains("is not the one that"), "{error}");
+}
+
+#[tokio::test]
+async fn a_chain_continues_on_another_cluster_only_if_a_link_has_moved_its_topic() {
+    let bucket = memory();
+    let mut task = Task::start(&bucket, OLD_KEY, opening(0, 0)).await.unwrap();
+    task.append(0).await;
+    let on = |task: &Task, offset, own: &str, origin: Option<&str>| Opening {
+        cluster: Clusters::new(Some(own.into()), origin.map(str::to_owned)),
+        ..task.committed(offset, &[])
+    };
+    let refused = Task::start(&bucket, OLD_KEY, on(&task, 10, "second", None)).await;
+    assert!(
+        refused
+            .err()
+            .unwrap()
+            .message
+            .contains("belongs to cluster cluster")
+    );
+    let moved = on(&task, 10, "second", Some("cluster"));
+    let mut task = Task::start(&bucket, OLD_KEY, moved).await.unwrap();
+    task.append(10).await;
+    let back = on(&task, 20, "cluster", Some("cluster"));
+    task.stop().await;
+    assert!(Task::start(&bucket, OLD_KEY, back).await.is_ok());
 }
 
 #[tokio::test]

@@ -51,7 +51,7 @@ use self::place::{NotPlaced, Placer};
 use self::recovery::Series;
 pub use self::task::S3Task;
 use super::S3Config;
-use super::audit::{Auditor, Opening};
+use super::audit::{Auditor, Clusters, Opening};
 use super::store::Bucket;
 use crate::connector::typing::{ROUNDING_KEY, in_millis};
 
@@ -139,7 +139,7 @@ impl S3Sink {
 
     fn open_one(&mut self, assigned: Assigned, source: Source) -> Result<(), SegmentError> {
         let (partition, committed) = (assigned.partition, assigned.committed);
-        let cluster_id = source.cluster_id.clone().or(assigned.cluster_id);
+        let cluster_id = source.cluster_id.clone().or(assigned.cluster_id.clone());
         let origin = Origin::of(cluster_id.as_deref(), source.topic_id.as_deref());
         let mut start = committed.clone();
         let is_portable = column_types::take(&mut start.metadata);
@@ -191,7 +191,7 @@ impl S3Sink {
             link: chain.link,
             archive_tag: chain.archive,
             planned: segments.inherited(),
-            cluster_id,
+            cluster: Clusters::new(assigned.cluster_id, cluster_id),
             topic_id: source.topic_id,
         });
         let mut state = Partition::new(segments, committed, opening, series);

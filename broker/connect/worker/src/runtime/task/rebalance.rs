@@ -276,8 +276,9 @@ impl Context {
             if recreated || offset.is_none() && !metadata.starts_with(MARK_PREFIX) {
                 (offset, metadata) = (None, String::new());
             }
+            let origin = described.origins.get(&*partition.topic);
             let source = Source {
-                cluster_id: cluster_id.clone(),
+                cluster_id: origin.or(cluster_id.as_ref()).cloned(),
                 topic_id: described.topic_ids.get(&*partition.topic).cloned(),
                 leader_epoch: described.leaders.get(&partition).map(|l| l.epoch),
                 start_offset: lows.get(&partition).copied(),

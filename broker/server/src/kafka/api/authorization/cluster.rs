@@ -9,6 +9,7 @@ use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use kafka_protocol::messages::*;
 use ottla_node::tiering::admin::BUCKET_TAG;
+use ottla_proto::links::Action;
 use ottla_security::acl::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs, Read};
 use ottla_security::acl::ResourceType;
 
@@ -66,6 +67,16 @@ impl Rule for DescribeClusterRequest {
         if (is_about_bucket
             || describe_cluster::is_controller_listener(checks.services, checks.context))
             && let Err(refusal) = checks.cluster(Alter)
+        {
+            return Verdict::Denied(describe_cluster::refused(self.endpoint_type, refusal));
+        }
+        // A link reads with its own credentials, creates topics and ACLs, and commits the offsets of any group.
+        if let Some(request) = describe_cluster::link_request(self)
+            && let Err(refusal) = checks.cluster(if matches!(request.action, Action::Status) {
+                Describe
+            } else {
+                Alter
+            })
         {
             return Verdict::Denied(describe_cluster::refused(self.endpoint_type, refusal));
         }

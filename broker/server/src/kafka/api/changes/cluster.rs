@@ -1,10 +1,12 @@
 //! Changes of configs, features and brokers.
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::group_requests::Request::Acknowledge;
 use ottla_node::tiering::admin::{BUCKET_TAG, Query};
 use ottla_proto::config::{AlterOp, definitions};
+use ottla_proto::links::{self, LINK_TAG};
 use ottla_proto::metadata::{Image, RESTORE_KEY};
 use ottla_security::acl::CLUSTER_NAME;
 
@@ -42,6 +44,9 @@ impl Audited for DescribeClusterRequest {
                 "acknowledge problems".to_owned(),
             )];
         }
+        if let Some(detail) = describe_cluster::link_request(self).and_then(|r| r.change()) {
+            return vec![Change::new(CLUSTER, &CLUSTER_NAME.into(), detail)];
+        }
         let json = self.unknown_tagged_fields.get(&BUCKET_TAG);
         let Some(Query::Delete { keys, .. }) = json.and_then(|json| Query::parse(json)) else {
             return Vec::new();
@@ -55,7 +60,15 @@ impl Audited for DescribeClusterRequest {
     }
 
     fn outcomes(changes: &mut Vec<Change>, response: &DescribeClusterResponse) {
-        set_codes(changes, response.error_code, []);
+        let about_links = response.unknown_tagged_fields.get(&LINK_TAG);
+        let about_links = about_links.and_then(|json| links::Response::parse(json));
+        // A request that met obstacles has a status only if it was carried out.
+        let code = match about_links.is_some_and(|r| !r.obstacles.is_empty() && r.links.is_empty())
+        {
+            true => ResponseError::PolicyViolation.code(),
+            false => response.error_code,
+        };
+        set_codes(changes, code, []);
     }
 }
 

@@ -1,0 +1,375 @@
+//! Reads the offsets of the source's groups, and sends those that have changed to their coordinators here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kafka_protocol::messages::{
+    DescribeShareGroupOffsetsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
+};
+use ottla_client::ErrorKind;
+use ottla_proto::ids::NodeId;
+use ottla_proto::links::{MirrorState, Note};
+
+use super::Findings;
+use super::offsets::{Copied, GroupOffsets, Offset};
+use crate::links::Links;
+use crate::links::calls::Call;
+use crate::links::source::{Name, Source, check};
+
+const GROUPS_PER_REQUEST: usize = 200;
+/// Every so many rounds, all offsets are sent again: they may have expired here, or been reset.
+const FULL_ROUNDS: u64 = 12;
+const RIGHT: &str = "Describe on the group and its topics";
+
+#[derive(Clone, Copy)]
+pub(in crate::links) enum Pass<'a> {
+    Regular,
+    /// The last one before these topics are promoted.
+    Final {
+        topics: &'a BTreeSet<String>,
+        ignores_consumers: bool,
+    },
+    /// After a reversal: the source's offsets replace whatever the groups had here.
+    Exact,
+}
+
+/// Each offset with its metadata.
+type Offsets = BTreeMap<Name, (i64, String)>;
+
+#[derive(Default)]
+pub(super) struct Seen {
+    rounds: u64,
+    groups: BTreeMap<String, SeenGroup>,
+}
+
+#[derive(Default)]
+struct SeenGroup {
+    offsets: Offsets,
+    /// Changed on the source, and not yet copied.
+    moved: BTreeSet<Name>,
+    /// `None` until its coordinator has answered for these offsets.
+    outcome: Option<Copied>,
+}
+
+struct SourceGroup {
+    id: GroupId,
+    is_share: bool,
+    has_members: bool,
+    offsets: Result<Offsets, String>,
+}
+
+impl Links {
+    pub(super) async fn copy_groups(
+        &self,
+        (link, source): (&str, &Source),
+        seen: &mut Seen,
+        pass: Pass<'_>,
+        found: &mut Findings,
+        obstacles: &mut Vec<String>,
+    ) -> Result<(), String> {
+        let image = self.node.metadata.current();
+        let following = image
+            .mirrors_of(link)
+            .filter(|(_, m)| m.state() == MirrorState::Following);
+        let topics = BTreeMap::from_iter(following.map(|(topic, _)| (&*topic.name, topic)));
+        if topics.is_empty() || source.definition.groups.is_empty() {
+            return Ok(());
+        }
+        let is_final = matches!(pass, Pass::Final { .. });
+        let is_full = !matches!(pass, Pass::Regular) || seen.rounds.is_multiple_of(FULL_ROUNDS);
+        seen.rounds += 1;
+        let listing = source.list(Some(&[])).await?;
+        let (mut listed, mut due) = (BTreeSet::new(), Vec::new());
+        for groups in join_all(
+            listing
+                .brokers
+                .values()
+                .map(|broker| read(source, broker, is_final)),
+        )
+        .await
+        {
+            let groups =
+                groups.inspect_err(|why| found.fail(format!("Some groups are not copied: {why}.")));
+            for group in groups.into_iter().flatten() {
+                let name = group.id.to_string();
+                listed.insert(name.clone());
+                let mut offsets = match group.offsets {
+                    Ok(offsets) => offsets,
+                    Err(why) => {
+                        found.fail(format!("Group {name} is not copied: {why}."));
+                        continue;
+                    }
+                };
+                let has = |(topic, index): &Name| {
+                    topics
+                        .get(&**topic)
+                        .is_some_and(|t| (0..t.partitions.len() as i32).contains(index))
+                };
+                offsets.retain(|name, (offset, metadata)| {
+                    has(name) && (*offset >= 0 || !metadata.is_empty())
+                });
+                if let Pass::Final {
+                    topics,
+                    ignores_consumers: false,
+                } = pass
+                    && group.has_members
+                    && offsets.keys().any(|(topic, _)| topics.contains(topic))
+                {
+                    obstacles.push(format!("Group {name} has members on the source. Stop them, or add --ignore-consumers."));
+                }
+                let known = seen.groups.entry(name.clone()).or_default();
+                if known.offsets != offsets {
+                    let has_moved = |(name, now): &(&Name, &_)| {
+                        known
+                            .offsets
+                            .get(*name)
+                            .is_some_and(|before| before != *now)
+                    };
+                    let moved = Vec::from_iter(
+                        offsets
+                            .iter()
+                            .filter(has_moved)
+                            .map(|(name, _)| name.clone()),
+                    );
+                    known.moved.extend(moved);
+                    (known.offsets, known.outcome) = (offsets, None);
+                }
+                if matches!(pass, Pass::Exact) {
+                    known.moved.extend(known.offsets.keys().cloned());
+                }
+                if !known.offsets.is_empty()
+                    && (is_full || known.outcome.as_ref().is_none_or(Copied::is_pending))
+                {
+                    due.push((name, group.is_share));
+                }
+            }
+        }
+        if found.errors.is_empty() {
+            seen.groups.retain(|name, _| listed.contains(name));
+        }
+        let key = |(topic, index): &Name| (topics[&**topic].id, *index);
+        let partitions = due
+            .iter()
+            .flat_map(|(name, _)| seen.groups[name].offsets.keys().map(key));
+        let partitions = Vec::from_iter(BTreeSet::from_iter(partitions));
+        let ends = self.node.share_groups.store.end_offsets(partitions).await;
+        let mut by_coordinator = BTreeMap::<NodeId, Vec<GroupOffsets>>::new();
+        for (group, is_share) in due {
+            let known = seen.groups.get_mut(&group).expect("it was just seen");
+            let offsets = known
+                .offsets
+                .iter()
+                .map(|(name, (offset, metadata))| Offset {
+                    topic: name.0.clone(),
+                    partition: name.1,
+                    offset: *offset,
+                    metadata: metadata.clone(),
+                    mirror_end: ends.get(&key(name)).copied(),
+                    has_moved: known.moved.contains(name),
+                });
+            let offsets = offsets.collect();
+            match self.node.coordinators.find(&group).await {
+                Ok(node) => by_coordinator.entry(node).or_default().push(GroupOffsets {
+                    group,
+                    is_share,
+                    offsets,
+                }),
+                Err(error) => known.outcome = Some(Copied::Failed(error.to_string())),
+            }
+        }
+        let calls = by_coordinator
+            .iter()
+            .map(|(node, groups)| self.send_offsets(link, *node, groups));
+        for (name, outcome) in join_all(calls).await.into_iter().flatten() {
+            let known = seen.groups.get_mut(&name).expect("it was just seen");
+            if !outcome.is_pending() {
+                known.moved.clear();
+            }
+            known.outcome = Some(outcome);
+        }
+        seen.report(pass, found, obstacles);
+        Ok(())
+    }
+
+    async fn send_offsets(
+        &self,
+        link: &str,
+        node: NodeId,
+        groups: &[GroupOffsets],
+    ) -> Vec<(String, Copied)> {
+        let mut outcomes = Vec::new();
+        for part in groups.chunks(GROUPS_PER_REQUEST) {
+            let call = Call::Offsets(link.to_owned(), part.to_vec());
+            let copied = self.call::<Vec<Copied>>(node, &call).await;
+            let copied =
+                copied.unwrap_or_else(|error| vec![Copied::Failed(error.to_string()); part.len()]);
+            outcomes.extend(part.iter().map(|group| group.group.clone()).zip(copied));
+        }
+        outcomes
+    }
+}
+
+impl Seen {
+    fn report(&self, pass: Pass<'_>, found: &mut Findings, obstacles: &mut Vec<String>) {
+        for (name, group) in &self.groups {
+            match (&group.outcome, pass) {
+                (Some(Copied::Failed(why)), _) => {
+                    found.fail(format!("Group {name} is not copied: {why}."))
+                }
+                (Some(Copied::Behind(behind)), Pass::Final { topics, .. })
+                    if !behind.is_disjoint(topics) =>
+                {
+                    obstacles.push(format!(
+                        "Group {name} has read further on the source than the mirror reaches."
+                    ));
+                }
+                (Some(Copied::HasMembers), _) => {
+                    found.notes.push(Note::new(format!(
+                        "Group {name} has members here, so its offsets are not copied."
+                    )));
+                }
+                (Some(Copied::Ahead), _) => {
+                    found.notes.push(Note::new(format!("Group {name} has read further here than on the source, and keeps those offsets.")));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The link's groups that one broker of the source coordinates.
+async fn read(
+    source: &Source,
+    broker: &str,
+    requires_stable: bool,
+) -> Result<Vec<SourceGroup>, String> {
+    let response = source
+        .call(broker, 4..=5, &ListGroupsRequest::default())
+        .await?;
+    check(response.error_code, "Describe on the cluster")?;
+    let listed = response.groups.into_iter();
+    let listed = listed.filter(|group| {
+        !group.group_id.is_empty() && source.selection.groups.matches(&group.group_id)
+    });
+    let groups = listed.map(|group| SourceGroup {
+        is_share: group.group_type.eq_ignore_ascii_case("share"),
+        has_members: !["Empty", "Dead"].contains(&group.group_state.as_str()),
+        id: group.group_id,
+        offsets: Err("the source has not answered for it".into()),
+    });
+    let (mut share, mut others): (Vec<_>, Vec<_>) = groups.partition(|group| group.is_share);
+    for part in others.chunks_mut(GROUPS_PER_REQUEST) {
+        read_committed(source, broker, part, requires_stable).await?;
+    }
+    for part in share.chunks_mut(GROUPS_PER_REQUEST) {
+        read_start_offsets(source, broker, part).await?;
+    }
+    others.append(&mut share);
+    Ok(others)
+}
+
+/// A group's result, from its error code and the topic, index, error code, offset and metadata of each partition.
+fn collect<'a>(
+    code: i16,
+    partitions: impl Iterator<Item = (&'a str, i32, i16, i64, &'a str)>,
+) -> Result<Offsets, String> {
+    if code != ResponseError::GroupIdNotFound.code() {
+        check(code, RIGHT)?;
+    }
+    let offset = |(topic, index, code, offset, metadata): (&str, i32, i16, i64, &str)| {
+        check(code, RIGHT).map(|()| ((topic.to_owned(), index), (offset, metadata.to_owned())))
+    };
+    partitions.map(offset).collect()
+}
+
+/// The two forms of an OffsetFetch response have the same fields in different types.
+macro_rules! committed {
+    ($group:expr) => {
+        collect(
+            $group.error_code,
+            $group.topics.iter().flat_map(|topic| {
+                topic.partitions.iter().map(|p| {
+                    let metadata = p.metadata.as_deref().unwrap_or_default();
+                    (
+                        topic.name.as_str(),
+                        p.partition_index,
+                        p.error_code,
+                        p.committed_offset,
+                        metadata,
+                    )
+                })
+            }),
+        )
+    };
+}
+
+async fn read_committed(
+    source: &Source,
+    broker: &str,
+    groups: &mut [SourceGroup],
+    requires_stable: bool,
+) -> Result<(), String> {
+    let asked = groups.iter().map(|group| {
+        OffsetFetchRequestGroup::default()
+            .with_group_id(group.id.clone())
+            .with_topics(None)
+    });
+    let request = OffsetFetchRequest::default().with_require_stable(requires_stable);
+    match source
+        .router
+        .call(broker, 8..=8, &request.clone().with_groups(asked.collect()))
+        .await
+    {
+        Err(error) if matches!(error.kind, ErrorKind::UnsupportedVersion { .. }) => {
+            for group in groups {
+                let request = request
+                    .clone()
+                    .with_group_id(group.id.clone())
+                    .with_topics(None);
+                let response = source.call(broker, 7..=7, &request).await?;
+                group.offsets = committed!(response);
+            }
+        }
+        response => {
+            for answer in response.map_err(|error| error.to_string())?.groups {
+                if let Some(group) = groups.iter_mut().find(|group| group.id == answer.group_id) {
+                    group.offsets = committed!(answer);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn read_start_offsets(
+    source: &Source,
+    broker: &str,
+    groups: &mut [SourceGroup],
+) -> Result<(), String> {
+    let asked = groups.iter().map(|group| {
+        let asked = DescribeShareGroupOffsetsRequestGroup::default();
+        asked.with_group_id(group.id.clone()).with_topics(None)
+    });
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(asked.collect());
+    for answer in source.call(broker, 0..=0, &request).await?.groups {
+        let partitions = answer.topics.iter().flat_map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions.map(|p| {
+                (
+                    topic.topic_name.as_str(),
+                    p.partition_index,
+                    p.error_code,
+                    p.start_offset,
+                    "",
+                )
+            })
+        });
+        if let Some(group) = groups.iter_mut().find(|group| group.id == answer.group_id) {
+            group.offsets = collect(answer.error_code, partitions);
+        }
+    }
+    Ok(())
+}
