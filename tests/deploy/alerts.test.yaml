@@ -787,6 +787,52 @@ tests:
               runbook_url: docs/runbooks/OttlaClusterUnhealthy.md
       - { alertname: OttlaClusterUnhealthy, eval_time: 14m, exp_alerts: [] }
 
+  - name: a link that is broken on two brokers is one alert
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_severity{ottla_cluster="x", instance="a", kind="link_broken", subject_type="cluster", subject="link old"}'
+        values: '3x13 stale'
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="link_broken", subject_type="cluster", subject="link old"}'
+        values: '0+60x13 stale'
+      - series: 'ottla_problem_severity{ottla_cluster="x", instance="b", kind="link_broken", subject_type="cluster", subject="link old"}'
+        values: '3x13 stale'
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="b", kind="link_broken", subject_type="cluster", subject="link old"}'
+        values: '0+60x13 stale'
+    alert_rule_test:
+      - { alertname: OttlaLinkProblem, eval_time: 1m, exp_alerts: [] }
+      - alertname: OttlaLinkProblem
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, ottla_cluster: x, kind: link_broken, subject: link old }
+            exp_annotations:
+              summary: "Records are not copied: link_broken of link old"
+              runbook_url: docs/runbooks/OttlaLinkProblem.md
+      - { alertname: OttlaFault, eval_time: 12m, exp_alerts: [] }
+      - { alertname: OttlaWarning, eval_time: 12m, exp_alerts: [] }
+      - { alertname: OttlaClusterUnhealthy, eval_time: 12m, exp_alerts: [] }
+      - { alertname: OttlaLinkProblem, eval_time: 15m, exp_alerts: [] }
+
+  - name: a link lags, and then catches up
+    interval: 1m
+    input_series:
+      - series: 'ottla_problem_severity{ottla_cluster="x", instance="a", kind="link_lagging", subject_type="cluster", subject="link old"}'
+        values: '2x13 stale'
+      - series: 'ottla_problem_age_seconds{ottla_cluster="x", instance="a", kind="link_lagging", subject_type="cluster", subject="link old"}'
+        values: '0+60x13 stale'
+    alert_rule_test:
+      - { alertname: OttlaLinkProblem, eval_time: 9m, exp_alerts: [] }
+      - alertname: OttlaLinkProblem
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, ottla_cluster: x, kind: link_lagging, subject: link old }
+            exp_annotations:
+              summary: "The copy is behind or incomplete: link_lagging of link old"
+              runbook_url: docs/runbooks/OttlaLinkProblem.md
+      - { alertname: OttlaFault, eval_time: 12m, exp_alerts: [] }
+      - { alertname: OttlaWarning, eval_time: 12m, exp_alerts: [] }
+      - { alertname: OttlaClusterUnhealthy, eval_time: 12m, exp_alerts: [] }
+      - { alertname: OttlaLinkProblem, eval_time: 15m, exp_alerts: [] }
+
   - name: the problem group_never_committed lasts, and then clears
     interval: 1m
     input_series:

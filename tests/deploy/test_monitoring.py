@@ -35,6 +35,8 @@ PROBLEMS = {"ottla_problem_age_seconds", "ottla_problem_severity"}
 # Panels of what a healthy broker has none of, and of what a worker whose target is not there has not done: their queries
 # return nothing here.
 SILENT = {"Partitions answered with an error", "Age of what is delivered", "SQL watermark age", "Faults", "Warnings", "Notices"}
+# These brokers have no link. test_chart_links.py checks the panels' metrics against one that has.
+SILENT |= {"Link lag in records", "Link lag in time", "Link throughput", "Mirrored partitions"}
 
 
 def panels():

@@ -352,7 +352,7 @@ groups:
       - alert: OttlaFault
         expr: >-
           max by (ottla_cluster, kind, subject_type, subject)
-          (ottla_problem_severity{subject_type!~"connector|worker|rule",
+          (ottla_problem_severity{subject_type!~"connector|worker|rule", kind!~"link_.+",
           kind!~"remote_storage_unavailable|remote_storage_fenced|remote_upload_stalled|remote_data_corrupt|remote_recovery_waiting"}) == 3
         for: 2m
         labels: { severity: critical }
@@ -375,7 +375,7 @@ groups:
       - alert: OttlaClusterUnhealthy
         expr: >-
           max by (ottla_cluster, kind)
-          (ottla_problem_age_seconds{subject_type=~"cluster|broker|topic", kind!="transaction_open", kind!="access_denied"}
+          (ottla_problem_age_seconds{subject_type=~"cluster|broker|topic", kind!="transaction_open", kind!="access_denied", kind!~"link_.+"}
           unless ottla_problem_severity == 1) > 600
         labels: { severity: warning }
         annotations:
@@ -393,6 +393,22 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.ottla_cluster }} cannot upload or read tiered records ({{ $labels.kind }})"
           runbook_url: docs/runbooks/OttlaTieredStorageFails.md
+
+      - alert: OttlaLinkProblem
+        expr: max by (ottla_cluster, kind, subject) (ottla_problem_severity{kind=~"link_.+"}) == 3
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Records are not copied: {{ $labels.kind }} of {{ $labels.subject }}"
+          runbook_url: docs/runbooks/OttlaLinkProblem.md
+
+      - alert: OttlaLinkProblem
+        expr: max by (ottla_cluster, kind, subject) (ottla_problem_severity{kind=~"link_.+"}) == 2
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The copy is behind or incomplete: {{ $labels.kind }} of {{ $labels.subject }}"
+          runbook_url: docs/runbooks/OttlaLinkProblem.md
 
       - alert: OttlaConsumersStalled
         expr: >-
