@@ -50,7 +50,7 @@ impl Request {
             |d: &LinkDefinition| format!(" from {}, topics {}", d.source.join(","), d.topics);
         let (verb, detail) = match &self.action {
             _ if self.dry_run => return None,
-            Action::Status => return None,
+            Action::Status | Action::CheckReversal { .. } => return None,
             Action::Create { definition, .. } => ("create", from(definition)),
             Action::Pause => ("pause", String::new()),
             Action::Resume => ("resume", String::new()),
@@ -86,9 +86,13 @@ pub enum Action {
     Failover {
         topics: Option<String>,
     },
-    /// Discards the diverged partitions, and copies them again.
+    /// Discards the diverged partitions, and copies them again. With `topics`, also the mirrors that were deleted here.
     Recopy {
         topics: Option<String>,
+    },
+    /// Finds the obstacles to a promotion that would remain once the source is read-only.
+    CheckReversal {
+        ignores_consumers: bool,
     },
     /// The first step of a reversal, on the old source: defines the link, and makes these topics read-only.
     Fence {
@@ -100,6 +104,8 @@ pub enum Action {
     /// The last step: the read-only topics follow the link's source.
     Follow {
         forks: Vec<Fork>,
+        /// The ACLs that were copied from here. They now count as copies, so the new source can revoke them.
+        acls: Vec<Acl>,
     },
 }
 
@@ -124,6 +130,9 @@ pub struct Response {
     pub obstacles: Vec<String>,
     /// The partitions that were written on the source during a promotion.
     pub late: Vec<String>,
+    /// For [`Action::CheckReversal`]: the ACLs that the link has copied.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub acls: Vec<Acl>,
     pub notes: Vec<Note>,
     pub links: Vec<LinkStatus>,
 }
@@ -168,6 +177,8 @@ pub struct LinkStatus {
     pub definition: LinkDefinition,
     /// How long ago the offsets of all groups were copied.
     pub groups_synced_ms_ago: Option<i64>,
+    /// How many groups have offsets in the mirrored topics. The source hides those that the link's user may not describe.
+    pub group_count: usize,
     /// What keeps topics, groups, ACLs or quotas from being copied.
     pub errors: Vec<String>,
     pub notes: Vec<Note>,
@@ -238,6 +249,12 @@ pub struct PartitionStatus {
 }
 
 impl PartitionStatus {
+    /// Of a promoted partition: the offset from which it and its old source can differ.
+    pub fn common_end(&self) -> Option<i64> {
+        let fork = self.fork_offset?;
+        Some(self.diverged_offset.map_or(fork, |offset| offset.min(fork)))
+    }
+
     /// The offsets that the source was last known to have beyond the mirrored ones.
     pub fn lag_records(&self) -> Option<i64> {
         let mirrored = self.fork_offset.unwrap_or(self.end_offset);
@@ -280,6 +297,8 @@ pub enum Change {
         partitions: Vec<Recopy>,
         now_ms: i64,
     },
+    /// Topics that were deleted here are mirrored again.
+    Forget(Vec<Item>),
     /// All read-only topics follow, and the link becomes active.
     Follow,
 }
@@ -301,6 +320,8 @@ pub struct SourceTopic {
 pub enum AccessChange {
     AddAcl(Acl),
     RemoveAcl(Acl),
+    /// Marks an ACL as a copy, if this cluster has it.
+    AdoptAcl(Acl),
     /// Without a value, it is removed.
     Quota(QuotaKey, Option<f64>),
 }
@@ -328,7 +349,7 @@ pub struct Changed {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Item {
-    /// By its id on the source, or else its name. It is not mirrored again after it was deleted here.
+    /// By its id on the source, or else its name. After it was deleted here, it is mirrored again only on request.
     Topic(String),
     Acl(Acl),
     /// The item's value is the copied one.

@@ -14,6 +14,7 @@ mod ingest;
 mod kill9;
 mod life;
 mod limits;
+mod links;
 mod loadtest;
 mod memory;
 mod migrate;

@@ -32,6 +32,8 @@ fn apply(image: &Image, link: &str, change: &AccessChange) -> Records {
             let item = Item::Acl(acl.clone());
             (Vec::from_iter(added), item, Some(String::new()))
         }
+        AccessChange::AdoptAcl(acl) if !image.acls().contains(acl) => return Ok(Vec::new()),
+        AccessChange::AdoptAcl(acl) => (Vec::new(), Item::Acl(acl.clone()), Some(String::new())),
         AccessChange::RemoveAcl(acl) => {
             let removed = image.acls().contains(acl).then(|| acl.removed());
             (Vec::from_iter(removed), Item::Acl(acl.clone()), None)

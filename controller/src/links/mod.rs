@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use ottla_proto::config::ServerConfig;
 use ottla_proto::ids::GroupId;
 use ottla_proto::limits::LINKS_PER_CLUSTER;
-use ottla_proto::links::{Change, Changed, Item, LinkState, MirrorState, Settings};
+use ottla_proto::links::{AccessChange, Change, Changed, Item, LinkState, MirrorState, Settings};
 use ottla_proto::metadata::records::extension::Kind;
 use ottla_proto::metadata::records::{self, Link, LinkItem, LinkSettings, Mirror, Setting};
 use ottla_proto::metadata::{Image, LINKS_LEVEL, MetadataRecord, OTTLA_VERSION};
@@ -71,7 +71,9 @@ fn decide(
     let records = match (change, link) {
         (Change::Define { .. }, _) => define(image, name, change),
         (_, None) => Err(format!("There is no link {name}.")),
-        (Change::Topics(_) | Change::Access(_), Some(link)) if link.state() == LinkState::Ended => {
+        (Change::Topics(_) | Change::Access(_), Some(link))
+            if link.state() == LinkState::Ended && !is_adoption(change) =>
+        {
             Err(format!("Link {name} has ended."))
         }
         (Change::SetState(state), Some(link)) => set_state(link, *state),
@@ -88,6 +90,9 @@ fn decide(
         (Change::Recopy { partitions, now_ms }, _) => {
             partitions::recopy(image, name, partitions, *now_ms)
         }
+        (Change::Forget(items), _) => Ok(Vec::from_iter(
+            items.iter().map(|item| item_record(name, item, None)),
+        )),
         (Change::Follow, Some(link)) => Ok(follow(image, link)),
     };
     match records {
@@ -97,6 +102,12 @@ fn decide(
         },
         Err(why) => Decision::reply(Err(why)),
     }
+}
+
+/// It precedes [`Change::Follow`].
+fn is_adoption(change: &Change) -> bool {
+    let adopts = |change: &AccessChange| matches!(change, AccessChange::AdoptAcl(_));
+    matches!(change, Change::Access(changes) if changes.iter().all(adopts))
 }
 
 fn define(image: &Image, name: &str, change: &Change) -> Records {

@@ -1,6 +1,6 @@
 """Logs in with IAM at the stand-in of listener.py, with dummy keys and a mock of STS on loopback.
 
-Usage: logins.py OTTLA BROKER (commands | workers REST_PORT | java JARS). The topic `events` needs a record.
+Usage: logins.py OTTLA BROKER (commands | workers REST_PORT | link PORT | java JARS). The topic `events` needs a record.
 """
 
 import json
@@ -205,6 +205,27 @@ def run_worker(msk: Listener, mechanism: str, elsewhere: Listener) -> None:
     assert_no_secret(msk, Path("log").read_text())
 
 
+def link(msk: Listener) -> None:
+    own = f"{HOST}:{sys.argv[4]}"
+    keys = [f"listeners=PLAINTEXT://{own}", "log.dirs=data", f"ottla.metrics.listener={HOST}:0"]
+
+    def ask(*words: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([OTTLA, *words, "--bootstrap-server", own], capture_output=True, text=True, timeout=120)
+
+    with started(OTTLA, "server", *[word for key in keys for word in ("--override", key)]):
+        wait_for("the broker", lambda: ask("topic", "list").returncode == 0)
+        for mechanism in MODULES:
+            create = ["link", "create", "msk", "--replace", "--bootstrap-server", own, "--topics", "events"]
+            code, output = run(msk, client_file(msk, mechanism, 'awsProfileName="wrong"'), *create, "--source-config")
+            assert code != 0 and "Access denied" in output, output
+            code, output = run(msk, client_file(msk, mechanism, f'{ROLE}link"'), *create, "--source-config")
+            assert code == 0, output
+            wait_for("the record", lambda: "{}" in ask("topic", "consume", "events").stdout)
+            assert ask("link", "promote", "msk", "--dry-run").returncode == 0
+            assert (mechanism, f"ENV.{REGION}.link.aws-msk-iam-auth.") in {(n.mechanism, n.key_id) for n in msk.logins}
+    assert_no_secret(msk, Path("log").read_text())
+
+
 def java(msk: Listener) -> None:
     """The library cannot be given a time, so it signs in every second while Ottla logs in."""
 
@@ -240,7 +261,7 @@ def main() -> None:
         }
         os.environ.clear()
         os.environ.update(environment)
-        {"commands": commands, "workers": workers, "java": java}[SCENARIO](Listener(BROKER))
+        {"commands": commands, "workers": workers, "link": link, "java": java}[SCENARIO](Listener(BROKER))
 
 
 if __name__ == "__main__":

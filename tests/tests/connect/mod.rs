@@ -11,7 +11,7 @@ mod bad_records;
 mod chain_life;
 mod changes;
 mod checkpoints;
-mod credentials;
+pub mod credentials;
 mod database;
 mod distributed;
 mod egress_proxy;

@@ -105,6 +105,11 @@ async fn workers_sign_only_for_their_own_brokers_full_only() {
 }
 
 #[tokio::test]
+async fn a_link_signs_with_the_identity_of_its_broker() {
+    log_in(&["link", &free_address().port().to_string()]).await;
+}
+
+#[tokio::test]
 async fn signatures_equal_those_of_the_java_library_full_only() {
     log_in(&["java", installed("msk-iam-auth").to_str().unwrap()]).await;
 }

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ottla_proto::links::{
-    Action, Fork, LinkDefinition, LinkStatus, MirrorState, Request, Response, Settings,
+    Aborted, Action, Fork, LinkDefinition, LinkStatus, MirrorState, Request, Response, Settings,
+    TopicStatus,
 };
 use serde::Serialize;
 
@@ -40,6 +41,8 @@ pub struct Tail {
     pub partition: i32,
     pub fork_offset: i64,
     pub end_offset: i64,
+    /// The old source may have committed them, and their records before the fork belong to the tail.
+    pub aborted: Vec<Aborted>,
     /// Set once its committed records are exported.
     pub file: Option<PathBuf>,
     pub records: Option<u64>,
@@ -96,6 +99,12 @@ impl Reversal<'_> {
         }
     }
 
+    async fn check_promotion(&self) -> Result<Response> {
+        let ignores_consumers = self.ignores_consumers;
+        let request = self.request(Action::CheckReversal { ignores_consumers }, true);
+        ask_until_done(self.mirror, &request, Duration::ZERO, &mut |_| ()).await
+    }
+
     /// Changes nothing. Returns the topics that would become read-only, and the tails that a failover has left.
     pub async fn check(&self) -> Result<(Vec<String>, Vec<Tail>)> {
         let status = self.mirror_status().await?;
@@ -113,6 +122,13 @@ impl Reversal<'_> {
                 self.link, status.source_cluster_id, old
             )));
         }
+        let is_fenced = |topic: &TopicStatus| topic.state == MirrorState::ReadOnly;
+        if status.mirrors.iter().any(is_fenced) {
+            return Err(Error::conflict(format!(
+                "this cluster is the old source of an unfinished reversal. Run the command on {}",
+                status.definition.source.join(",")
+            )));
+        }
         let fence = self.request(self.fence(&status), true);
         let response = ask_until_done(self.old_source, &fence, Duration::ZERO, &mut |_| ()).await?;
         if response.source_cluster_id != own {
@@ -122,11 +138,15 @@ impl Reversal<'_> {
                 response.source_cluster_id
             )));
         }
+        let checked = self.check_promotion().await?;
+        if !checked.obstacles.is_empty() {
+            return Err(blocked("cannot reverse the link", &checked.obstacles));
+        }
         let promoted = status
             .partitions()
             .filter(|(topic, _)| response.topics.binary_search(&topic.topic).is_ok());
         let forks = promoted.filter_map(|(topic, each)| {
-            Some(((topic.topic.clone(), each.partition), each.fork_offset?))
+            Some(((topic.topic.clone(), each.partition), each.common_end()?))
         });
         let mut forks = BTreeMap::from_iter(forks);
         // Partitions can have been added here since the failover.
@@ -154,7 +174,10 @@ impl Reversal<'_> {
                 partition,
                 end_offset,
             });
-        Ok((response.topics.clone(), tails(&Vec::from_iter(forks))))
+        Ok((
+            response.topics.clone(),
+            tails(&Vec::from_iter(forks), &status),
+        ))
     }
 
     /// Steps 1 and 2. Afterwards the mirror is writable, and the ends of the old source are final.
@@ -170,8 +193,14 @@ impl Reversal<'_> {
             topics: None,
             ignores_consumers: self.ignores_consumers,
         };
-        self.run(self.mirror, "promote the mirrors", promote, report)
-            .await?;
+        let promoted = self.run(self.mirror, "promote the mirrors", promote, report);
+        promoted.await.map_err(|mut error| {
+            error.message += &format!(
+                " The old source is read-only. To give up while no topic is writable here, run `ottla link failover {}` there.",
+                self.link
+            );
+            error
+        })?;
         // The promotion may have found more topics.
         let status = self.mirror_status().await?;
         let fenced = self
@@ -183,7 +212,7 @@ impl Reversal<'_> {
                 || Error::unavailable(format!("{}-{} has no leader", topic.topic, each.partition));
             known.insert(
                 (&topic.topic, each.partition),
-                each.fork_offset.ok_or_else(unknown)?,
+                each.common_end().ok_or_else(unknown)?,
             );
         }
         let fenced = fenced.links.iter().flat_map(LinkStatus::partitions);
@@ -199,7 +228,7 @@ impl Reversal<'_> {
                     .unwrap_or(0),
             });
         let forks = Vec::from_iter(forks);
-        let tails = tails(&forks);
+        let tails = tails(&forks, &status);
         Ok((forks, tails))
     }
 
@@ -220,19 +249,22 @@ impl Reversal<'_> {
         };
         fs::create_dir_all(directory).map_err(failed)?;
         let mut file = BufWriter::new(File::create(&partial).map_err(failed)?);
+        let (fork, aborted) = (tail.fork_offset, tail.aborted.clone());
+        let firsts = aborted.iter().map(|aborted| aborted.first_offset);
         let selection = Selection {
             partitions: vec![tail.partition],
-            start: Bound::Offset(tail.fork_offset),
+            start: Bound::Offset(firsts.fold(fork, i64::min)),
             ..Selection::all(&tail.topic)
         };
         let (mut reader, mut count) = (Reader::open(self.old_source, selection).await?, 0);
+        reader.keep(move |producer_id, offset| {
+            let has_it = |t: &Aborted| t.producer_id == producer_id && t.first_offset <= offset;
+            offset >= fork || aborted.iter().any(has_it)
+        });
         while let Some(event) = reader.next().await? {
             match event {
                 Event::Records(records) => {
-                    for record in records
-                        .iter()
-                        .filter(|record| record.offset >= tail.fork_offset)
-                    {
+                    for record in &records {
                         let line = FileFormat::Jsonl.line(&Decoded::stored(record));
                         file.write_all(line.as_bytes()).map_err(failed)?;
                         count += 1;
@@ -266,17 +298,21 @@ impl Reversal<'_> {
         forks: Vec<Fork>,
         report: &mut impl FnMut(&[String]),
     ) -> Result<Response> {
+        let acls = self.check_promotion().await?.acls;
         self.run(
             self.old_source,
             "make the old source follow",
-            Action::Follow { forks },
+            Action::Follow { forks, acls },
             report,
         )
         .await
     }
 }
 
-fn tails(forks: &[Fork]) -> Vec<Tail> {
+fn tails(forks: &[Fork], mirror: &LinkStatus) -> Vec<Tail> {
+    let aborted = mirror.partitions();
+    let aborted = aborted.map(|(topic, each)| ((&*topic.topic, each.partition), &each.aborted[..]));
+    let aborted = BTreeMap::from_iter(aborted);
     let diverged = forks
         .iter()
         .filter(|fork| fork.fork_offset < fork.end_offset);
@@ -285,6 +321,9 @@ fn tails(forks: &[Fork]) -> Vec<Tail> {
         partition: fork.partition,
         fork_offset: fork.fork_offset,
         end_offset: fork.end_offset,
+        aborted: aborted
+            .get(&(&*fork.topic, fork.partition))
+            .map_or(Vec::new(), |all| all.to_vec()),
         file: None,
         records: None,
     };

@@ -42,11 +42,15 @@ impl Cursor {
         topic: &Arc<str>,
         batches: &mut Batches,
         size: usize,
+        keeps: &dyn Fn(i64, i64) -> bool,
     ) -> Result<Vec<RawRecord>> {
         let mut after = batches.clone();
         let (mut records, mut bytes, mut stopped_at) = (Vec::new(), 0, None);
         let next = after.read(size, DECOMPRESSED_BATCH_BYTES, |header, record| {
-            if stopped_at.is_some() || !self.offsets.contains(&record.offset) {
+            if stopped_at.is_some()
+                || !self.offsets.contains(&record.offset)
+                || !keeps(header.producer_id, record.offset)
+            {
                 return;
             }
             if bytes >= CHUNK_BYTES || record.headers.len() > HEADERS_MAX {
@@ -202,7 +206,9 @@ mod tests {
         };
         let mut chunks = Vec::new();
         while let Some(size) = batches.next_size() {
-            let records = cursor.read(&"t".into(), &mut batches, size).unwrap();
+            let records = cursor
+                .read(&"t".into(), &mut batches, size, &|_, _| true)
+                .unwrap();
             chunks.push(Vec::from_iter(records.iter().map(|record| record.offset)));
         }
         assert_eq!(chunks, [vec![1, 2], vec![3, 4], vec![5]]);

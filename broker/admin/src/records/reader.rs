@@ -65,6 +65,7 @@ pub struct Reader {
     /// Since when each partition has been failing, and why.
     failures: BTreeMap<i32, (Instant, Error)>,
     events: VecDeque<Event>,
+    keeps: Box<dyn Fn(i64, i64) -> bool + Send + Sync>,
 }
 
 impl Reader {
@@ -110,7 +111,13 @@ impl Reader {
             fetched: VecDeque::new(),
             failures: BTreeMap::new(),
             events,
+            keeps: Box::new(|_, _| true),
         })
+    }
+
+    /// Returns only the records whose producer id and offset pass this test.
+    pub(crate) fn keep(&mut self, keeps: impl Fn(i64, i64) -> bool + Send + Sync + 'static) {
+        self.keeps = Box::new(keeps);
     }
 
     /// Waits for new records and partitions, and outlasts any outage. Call it before [`Reader::next`].
@@ -178,14 +185,16 @@ impl Reader {
                 continue;
             };
             self.batch_bytes = self.batch_bytes.max(size);
-            return Some(match cursor.read(&self.topic, &mut batches, size) {
-                Ok(mut records) => {
-                    records.retain(|record| self.selection.is_in_time(record));
-                    self.fetched.push_front((cursor, batches));
-                    Event::Records(records)
-                }
-                Err(error) => Event::Failed(cursor.partition, error),
-            });
+            return Some(
+                match cursor.read(&self.topic, &mut batches, size, &self.keeps) {
+                    Ok(mut records) => {
+                        records.retain(|record| self.selection.is_in_time(record));
+                        self.fetched.push_front((cursor, batches));
+                        Event::Records(records)
+                    }
+                    Err(error) => Event::Failed(cursor.partition, error),
+                },
+            );
         }
     }
 

@@ -41,6 +41,7 @@ use crate::coordinator::Coordinators;
 use crate::metadata::Metadata;
 use crate::partitions::topics::Topics;
 use crate::share::ShareGroups;
+use crate::transactions::Transactions;
 
 /// The services that links use.
 pub struct Dependencies {
@@ -49,6 +50,7 @@ pub struct Dependencies {
     pub controllers: Arc<Controllers>,
     pub coordinators: Arc<Coordinators>,
     pub share_groups: Arc<ShareGroups>,
+    pub transactions: Arc<Transactions>,
     pub fetch_room: Arc<FetchRoom>,
     /// No batch of a source may be larger.
     pub max_batch_bytes: usize,
@@ -127,6 +129,10 @@ impl Links {
                 |link: &Arc<Link>| (link.clone(), image.link_settings(&link.name).cloned());
             running
                 .retain(|name, (known, _)| image.link(name).is_some_and(|l| version(l) == *known));
+            let first_ids = image.links().map(|link| link.first_producer_id);
+            self.node
+                .transactions
+                .skip_producer_ids(first_ids.max().unwrap_or(0));
             lock(&self.locals).retain(|name, _| image.link(name).is_some());
             for link in image.links().filter(|l| l.state() == LinkState::Active) {
                 running.entry(link.name.clone()).or_insert_with(|| {

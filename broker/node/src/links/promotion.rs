@@ -11,11 +11,19 @@ use tokio::time::{Instant, sleep_until};
 use super::requests::Answer;
 use super::selection::Pattern;
 use super::source::{Name, Source};
-use super::sync::Pass;
+use super::sync::{Pass, unwritable};
 use super::{Links, RequestError, lock};
 
 /// The high watermark and the last stable offset of each partition of the source.
 type Ends = BTreeMap<Name, Result<(i64, i64), String>>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    Promote,
+    Check,
+    /// Ignores lag and open transactions, which end once the source is read-only.
+    CheckBeforeFence,
+}
 
 /// The link's topics that match, and those among them that are not writable yet.
 fn select(image: &Image, link: &str, pattern: &Pattern) -> (Vec<String>, BTreeSet<String>) {
@@ -67,7 +75,12 @@ async fn read_ends(
 }
 
 /// Why the mirrors do not equal the source's partitions.
-fn differences(status: &LinkStatus, topics: &BTreeSet<String>, mut ends: Ends) -> Vec<String> {
+fn differences(
+    status: &LinkStatus,
+    topics: &BTreeSet<String>,
+    mut ends: Ends,
+    goal: Goal,
+) -> Vec<String> {
     let mut found = Vec::new();
     for (topic, each) in status
         .partitions()
@@ -81,6 +94,10 @@ fn differences(status: &LinkStatus, topics: &BTreeSet<String>, mut ends: Ends) -
                 format!("has diverged from the source at offset {offset}. Run `ottla link recopy`")
             }
             (Err(why), _) => format!("cannot be checked: {why}"),
+            _ if goal == Goal::CheckBeforeFence => match &each.error {
+                Some(why) => format!("is not being copied: {why}"),
+                None => continue,
+            },
             (Ok((high, stable)), _) if stable < high => {
                 format!("has an open transaction on the source, from offset {stable}")
             }
@@ -147,7 +164,7 @@ impl Links {
         name: &str,
         pattern: Option<&str>,
         ignores_consumers: bool,
-        dry_run: bool,
+        goal: Goal,
     ) -> Answer {
         let ends_link = pattern.is_none();
         let pattern = Pattern::of_topics(pattern).map_err(RequestError::Refused)?;
@@ -194,20 +211,21 @@ impl Links {
                 let pass = Pass::Final {
                     topics: &topics,
                     ignores_consumers,
+                    ignores_lag: goal == Goal::CheckBeforeFence,
                 };
                 sleep_until(quiet).await;
                 let status = self
                     .status_of(name)
                     .await
                     .map_err(|error| error.to_string())?;
-                let mut obstacles = differences(&status, &topics, before.clone());
+                let mut obstacles = differences(&status, &topics, before.clone(), goal);
                 obstacles.extend(self.sync_groups(name, &source, &mut syncer, pass).await);
                 drained = read_ends(&source, &image, &topics).await?;
                 let written = written(&before, &drained).into_iter();
                 let written = Vec::from_iter(
                     written.map(|name| format!("{name} is still being written on the source.")),
                 );
-                Ok::<_, String>(if written.is_empty() {
+                Ok::<_, String>(if written.is_empty() || goal == Goal::CheckBeforeFence {
                     obstacles
                 } else {
                     written
@@ -217,7 +235,10 @@ impl Links {
             response.obstacles = checked.await.unwrap_or_else(unreachable);
         }
         response.notes.extend(lock(&local.report).notes().cloned());
-        if dry_run || !response.obstacles.is_empty() {
+        if source.definition.copies_access && self.node.metadata.config().has_authorizer() {
+            response.notes.extend(unwritable(&image, &topics));
+        }
+        if goal != Goal::Promote || !response.obstacles.is_empty() {
             return Ok(response);
         }
         let change = Change::Open {

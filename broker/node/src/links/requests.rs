@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_proto::links::{
-    Action, Change, Fork, LinkDefinition, LinkState, MirrorState, Note, Recopy, Request, Response,
-    Settings,
+    AccessChange, Action, Change, Fork, LinkDefinition, LinkState, MirrorState, Note, Recopy,
+    Request, Response, Settings,
 };
-use ottla_proto::metadata::{LINKS_LEVEL, OTTLA_VERSION};
+use ottla_proto::metadata::{Acl, Image, LINKS_LEVEL, OTTLA_VERSION};
 use serde::{Deserialize, Serialize};
 
 use super::calls::Call;
+use super::promotion::Goal;
 use super::selection::Pattern;
-use super::sync::Pass;
+use super::sync::{CHANGES_PER_REQUEST, Pass, copied_acls, deleted_item};
 use super::{Links, lock, owner};
 use crate::controller_client::ControlError;
 
@@ -42,12 +43,40 @@ impl From<ControlError> for RequestError {
 
 pub(super) type Answer = Result<Response, RequestError>;
 
+/// The response to a definition that needs no change, and so no source. A deployment repeats it with every upgrade.
+fn unchanged(
+    image: &Image,
+    name: &str,
+    (definition, settings): &(LinkDefinition, Settings),
+) -> Option<Response> {
+    let link = image.link(name)?;
+    let has_settings = image.link_settings(name).is_some_and(|stored| {
+        let stored = stored.settings.iter().map(|each| (&each.key, &each.value));
+        stored.eq(&settings.0)
+    });
+    let has_ended = link.state() == LinkState::Ended;
+    let text = format!("Link {name} has ended, and keeps its definition.");
+    let mut topics = Vec::from_iter(image.mirrors_of(name).map(|(t, _)| t.name.to_string()));
+    topics.sort();
+    (has_ended || (has_settings && link.definition.as_ref() == Some(definition))).then(|| {
+        Response {
+            source_cluster_id: link.source_cluster_id.clone(),
+            topics,
+            notes: Vec::from_iter(has_ended.then(|| Note::new(text))),
+            ..Response::default()
+        }
+    })
+}
+
 impl Links {
     /// What copies groups or topics runs on the owner, after its own round.
     pub async fn request(&self, request: Request) -> Answer {
         let is_for_owner = matches!(
             request.action,
-            Action::Create { .. } | Action::Promote { .. } | Action::Follow { .. }
+            Action::Create { .. }
+                | Action::Promote { .. }
+                | Action::CheckReversal { .. }
+                | Action::Follow { .. }
         );
         let image = self.node.metadata.current();
         let has_links = image.feature(OTTLA_VERSION) >= LINKS_LEVEL;
@@ -114,8 +143,16 @@ impl Links {
                 topics,
                 ignores_consumers,
             } => {
-                self.promote(&link, topics.as_deref(), ignores_consumers, dry_run)
+                let goal = if dry_run { Goal::Check } else { Goal::Promote };
+                self.promote(&link, topics.as_deref(), ignores_consumers, goal)
                     .await
+            }
+            Action::CheckReversal { ignores_consumers } => {
+                let checked = self.promote(&link, None, ignores_consumers, Goal::CheckBeforeFence);
+                let response = checked.await?;
+                let acls = copied_acls(&self.node.metadata.current(), &link);
+                let acls = Vec::from_iter(acls);
+                Ok(Response { acls, ..response })
             }
             Action::Failover { topics } => self.fail_over(&link, topics.as_deref(), dry_run).await,
             Action::Recopy { topics } => {
@@ -130,7 +167,7 @@ impl Links {
                 self.fence(&link, (definition, settings), topics, dry_run)
                     .await
             }
-            Action::Follow { forks } => self.follow(&link, &forks, dry_run).await,
+            Action::Follow { forks, acls } => self.follow(&link, &forks, &acls, dry_run).await,
         }
     }
 
@@ -178,6 +215,10 @@ impl Links {
         replaces: bool,
         dry_run: bool,
     ) -> Answer {
+        if replaces && let Some(response) = unchanged(&self.node.metadata.current(), name, &defined)
+        {
+            return Ok(response);
+        }
         let response = self
             .define(name, defined, (replaces, None), dry_run)
             .await?;
@@ -285,6 +326,7 @@ impl Links {
 
     /// The mirror may be the only copy, so it is kept unless the source has the topic.
     async fn recopy_diverged(&self, name: &str, topics: Option<&str>, dry_run: bool) -> Answer {
+        let includes_deleted = topics.is_some();
         let pattern = Pattern::of_topics(topics).map_err(RequestError::Refused)?;
         let status = self.status_of(name).await?;
         let diverged = status.partitions().filter(|(topic, _)| {
@@ -301,7 +343,7 @@ impl Links {
             .link(name)
             .ok_or_else(|| RequestError::no_link(name))?;
         let source = self.source_of(link).map_err(RequestError::Refused)?;
-        let listing = source.list(Some(&topics)).await;
+        let listing = source.list(None).await;
         let listing = listing.map_err(|why| {
             RequestError::Refused(format!("The source is needed for a new copy: {why}"))
         })?;
@@ -313,8 +355,22 @@ impl Links {
                 "The source no longer has topic {topic}. Fail over its mirror instead."
             )));
         }
-        let topics = topics.iter().map(|topic| topic.to_string()).collect();
+        let mut topics = Vec::from_iter(topics.iter().map(|topic| topic.to_string()));
         self.recopy(name, diverged, dry_run).await?;
+        let named = listing.topics.iter();
+        let named = named.filter(|(topic, _)| includes_deleted && pattern.matches(topic));
+        let deleted = named.filter_map(|(topic, listed)| {
+            Some((
+                topic.clone(),
+                deleted_item(&image, name, &source, topic, listed)?,
+            ))
+        });
+        let (deleted, items): (Vec<_>, Vec<_>) = deleted.unzip();
+        for part in items.chunks(CHANGES_PER_REQUEST) {
+            self.change(name, Change::Forget(part.to_vec()), dry_run)
+                .await?;
+        }
+        topics.extend(deleted);
         Ok(Response {
             topics,
             links: vec![status],
@@ -322,7 +378,7 @@ impl Links {
         })
     }
 
-    async fn follow(&self, name: &str, forks: &[Fork], dry_run: bool) -> Answer {
+    async fn follow(&self, name: &str, forks: &[Fork], acls: &[Acl], dry_run: bool) -> Answer {
         let status = self.status_of(name).await?;
         let forks = BTreeMap::from_iter(
             forks
@@ -353,6 +409,11 @@ impl Links {
         self.recopy(name, diverged, false).await?;
         let local = self.local(name);
         let mut syncer = local.syncer.lock().await;
+        for part in acls.chunks(CHANGES_PER_REQUEST) {
+            let adopted = part.iter().cloned().map(AccessChange::AdoptAcl);
+            self.change(name, Change::Access(adopted.collect()), false)
+                .await?;
+        }
         self.change(name, Change::Follow, false).await?;
         let image = self.node.metadata.current();
         let link = image

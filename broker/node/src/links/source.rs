@@ -15,6 +15,7 @@ use ottla_proto::limits::{LINK_FETCH_BYTES_MAX, LINK_REQUEST_MS, LINK_SETTINGS_B
 use ottla_proto::links::{LinkDefinition, Settings};
 use ottla_proto::metadata::Image;
 use ottla_proto::metadata::records::Link;
+use ottla_security::jaas;
 use ottla_wire::origin::ORIGIN_TAG;
 
 use super::Links;
@@ -23,6 +24,7 @@ use super::selection::Selection;
 pub(super) const TIMEOUT: Duration = Duration::from_millis(LINK_REQUEST_MS);
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
+const JAAS_KEY: &str = "sasl.jaas.config";
 const CLIENT_ID: &str = "ottla-link";
 
 /// A topic's name, and a partition's index.
@@ -94,18 +96,31 @@ fn check_settings(settings: &Settings) -> Result<(), String> {
             "The source's settings have {bytes} bytes, more than {LINK_SETTINGS_BYTES}. Use a trust store with only its CA."
         ));
     }
+    let names_file = |key: &str| key.ends_with(".location") || key.ends_with(".file");
+    let entry = jaas::client_entry(&|key| settings.0.get(key).cloned());
+    let entry = entry.map_err(|error| error.0)?;
+    let mut options = entry.iter().flat_map(|entry| entry.options());
+    let has_local_option = options.any(|(name, _)| names_file(name) || name.starts_with("oauth."));
+    let is_sasl = |protocol: &String| protocol.to_ascii_uppercase().contains("SASL");
+    let has_own_entry = settings
+        .0
+        .get(JAAS_KEY)
+        .is_some_and(|text| !text.trim().is_empty());
+    if entry.is_some() && !has_own_entry && settings.0.get("security.protocol").is_some_and(is_sasl)
+    {
+        return Err(format!(
+            "Set {JAAS_KEY}: a link does not use the brokers' JAAS file."
+        ));
+    }
     for (key, value) in &settings.0 {
         if !(key == "security.protocol" || key.starts_with("ssl.") || key.starts_with("sasl.")) {
             return Err(format!("A link has no setting {key:?}."));
         }
-        let value = value.to_ascii_lowercase();
-        let is_url = key.ends_with(".url");
-        let is_jaas = key == "sasl.jaas.config";
-        if key.ends_with(".location")
-            || key.ends_with(".file")
-            || (is_url && !value.trim_start().starts_with("http"))
-            || (is_jaas && value.contains("oauth."))
+        let value = value.trim().to_ascii_lowercase();
+        if names_file(key)
+            || (key.ends_with(".url") && !value.starts_with("http"))
             || (key.ends_with(".class") && value.contains("strimzi"))
+            || (key == JAAS_KEY && has_local_option)
         {
             return Err(format!(
                 "{key}: a link reads no file or environment variable of the brokers. Give the value itself, with Kafka's own keys."
@@ -305,6 +320,10 @@ mod tests {
             (
                 "sasl.jaas.config",
                 "x required oauth.access.token.location=\"/t\";",
+            ),
+            (
+                "sasl.jaas.config",
+                "x required ssl.truststore.location=\"/t\";",
             ),
             ("java.security.auth.login.config", "/jaas.conf"),
         ] {

@@ -48,11 +48,25 @@ impl Links {
             if commit(steps).await {
                 continue;
             }
-            match image.mirrors().next() {
-                Some(_) => drop(timeout(INTERVAL, changes.changed()).await),
-                None => drop(changes.changed().await),
+            match self.are_all_writable(&image) {
+                true => drop(changes.changed().await),
+                false => drop(timeout(INTERVAL, changes.changed()).await),
             }
         }
+    }
+
+    /// Whether no replica of this broker will need a command, even if it becomes the leader.
+    fn are_all_writable(&self, image: &Image) -> bool {
+        image.mirrors().all(|(topic, mirror)| {
+            let wanted = position(mirror);
+            let has_it =
+                |state: &PartitionState| state.mirror().is_some_and(|m| m.position() >= wanted);
+            wanted.1 == MirrorMode::Writable
+                && self.node.topics.by_id(topic.id).is_ok_and(|served| {
+                    let mut replicas = served.replicas();
+                    replicas.all(|(_, replica)| replica.partition.with_state(has_it))
+                })
+        })
     }
 
     fn pass(&self, image: &Image) -> Steps {

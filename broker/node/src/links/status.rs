@@ -211,6 +211,7 @@ fn merge(image: &Image, link: &Link, parts: impl Iterator<Item = Part>, now_ms: 
         source_cluster_id: link.source_cluster_id.clone(),
         definition: link.definition.clone().unwrap_or_default(),
         groups_synced_ms_ago: report.groups_synced_ms.map(|ms| (now_ms - ms).max(0)),
+        group_count: report.group_count,
         errors: report.errors().map(|(_, text)| text.clone()).collect(),
         notes: report.notes().cloned().collect(),
         mirrors,

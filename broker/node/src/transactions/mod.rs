@@ -162,12 +162,13 @@ impl Transactions {
         }
     }
 
+    /// A link's source may have given out the ids below this one.
+    pub(crate) fn skip_producer_ids(&self, id: i64) {
+        self.node.producer_ids.skip_to(id);
+    }
+
     pub async fn new_producer_id(&self) -> Result<i64, ResponseError> {
-        let recovered = self.last_recovery().map_or(0, |r| r.next_producer_id);
-        let image = self.node.metadata.current();
-        let lowest = image
-            .links()
-            .fold(recovered, |id, link| id.max(link.first_producer_id));
+        let lowest = self.last_recovery().map_or(0, |r| r.next_producer_id);
         self.node.producer_ids.next(lowest).await.map_err(|error| {
             tracing::warn!(%error, "failed to allocate a producer ID");
             // Kafka's answer while it has no block of ids. The client retries.

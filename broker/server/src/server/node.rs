@@ -401,6 +401,7 @@ impl Node {
             controllers: controllers.clone(),
             coordinators: coordinators.clone(),
             share_groups: share_groups.clone(),
+            transactions: transactions.clone(),
             fetch_room: fetch_room.clone(),
             max_batch_bytes: request_room.largest_bytes(true),
             problems: health.link_problems.clone(),

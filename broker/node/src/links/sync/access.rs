@@ -1,7 +1,8 @@
-//! Copies the ACLs and quotas that concern the mirrored topics. A link never grants a right on another topic, or on the
-//! cluster: it lists those with the command that would.
+//! Copies the ACLs and quotas that concern the mirrored topics. An ACL that would grant a right on the cluster, or
+//! on another topic that exists at that time, is listed with the command that creates it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
@@ -22,6 +23,8 @@ const CLUSTER: i8 = 4;
 const TRANSACTIONAL_ID: i8 = 5;
 const PREFIXED: i8 = 4;
 const ALLOW: i8 = 3;
+const ALL: i8 = 2;
+const WRITE: i8 = 4;
 const IDEMPOTENT_WRITE: i8 = 12;
 /// From code 2 on, as `ottla acl create` takes them.
 const OPERATIONS: [&str; 11] = [
@@ -37,7 +40,7 @@ const OPERATIONS: [&str; 11] = [
     "alter-configs",
     "idempotent-write",
 ];
-const CHANGES_PER_REQUEST: usize = 500;
+pub(in crate::links) const CHANGES_PER_REQUEST: usize = 500;
 
 /// This cluster's topics, as one link sees them.
 #[derive(Default)]
@@ -78,29 +81,58 @@ fn covers(acl: &Acl, topics: &BTreeSet<&str>) -> bool {
         }
 }
 
+pub(in crate::links) fn copied_acls(image: &Image, link: &str) -> BTreeSet<Acl> {
+    let items = image.link_items(link);
+    let acls = items.filter_map(|(key, _)| match Item::parse(key)? {
+        Item::Acl(acl) => Some(acl),
+        _ => None,
+    });
+    acls.collect()
+}
+
+/// Writers are often stopped with an ACL on the source, which the link has copied like any other.
+pub(in crate::links) fn unwritable(image: &Image, topics: &BTreeSet<String>) -> Vec<Note> {
+    let acls = Vec::from_iter(image.acls().iter().filter(|acl| acl.resource_type == TOPIC));
+    let note = |topic: &String| {
+        let only = BTreeSet::from([topic.as_str()]);
+        let covering = Vec::from_iter(acls.iter().filter(|acl| covers(acl, &only)));
+        let writing = covering
+            .iter()
+            .filter(|acl| [ALL, WRITE].contains(&acl.operation));
+        let (allowed, denied): (Vec<&&&Arc<Acl>>, Vec<_>) = writing.partition(|acl| acl.allow);
+        let is_denied = |writer: &Acl| {
+            let names = ["User:*", &writer.principal];
+            denied
+                .iter()
+                .any(|acl| acl.host == "*" && names.contains(&&*acl.principal))
+        };
+        let text = format!(
+            "The ACLs let nobody write to topic {topic}. If that has stopped its producers on the source, undo it here after the promotion."
+        );
+        (!covering.is_empty() && allowed.iter().all(|acl| is_denied(acl))).then(|| Note::new(text))
+    };
+    topics.iter().filter_map(note).collect()
+}
+
 impl Links {
     pub(super) async fn copy_access(&self, link: &str, source: &Source, found: &mut Findings) {
         let (acls, quotas, users) =
             tokio::join!(read_acls(source), read_quotas(source), read_users(source));
         let image = self.node.metadata.current();
         let (scope, mut changes) = (Scope::of(&image, link), Vec::new());
-        let (mut copied_acls, mut copied_quotas) = (BTreeSet::new(), BTreeMap::new());
-        for (key, value) in image.link_items(link) {
-            match Item::parse(key) {
-                Some(Item::Acl(acl)) => drop(copied_acls.insert(acl)),
-                Some(Item::Quota(key)) => {
-                    copied_quotas.extend(value.parse().map(|value| (key, value)))
-                }
-                _ => {}
-            }
-        }
+        let items = image.link_items(link);
+        let copied_quotas = items.filter_map(|(key, value)| match Item::parse(key)? {
+            Item::Quota(key) => Some((key, value.parse().ok()?)),
+            _ => None,
+        });
+        let copied_quotas = BTreeMap::from_iter(copied_quotas);
         match acls {
             Ok(Some(acls)) => {
                 changes.extend(plan_acls(
                     &image,
                     &scope,
                     &acls,
-                    &copied_acls,
+                    &copied_acls(&image, link),
                     &mut found.notes,
                 ));
                 if !acls.is_empty() && !self.node.metadata.config().has_authorizer() {
@@ -231,22 +263,26 @@ fn plan_acls(
         principals(source, &scope.following),
         principals(copied, &scope.promoted),
     );
-    let concerns = |acl: &Acl, principals: &BTreeSet<String>, topics| match acl.resource_type {
-        TOPIC => covers(acl, topics),
-        _ => {
-            principals.contains(&acl.principal)
-                || principals.contains("User:*")
-                || (acl.principal == "User:*" && !principals.is_empty())
-        }
+    let is_of = |acl: &Acl, principals: &BTreeSet<String>| {
+        principals.contains(&acl.principal)
+            || principals.contains("User:*")
+            || (acl.principal == "User:*" && !principals.is_empty())
+    };
+    // A denial can narrow a copied right to topics that do not exist yet.
+    let concerns = |acl: &Acl, principals: &BTreeSet<String>, topics| {
+        covers(acl, topics)
+            || ((acl.resource_type != TOPIC || !acl.allow) && is_of(acl, principals))
     };
     let mut changes = Vec::new();
     for acl in source
         .iter()
-        .filter(|acl| concerns(acl, &clients, &scope.following))
+        .filter(|acl| covers(acl, &scope.following) || is_of(acl, &clients))
     {
         let (is_there, is_copy) = (image.acls().contains(acl), copied.contains(acl));
         let reaches_others = match acl.resource_type {
-            TOPIC => acl.allow && covers(acl, &scope.others),
+            TOPIC if covers(acl, &scope.following) => acl.allow && covers(acl, &scope.others),
+            TOPIC if covers(acl, &scope.promoted) => continue,
+            TOPIC => acl.allow || covers(acl, &scope.others),
             GROUP | TRANSACTIONAL_ID => {
                 acl.allow && acl.resource_name == "*" && !scope.others.is_empty()
             }
@@ -267,7 +303,7 @@ fn plan_acls(
     changes.sort_by_key(|change| match change {
         AccessChange::AddAcl(acl) => acl.allow,
         AccessChange::RemoveAcl(acl) => !acl.allow,
-        AccessChange::Quota(..) => true,
+        AccessChange::AdoptAcl(_) | AccessChange::Quota(..) => true,
     });
     changes
 }

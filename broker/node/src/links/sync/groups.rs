@@ -31,6 +31,7 @@ pub(in crate::links) enum Pass<'a> {
     Final {
         topics: &'a BTreeSet<String>,
         ignores_consumers: bool,
+        ignores_lag: bool,
     },
     /// After a reversal: the source's offsets replace whatever the groups had here.
     Exact,
@@ -43,6 +44,8 @@ type Offsets = BTreeMap<Name, (i64, String)>;
 pub(super) struct Seen {
     rounds: u64,
     groups: BTreeMap<String, SeenGroup>,
+    /// From the last full round.
+    config_notes: Vec<Note>,
 }
 
 #[derive(Default)]
@@ -57,6 +60,8 @@ struct SeenGroup {
 struct SourceGroup {
     id: GroupId,
     is_share: bool,
+    /// Kafka has none for classic groups.
+    has_configs: bool,
     has_members: bool,
     offsets: Result<Offsets, String>,
 }
@@ -78,11 +83,17 @@ impl Links {
         if topics.is_empty() || source.definition.groups.is_empty() {
             return Ok(());
         }
-        let is_final = matches!(pass, Pass::Final { .. });
+        let is_final = matches!(
+            pass,
+            Pass::Final {
+                ignores_lag: false,
+                ..
+            }
+        );
         let is_full = !matches!(pass, Pass::Regular) || seen.rounds.is_multiple_of(FULL_ROUNDS);
         seen.rounds += 1;
         let listing = source.list(Some(&[])).await?;
-        let (mut listed, mut due) = (BTreeSet::new(), Vec::new());
+        let (mut listed, mut due, mut configurable) = (BTreeSet::new(), Vec::new(), Vec::new());
         for groups in join_all(
             listing
                 .brokers
@@ -114,6 +125,7 @@ impl Links {
                 if let Pass::Final {
                     topics,
                     ignores_consumers: false,
+                    ..
                 } = pass
                     && group.has_members
                     && offsets.keys().any(|(topic, _)| topics.contains(topic))
@@ -139,6 +151,9 @@ impl Links {
                 }
                 if matches!(pass, Pass::Exact) {
                     known.moved.extend(known.offsets.keys().cloned());
+                }
+                if is_full && group.has_configs && !known.offsets.is_empty() {
+                    configurable.push(name.clone());
                 }
                 if !known.offsets.is_empty()
                     && (is_full || known.outcome.as_ref().is_none_or(Copied::is_pending))
@@ -190,6 +205,10 @@ impl Links {
             }
             known.outcome = Some(outcome);
         }
+        if is_full {
+            seen.config_notes = self.compare_group_configs(source, &configurable).await;
+        }
+        found.notes.extend(seen.config_notes.iter().cloned());
         seen.report(pass, found, obstacles);
         Ok(())
     }
@@ -213,15 +232,25 @@ impl Links {
 }
 
 impl Seen {
+    pub fn count(&self) -> usize {
+        let groups = self.groups.values();
+        groups.filter(|group| !group.offsets.is_empty()).count()
+    }
+
     fn report(&self, pass: Pass<'_>, found: &mut Findings, obstacles: &mut Vec<String>) {
         for (name, group) in &self.groups {
             match (&group.outcome, pass) {
                 (Some(Copied::Failed(why)), _) => {
                     found.fail(format!("Group {name} is not copied: {why}."))
                 }
-                (Some(Copied::Behind(behind)), Pass::Final { topics, .. })
-                    if !behind.is_disjoint(topics) =>
-                {
+                (
+                    Some(Copied::Behind(behind)),
+                    Pass::Final {
+                        topics,
+                        ignores_lag,
+                        ..
+                    },
+                ) if !ignores_lag && !behind.is_disjoint(topics) => {
                     obstacles.push(format!(
                         "Group {name} has read further on the source than the mirror reaches."
                     ));
@@ -256,6 +285,7 @@ async fn read(
     });
     let groups = listed.map(|group| SourceGroup {
         is_share: group.group_type.eq_ignore_ascii_case("share"),
+        has_configs: !["", "classic"].contains(&&*group.group_type.to_ascii_lowercase()),
         has_members: !["Empty", "Dead"].contains(&group.group_state.as_str()),
         id: group.group_id,
         offsets: Err("the source has not answered for it".into()),

@@ -1,6 +1,7 @@
 //! What the link's owner copies besides records. A failure of one part stops no other.
 
 mod access;
+mod group_configs;
 mod groups;
 pub(super) mod offsets;
 mod topics;
@@ -14,7 +15,9 @@ use ottla_proto::metadata::records::Link;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+pub(super) use self::access::{CHANGES_PER_REQUEST, copied_acls, unwritable};
 pub(super) use self::groups::Pass;
+pub(super) use self::topics::deleted_item;
 use super::source::Source;
 use super::{Links, lock, owner};
 
@@ -38,6 +41,7 @@ pub(super) struct Report {
     pub access: Findings,
     pub groups: Findings,
     pub groups_synced_ms: Option<i64>,
+    pub group_count: usize,
     /// Since when the rounds have errors.
     pub failing_since_ms: Option<i64>,
 }
@@ -131,7 +135,7 @@ impl Links {
             if found.errors.is_empty() {
                 report.groups_synced_ms = Some(began_ms);
             }
-            report.groups = found;
+            (report.groups, report.group_count) = (found, syncer.groups.count());
         });
         obstacles
     }

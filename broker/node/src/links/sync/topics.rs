@@ -9,7 +9,7 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::protocol::StrBytes;
 use ottla_proto::config::{self, Support, topic_setting_support};
 use ottla_proto::limits::PARTITIONS_PER_REQUEST;
-use ottla_proto::links::{Change, Item, MirrorState, SourceTopic};
+use ottla_proto::links::{Change, Item, MirrorState, Note, SourceTopic};
 use ottla_proto::metadata::{ConfigMap, Image};
 use ottla_wire::origin::Origin;
 
@@ -37,9 +37,13 @@ impl Links {
             let text = format!("Topic {name} is not mirrored in full: {why}.");
             found.errors.push((Some(name.to_owned()), text));
         };
-        let mut topics = Vec::new();
+        let (mut topics, mut notes) = (Vec::new(), Vec::new());
         for (name, topic) in &listing.topics {
-            if is_wanted(&image, link, source, name, topic) {
+            if deleted_item(&image, link, source, name, topic).is_some() {
+                let note = Note::new(format!("Topic {name} was deleted here."));
+                let pattern = format!("--topics={}", name.replace('.', "[.]"));
+                notes.push(note.with_command(["ottla", "link", "recopy", &pattern, "--", link]));
+            } else if is_wanted(&image, link, source, name) {
                 match check(topic.error_code, "Describe on the topic") {
                     Ok(()) => topics.push(describe(name, topic, &listing.cluster_id)),
                     Err(why) => refuse(name, &why),
@@ -74,7 +78,6 @@ impl Links {
                 changed.extend(is_changed(&image, link, &topic).then_some(topic));
             }
         }
-        let mut notes = Vec::new();
         while !changed.is_empty() {
             let mut partitions = 0;
             let fits = |topic: &&SourceTopic| {
@@ -102,22 +105,27 @@ impl Links {
     }
 }
 
-/// A topic that follows stays in the link when the pattern changes. One that was promoted or deleted here is left alone.
-fn is_wanted(
+/// A topic that follows stays in the link when the pattern changes. One that was promoted is left alone.
+fn is_wanted(image: &Image, link: &str, source: &Source, name: &str) -> bool {
+    let mirror = image.topic(name).and_then(|local| image.mirror(local.id));
+    match mirror.filter(|mirror| mirror.link == link) {
+        Some(mirror) => mirror.state() == MirrorState::Following,
+        None => source.selection.has_topic(name),
+    }
+}
+
+/// The item that keeps a selected topic from being mirrored again, if its mirror was deleted here.
+pub(in crate::links) fn deleted_item(
     image: &Image,
     link: &str,
     source: &Source,
     name: &str,
     topic: &MetadataResponseTopic,
-) -> bool {
+) -> Option<Item> {
     let mirror = image.topic(name).and_then(|local| image.mirror(local.id));
-    match mirror.filter(|mirror| mirror.link == link) {
-        Some(mirror) => mirror.state() == MirrorState::Following,
-        None => {
-            let item = Item::topic(name, topic.topic_id.as_u128());
-            source.selection.has_topic(name) && image.link_item(link, &item.key()).is_none()
-        }
-    }
+    let is_missing = mirror.is_none_or(|m| m.link != link) && source.selection.has_topic(name);
+    let item = is_missing.then(|| Item::topic(name, topic.topic_id.as_u128()));
+    item.filter(|item| image.link_item(link, &item.key()).is_some())
 }
 
 fn describe(name: &str, topic: &MetadataResponseTopic, cluster_id: &str) -> SourceTopic {

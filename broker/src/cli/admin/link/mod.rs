@@ -44,7 +44,7 @@ pub enum Command {
     Failover(Chosen),
     /// Make the source a mirror of this cluster. Both must be Ottla.
     Reverse(reverse::Options),
-    /// Discard the partitions that have diverged from the source, and copy them again.
+    /// Discard the partitions that have diverged from the source, and copy them again. --topics also restores deleted mirrors.
     Recopy(Chosen),
     /// Remove a link whose topics are all writable.
     Delete(Named),
@@ -310,7 +310,7 @@ async fn recopy(
     if plan.topics.is_empty() {
         return context.show(&plan, || "No partition has diverged.".to_owned());
     }
-    let action = "discard these partitions, with the records that the source no longer has";
+    let action = "copy these again, and discard the records that the source no longer has";
     if !confirmation.ask(context, &plan, &text::diverged(&plan), action)? {
         return Ok(());
     }

@@ -6,6 +6,8 @@ use std::path::Path;
 use ottla_admin::{Error, Result};
 use ottla_connect_worker::client_endpoints::Endpoints;
 use ottla_proto::links::Settings;
+use ottla_security::tls::Stores;
+use ottla_security::{SettingsError, jaas};
 
 /// The keys of stores, whose contents are sent in their place.
 const INLINED: [&str; 5] = [
@@ -51,5 +53,45 @@ pub fn settings(endpoints: &Endpoints) -> Result<Settings> {
             settings.entry(key.to_owned()).or_insert(value);
         }
     }
+    if let Some(text) = settings.get_mut(jaas::CONFIG_KEY) {
+        *text = inline_stores(text)?;
+    }
     Ok(Settings(settings))
+}
+
+/// The `ssl.*` options of a JAAS entry configure HTTPS to the identity provider.
+fn inline_stores(text: &str) -> Result<String> {
+    let invalid = |error: SettingsError| Error::invalid(format!("{}: {error}", jaas::CONFIG_KEY));
+    let is_store = |name: &str| INLINED.iter().any(|prefix| name.starts_with(prefix));
+    let entries = jaas::parse(text).map_err(invalid)?;
+    let entry = match &entries[..] {
+        [entry] if entry.options().any(|(name, _)| is_store(name)) => entry,
+        _ => return Ok(text.to_owned()),
+    };
+    let stores = Stores::load(&|name| entry.option(name).map(str::to_owned)).map_err(invalid)?;
+    let mut options = Vec::from_iter(entry.options().filter(|(name, _)| !is_store(name)));
+    if let Some(trusted) = &stores.trusted {
+        options.extend([
+            ("ssl.truststore.type", "PEM"),
+            ("ssl.truststore.certificates", trusted),
+        ]);
+    }
+    if let Some(own) = &stores.identity {
+        options.extend([
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.keystore.certificate.chain", &own.chain),
+            ("ssl.keystore.key", &own.key),
+        ]);
+    }
+    let quoted = |text: &str| {
+        let text = text.replace('\\', r"\\").replace('"', r#"\""#);
+        format!("\"{}\"", text.replace('\n', r"\n").replace('\r', r"\r"))
+    };
+    let options = options.iter();
+    let options = options.map(|(name, value)| format!(" {}={}", quoted(name), quoted(value)));
+    Ok(format!(
+        "{} required{};",
+        entry.module,
+        String::from_iter(options)
+    ))
 }

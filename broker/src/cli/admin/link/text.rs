@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use ottla_base::time::utc_text;
 use ottla_proto::links::{
-    LinkState, LinkStatus, MirrorState, Note, PartitionStatus, Response, TopicStatus,
+    LinkDefinition, LinkState, LinkStatus, MirrorState, Note, PartitionStatus, Response,
+    TopicStatus,
 };
 
-use crate::cli::admin::output::{Table, optional};
+use crate::cli::admin::output::{Table, count, optional};
 
 /// Further errors of partitions are only counted.
 const ERRORS_SHOWN: usize = 20;
@@ -175,6 +176,19 @@ fn partitions(link: &LinkStatus) -> String {
     table.to_string()
 }
 
+/// As `ottla link create --replace` needs them.
+fn options(definition: &LinkDefinition) -> String {
+    let (excluded, throttle) = (&definition.excluded_topics, definition.throttle_bytes_per_s);
+    let options = [
+        Some(format!("--topics={}", definition.topics)),
+        (!excluded.is_empty()).then(|| format!("--exclude-topics={excluded}")),
+        Some(format!("--groups={}", definition.groups)),
+        (!definition.copies_access).then(|| "--no-access".to_owned()),
+        (throttle > 0).then(|| format!("--throttle={throttle}")),
+    ];
+    Vec::from_iter(options.iter().flatten().map(|word| quoted(word))).join(" ")
+}
+
 pub fn link(link: &LinkStatus, with_partitions: bool) -> String {
     let (name, source) = (&link.name, link.definition.source.join(","));
     let mut text = format!(
@@ -182,9 +196,11 @@ pub fn link(link: &LinkStatus, with_partitions: bool) -> String {
         link.source_cluster_id,
         link_state(link)
     );
+    text += &format!("Options: {}\n", options(&link.definition));
     if let (Some(_), LinkState::Active) = (link.groups_synced_ms_ago, link.state) {
         text += &format!(
-            "Groups were copied {} s ago.\n",
+            "The offsets of {} were copied {} s ago.\n",
+            count(link.group_count, "group"),
             seconds(link.groups_synced_ms_ago)
         );
     }
@@ -288,7 +304,14 @@ pub fn diverged(plan: &Response) -> String {
             ]);
         }
     }
-    table.to_string()
+    let listed = BTreeSet::from_iter(chosen(plan).map(|topic| &topic.topic));
+    let deleted = plan.topics.iter().filter(|topic| !listed.contains(topic));
+    let deleted =
+        String::from_iter(deleted.map(|topic| format!("Topic {topic} was deleted here.\n")));
+    match listed.is_empty() {
+        true => deleted,
+        false => format!("{table}{deleted}"),
+    }
 }
 
 #[cfg(test)]
