@@ -77,6 +77,7 @@ VALUES = {
         "commonAnnotations": {"scrape": True},
     },
     "tiered": {"tieredStorage": {"enabled": True, "bucket": "history", "existingSecret": "s3"}},
+    "links": {"links": {"Old_Site": {"source": "kafka:9093", "topics": ".*", "existingSecret": "old"}}},
     "separate": {"controllers": {"separate": True, "replicas": 5, "size": "1Gi"}},
     "closed": {
         "networkPolicy": {

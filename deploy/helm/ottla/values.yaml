@@ -98,6 +98,26 @@ tieredStorage:
   # NetworkPolicyPeers of the store, and of STS for an IAM role. An empty list allows their ports at all addresses.
   destinations: []
 
+# Cluster links by name, which mirror the topics of another cluster. Only source and topics are required.
+#   links:
+#     old:
+#       source: kafka-0.example.com:9093,kafka-1.example.com:9093
+#       # Regular expressions that match whole names. groups: "" copies no offsets.
+#       topics: shop\..*
+#       excludeTopics: .*\.tmp
+#       groups: .*
+#       # Whether to copy ACLs and quotas.
+#       access: true
+#       # The most bytes per second that each broker copies. Defaults to no limit.
+#       throttle: 20Mi
+#       # A Secret with the entry client.properties, for TLS and SASL, and with the stores that it names.
+#       existingSecret: old-kafka
+#       # NetworkPolicyPeers of the source. An empty list allows the ports of `source` at all addresses.
+#       destinations: []
+#       # How long the job that applies the link retries. Keep it below `helm --timeout`.
+#       applyTimeoutSeconds: 240
+links: {}
+
 # Use "[::]" if pods have IPv6 addresses. It accepts IPv4 connections too.
 listenAddress: 0.0.0.0
 ports:

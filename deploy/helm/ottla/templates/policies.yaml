@@ -25,7 +25,7 @@ spec:
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
-    # Connect workers, the jobs that drain brokers, and the test pod.
+    # Connect workers, the jobs that drain brokers or apply links, and the test pod.
     - ports: [{ port: kafka }{{ if include "ottla.registry.port" . }}, { port: registry }{{ end }}]
       from:
         {{- range $part := list "connect" "admin" }}
@@ -56,8 +56,17 @@ spec:
       to: [{ podSelector: {{ include "ottla.nodes" . | fromYaml | toJson }} }]
     - ports: [{ port: 53, protocol: UDP }, { port: 53, protocol: TCP }]
     {{- if (.Values.tieredStorage).enabled }}{{ include "ottla.tiering.egress" .Values.tieredStorage | nindent 4 }}{{ end }}
+    {{- range .Values.links }}{{ with . }}{{ include "ottla.link.egress" . | nindent 4 }}{{ end }}{{ end }}
     {{- with .Values.networkPolicy.extraEgress }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end }}
+{{- define "ottla.link.egress" -}}
+{{- $ports := list -}}
+{{- range splitList "," .source }}{{ $ports = append $ports (dict "port" (regexFind "[0-9]+$" . | atoi)) }}{{ end -}}
+- ports: {{ uniq $ports | toJson }}
+  {{- with .destinations }}
+  to: {{ toJson . }}
+  {{- end }}
+{{- end -}}
 {{- define "ottla.serviceAccountObject" -}}
 apiVersion: v1
 kind: ServiceAccount
