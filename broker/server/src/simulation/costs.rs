@@ -1,4 +1,4 @@
-//! Limits what faults cost: connection attempts, failed control calls and log lines in any simulated second.
+//! Limits what faults cost: connection attempts, failed control calls, requests of links and log lines in any simulated second.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,6 +22,9 @@ pub enum Cost {
     /// From one node to another.
     ConnectionAttempts(NodeId, NodeId),
     FailedCalls(NodeId, NodeId),
+    /// From a site's broker to the source of its link.
+    LinkConnectionAttempts(&'static str, NodeId),
+    LinkRequests(&'static str, NodeId),
     /// Of one log statement, on all nodes together.
     LogLines(&'static str),
 }
@@ -31,6 +34,8 @@ impl Cost {
         match self {
             Cost::ConnectionAttempts(..) => 100,
             Cost::FailedCalls(..) => 300,
+            Cost::LinkConnectionAttempts(..) => 50,
+            Cost::LinkRequests(..) => 200,
             Cost::LogLines(_) => 200,
         }
     }

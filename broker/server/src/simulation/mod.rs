@@ -26,7 +26,8 @@
 //! Every third seed has tiered storage, and the rules of `bucket.rs`. Most seeds with spare brokers have `splits.rs`.
 //! Every other seed blocks connections by who opens them (`firewall.rs`). All have `recreation.rs`, and half of those with
 //! spare brokers `imbalance.rs`.
-//! `volumes.rs`, `disks.rs`, `restores.rs`, `recoveries/` and `sessions.rs` have further kinds of history, with their own rules.
+//! `volumes.rs`, `disks.rs`, `restores.rs`, `recoveries/`, `links/` and `sessions.rs` have further kinds of history, with their
+//! own rules.
 //!
 //! `make sim SEEDS=N` runs N seeds, `make sim SEED=S` one, and shows where its history is.
 
@@ -42,6 +43,7 @@ mod imbalance;
 mod journal;
 mod judge;
 mod leaders;
+mod links;
 mod process;
 mod recoveries;
 mod recreation;
@@ -102,6 +104,7 @@ pub struct Broken {
     pub speaks_version_3: bool,
     pub bucket: bucket::Bug,
     pub recovery: recoveries::Bug,
+    pub link: links::Bug,
 }
 
 pub const WHOLE: Broken = Broken {
@@ -116,6 +119,7 @@ pub const WHOLE: Broken = Broken {
     speaks_version_3: false,
     bucket: bucket::Bug::None,
     recovery: recoveries::Bug::None,
+    link: links::Bug::None,
 };
 
 pub struct Outcome {

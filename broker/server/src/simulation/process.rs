@@ -114,6 +114,7 @@ impl Process {
             ..MemoryShares::of(MIN_MEMORY_BYTES)
         };
         let (incarnation_id, world) = (Uuid::new_v4(), calls.world.upgrade());
+        let site = world.as_ref().and_then(|world| world.options.site.clone());
         let bucket = world.and_then(|world| Some(world.options.bucket.as_ref()?.bucket()));
         let start = async {
             let quorum = Quorum::start(
@@ -139,6 +140,11 @@ impl Process {
         };
         match start.await {
             Ok(node) => {
+                // The task of the links has not run yet.
+                if let Some((site, wire)) = site {
+                    let dialer = wire.dialer(site, identity.node_id);
+                    node.services.links.dial_with(dialer);
+                }
                 node.services.coordinators.evict_to(store.clone()).await;
                 node.services.transactions.evict_to(store.clone()).await;
                 if let Some(bucket) = bucket {

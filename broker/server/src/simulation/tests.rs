@@ -8,12 +8,13 @@ use tracing_subscriber::prelude::*;
 
 use super::bucket::{Bug, MERGE};
 use super::journal::{self, Counts, LogWriter};
+use super::links::Bug as LinkBug;
 use super::recoveries::Bug as RecoveryBug;
 use super::runner::{apart, only_seed, run_seeds, seeds, written};
 use super::world::World;
 use super::{
-    Broken, Outcome, SETTLE, WHOLE, block_on, costs, disks, finish, recoveries, restores, run,
-    sessions, volumes,
+    Broken, Outcome, SETTLE, WHOLE, block_on, costs, disks, finish, links, recoveries, restores,
+    run, sessions, volumes,
 };
 use crate::http::telemetry::STANDARD_LEVELS;
 
@@ -134,6 +135,21 @@ const BROKEN: &[(&str, Broken)] = &[
         recovery(RecoveryBug::MovesNoGroupForward),
     ),
     ("adoption-deletes", recovery(RecoveryBug::AdoptionDeletes)),
+    ("changes-batches", link(LinkBug::ChangesBatches)),
+    ("keeps-tail", link(LinkBug::KeepsTail)),
+    ("hides-aborts", link(LinkBug::HidesAborts)),
+    ("skips-fence", link(LinkBug::SkipsFence)),
+    ("promotes-unchecked", link(LinkBug::PromotesUnchecked)),
+    ("keeps-producers", link(LinkBug::KeepsProducers)),
+    ("resends", link(LinkBug::Resends)),
+    ("shifts-offsets", link(LinkBug::ShiftsOffsets)),
+    ("clamps-no-offset", link(LinkBug::ClampsNoOffset)),
+    ("reports-no-abort", link(LinkBug::ReportsNoAbort)),
+    ("resets-epochs", link(LinkBug::ResetsEpochs)),
+    ("discards-first", link(LinkBug::DiscardsFirst)),
+    ("shortens-epochs", link(LinkBug::ShortensEpochs)),
+    ("drops-records", link(LinkBug::DropsRecords)),
+    ("never-waits", link(LinkBug::NeverWaits)),
     (
         "resets-consumers",
         Broken {
@@ -198,6 +214,10 @@ const fn recovery(recovery: RecoveryBug) -> Broken {
     Broken { recovery, ..WHOLE }
 }
 
+const fn link(link: LinkBug) -> Broken {
+    Broken { link, ..WHOLE }
+}
+
 const fn disks(disks: DiskLie) -> Broken {
     Broken { disks, ..WHOLE }
 }
@@ -233,6 +253,7 @@ fn simulate(asked: &str) {
         Some(("disks", name)) => (name, disks::run),
         Some(("restores", name)) => (name, restores::run),
         Some(("recoveries", name)) => (name, recoveries::run),
+        Some(("links", name)) => (name, links::run),
         Some(("sessions", name)) => (name, sessions::run),
         _ => (name, run),
     };
@@ -310,6 +331,11 @@ fn what_reached_the_bucket_survives_every_recovery() {
     run_seeds("recoveries whole", seeds).assert_covers(recoveries::CASES);
 }
 
+#[test]
+fn a_mirror_equals_its_source_through_every_switch() {
+    run_seeds("links whole", seeds()).assert_covers(links::CASES);
+}
+
 fn run_kind(name: &str, activity: fn(Counts) -> u64) {
     let totals = run_seeds(name, seeds());
     let is_enough = only_seed().is_some() || activity(totals.counts) >= 20 * totals.seeds;
@@ -319,7 +345,9 @@ fn run_kind(name: &str, activity: fn(Counts) -> u64) {
 #[test]
 fn a_seed_is_one_history() {
     let recoveries = (0..3).map(|seed| (seed, "recoveries whole"));
-    let all = [(4, "whole"), (5, "whole")].into_iter().chain(recoveries);
+    let links = (0..3).map(|seed| (seed, "links whole"));
+    let all = [(4, "whole"), (5, "whole")].into_iter();
+    let all = all.chain(recoveries).chain(links);
     for (seed, name) in all.take(seeds().count().div_ceil(2)) {
         let [one, other] = [(); 2].map(|()| apart(seed, name));
         let lines = one.whole.lines().zip(other.whole.lines());
@@ -382,6 +410,37 @@ fn a_recovery_that_loses_records_is_found_full_only() {
 fn a_recovery_that_is_no_consistent_cut_is_found_full_only() {
     is_found("recoveries closes-no-transaction", &["Torn"]);
     is_found("recoveries moves-no-group-forward", &["Skipped"]);
+}
+
+#[test]
+fn a_faulty_mirror_is_found_full_only() {
+    is_found("links changes-batches", &["Differs"]);
+    is_found("links hides-aborts", &["Isolation"]);
+    is_found("links resets-epochs", &["LowEpoch"]);
+    is_found("links shortens-epochs", &["Diverged"]);
+    is_found("links drops-records", &["Stuck"]);
+    is_found("links never-waits", &["Storm"]);
+}
+
+#[test]
+fn a_faulty_promotion_is_found_full_only() {
+    is_found("links promotes-unchecked", &["Lost"]);
+    is_found("links keeps-producers", &["Lost"]);
+    is_found("links resends", &["Repeated"]);
+    is_found("links shifts-offsets", &["GroupMoved"]);
+}
+
+#[test]
+fn a_faulty_failover_is_found_full_only() {
+    is_found("links clamps-no-offset", &["BeyondFork"]);
+    is_found("links reports-no-abort", &["OpenTransaction"]);
+}
+
+#[test]
+fn a_faulty_reversal_is_found_full_only() {
+    is_found("links keeps-tail", &["Differs"]);
+    is_found("links skips-fence", &["Writable"]);
+    is_found("links discards-first", &["TailLost"]);
 }
 
 #[test]

@@ -25,6 +25,7 @@ use super::bucket::FaultyStore;
 use super::costs::CountedTransport;
 use super::firewall::{FilteredTransport, Firewall};
 use super::journal::Journal;
+use super::links::Wire;
 use super::process::Process;
 
 const CLUSTER: &str = "simulated";
@@ -58,7 +59,7 @@ impl Volume {
         let (disk, folder) = (Disk::default(), self.folder + 1);
         disk.set_sync_delay(SYNC_DELAY);
         Volume {
-            identity: new_identity(0, self.identity.node_id, folder),
+            identity: new_identity(&self.identity.cluster_id, 0, self.identity.node_id, folder),
             disk,
             folder,
         }
@@ -79,6 +80,14 @@ pub struct Options {
     pub has_offers: bool,
     /// For a history with several clusters.
     pub journal: Option<Arc<Journal>>,
+    /// For linked clusters: its id, which is also the domain of its brokers, and its way to the other one.
+    pub site: Option<(&'static str, Arc<Wire>)>,
+}
+
+impl Options {
+    fn cluster_id(&self) -> &'static str {
+        self.site.as_ref().map_or(CLUSTER, |(name, _)| name)
+    }
 }
 
 pub struct World {
@@ -113,12 +122,12 @@ fn directory_id(node: NodeId, folder: u32) -> Uuid {
     Uuid::from_u128(first << 96 | 1)
 }
 
-fn new_identity(voters: NodeId, node: NodeId, folder: u32) -> Identity {
+fn new_identity(cluster: &str, voters: NodeId, node: NodeId, folder: u32) -> Identity {
     let is_founder = node <= voters && folder == 1;
     let founders = (1..=voters).map(|node| replica_id(node, directory_id(node, 1)));
     Identity {
         format: *ottla_node::base::identity::FORMATS.end(),
-        cluster_id: CLUSTER.to_owned(),
+        cluster_id: cluster.to_owned(),
         node_id: node,
         directory_id: directory_id(node, folder),
         losses: 0,
@@ -145,6 +154,7 @@ impl World {
     ) -> Arc<World> {
         let network = MemoryNetwork::new(seed);
         network.set_faults(GENTLE);
+        let cluster = options.cluster_id();
         let hosts = (1..=size).map(|node| {
             let disk = Disk::default();
             disk.set_sync_delay(SYNC_DELAY);
@@ -152,7 +162,7 @@ impl World {
             let host = Host {
                 disk,
                 folder: 1,
-                identity: new_identity(voters, node, 1),
+                identity: new_identity(cluster, voters, node, 1),
                 is_claimed: false,
                 skew_ms: Arc::default(),
                 process: None,
@@ -194,6 +204,14 @@ impl World {
     /// Each broker has a rack of its own.
     pub fn rack(&self, node: NodeId) -> String {
         format!("rack-{node}")
+    }
+
+    /// Of a broker's listener for clients.
+    pub fn address(&self, node: NodeId) -> String {
+        match &self.options.site {
+            Some((site, _)) => format!("n{node}.{site}:9092"),
+            None => format!("n{node}:9092"),
+        }
     }
 
     pub fn process(&self, node: NodeId) -> Option<Arc<Process>> {
@@ -329,7 +347,7 @@ impl World {
         host.disk = Disk::default();
         host.disk.set_sync_delay(SYNC_DELAY);
         host.folder += 1;
-        host.identity = new_identity(self.voters, node, host.folder);
+        host.identity = new_identity(self.options.cluster_id(), self.voters, node, host.folder);
         host.identity.origin = origin.unwrap_or_default();
         host.is_claimed = false;
     }
@@ -431,12 +449,13 @@ impl World {
     }
 
     fn config(&self, node: NodeId) -> ServerConfig {
+        let address = self.address(node);
         let (roles, listeners) = match node <= self.voters {
             true => (
                 "broker,controller",
-                format!("PLAINTEXT://n{node}:9092,CONTROLLER://n{node}:9093"),
+                format!("PLAINTEXT://{address},CONTROLLER://n{node}:9093"),
             ),
-            false => ("broker", format!("PLAINTEXT://n{node}:9092")),
+            false => ("broker", format!("PLAINTEXT://{address}")),
         };
         let mut set = vec![
             format!("node.id={node}"),

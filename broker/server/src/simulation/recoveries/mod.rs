@@ -36,9 +36,11 @@ use tokio::time::{Instant, timeout};
 
 use super::volumes::pause;
 use super::{Broken, Outcome, block_on, end};
-use cluster::{Cluster, Failed, NEW, TIERED};
+pub use audit::{EARLIEST, LATEST, list_offset};
+use cluster::{Cluster, NEW, TIERED};
+pub use cluster::{Failed, Place};
 use scenario::{Adoption, Procedure, Recovery, Scenario};
-pub use scenario::{Bug, CASES};
+pub use scenario::{Bug, CASES, any};
 use traffic::Traffic;
 
 pub fn run(seed: u64, broken: Broken) -> Outcome {
