@@ -4,11 +4,14 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args, Subcommand};
+use ottla_admin::links;
 use ottla_admin::migrate::{self, Cluster, Report, Selection};
 use ottla_client::Config;
 use ottla_connect_worker::client_endpoints::Endpoints;
 use ottla_proto::limits::ADMIN_ANSWER_BYTES;
+use ottla_proto::links::{LinkState, LinkStatus};
 use ottla_server::kafka::api::APIS;
 
 #[derive(Subcommand)]
@@ -16,10 +19,18 @@ pub enum MigrateCommand {
     /// List what would behave differently on Ottla: settings, transactions, ACLs, quotas, features and limits.
     ///
     /// Exit code 0: no difference; 1: differences; 2: the check could not run, or not completely.
-    Check(Common),
+    #[command(group = ArgGroup::new("origin").args(["source", "source_config"]).required(true).multiple(true))]
+    Check {
+        #[command(flatten)]
+        common: Common,
+        /// Check for a move with `ottla link`, which copies more than MirrorMaker.
+        #[arg(long)]
+        link: bool,
+    },
     /// Compare two clusters: partition counts, settings, committed records and where each group would resume.
     ///
     /// Exit code 0: no difference; 1: differences; 2: the comparison could not run, or not completely.
+    #[command(group = ArgGroup::new("origin").args(["source", "source_config", "link"]).required(true).multiple(true))]
     Verify {
         #[command(flatten)]
         common: Common,
@@ -42,17 +53,16 @@ pub enum MigrateCommand {
         /// Set the target's offsets of the groups that would resume at another record, then compare again.
         #[arg(long)]
         apply_seeks: bool,
+        /// Compare what this link of the target copies, and require equal topic ids and offsets. It supplies --source.
+        #[arg(long, value_name = "NAME", conflicts_with = "apply_seeks", value_parser = NonEmptyStringValueParser::new())]
+        link: Option<String>,
     },
 }
 
 #[derive(Args)]
 pub struct Common {
     /// Brokers of the cluster to migrate from. Default: bootstrap.servers in --source-config.
-    #[arg(
-        long,
-        value_name = "HOST:PORT,...",
-        required_unless_present = "source_config"
-    )]
+    #[arg(long, value_name = "HOST:PORT,...")]
     source: Option<String>,
     /// Kafka client properties for the source: bootstrap.servers, security.protocol, ssl.*, sasl.*.
     #[arg(long, value_name = "FILE")]
@@ -63,7 +73,7 @@ pub struct Common {
 }
 
 pub fn run(command: MigrateCommand) -> ExitCode {
-    let (MigrateCommand::Check(common) | MigrateCommand::Verify { common, .. }) = &command;
+    let (MigrateCommand::Check { common, .. } | MigrateCommand::Verify { common, .. }) = &command;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
@@ -92,11 +102,10 @@ pub fn run(command: MigrateCommand) -> ExitCode {
 
 async fn report(command: &MigrateCommand, common: &Common) -> Result<Report, String> {
     let (servers, file) = (common.source.as_deref(), common.source_config.as_deref());
-    let (servers, config) = connection("source", servers, file)?;
-    let source = || Cluster::new("source", servers.clone(), config.clone());
     match command {
-        MigrateCommand::Check(_) => {
-            migrate::check(&source(), &APIS.each_ref().map(|api| api.key)).await
+        MigrateCommand::Check { link, .. } => {
+            let source = connection("source", servers, file, None)?;
+            migrate::check(&source.reader(), &APIS.each_ref().map(|api| api.key), *link).await
         }
         MigrateCommand::Verify {
             target,
@@ -104,25 +113,25 @@ async fn report(command: &MigrateCommand, common: &Common) -> Result<Report, Str
             topics,
             groups,
             apply_seeks,
+            link,
             ..
         } => {
-            let target = || connection("target", target.as_deref(), target_config.as_deref());
-            let selection = Selection::new(topics.as_deref(), groups.as_deref())?;
-            let verify = async || {
-                let (servers, config) = target()?;
-                migrate::verify(
-                    source(),
-                    Cluster::new("target", servers, config),
-                    &selection,
-                )
-                .await
+            let target = connection("target", target.as_deref(), target_config.as_deref(), None)?;
+            let mut selection = Selection::new(topics.as_deref(), groups.as_deref())?;
+            let link = match link {
+                Some(name) => Some(target.link(name).await?),
+                None => None,
             };
+            let of_link = link.as_ref().map(|link| link.definition.source.join(","));
+            let source = connection("source", servers, file, of_link.as_deref())?;
+            if let Some(link) = link {
+                check_direction(&link, &source, &target).await?;
+                selection = selection.of_link(link)?;
+            }
+            let verify = || migrate::verify(source.reader(), target.reader(), &selection);
             let mut report = verify().await?;
             if *apply_seeks {
-                let (servers, config) = target()?;
-                let seeks =
-                    migrate::apply_seeks(&ottla_admin::Cluster::new(servers, config), &report)
-                        .await;
+                let seeks = migrate::apply_seeks(&target.admin(), &report).await;
                 if !seeks.is_empty() {
                     report = verify().await?;
                     report.extend(seeks);
@@ -133,13 +142,67 @@ async fn report(command: &MigrateCommand, common: &Common) -> Result<Report, Str
     }
 }
 
+/// After a reversal, what the old source has beyond the fork are the target's own records.
+async fn check_direction(
+    link: &LinkStatus,
+    source: &Connection,
+    target: &Connection,
+) -> Result<(), String> {
+    if link.state != LinkState::Ended {
+        return Ok(());
+    }
+    let Ok(reverse) = source.link(&link.name).await else {
+        return Ok(());
+    };
+    let own = target.admin().metadata_of(&[]).await;
+    let own = own.map_err(|error| error.to_string())?.cluster_id;
+    match reverse.state != LinkState::Ended && own == Some(reverse.source_cluster_id) {
+        true => Err(format!(
+            "link {} is reversed. Pass its old source as --target",
+            link.name
+        )),
+        false => Ok(()),
+    }
+}
+
+struct Connection {
+    side: &'static str,
+    servers: Vec<String>,
+    config: Config,
+}
+
+impl Connection {
+    fn reader(&self) -> Cluster {
+        Cluster::new(self.side, self.servers.clone(), self.config.clone())
+    }
+
+    fn admin(&self) -> ottla_admin::Cluster {
+        ottla_admin::Cluster::new(self.servers.clone(), self.config.clone())
+    }
+
+    async fn link(&self, name: &str) -> Result<LinkStatus, String> {
+        let failed = |why| format!("cannot read link {name} of the {}: {why}", self.side);
+        let found = links::status(&self.admin(), Some(name)).await;
+        let mut found = found.map_err(|error| failed(error.to_string()))?;
+        found
+            .pop()
+            .ok_or_else(|| failed("it does not exist".into()))
+    }
+}
+
+/// `default` applies if neither the option nor the file names brokers.
 fn connection(
-    side: &str,
+    side: &'static str,
     servers: Option<&str>,
     path: Option<&Path>,
-) -> Result<(Vec<String>, Config), String> {
+    default: Option<&str>,
+) -> Result<Connection, String> {
     let (option, file_option) = (format!("--{side}"), format!("--{side}-config"));
-    let endpoints = Endpoints::with_names((&option, servers), (&file_option, path))?;
+    let load = |servers| Endpoints::with_names((&option, servers), (&file_option, path));
+    let mut endpoints = load(servers)?;
+    if !endpoints.names_brokers() && default.is_some() {
+        endpoints = load(default)?;
+    }
     if !endpoints.names_brokers() {
         return Err(format!(
             "{file_option} has no bootstrap.servers. Add it, or pass {option} HOST:PORT"
@@ -150,5 +213,10 @@ fn connection(
         security: endpoints.security()?,
         max_response_bytes: ADMIN_ANSWER_BYTES,
     };
-    Ok((endpoints.brokers()?, config))
+    let servers = endpoints.brokers()?;
+    Ok(Connection {
+        side,
+        servers,
+        config,
+    })
 }

@@ -127,6 +127,13 @@ async fn transactions_and_permissions_of_real_kafka_full_only() {
         assert!(run.findings("note", &[]).contains(&"features".to_owned()), "{run:#?}");
         assert!(run.findings("not_checked", &[]).is_empty(), "{run:#?}");
 
+        let run = migrate(&["check", "--link", "--json", "--source", &kafka.plain.to_string()]);
+        let notes = run.findings("note", &[]);
+        for copied in ["acls", "inherited_setting", "quotas"] {
+            assert!(notes.contains(&copied.to_owned()), "{run:#?}");
+        }
+        assert!(run.findings("difference", &[]).contains(&"scram_users".to_owned()));
+
         let file = kafka.path("client.properties");
         let properties = format!(
             "bootstrap.servers={}\nsecurity.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\nssl.truststore.location={}\n\

@@ -1,6 +1,7 @@
-//! `ottla migrate check` and `ottla migrate verify`. The tests copy the records themselves, as MirrorMaker would.
+//! `ottla migrate check` and `ottla migrate verify`. Without a link, the tests copy the records as MirrorMaker would.
 
 mod kafka;
+mod link;
 mod options;
 mod verify;
 
@@ -24,8 +25,12 @@ struct Run {
 }
 
 fn migrate(arguments: &[&str]) -> Run {
+    ottla(&[&["migrate"], arguments].concat())
+}
+
+fn ottla(arguments: &[&str]) -> Run {
     let mut command = Command::new(binary());
-    command.arg("migrate").args(arguments);
+    command.args(arguments);
     let output = tokio::task::block_in_place(|| command.output()).expect("ottla runs");
     Run {
         code: output.status.code().expect("no signal ends it"),

@@ -8,7 +8,7 @@ use super::*;
 
 const FEW_GROUP_PARTITIONS: (&str, &str) = ("offsets.topic.num.partitions", "3");
 
-async fn start() -> (Broker, Places) {
+pub(super) async fn start() -> (Broker, Places) {
     let broker =
         Broker::start_with(&[FEW_GROUP_PARTITIONS, ("auto.create.topics.enable", "true")]).await;
     let places = Places::of(&[broker.address]);
@@ -200,6 +200,47 @@ async fn each_injected_fault_is_caught() {
         let run = verify(source.address, target.address, &wrong);
         assert!(run.code == 2 && run.stderr.contains(wrong[0]), "{run:#?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn seeks_are_applied_to_the_groups_that_differ_and_to_no_others() {
+    let ((source, old), (target, new)) = tokio::join!(start(), start());
+    fill(&old, "orders", &[FOREVER], "abcdef").await;
+    let mut connection = old.any().await.unwrap();
+    connection.delete_records("orders", 0, 2).await.unwrap();
+    fill(&new, "orders", &[FOREVER], "cdef").await;
+    // Each group's offset on the source, and on the target before and after.
+    let groups = [
+        ("lagging", 4, 0, 2),
+        ("skipping", 3, 4, 1),
+        ("lost", 6, -1, 4),
+        ("right", 5, 3, 3),
+        ("reset", 1, -1, -1),
+        ("unselected", 4, 0, 0),
+    ];
+    for (group, from, to, _) in groups {
+        commit(&old, group, "orders", from).await;
+        if to >= 0 {
+            commit(&new, group, "orders", to).await;
+        }
+    }
+    let options = ["--json", "--apply-seeks", "--groups", "[^u].*"];
+    let run = verify(source.address, target.address, &options);
+    let moved = ["lagging", "lost", "skipping"].map(|group| format!("group_moved {group}"));
+    let notes = run.findings("note", &["group"]);
+    assert_eq!(notes, [&moved[..], &["group_reset reset".into()]].concat());
+    assert_eq!(run.code, 0, "{run:#?}");
+    for (group, .., expected) in groups {
+        let committed = async || {
+            new.coordinator(group)
+                .await?
+                .committed(group, "orders", 0)
+                .await
+        };
+        assert_eq!(settled("offset", committed).await, expected, "{group}");
+    }
+    let run = verify(source.address, target.address, &options);
+    assert_eq!(run.findings("note", &[]), ["group_reset"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{StreamExt, stream};
-use kafka_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest};
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::{
+    DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
+};
 use ottla_proto::limits::MIGRATE_PARALLEL_READS;
 
 use super::cluster::{Cluster, Failure, Partition, text};
@@ -72,7 +75,7 @@ pub async fn list(cluster: &Cluster, listing: &Listing) -> Result<Groups, Failur
 pub type Committed = BTreeMap<Partition, i64>;
 
 impl Groups {
-    /// The committed offsets of each group that exists and that `wanted` accepts.
+    /// The committed offsets of each group that exists and that `wanted` accepts. A share group has start offsets.
     pub async fn committed(
         &self,
         cluster: &Cluster,
@@ -94,6 +97,9 @@ async fn committed(cluster: &Cluster, name: &str, group: &Group) -> Result<Commi
         if is_retry.swap(true, Ordering::Relaxed) {
             coordinator = cluster.router.group_coordinator(0..=3, name).await?;
         }
+        if group.kind == "share" {
+            return start_offsets(cluster, &coordinator, name).await;
+        }
         let request = OffsetFetchRequest::default()
             .with_group_id(text(name).into())
             .with_topics(None);
@@ -112,4 +118,30 @@ async fn committed(cluster: &Cluster, name: &str, group: &Group) -> Result<Commi
         Ok(committed)
     };
     cluster.retry(Some(&[]), attempt).await
+}
+
+async fn start_offsets(
+    cluster: &Cluster,
+    coordinator: &str,
+    name: &str,
+) -> Result<Committed, Failure> {
+    let group = DescribeShareGroupOffsetsRequestGroup::default()
+        .with_group_id(text(name).into())
+        .with_topics(None);
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
+    let mut response = cluster.router.call(coordinator, 0..=0, &request).await?;
+    let group = response.groups.pop();
+    let group = group.ok_or_else(|| Failure::omitted("the group"))?;
+    Failure::check(group.error_code)?;
+    let mut offsets = Committed::new();
+    for topic in group.topics {
+        for each in topic.partitions {
+            Failure::check(each.error_code)?;
+            if each.start_offset >= 0 {
+                let partition = (topic.topic_name.to_string(), each.partition_index);
+                offsets.insert(partition, each.start_offset);
+            }
+        }
+    }
+    Ok(offsets)
 }

@@ -95,6 +95,11 @@ impl Finding {
         self
     }
 
+    /// The detail `key`, or an empty text.
+    pub fn text(&self, key: &str) -> &str {
+        self.details.get(key).and_then(Value::as_str).unwrap_or("")
+    }
+
     pub fn at(self, (topic, index): &Partition) -> Finding {
         self.with("topic", &topic[..]).with("partition", *index)
     }
@@ -147,6 +152,10 @@ impl Extend<Finding> for Report {
 impl Report {
     pub(super) fn findings(&self) -> &[Finding] {
         &self.findings
+    }
+
+    pub(super) fn revise(&mut self, revise: impl Fn(Finding) -> Finding) {
+        self.findings = self.findings.drain(..).map(revise).collect();
     }
 
     pub fn add(&mut self, finding: Finding) {

@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::cluster::Partition;
-use super::report::{Finding, Report};
+use super::report::{Finding, Report, Severity};
 use crate::groups::{self, Selection, Target};
 use crate::{Cluster, Result};
 
 type Offsets = BTreeMap<Partition, i64>;
 
+/// A note can have an expected offset too, but its group resets on both clusters and is left alone.
 fn seek(finding: &Finding) -> Option<(String, Partition, i64)> {
+    if finding.severity != Severity::Difference {
+        return None;
+    }
     let number = |key: &str| finding.details.get(key)?.as_i64();
     let text = |key: &str| Some(finding.details.get(key)?.as_str()?.to_owned());
     let offset =

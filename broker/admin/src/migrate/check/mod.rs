@@ -1,6 +1,7 @@
 //! `ottla migrate check`: what a cluster uses that would behave differently on Ottla.
 
 mod limits;
+mod link;
 mod settings;
 mod usage;
 
@@ -10,8 +11,8 @@ use super::cluster::Cluster;
 use super::report::{Finding, Report};
 use super::{groups, topics};
 
-/// `served` has the keys of the APIs that Ottla serves.
-pub async fn check(source: &Cluster, served: &[i16]) -> Result<Report, String> {
+/// `served` has the keys of the APIs that Ottla serves. The copy is made `by_link`, or else by MirrorMaker.
+pub async fn check(source: &Cluster, served: &[i16], by_link: bool) -> Result<Report, String> {
     let listing = topics::list(source).await?;
     let mut report = Report::default();
     if listing.may_hide_topics {
@@ -78,5 +79,9 @@ pub async fn check(source: &Cluster, served: &[i16]) -> Result<Report, String> {
         }
     }
     report.extend(usage::of_cluster(source, served).await);
+    match by_link {
+        true => report.revise(link::revise),
+        false => report.add(link::suggestion()),
+    }
     Ok(report)
 }

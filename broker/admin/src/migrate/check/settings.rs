@@ -80,7 +80,7 @@ fn of_topic(key: &str, value: &str) -> Option<Finding> {
     let (message, action) = match topic_setting_support(key, value) {
         Support::Honoured if key == tiers::ENABLE && tiers::is_true(value) => (
             format!(
-                "{key}={value} needs tiered storage on Ottla. The source's objects cannot be reused, so MirrorMaker copies both tiers"
+                "{key}={value} needs tiered storage on Ottla. The source's objects cannot be reused, so both tiers are copied"
             ),
             "Give Ottla's brokers a bucket before you copy; see docs/operate/tiered-storage.md. Otherwise their disks must \
              hold the remote records too.",
@@ -387,6 +387,31 @@ mod tests {
                 (found, _) => assert_eq!(found.as_deref(), expected, "{key}={value}"),
             }
         }
+    }
+
+    #[test]
+    fn no_advice_for_a_link_concerns_mirrormaker() {
+        let topics = one(
+            "t",
+            &[
+                ("message.timestamp.type", "LogAppendTime", Origin::Broker),
+                ("remote.log.copy.disable", "true", Origin::Topic),
+                ("remote.storage.enable", "true", Origin::Topic),
+                ("retention.ms", "-1", Origin::Broker),
+                ("vendor.key", "1", Origin::Topic),
+            ],
+        );
+        let brokers = one(
+            "1",
+            &[
+                ("log.message.timestamp.before.max.ms", "5", Origin::Broker),
+                (TIMESTAMP_DIFFERENCE, "5", Origin::Broker),
+            ],
+        );
+        let found = findings(&topics, &brokers).into_iter();
+        let found = Vec::from_iter(found.map(super::super::link::revise));
+        assert_eq!(found.len(), 7);
+        assert!(!format!("{found:?}").contains("MirrorMaker"), "{found:#?}");
     }
 
     #[test]

@@ -33,18 +33,19 @@ pub fn group_types(groups: &Groups, served: &[i16]) -> Vec<Finding> {
     }
     let finding = |(kind, names): (&str, Vec<String>)| {
         if kind == "share" {
-            let action = "Let these groups finish their records first, or set their start offsets on Ottla with \
-                `ottla group seek`. Otherwise they start at share.auto.offset.reset.";
-            let finding =
-                Finding::difference("share_state", "the state of share groups is not copied");
+            let action = "MirrorMaker copies no start offsets either. Let these groups finish their records first, or set \
+                those on Ottla with `ottla group seek`. Otherwise they start at share.auto.offset.reset.";
+            let message = "delivery counts, and acknowledgements above a share group's start offset, are not copied";
+            let finding = Finding::difference("share_state", message);
             return Some(finding.action(action).names("groups", names));
         }
         let action = match GROUP_TYPES.iter().find(|known| known.0 == kind) {
             Some((_, _, key, _)) if served.contains(key) => {
-                let action = "Run these applications with group.protocol=classic until they have moved to Ottla.";
+                let action = "MirrorMaker does not copy them. Run these applications with group.protocol=classic until they \
+                    have moved to Ottla.";
                 let finding = Finding::difference(
                     "streams_offsets",
-                    "MirrorMaker does not copy the offsets of streams groups",
+                    "streams groups need their offsets on Ottla",
                 );
                 return Some(finding.action(action).names("groups", names));
             }
@@ -136,8 +137,11 @@ async fn quotas(source: &Cluster) -> Found {
         });
         entities.insert(parts.collect::<Vec<_>>().join("/"));
     }
-    let finding = Finding::difference("quotas", "client quotas are not copied")
-        .action("Set them on Ottla with `ottla quota alter`.");
+    let finding = Finding::difference(
+        "quotas",
+        "the source has client quotas, which Ottla needs too",
+    )
+    .action("Set them on Ottla with `ottla quota alter`.");
     if_any(finding, "entities", entities)
 }
 

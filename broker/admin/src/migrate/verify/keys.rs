@@ -10,11 +10,13 @@ use super::log::{
 use crate::migrate::cluster::Failure;
 use crate::migrate::report::{Finding, counted};
 
+/// A key that either log has from offset `fork` on is left out, because its earlier records may have been cleaned.
 pub async fn compare<L: Log>(
     source: &mut L,
     target: &mut L,
     positions: &[Position],
     retention: Retention,
+    fork: Option<i64>,
     max_keys: usize,
 ) -> Result<Comparison, Failure> {
     let at_end = Resume {
@@ -61,7 +63,10 @@ pub async fn compare<L: Log>(
         }
         let is_full = retention.is_full(target);
         for (_, [original, copy]) in latest.drain() {
-            tally.add(original, copy, is_full);
+            let mut records = original.iter().chain(&copy);
+            if fork.is_none_or(|fork| records.all(|record| record.offset < fork)) {
+                tally.add(original, copy, is_full);
+            }
         }
         next = low.checked_add(width).and_then(|high| high.checked_add(1));
     }

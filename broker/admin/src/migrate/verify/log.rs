@@ -23,6 +23,17 @@ impl Record {
         self.timestamp < 0 || (self.is_append_time && copy.is_append_time)
     }
 
+    /// The record of a link, whose copy has the same offset and is never stamped again.
+    pub fn pinned(self) -> Record {
+        Record {
+            content: self
+                .content
+                .wrapping_add((self.offset as u64).wrapping_mul(ODD)),
+            is_append_time: false,
+            ..self
+        }
+    }
+
     pub fn matches(&self, copy: &Record) -> bool {
         self.content == copy.content
             && (self.timestamp == copy.timestamp || self.is_restamped(copy))

@@ -1,10 +1,12 @@
 //! `ottla migrate verify`: compares a cluster with its copy.
 //!
-//! Offsets differ between the clusters, so records are compared by content, and groups by the record that they would
-//! read next. The target is always sampled before the source, so that a correct copy of a live cluster is never ahead.
+//! MirrorMaker changes offsets, so records are compared by content, and groups by the record that they would read next.
+//! A link must keep them too. The target is always sampled before the source, so that a correct copy of a live cluster is
+//! never ahead.
 
 mod batches;
 mod keys;
+mod link;
 mod log;
 mod partition;
 mod positions;
@@ -69,8 +71,19 @@ pub async fn verify(
         return Err("the source and the target are the same cluster".into());
     }
     let mut report = Report::default();
+    let link = selection.link.as_ref();
+    link.map_or(Ok(()), |link| link.check_source(&source.listing))?;
     let names = select_topics(&source.listing, selection, &mut report)?;
-    let partitions = shared_partitions(&source.listing, &target.listing, &names, &mut report);
+    let mut partitions = shared_partitions(&source.listing, &target.listing, &names, &mut report);
+    if let Some(link) = link {
+        report.extend(link.deleted_on_source(&source.listing));
+        link.retain_mirrored(
+            &mut partitions,
+            &source.listing,
+            &target.listing,
+            &mut report,
+        );
+    }
     let settings = compare_settings(&source, &target, &names, &mut report).await;
     let mut positions = positions::read(&source, &target, &names, selection, &mut report).await?;
 
@@ -89,6 +102,7 @@ pub async fn verify(
                     .by_partition
                     .remove(&partition)
                     .unwrap_or_default(),
+                mirror: link.and_then(|link| link.mirror(&partition)),
                 partition,
             });
         }
@@ -100,6 +114,9 @@ pub async fn verify(
     }
     report.extend(positions.uncompared());
     report.extend(still_written(&source.cluster, &source_bounds).await);
+    if let Some(link) = link {
+        report.revise(|finding| link.advise(finding));
+    }
 
     let row = |name: &&str| topic_row(name, source.listing.topics[*name].partitions, &digests);
     let columns = [
@@ -124,13 +141,21 @@ fn select_topics<'a>(
     let (names, mut others): (Vec<&str>, Vec<&str>) =
         all.partition(|name| selection.has_topic(source, name));
     let pattern = selection.topics.as_ref();
+    let owner = if selection.link.is_some() {
+        "link"
+    } else {
+        "source"
+    };
     if let Some(part) = pattern.and_then(|pattern| pattern.unmatched(&names)) {
         return Err(format!(
-            "--topics: '{part}' matches no topic of the source. It must match a whole name; separate names with |"
+            "--topics: '{part}' matches no topic of the {owner}. It must match a whole name; separate names with |"
         ));
     }
     if names.is_empty() && !source.may_hide_topics {
-        return Err("the source has no topics to compare. Check the address in --source".into());
+        return Err(match selection.link {
+            Some(_) => "the source has none of the link's topics".into(),
+            None => "the source has no topics to compare. Check the address in --source".into(),
+        });
     }
     if source.may_hide_topics
         && !pattern.is_some_and(|p| p.lists_only(|name| source.topics.contains_key(name)))
@@ -138,7 +163,7 @@ fn select_topics<'a>(
         report.add(Finding::hidden("topics", "source"));
     }
     others.retain(|name| !source.topics[*name].is_internal);
-    if pattern.is_none() && !others.is_empty() {
+    if pattern.is_none() && selection.link.is_none() && !others.is_empty() {
         let note = Finding::note(
             "skipped",
             "internal topics and MirrorMaker's own are not compared",
@@ -254,7 +279,7 @@ async fn bounds(
 
 /// Compares several partitions at a time. The outcomes are sorted.
 async fn run(jobs: Vec<Job>, source: &Arc<Cluster>, target: &Arc<Cluster>) -> Vec<Outcome> {
-    let sides = jobs.iter().flat_map(|job| [job.source, job.target]);
+    let sides = jobs.iter().flat_map(Job::compared);
     let offsets = sides.map(|bounds| (bounds.end - bounds.start).max(0) as u64);
     let progress = Arc::new(Progress::new(
         jobs.len() as u64,

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use ottla_proto::limits::{MIGRATE_KEYS_PER_PASS, MIGRATE_PARTITION_RESTARTS};
 
-use super::log::{Bounds, Comparison, Digest, Position, Resume};
+use super::link::Mirror;
+use super::log::{Bounds, Comparison, Digest, Log, Position, Resume};
 use super::progress::Progress;
 use super::reader::Reader;
 use super::{keys, sequence, settings};
@@ -19,6 +20,8 @@ pub struct Job {
     /// `None` if neither cluster shows them. The records must then match exactly.
     pub settings: Option<Arc<Settings>>,
     pub groups: Vec<(String, Position)>,
+    /// Set if a link made the copy.
+    pub mirror: Option<Mirror>,
 }
 
 pub struct Outcome {
@@ -52,7 +55,9 @@ impl Job {
         }
         progress.finished_partition();
         let mut findings = Vec::new();
-        for (side, bounds) in [(source.side, self.source), (target.side, self.target)] {
+        // A promoted target has transactions of its own.
+        let [_, copied] = self.compared();
+        for (side, bounds) in [(source.side, self.source), (target.side, copied)] {
             if bounds.end < bounds.high_watermark {
                 let message = format!(
                     "a transaction is open at {side} offset {}; later records are not compared",
@@ -67,11 +72,31 @@ impl Job {
             Ok(comparison) => findings.extend_from_slice(&comparison.findings),
             Err(failure) => findings.push(Finding::failed("records", "the records", failure, READ)),
         }
+        if let Some(mirror) = self.mirror {
+            let is_equal = findings.iter().all(|f| f.severity == Severity::Note);
+            findings.extend(
+                mirror
+                    .judge_bounds(self.source, self.target)
+                    .filter(|_| is_equal),
+            );
+            match self.count_late(source, progress).await {
+                Ok(count) => findings.extend(mirror.judge_late(count)),
+                Err(failure) => findings.push(Finding::failed(
+                    "records",
+                    "the source's later records",
+                    &failure,
+                    READ,
+                )),
+            }
+        }
         for (index, (group, position)) in self.groups.iter().enumerate() {
             let comparison = result.as_ref().ok();
             let resume = comparison.and_then(|comparison| comparison.resumes[index]);
             let is_empty = comparison.is_some_and(|c| c.source.count == 0 && c.target.count == 0);
-            let finding = judge_group(*position, resume, self.source, self.target, is_empty);
+            let finding = match self.mirror {
+                Some(mirror) => mirror.judge_group(*position),
+                None => judge_group(*position, resume, self.source, self.target, is_empty),
+            };
             findings.extend(finding.map(|finding| finding.with("group", &group[..])));
         }
         Outcome {
@@ -86,27 +111,74 @@ impl Job {
         }
     }
 
+    /// The parts of the source and the target that must have the same records.
+    pub fn compared(&self) -> [Bounds; 2] {
+        let both = [self.source, self.target];
+        self.mirror.map_or(both, |mirror| mirror.shared(both))
+    }
+
+    /// The committed records that the source has from the fork on.
+    async fn count_late(&self, source: &Cluster, progress: &Progress) -> Result<u64, Failure> {
+        let Some(Mirror::Promoted { fork }) = self.mirror else {
+            return Ok(0);
+        };
+        let start = fork.max(self.source.start);
+        let bounds = Bounds {
+            start,
+            ..self.source
+        };
+        let (mut reader, mut count) = (Reader::new(source, &self.partition, bounds, progress), 0);
+        while reader.next().await?.is_some() {
+            count += 1;
+        }
+        Ok(count)
+    }
+
     async fn compare(
         &self,
         source: &Cluster,
         target: &Cluster,
         progress: &Progress,
     ) -> Result<Comparison, Failure> {
-        let source = &mut Reader::new(source, &self.partition, self.source, progress);
-        let target = &mut Reader::new(target, &self.partition, self.target, progress);
+        let reader = |cluster, bounds| {
+            Reader::new(cluster, &self.partition, bounds, progress)
+                .hashing_offsets(self.mirror.is_some())
+        };
+        let [on_source, on_target] = self.compared();
+        let (mut originals, mut copies) = (reader(source, on_source), reader(target, on_target));
         let positions: Vec<Position> = self.groups.iter().map(|group| group.1).collect();
         // Evaluated now, because more records have expired by the time of a restart.
         let topic = self.settings.as_deref();
         let retention = topic.map(settings::retention).unwrap_or_default();
         if !topic.is_some_and(|topic| settings::has_policy(topic, "compact")) {
-            return sequence::compare(source, target, &positions, retention).await;
+            return sequence::compare(&mut originals, &mut copies, &positions, retention).await;
         }
-        match sequence::if_identical(source, target, &positions).await? {
-            Some(comparison) => Ok(comparison),
-            None => {
-                keys::compare(source, target, &positions, retention, MIGRATE_KEYS_PER_PASS).await
-            }
+        if let Some(comparison) =
+            sequence::if_identical(&mut originals, &mut copies, &positions).await?
+        {
+            return Ok(comparison);
         }
+        let mut fork = None;
+        if let Some(Mirror::Promoted { fork: offset }) = self.mirror {
+            let start = on_source.start.max(self.source.start);
+            originals = reader(
+                source,
+                Bounds {
+                    start,
+                    ..self.source
+                },
+            );
+            (copies, fork) = (reader(target, self.target), Some(offset));
+        }
+        keys::compare(
+            &mut originals,
+            &mut copies,
+            &positions,
+            retention,
+            fork,
+            MIGRATE_KEYS_PER_PASS,
+        )
+        .await
     }
 }
 

@@ -27,7 +27,12 @@ pub(super) async fn read(
 ) -> Result<Positions, String> {
     let mut positions = Positions::default();
     let pattern = selection.groups.as_ref();
-    if pattern.is_some_and(|pattern| pattern.is_empty()) {
+    let link = selection.link.as_ref();
+    if pattern
+        .into_iter()
+        .chain(link.map(|link| &link.groups))
+        .any(|pattern| pattern.is_empty())
+    {
         return Ok(positions);
     }
     let (Some(originals), Some(copies)) = (list(source, report).await, list(target, report).await)
@@ -44,8 +49,10 @@ pub(super) async fn read(
     if originals.may_hide && !pattern.is_some_and(|pattern| pattern.lists_only(exists)) {
         report.add(Finding::hidden("groups", "source"));
     }
+    // Only a link copies the start offsets of share groups.
+    let is_comparable = |group: &Group| link.is_some() || group.kind != "share";
     for (name, group) in &originals.all {
-        if group.kind == "share" && selection.has_group(name) {
+        if !is_comparable(group) && selection.has_group(name) {
             let message = "a share group has no committed offsets to compare";
             report.add(
                 Finding::new(Severity::NotChecked, "group_position", message)
@@ -54,7 +61,7 @@ pub(super) async fn read(
         }
     }
     let wanted = |name: &str, group: &Group| {
-        exists(name) && selection.has_group(name) && group.kind != "share"
+        exists(name) && selection.has_group(name) && is_comparable(group)
     };
     let mut on_target = copies.committed(&target.cluster, wanted).await;
     for (name, on_source) in originals.committed(&source.cluster, wanted).await {
@@ -87,6 +94,7 @@ pub(super) async fn read(
                     let groups = positions.by_partition.entry(partition).or_default();
                     groups.push((name.clone(), Position { source, target }));
                 }
+                on_target.retain(|(topic, _), _| !link.is_some_and(|link| link.is_promoted(topic)));
                 report.extend(on_target.iter().map(|(partition, offset)| {
                     only_on_target(*offset)
                         .with("group", &name[..])

@@ -26,6 +26,7 @@ pub struct Reader<'a> {
     records: VecDeque<Record>,
     bytes: u64,
     largest_batch: u64,
+    hashes_offsets: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -47,6 +48,15 @@ impl<'a> Reader<'a> {
             records: VecDeque::new(),
             bytes: 0,
             largest_batch: 0,
+            hashes_offsets: false,
+        }
+    }
+
+    /// With `true`, records match only at equal offsets.
+    pub fn hashing_offsets(self, hashes_offsets: bool) -> Reader<'a> {
+        Reader {
+            hashes_offsets,
+            ..self
         }
     }
 
@@ -134,7 +144,14 @@ impl Log for Reader<'_> {
         while self.records.is_empty() && self.position < self.bounds.end {
             self.advance().await?;
         }
-        Ok(self.records.pop_front())
+        let record = self.records.pop_front();
+        Ok(record.map(|record| {
+            if self.hashes_offsets {
+                record.pinned()
+            } else {
+                record
+            }
+        }))
     }
 
     fn bytes_before_retention(&self) -> u64 {

@@ -1,12 +1,16 @@
 //! Which topics and groups are compared.
 
+use ottla_proto::links::LinkStatus;
 use regex::Regex;
 
+use super::link::Link;
 use crate::migrate::topics::Listing;
 
 pub struct Selection {
     pub topics: Option<Pattern>,
     pub groups: Option<Pattern>,
+    /// The patterns then choose among the link's topics and groups.
+    pub(super) link: Option<Link>,
 }
 
 pub struct Pattern {
@@ -15,7 +19,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    fn new(option: &str, text: &str) -> Result<Pattern, String> {
+    pub(super) fn new(option: &str, text: &str) -> Result<Pattern, String> {
         let regex = Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")));
         let regex =
             regex.map_err(|error| format!("{option} is not a regular expression: {error}"))?;
@@ -51,6 +55,10 @@ impl Pattern {
         parts.find(|part| Pattern::new("", part).is_ok_and(|part| is_unmatched(&part.regex)))
     }
 
+    pub(super) fn matches(&self, name: &str) -> bool {
+        self.regex.is_match(name)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.text.is_empty()
     }
@@ -65,11 +73,22 @@ impl Selection {
             groups: groups
                 .map(|text| Pattern::new("--groups", text))
                 .transpose()?,
+            link: None,
         })
+    }
+
+    /// Compares what this link of the target copies, and requires equal topic ids and offsets.
+    pub fn of_link(self, status: LinkStatus) -> Result<Selection, String> {
+        let link = Some(Link::new(status)?);
+        Ok(Selection { link, ..self })
     }
 
     /// An internal topic counts only if the pattern spells out its name.
     pub fn has_topic(&self, source: &Listing, name: &str) -> bool {
+        if let Some(link) = &self.link {
+            return link.has_topic(source, name)
+                && self.topics.as_ref().is_none_or(|p| p.matches(name));
+        }
         match &self.topics {
             None => !source.is_infrastructure(name),
             Some(pattern) if source.is_infrastructure(name) => {
@@ -81,6 +100,13 @@ impl Selection {
 
     pub fn has_group(&self, name: &str) -> bool {
         match &self.groups {
+            _ if self
+                .link
+                .as_ref()
+                .is_some_and(|link| !link.groups.matches(name)) =>
+            {
+                false
+            }
             None => !name.starts_with("console-consumer-") && !name.starts_with("__"),
             Some(pattern) => pattern.regex.is_match(name),
         }

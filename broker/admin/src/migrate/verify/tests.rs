@@ -98,7 +98,7 @@ fn by_key(
     positions: &[Position],
     retention: Retention,
 ) -> Comparison {
-    let compared = keys::compare(source, target, positions, retention, 2);
+    let compared = keys::compare(source, target, positions, retention, None, 2);
     compared.now_or_never().unwrap().unwrap()
 }
 
@@ -327,4 +327,34 @@ proptest! {
             prop_assert!(!passes(&in_order(&mut log(&source), &mut log(&wrong), &[], DELETES)), "{}", wrong);
         }
     }
+}
+
+#[test]
+fn the_records_of_a_link_match_only_at_equal_offsets() {
+    let pinned = |text| {
+        let mut log = log(text);
+        log.records = log.records.into_iter().map(Record::pinned).collect();
+        log
+    };
+    for (compare, source, target, expected) in [
+        (in_order as Compare, "a.bc", "a.bc", ""),
+        (in_order, "__bc", "a.bc", "source_trimmed 1"),
+        (in_order, "a.bc", "abc", "records_differ 2 1"),
+        (by_key, "abA", ".bA", ""),
+        (by_key, "abA", "b.A", "keys_differ 1 1 0"),
+    ] {
+        let found = records(compare, pinned(source), pinned(target), DELETES);
+        assert_eq!(found, expected, "{source} {target}");
+    }
+}
+
+#[test]
+fn a_key_that_is_written_after_the_fork_may_be_cleaned_before_it() {
+    let differs = |target, fork| {
+        let (source, target) = (&mut log("abc"), &mut log(target));
+        let compared = keys::compare(source, target, &[], Retention::default(), fork, 2);
+        !passes(&compared.now_or_never().unwrap().unwrap())
+    };
+    assert!(!differs(".bcAd", Some(3)));
+    assert!(differs(".bcAd", None) && differs("..cAd", Some(3)));
 }
