@@ -60,7 +60,7 @@ pub fn run(seed: u64, broken: Broken) -> Outcome {
         let journal = Arc::new(Journal::new());
         journal.include_logs();
         journal.note(format_args!("{scenario:?}"));
-        let wire = Wire::new(scenario.latency, broken.link);
+        let wire = Wire::new(&scenario, broken.link);
         let sites = Site::pair(seed, broken, &scenario, &journal, &wire);
         let mut history = History {
             faults: Faults::new(&sites, &wire, random.fork()),
@@ -113,6 +113,9 @@ impl History {
     async fn follow(&mut self, round: Round) -> Result<Traffic, Failed> {
         let (source, mirror) = self.roles();
         let traffic = Traffic::start(&source, self.era, None);
+        if round.waits_for_copy {
+            operator::await_first_copy(&mirror).await?;
+        }
         let changes = faults::change(&source, &mirror, self.era, round, self.random.fork());
         let (changed, ()) = tokio::join!(changes, self.faults.strike(round.faults_before));
         changed?;

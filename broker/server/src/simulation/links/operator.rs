@@ -18,6 +18,7 @@ const LINK: &str = "sites";
 const DESCRIBE_CLUSTER: i16 = 1;
 /// Longer than a broker waits for the link's owner.
 const TIMEOUT: Duration = Duration::from_secs(30);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 pub const PROMOTE: Action = Action::Promote {
     topics: None,
     ignores_consumers: false,
@@ -28,6 +29,10 @@ const CHECK_REVERSAL: Action = Action::CheckReversal {
 
 /// One attempt. The inner error is a refusal, the obstacles, or a missing response.
 async fn ask(site: &Site, action: Action) -> Result<Result<Response, String>, Failed> {
+    let timeout = match action {
+        Action::Status => STATUS_TIMEOUT,
+        _ => TIMEOUT,
+    };
     let request = Request {
         link: LINK.to_owned(),
         dry_run: site.bug() == Bug::SkipsFence && matches!(action, Action::Fence { .. }),
@@ -39,7 +44,7 @@ async fn ask(site: &Site, action: Action) -> Result<Result<Response, String>, Fa
     }
     let request =
         DescribeClusterRequest::default().with_unknown_tagged_field(LINK_TAG, request.encode());
-    let mut session = site.patient_session(101, TIMEOUT);
+    let mut session = site.patient_session(101, timeout);
     let asked = session.call_once(&Target::Any, DESCRIBE_CLUSTER, &request);
     let response = match asked.await {
         None => return Ok(Err("no response".to_owned())),
@@ -83,6 +88,17 @@ pub async fn status(site: &Site) -> Result<LinkStatus, Failed> {
         })
     })
     .await
+}
+
+pub async fn await_first_copy(mirror: &Site) -> Result<(), Failed> {
+    let is_copied = async || {
+        let status = status(mirror).await?;
+        let mut partitions = status.partitions();
+        let behind =
+            partitions.find(|(_, p)| p.complete_ms.is_none() && p.lag_records() != Some(0));
+        Ok(behind.map_or(Ok(()), |(_, each)| Err(format!("the first copy: {each:?}"))))
+    };
+    mirror.retry(is_copied).await
 }
 
 fn definition(source: &Site) -> LinkDefinition {

@@ -100,6 +100,8 @@ pub struct Round {
     pub faults_before: u64,
     pub faults_during: u64,
     pub faults_after: u64,
+    /// The faults begin once the mirror has its first copy.
+    pub waits_for_copy: bool,
     pub has_pause: bool,
     pub has_new_partition: bool,
     pub has_new_topic: bool,
@@ -118,6 +120,7 @@ impl Round {
             faults_before: any(random, &[0, 2, 3, 5]),
             faults_during: any(random, &[0, 0, 2, 4]),
             faults_after: any(random, &[0, 0, 2, 4]),
+            waits_for_copy: !random.one_in(4),
             has_pause: random.one_in(3),
             has_new_partition: random.one_in(3),
             has_new_topic: random.one_in(4),
@@ -139,14 +142,17 @@ pub struct Shape {
 }
 
 impl Shape {
-    fn draw(is_tiered: bool, random: &mut Random) -> Shape {
-        let (voters, brokers) = any(random, &[(1, 2), (1, 2), (1, 2), (3, 3), (3, 3), (3, 4)]);
+    fn draw(is_replicated: bool, is_tiered: bool, random: &mut Random) -> Shape {
+        let (voters, brokers) = match is_replicated {
+            true => any(random, &[(3, 3), (3, 3), (3, 4)]),
+            false => any(random, &[(1, 1), (1, 2), (1, 2)]),
+        };
         Shape {
             voters,
             brokers,
             is_tiered,
             has_splits: brokers > voters && random.one_in(2),
-            has_moves: random.one_in(2),
+            has_moves: brokers > 1 && random.one_in(2),
         }
     }
 }
@@ -156,6 +162,8 @@ pub struct Scenario {
     pub shapes: [Shape; 2],
     /// Of one direction between the sites.
     pub latency: Duration,
+    /// The wire resets a connection whose request has timed out, long before the link would.
+    pub has_gateway: bool,
     pub has_retention: bool,
     pub deletes_records: bool,
     pub rounds: Vec<Round>,
@@ -173,8 +181,12 @@ impl Scenario {
         }
         // A mirror is tiered by the topic configs that it copies.
         let tiered_sites = any(random, &[0, 0, 0, 1, 2, 2]);
+        // A history's CPU time follows its Raft heartbeats, so at most one site has three voters.
+        let replicated = any(random, &[0, 0, 0, 1, 2, 2]);
+        let shape = |site| Shape::draw(site == replicated, site <= tiered_sites, random);
         Scenario {
-            shapes: [1, 2].map(|site| Shape::draw(site <= tiered_sites, random)),
+            shapes: [1, 2].map(shape),
+            has_gateway: !random.one_in(4),
             latency: Duration::from_millis(any(random, &[1, 5, 25, 80])),
             has_retention: tiered_sites > 0 && random.one_in(2),
             deletes_records: random.one_in(2),
@@ -201,6 +213,7 @@ impl Scenario {
             faults_before: 0,
             faults_during: 0,
             faults_after: 0,
+            waits_for_copy: bug != DropsRecords,
             has_pause: bug == ShortensEpochs,
             has_new_partition: false,
             has_new_topic: false,
@@ -211,6 +224,7 @@ impl Scenario {
         Scenario {
             shapes: [shape; 2],
             latency: Duration::from_millis(1),
+            has_gateway: true,
             has_retention: false,
             deletes_records: false,
             rounds: vec![round],

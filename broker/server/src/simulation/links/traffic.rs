@@ -206,10 +206,10 @@ impl Client {
                 }
             };
             let mut serials = self.new_serials(writer, count);
-            if bug == Some(Bug::Resends) {
+            if bug == Some(Bug::Resends) && count > 1 {
                 let earlier = |(_, w): &(usize, Writer)| *w == Writer::Idempotent;
                 let first = self.site.ledger().written.iter().position(earlier);
-                serials[0] = first.expect("this batch has one");
+                serials[1] = first.expect("this batch has one");
             }
             if bug == Some(Bug::KeepsProducers) {
                 let others = self.new_serials(writer, count);

@@ -15,9 +15,9 @@ use ottla_tests::batch::{seal, sizes};
 use ottla_tests::frames::{decoded, encoded};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::scenario::Bug;
+use super::scenario::{Bug, Scenario};
 use crate::simulation::connection::Connection;
 use crate::simulation::costs::Cost;
 use crate::simulation::world::World;
@@ -45,15 +45,18 @@ pub struct Wire {
     /// By the site that connects.
     faults: [watch::Sender<Fault>; 2],
     latency: Duration,
+    /// How long it waits for the source.
+    timeout: Duration,
     bug: Bug,
 }
 
 impl Wire {
-    pub fn new(latency: Duration, bug: Bug) -> Arc<Wire> {
+    pub fn new(scenario: &Scenario, bug: Bug) -> Arc<Wire> {
         Arc::new(Wire {
             worlds: Default::default(),
             faults: [(); 2].map(|()| watch::Sender::new(Fault::None)),
-            latency,
+            latency: scenario.latency,
+            timeout: Duration::from_secs(if scenario.has_gateway { 2 } else { 60 }),
             bug,
         })
     }
@@ -104,7 +107,9 @@ impl Wire {
     async fn dial(self: Arc<Wire>, from: (usize, NodeId), to: (usize, NodeId)) -> Option<Stream> {
         Cost::LinkConnectionAttempts(SITES[from.0], from.1).count();
         self.carry(from.0, Fault::LosesRequests).await?;
-        let connection = Connection::open(&self.world(to.0)?, LINK_CLIENTS + from.1, to.1).await?;
+        let source = self.world(to.0)?;
+        let opened = Connection::open(&source, LINK_CLIENTS + from.1, to.1);
+        let connection = timeout(self.timeout, opened).await.ok()??;
         self.carry(from.0, Fault::LosesResponses).await?;
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         tokio::spawn(self.forward(from, far, connection));
@@ -131,7 +136,8 @@ impl Wire {
                 clear_max_wait(&mut request);
             }
             self.carry(site, Fault::LosesRequests).await?;
-            let response = connection.send(request.freeze()).await.ok()?;
+            let response = timeout(self.timeout, connection.send(request.freeze()));
+            let response = response.await.ok()?.ok()?;
             let response = falsify(self.bug, api, version, response)?;
             self.carry(site, Fault::LosesResponses).await?;
             stream.write_u32(response.len() as u32).await.ok()?;
