@@ -24,6 +24,8 @@ FULL_PROFILE = pytest.mark.skipif(os.environ.get("OTTLA_TEST_FULL") != "1", reas
                          "\n1|c-100|1234.5|2026-03-01|10\n4|c-400|98765432109876543.21|2026-02-27|3\n"
                          "7|c-700|1000.000001|2026-01-01|31\n(3 rows)"], marks=FULL_PROFILE),
     pytest.param("flink", ["Both raised the same"], marks=FULL_PROFILE),
+    pytest.param("migrate", ["is still being written on the source", "the same partition, offset and timestamp",
+                             "Every partition is complete", "in chains that began on Kafka"], marks=FULL_PROFILE),
 ])
 def test_an_example_plays_to_its_end(name, shown):
     done = subprocess.run([EXAMPLES / "run", name, tools.ottla(), "--once"], capture_output=True, text=True, timeout=900)

@@ -43,6 +43,8 @@ public final class Count {
         KafkaStreams streams = new KafkaStreams(builder.build(), settings);
         // An unexpected error ends the process, which fails the test.
         streams.setUncaughtExceptionHandler(error -> StreamThreadExceptionResponse.SHUTDOWN_CLIENT);
+        // After a clean shutdown, the next run uses the local state.
+        Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
         streams.start();
     }
 }

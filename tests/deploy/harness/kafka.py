@@ -1,6 +1,5 @@
 """A real Apache Kafka, and admin requests to it or to Ottla."""
 
-import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,9 +9,8 @@ from typing import Any
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 import servers
+from apache_kafka import Kafka
 from harness.java import java
-from harness.ports import wait_for
-from ports import free_ports
 
 # The names under which servers.py installs Kafka 3.9 and 4.4.
 VERSIONS = ["kafka-3.9", "kafka"]
@@ -32,37 +30,8 @@ def jvm(version: str, log: Path, *words: object) -> Iterator[subprocess.Popen[by
 @contextmanager
 def kafka(version: str, folder: Path) -> Iterator[str]:
     """Runs one combined node and yields its address."""
-    port, controller = free_ports(2)
-    settings = {
-        "process.roles": "broker,controller",
-        "node.id": 1,
-        "controller.quorum.voters": f"1@127.0.0.1:{controller}",
-        "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}",
-        "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port}",
-        "controller.listener.names": "CONTROLLER",
-        "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
-        "log.dirs": folder / "kafka",
-        "log.cleaner.backoff.ms": 200,
-        "log.cleaner.dedupe.buffer.size": 2 << 20,
-        "group.initial.rebalance.delay.ms": 0,
-        "offsets.topic.replication.factor": 1,
-        "offsets.topic.num.partitions": 2,
-        "transaction.state.log.replication.factor": 1,
-        "transaction.state.log.num.partitions": 2,
-        "transaction.state.log.min.isr": 1,
-    }
-    file, log = folder / "kafka.properties", folder / "kafka.log"
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    with jvm(version, log, "kafka.tools.StorageTool", "format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", file) as tool:
-        assert tool.wait(120) == 0, log.read_text()
-
-    def listens() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    with jvm(version, log, "kafka.Kafka", file):
-        wait_for("Kafka", listens, 120)
-        yield f"127.0.0.1:{port}"
+    with Kafka(version, folder) as node:
+        yield node.address
 
 
 def only_result(futures: dict[Any, Any]) -> Any:
