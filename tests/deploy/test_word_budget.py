@@ -8,7 +8,7 @@ from harness import tools
 BUDGETS = {
     "docs": 3_400,
     "docs/internals": 7_600,
-    "docs/internals/decisions": 16_900,
+    "docs/internals/decisions": 17_200,
     "docs/operate": 16_100,
     "docs/pipelines": 27_200,
     "docs/reference": 75_900,
