@@ -8,6 +8,7 @@ mod brokers;
 mod connectors;
 mod groups;
 mod history;
+mod links;
 mod overview;
 mod pipelines;
 mod records;
@@ -25,6 +26,7 @@ pub fn routes() -> Router {
         .merge(brokers::routes())
         .merge(groups::routes())
         .merge(history::routes())
+        .merge(links::routes())
         .merge(overview::routes())
         .merge(pipelines::routes())
         .merge(audit::routes())

@@ -3,6 +3,7 @@ import type { IconName } from './components'
 import { Access } from './pages/access'
 import { BrokersPage } from './pages/brokers'
 import { Groups } from './pages/groups'
+import { Links } from './pages/links'
 import { OverviewPage } from './pages/overview'
 import { Pipelines } from './pages/pipelines'
 import { TopicsPage } from './pages/topics'
@@ -41,6 +42,12 @@ export const SECTIONS: Section[] = [
     label: 'Groups',
     icon: 'groups',
     page: Groups,
+  },
+  {
+    path: 'links',
+    label: 'Links',
+    icon: 'links',
+    page: Links,
   },
   {
     path: 'pipelines',

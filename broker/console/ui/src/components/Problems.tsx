@@ -58,11 +58,17 @@ export function ProblemBadge({ problem }: { problem?: Problem }) {
   )
 }
 
-function renderSubject({ subject_type, subject, part }: Problem) {
-  const page = PAGES[subject_type]
+/** The name of the cluster link that has this problem, if any. */
+export const linkOf = ({ subject_type, subject }: Problem) =>
+  subject_type === 'cluster' ? /^link (\S+)$/.exec(subject)?.[1] : undefined
+
+function renderSubject(problem: Problem) {
+  const { subject_type, subject, part } = problem
+  const link = linkOf(problem)
+  const [type, page, name] = link ? ['link', 'links', link] : [subject_type, PAGES[subject_type], subject]
   return (
     <>
-      {words(subject_type)} {page ? <a href={href([page, subject])}>{subject}</a> : subject}
+      {words(type)} {page ? <a href={href([page, name])}>{name}</a> : name}
       {part && <div class="muted">{part}</div>}
     </>
   )

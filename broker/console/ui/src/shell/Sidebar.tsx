@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks'
 import { Button, ErrorNotice, Icon } from '../components'
-import { api, BROWSER_ZONE, href, setTimeZone, timeZone, useAction } from '../lib'
+import { api, BROWSER_ZONE, href, setTimeZone, timeZone, useAction, useQuery } from '../lib'
 import { applyTheme, savedTheme, type Theme } from '../lib/theme'
 import { SECTIONS } from '../routes'
 import type { Session } from './session'
@@ -11,6 +11,9 @@ export function Sidebar({ session, current }: { session: Session; current: strin
     // Reloading discards the drafts and data of this user.
     location.reload()
   })
+  // Loaded once: a status asks every broker.
+  const links = useQuery<unknown[]>('/api/links').data
+  const sections = SECTIONS.filter(({ path }) => path !== 'links' || path === current || links?.length)
   return (
     <aside class="sidebar">
       <div class="brand">
@@ -19,7 +22,7 @@ export function Sidebar({ session, current }: { session: Session; current: strin
         <small>{session.version}</small>
       </div>
       <nav aria-label="Main">
-        {SECTIONS.map(({ path, label, icon }) => (
+        {sections.map(({ path, label, icon }) => (
           <a key={path} href={href([path])} aria-current={path === current ? 'page' : undefined}>
             <Icon name={icon} />
             {label}
