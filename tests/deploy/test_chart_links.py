@@ -24,7 +24,12 @@ def jobs(objects):
 def test_each_link_has_a_job_and_an_egress_rule_and_restarts_nobody():
     peers = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
     long = "Site_B." * 30
-    links = {"old": LINK | {"existingSecret": "old-kafka", "destinations": peers}, long: LINK, f"{long}2": LINK, "removed": None}
+    links = {
+        "old": LINK | {"existingSecret": "old-kafka", "destinations": peers},
+        long: LINK,
+        f"{long}2": LINK,
+        "removed": None,
+    }
     objects, without = chart.render({"links": links}), chart.render()
     assert len(jobs(objects)) == 3
     for name, job in jobs(objects).items():
@@ -62,7 +67,11 @@ def test_the_job_applies_a_link_and_keeps_its_state(tmp_path, security):
     values = {"replicas": 1, "security": security}
     old, new = chart.render({"replicas": 1, "security": SECURITY}, release="old-ottla"), chart.render(values)
     addresses = {"old-ottla": ADDRESS.format(1), "ottla": ADDRESS.format(2)}
-    names = {f"{host}.{DOMAIN}": address for name, address in addresses.items() for host in (name, f"{name}-0.{name}-headless")}
+    names = {
+        f"{host}.{DOMAIN}": address
+        for name, address in addresses.items()
+        for host in (name, f"{name}-0.{name}-headless")
+    }
     hosts, pods, texts = Hosts(tmp_path, names), [], secrets(old) | secrets(new)
 
     def properties(release, store):
@@ -76,7 +85,9 @@ def test_the_job_applies_a_link_and_keeps_its_state(tmp_path, security):
             (tmp_path / "ca.crt").write_text(texts[f"{release}-tls", "ca.crt"])
             (tmp_path / "client").write_text(properties(release, tmp_path / "ca.crt"))
             options += ["--command-config", tmp_path / "client"]
-        done = subprocess.run(hosts.clients.within(tools.ottla(), *words, *options), input=data, capture_output=True, text=True)
+        done = subprocess.run(
+            hosts.clients.within(tools.ottla(), *words, *options), input=data, capture_output=True, text=True
+        )
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -103,7 +114,9 @@ def test_the_job_applies_a_link_and_keeps_its_state(tmp_path, security):
     texts["source", "ca.crt"] = texts["old-ottla-tls", "ca.crt"]
     try:
         for objects, name in ((old, "old-ottla"), (new, "ottla")):
-            pods.append(node(objects, tmp_path / name, name=name, network=hosts.add(name, addresses[name]), secrets=texts))
+            pods.append(
+                node(objects, tmp_path / name, name=name, network=hosts.add(name, addresses[name]), secrets=texts)
+            )
         source, target = pods
         source.start()
         (users,) = [name for kind, name in old if kind == "Job"]
@@ -128,7 +141,13 @@ def test_the_job_applies_a_link_and_keeps_its_state(tmp_path, security):
         ottla("ottla", "link", "pause", "old")
         changed = {"excludeTopics": "-x", "groups": "", "access": False, "throttle": "1Mi", "applyTimeoutSeconds": 1}
         finish(apply(**changed))
-        expected = {"state": "paused", "excluded_topics": "-x", "groups": "", "copies_access": False, "throttle_bytes_per_s": 1 << 20}
+        expected = {
+            "state": "paused",
+            "excluded_topics": "-x",
+            "groups": "",
+            "copies_access": False,
+            "throttle_bytes_per_s": 1 << 20,
+        }
         assert expected.items() <= status().items()
 
         source.kill()

@@ -124,7 +124,8 @@ async fn transactions_and_permissions_of_real_kafka_full_only() {
             assert!(found.contains(&expected.to_owned()), "{found:#?}");
         }
         assert!(!found.iter().any(|line| line.contains("modern")), "{found:#?}");
-        assert!(run.findings("note", &[]).contains(&"features".to_owned()), "{run:#?}");
+        // Ottla serves every group type that this Kafka offers.
+        assert!(!run.findings("note", &[]).contains(&"features".to_owned()), "{run:#?}");
         assert!(run.findings("not_checked", &[]).is_empty(), "{run:#?}");
 
         let run = migrate(&["check", "--link", "--json", "--source", &kafka.plain.to_string()]);
