@@ -1,4 +1,4 @@
-"""Follows docs/operate/migrate.md with the shipped mm2.properties, a real Kafka and a real MirrorMaker 2."""
+"""Follows docs/reference/migrate.md with the shipped mm2.properties, a real Kafka and a real MirrorMaker 2."""
 
 import re
 import subprocess
@@ -15,7 +15,7 @@ from harness.ports import wait_for
 from harness.prometheus import three_brokers
 
 PROPERTIES = tools.ROOT / "deploy" / "mirrormaker" / "mm2.properties"
-GUIDE = tools.ROOT / "docs" / "operate" / "migrate.md"
+GUIDE = tools.ROOT / "docs" / "reference" / "migrate.md"
 # The settings that the guide leaves until the copy is complete.
 LATE_SETTINGS = {
     "stamped": ("message.timestamp.type", "LogAppendTime"),
@@ -27,10 +27,9 @@ GROUPS = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 
 def broker_settings(version):
     """The guide's lines for Ottla's server.properties."""
-    block = re.search(r"```properties broker\n(auto\.create.*?)```", GUIDE.read_text(), re.S)[1]
-    always, for_kafka_3 = block.split("# Only if the source is Kafka 3")
-    lines = always + (for_kafka_3 if version == "kafka-3.9" else "")
-    return dict(re.findall(r"^([a-z.]+)=(.*)$", lines, re.M))
+    step = re.search(r"^1\. Set `auto\.create.*?^2\.", GUIDE.read_text(), re.S | re.M)[0]
+    always, for_kafka_3 = step.split(" Add the inherited")[0], step.split("For a Kafka 3 source")[1]
+    return dict(re.findall(r"`([a-z.]+)=([^`]*)`", always + (for_kafka_3 if version == "kafka-3.9" else "")))
 
 
 @pytest.fixture

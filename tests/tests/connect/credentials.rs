@@ -44,7 +44,7 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// `respond` gives the status and the body of a response.
-    fn start(
+    pub fn start(
         security: &Security,
         respond: impl Fn() -> (u16, String) + Send + 'static,
     ) -> Endpoint {

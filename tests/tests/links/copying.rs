@@ -95,7 +95,7 @@ async fn a_mirror_has_the_same_bytes_offsets_and_transactions_and_refuses_change
     doctor(&new).assert(WHOLE, &[]);
     assert_eq!(open.end(true).await, 0);
     source
-        .run("topic alter t --partitions 4 --config retention.ms=987654321")
+        .run("topic alter t --partitions 4 --config retention.ms=987654321 --yes")
         .ok();
     source.write("t", 3, Batch::filled(2, 10)).await;
     source.commit("g", "t", 5).await;
@@ -241,8 +241,12 @@ async fn three_brokers_mirror_through_kills_and_a_move_and_feed_another_mirror_f
         cluster.node(id).restart().await;
         cluster.wait_until_whole().await;
     }
-    target.run("partition move t:1 --to 3 --yes").ok();
-    source.run("partition move t:2 --to 1 --yes").ok();
+    target
+        .run("partition move t:1 --replication-factor 2 --wait --yes")
+        .ok();
+    source
+        .run("partition move t:2 --replication-factor 2 --wait --yes")
+        .ok();
     for partition in 0..3 {
         source.write("t", partition, Batch::filled(1, 10)).await;
         target.mirrors(&source, "t", partition).await;

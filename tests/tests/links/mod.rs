@@ -17,6 +17,7 @@ use ottla_tests::places::{Places, settled};
 use ottla_tests::workload::{Producer, Session, Tcp, Versions};
 use serde_json::Value;
 
+const OFFSET_OUT_OF_RANGE: i16 = 1;
 const POLICY_VIOLATION: i16 = 44;
 const SINGLE: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "2"),
@@ -206,6 +207,11 @@ impl Site {
                         .remove(0)
                         .partitions
                         .remove(0);
+                    // The start has moved meanwhile. This log equals no other, so the caller reads again.
+                    if data.error_code == OFFSET_OUT_OF_RANGE {
+                        log.offsets = (start, -1, -1);
+                        return Ok(log);
+                    }
                     let records =
                         checked("Fetch", data.error_code, data.records.unwrap_or_default())?;
                     log.offsets = (start, data.last_stable_offset, data.high_watermark);

@@ -3,7 +3,7 @@
 use ottla_tests::batch::Batch;
 use ottla_tests::broker::Broker;
 use ottla_tests::cluster::wait_for;
-use ottla_tests::security::tokens::claims;
+use ottla_tests::security::claims;
 use ottla_tests::security::{ADMIN, Security, password};
 use serde_json::json;
 

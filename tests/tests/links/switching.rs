@@ -1,6 +1,9 @@
 //! Promotion, failover, and the way back.
 
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::EndTxnRequest;
 use ottla_tests::batch::Batch;
+use ottla_tests::client::text;
 
 use super::Site;
 
@@ -15,6 +18,8 @@ async fn a_promotion_waits_for_a_drained_source_and_no_old_producer_id_drops_a_r
         .init_producer_id()
         .await
         .unwrap();
+    let mut connection = source.places.any().await.unwrap();
+    assert_eq!(connection.init_producer_id().await.unwrap(), (id, epoch));
     let batch = || Batch::filled(1, 10).by(id, epoch, 0);
     for name in ["t", "other"] {
         source.create(name, 1, &[]).await;
@@ -37,6 +42,14 @@ async fn a_promotion_waits_for_a_drained_source_and_no_old_producer_id_drops_a_r
     let mut connection = target.places.any().await.unwrap();
     assert_eq!(connection.committed("g", "t", 0).await.unwrap(), 3);
     assert_eq!(target.write("t", 0, batch()).await, 3);
+    // As Flink repeats the last commit of its savepoint.
+    let repeated = EndTxnRequest::default()
+        .with_transactional_id(text("p").into())
+        .with_producer_id((id + 1).into())
+        .with_committed(true);
+    target.open_transaction("t", "p").await;
+    let answer = connection.call(3, &repeated).await.unwrap();
+    assert_eq!(answer.error_code, ResponseError::ProducerFenced.code());
     assert!(connection.init_producer_id().await.unwrap().0 > 1 << 32);
     target
         .run("link delete l")

@@ -3,6 +3,7 @@
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request};
 use ottla_wire::guard::{self, GuardLimits, sample};
+use ottla_wire::streams::share_offsets::ShareOffsetsRequest;
 use proptest::prelude::*;
 use proptest::sample::select;
 use rand::SeedableRng;
@@ -69,6 +70,7 @@ fn reencode_key(key: i16, version: i16, bytes: &[u8]) -> Result<Vec<u8>, ErrorKi
         ApiKey::DescribeQuorum => reencode::<DescribeQuorumRequest>,
         ApiKey::ConsumerGroupDescribe => reencode::<ConsumerGroupDescribeRequest>,
         ApiKey::ShareGroupDescribe => reencode::<ShareGroupDescribeRequest>,
+        ApiKey::DescribeShareGroupOffsets if version > 0 => reencode::<ShareOffsetsRequest>,
         ApiKey::DescribeShareGroupOffsets => reencode::<DescribeShareGroupOffsetsRequest>,
         ApiKey::AlterShareGroupOffsets => reencode::<AlterShareGroupOffsetsRequest>,
         ApiKey::InitProducerId => reencode::<InitProducerIdRequest>,

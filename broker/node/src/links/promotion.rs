@@ -94,10 +94,13 @@ fn differences(
                 format!("has diverged from the source at offset {offset}. Run `ottla link recopy`")
             }
             (Err(why), _) => format!("cannot be checked: {why}"),
-            _ if goal == Goal::CheckBeforeFence => match &each.error {
-                Some(why) => format!("is not being copied: {why}"),
-                None => continue,
-            },
+            _ if each.error.is_some() => {
+                format!(
+                    "is not being copied: {}",
+                    each.error.as_deref().unwrap_or_default()
+                )
+            }
+            _ if goal == Goal::CheckBeforeFence => continue,
             (Ok((high, stable)), _) if stable < high => {
                 format!("has an open transaction on the source, from offset {stable}")
             }
@@ -106,13 +109,10 @@ fn differences(
                 each.end_offset
             ),
             _ if each.has_open_transaction => "has an open transaction".to_owned(),
-            _ => match &each.error {
-                Some(why) => format!("cannot be checked: {why}"),
-                None if each.lag_ms != Some(0) && each.end_offset > 0 => {
-                    "has not been compared with the source yet".to_owned()
-                }
-                None => continue,
-            },
+            _ if each.lag_ms != Some(0) && each.end_offset > 0 => {
+                "has not been compared with the source yet".to_owned()
+            }
+            _ => continue,
         };
         found.push(format!("{}-{} {why}.", topic.topic, each.partition));
     }

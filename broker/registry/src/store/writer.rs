@@ -139,6 +139,13 @@ impl Store {
                 );
                 return Err(Failure::Permanent(Code::SchemaTooLarge.with(message)));
             }
+            Ok(Some(ResponseError::PolicyViolation)) => {
+                let name = &self.settings.topic;
+                let message = format!(
+                    "the topic {name} is a read-only mirror. Use the source's registry, or promote the link"
+                );
+                return Err(Failure::Permanent(Code::NotPermitted.with(message)));
+            }
             Ok(Some(
                 ResponseError::InvalidProducerEpoch | ResponseError::OutOfOrderSequenceNumber,
             )) => {

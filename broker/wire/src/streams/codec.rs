@@ -54,7 +54,7 @@ macro_rules! numbers {
     )*};
 }
 
-numbers!(i8, i16, u16, i32, i64);
+numbers!(i8, i16, u16, i32, i64, u128);
 
 impl Field for bool {
     fn read(input: &mut &[u8], version: i16) -> Result<Self> {

@@ -3,6 +3,8 @@
 
 #[macro_use]
 mod codec;
+#[doc(hidden)]
+pub mod share_offsets;
 
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{

@@ -310,8 +310,13 @@ fn plan_acls(
 
 fn acl_note(acl: &Acl) -> Note {
     let (name, principal) = (&acl.resource_name, &acl.principal);
+    let shown = if acl.resource_type == CLUSTER {
+        "the cluster"
+    } else {
+        name
+    };
     let note = Note::new(format!(
-        "An ACL of {principal} on {name} reaches beyond the link's topics."
+        "An ACL of {principal} on {shown} reaches beyond the link's topics."
     ));
     let resource = match acl.resource_type {
         TOPIC => format!("--topic={name}"),

@@ -4,17 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use kafka_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
-};
+use kafka_protocol::messages::{GroupId, ListGroupsRequest, OffsetFetchRequest};
 use ottla_client::ErrorKind;
-use ottla_proto::ids::NodeId;
+use ottla_proto::ids::{NodeId, PartitionId};
 use ottla_proto::links::{MirrorState, Note};
 
 use super::Findings;
 use super::offsets::{Copied, GroupOffsets, Offset};
+use super::share_groups::read_start_offsets;
 use crate::links::Links;
 use crate::links::calls::Call;
 use crate::links::source::{Name, Source, check};
@@ -38,11 +36,13 @@ pub(in crate::links) enum Pass<'a> {
 }
 
 /// Each offset with its metadata.
-type Offsets = BTreeMap<Name, (i64, String)>;
+pub(super) type Offsets = BTreeMap<Name, (i64, String)>;
 
 #[derive(Default)]
 pub(super) struct Seen {
     rounds: u64,
+    /// A full round follows any change of them, because a new mirror has no offsets.
+    partitions: Vec<PartitionId>,
     groups: BTreeMap<String, SeenGroup>,
     /// From the last full round.
     config_notes: Vec<Note>,
@@ -57,13 +57,15 @@ struct SeenGroup {
     outcome: Option<Copied>,
 }
 
-struct SourceGroup {
-    id: GroupId,
+pub(super) struct SourceGroup {
+    pub id: GroupId,
     is_share: bool,
     /// Kafka has none for classic groups.
     has_configs: bool,
     has_members: bool,
-    offsets: Result<Offsets, String>,
+    pub offsets: Result<Offsets, String>,
+    /// The partitions in which a share group has acknowledged records above its offset.
+    pub repeats: Vec<Name>,
 }
 
 impl Links {
@@ -80,6 +82,11 @@ impl Links {
             .mirrors_of(link)
             .filter(|(_, m)| m.state() == MirrorState::Following);
         let topics = BTreeMap::from_iter(following.map(|(topic, _)| (&*topic.name, topic)));
+        let partitions = topics.values().flat_map(|topic| topic.partitions.iter());
+        let partitions = Vec::from_iter(partitions.map(|partition| partition.id));
+        if partitions != seen.partitions {
+            (seen.partitions, seen.rounds) = (partitions, 0);
+        }
         if topics.is_empty() || source.definition.groups.is_empty() {
             return Ok(());
         }
@@ -131,6 +138,11 @@ impl Links {
                     && offsets.keys().any(|(topic, _)| topics.contains(topic))
                 {
                     obstacles.push(format!("Group {name} has members on the source. Stop them, or add --ignore-consumers."));
+                }
+                if !group.has_members && group.repeats.iter().any(has) {
+                    found.notes.push(Note::new(format!(
+                        "Share group {name} will get some acknowledged records again, unless it first reads to the end on the source."
+                    )));
                 }
                 let known = seen.groups.entry(name.clone()).or_default();
                 if known.offsets != offsets {
@@ -288,6 +300,7 @@ async fn read(
         has_configs: !["", "classic"].contains(&&*group.group_type.to_ascii_lowercase()),
         has_members: !["Empty", "Dead"].contains(&group.group_state.as_str()),
         id: group.group_id,
+        repeats: Vec::new(),
         offsets: Err("the source has not answered for it".into()),
     });
     let (mut share, mut others): (Vec<_>, Vec<_>) = groups.partition(|group| group.is_share);
@@ -302,7 +315,7 @@ async fn read(
 }
 
 /// A group's result, from its error code and the topic, index, error code, offset and metadata of each partition.
-fn collect<'a>(
+pub(super) fn collect<'a>(
     code: i16,
     partitions: impl Iterator<Item = (&'a str, i32, i16, i64, &'a str)>,
 ) -> Result<Offsets, String> {
@@ -369,36 +382,6 @@ async fn read_committed(
                     group.offsets = committed!(answer);
                 }
             }
-        }
-    }
-    Ok(())
-}
-
-async fn read_start_offsets(
-    source: &Source,
-    broker: &str,
-    groups: &mut [SourceGroup],
-) -> Result<(), String> {
-    let asked = groups.iter().map(|group| {
-        let asked = DescribeShareGroupOffsetsRequestGroup::default();
-        asked.with_group_id(group.id.clone()).with_topics(None)
-    });
-    let request = DescribeShareGroupOffsetsRequest::default().with_groups(asked.collect());
-    for answer in source.call(broker, 0..=0, &request).await?.groups {
-        let partitions = answer.topics.iter().flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions.map(|p| {
-                (
-                    topic.topic_name.as_str(),
-                    p.partition_index,
-                    p.error_code,
-                    p.start_offset,
-                    "",
-                )
-            })
-        });
-        if let Some(group) = groups.iter_mut().find(|group| group.id == answer.group_id) {
-            group.offsets = collect(answer.error_code, partitions);
         }
     }
     Ok(())

@@ -4,6 +4,7 @@ mod access;
 mod group_configs;
 mod groups;
 pub(super) mod offsets;
+mod share_groups;
 mod topics;
 
 use std::sync::Arc;

@@ -29,7 +29,14 @@ pub(super) async fn handle(
         bumps_epoch: context.version >= FIRST_THAT_BUMPS_EPOCH,
     };
     let ended = (services.transactions).advance(&request.transactional_id, operation);
-    response(context.version, ended.await)
+    // Flink repeats the last commit of its savepoint, with the producer id from a link's source. It continues if that
+    // producer is fenced. Success would be wrong after a failover.
+    let was_linked = || services.metadata.current().mirrors().next().is_some();
+    let ended = ended.await.map_err(|error| match error {
+        ResponseError::InvalidProducerIdMapping if was_linked() => ResponseError::ProducerFenced,
+        error => error,
+    });
+    response(context.version, ended)
 }
 
 /// Clients from before KIP-588 expect INVALID_PRODUCER_EPOCH instead of PRODUCER_FENCED.

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::{Waiting, progress, source, text};
 use crate::cli::admin::Context;
 use crate::cli::admin::change::Confirmation;
-use crate::cli::admin::output::{self, Table, count, optional};
+use crate::cli::admin::output::{self, Table, count};
 use crate::cli::admin_client;
 
 #[derive(Args)]
@@ -39,19 +39,13 @@ pub struct Options {
 }
 
 fn table(tails: &[Tail]) -> String {
-    let mut table = Table::new(["topic", "partition", "fork", "end", "records", "file"]);
+    let mut table = Table::new(["topic", "partition", "fork", "end"]);
     for tail in tails {
-        let (records, file) = (
-            optional(tail.records),
-            optional(tail.file.as_ref().map(|file| file.display())),
-        );
         table.row([
             &tail.topic,
             &tail.partition,
             &tail.fork_offset,
             &tail.end_offset,
-            &records,
-            &file,
         ]);
     }
     match tails {
@@ -148,7 +142,14 @@ pub async fn run(options: Options, context: &Context) -> Result<()> {
     context.show(
         &json!({ "topics": response.topics, "tails": tails, "notes": response.notes }),
         || {
-            let (tails, notes) = (table(&tails), text::notes(&response.notes));
+            let exported = tails.iter().filter_map(|tail| {
+                let records = count(tail.records? as usize, "record");
+                Some(format!(
+                    "Exported {records} to {}.\n",
+                    tail.file.as_ref()?.display()
+                ))
+            });
+            let (tails, notes) = (String::from_iter(exported), text::notes(&response.notes));
             format!(
                 "{tails}{notes}Reversed link {name}. It now runs on {}.",
                 link.definition.source.join(",")

@@ -250,7 +250,7 @@ pub fn failover(plan: &Response) -> String {
         .flat_map(|topic| &topic.partitions)
         .filter(|each| each.has_open_transaction);
     format!(
-        "Last known lag:\n{}Partitions with an open transaction: {}\n",
+        "Last known lag, without what the source has received since it last answered:\n{}Partitions with an open transaction: {}\n",
         topics(chosen(plan)),
         open.count()
     )

@@ -397,7 +397,7 @@ pub(super) const APIS: &[Api] = &[
             ]),
         ]),
     api(90, "DescribeShareGroupOffsets")
-        .version_range(0, 0)
+        .version_range(0, 1)
         .flexible_since(0)
         .of(&[
             int32("ThrottleTimeMs"),
@@ -410,6 +410,7 @@ pub(super) const APIS: &[Api] = &[
                         int32("PartitionIndex"),
                         int64("StartOffset"),
                         int32("LeaderEpoch"),
+                        int64("Lag").since(1),
                         int16("ErrorCode"),
                         string("ErrorMessage").nullable(),
                     ]),
