@@ -435,6 +435,7 @@ class Words:
 
     def assert_are_counted(self, site, process):
         eventually(lambda: process.poll() is not None or len(site.records(self.output)) >= self.turns * len(self.WORDS))
+        assert process.poll() is None, "the application has exited; see its log"
         counts = collections.defaultdict(list)
         for record in site.records(self.output):
             counts[record.key.decode()].append(int(record.value))
@@ -527,7 +528,7 @@ def test_schemas_keep_their_ids(source, target, brokers, tmp_path):
     link.promote()
     link.verify()
     assert register("refunds-value", '"long"')[1]["id"] > 97
-    assert status >= 400 and "mirror" in refusal["message"], refusal
+    assert 400 <= status < 500 and "mirror" in refusal["message"], refusal
 
 
 def test_a_return_to_kafka_copies_only_what_followed_the_promotion(source, target):
