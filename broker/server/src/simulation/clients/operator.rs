@@ -158,6 +158,23 @@ impl Operator {
             5 => (SHARE_STATE_TOPIC, 0),
             _ => (TOPIC, self.any_partition()),
         };
+        self.move_partition(name, partition).await
+    }
+
+    /// Mostly moves the partitions of [`TOPIC`], and creates no topic.
+    pub async fn keep_moving_topic(mut self, until: Instant) {
+        while Instant::now() < until {
+            let partition = self.any_partition();
+            let done = match self.client.random.one_in(3) {
+                true => self.reassign().await,
+                false => self.move_partition(TOPIC, partition).await,
+            };
+            self.count(done);
+            self.client.pause(100, 800).await;
+        }
+    }
+
+    async fn move_partition(&mut self, name: &str, partition: i32) -> bool {
         let world = &self.client.world;
         let (mut nodes, mut count): (Vec<NodeId>, _) = (world.nodes().collect(), world.voters);
         if world.fewest_replicas < count && self.client.random.one_in(2) {

@@ -61,7 +61,7 @@ async fn strike_site(
     if site.shape().has_moves {
         // The client's id decides what it moves.
         let id = 140 + random.below(40) as NodeId;
-        mover.spawn(Operator::new(world, id).keep_moving(until));
+        mover.spawn(Operator::new(world, id).keep_moving_topic(until));
     }
     if let Some(store) = world.options.bucket.clone().filter(|_| random.one_in(3)) {
         tokio::spawn(store.misbehave(world.clone(), until));

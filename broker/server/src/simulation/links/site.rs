@@ -200,10 +200,14 @@ impl Site {
         self.world.nodes().for_each(|node| self.world.start(node));
         self.all_places().await?;
         self.set_read_only(self.index == 1);
-        match self.index {
-            0 => self.create_topic(TOPIC, PARTITIONS).await,
-            _ => Ok(()),
+        if self.index == 0 {
+            self.create_topic(TOPIC, PARTITIONS).await?;
         }
+        if self.shape().has_moves {
+            // A partition that has a Raft group to itself moves with it, and is not copied.
+            self.create_topic("beside", PARTITIONS).await?;
+        }
+        Ok(())
     }
 
     pub async fn create_topic(&self, name: &str, partitions: i32) -> Result<(), Failed> {
