@@ -79,7 +79,7 @@ NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n
 # $(call measure,TARGET) runs ignored tests with full optimisation.
 measure = OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) $(1) -- --nocapture --ignored --test-threads=1
 
-.PHONY: run cluster test test-full release-check released-builds test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-health bench-tiering bench-balance example
+.PHONY: run cluster test test-full release-check released-builds test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-health bench-link bench-tiering bench-balance example
 
 run: build-broker ## builds, starts a broker with the fraud demo, and keeps running
 	@deploy/demo $(OTTLA)
@@ -225,6 +225,9 @@ bench-console: setup-tests build ## page load times in a large cluster, and the 
 
 bench-health: setup-tests build-broker ## CPU of health checks and history with 10,000 partitions and 1,000 lagging groups
 	OTTLA_BIN=$(OTTLA) tests/deploy/run -n 0 -s bench_health.py
+
+bench-link: setup-tests build-broker ## a cluster link beside MirrorMaker 2, its lag, promotion and idle cost
+	OTTLA_BIN=$(OTTLA) tests/deploy/run -n 0 -s bench_link.py
 
 example: build-broker setup-tests ## runs a complete example with local servers: make example NAME=fraud, or model, logs, audit, cdc, flink
 	deploy/examples/run $(NAME) $(OTTLA)

@@ -145,20 +145,17 @@ impl Links {
         }
     }
 
-    async fn commit(
-        &self,
-        GroupOffsets { group, offsets, .. }: GroupOffsets,
-    ) -> Result<Copied, Copied> {
+    async fn committed(&self, group: &str) -> Result<Own, Copied> {
         let fetch = FetchOffsets {
             groups: vec![FetchGroup {
-                group_id: group.clone(),
+                group_id: group.to_owned(),
                 topics: None,
             }],
             require_stable: false,
         };
         let mut own = Own::new();
         if let Response::FetchOffsets(groups) =
-            self.send(&group, Command::FetchOffsets(fetch)).await?
+            self.send(group, Command::FetchOffsets(fetch)).await?
         {
             for topic in groups.into_iter().flat_map(|group| group.topics) {
                 let partitions = topic.partitions.into_iter();
@@ -167,12 +164,26 @@ impl Links {
                 );
             }
         }
+        Ok(own)
+    }
+
+    async fn commit(
+        &self,
+        GroupOffsets { group, offsets, .. }: GroupOffsets,
+    ) -> Result<Copied, Copied> {
+        let own = self.committed(&group).await?;
         let described = self
             .send(&group, Command::DescribeGroups(vec![group.clone()]))
             .await?;
         let is_untouched = matches!(described, Response::DescribeGroups(groups)
             if groups.iter().all(|group| group.error.is_none() && group.protocol_type.is_empty()));
         let (stored, outcome) = plan(offsets, &own, !is_untouched);
+        let image = self.node.metadata.current();
+        let recovered = stored
+            .iter()
+            .filter(|o| image.last_recovery(&o.topic, o.partition).is_some());
+        let recovered =
+            Vec::from_iter(recovered.map(|o| ((o.topic.clone(), o.partition), o.offset)));
         let partitions = stored.into_iter().map(|offset| {
             let partition = CommitPartition {
                 partition: offset.partition,
@@ -204,6 +215,17 @@ impl Links {
                 .find_map(|(_, error)| *error)
         {
             return Err(refused(error));
+        }
+        // A commit that seems older than a recovery is moved back to the recovered end.
+        if !recovered.is_empty() {
+            let own = self.committed(&group).await?;
+            let is_moved =
+                |(name, offset): &(Name, i64)| own.get(name).is_some_and(|own| own.0 < *offset);
+            if recovered.iter().any(is_moved) {
+                return Err(failed(
+                    "its coordinator's clock is before the partition's last recovery",
+                ));
+            }
         }
         Ok(outcome)
     }
