@@ -181,7 +181,10 @@ impl Connection {
     }
 
     async fn link(&self, name: &str) -> Result<LinkStatus, String> {
-        let failed = |why| format!("cannot read link {name} of the {}: {why}", self.side);
+        let failed = |why: String| {
+            let why = why.replace("--bootstrap-server", &format!("--{}", self.side));
+            format!("cannot read link {name} of the {}: {why}", self.side)
+        };
         let found = links::status(&self.admin(), Some(name)).await;
         let mut found = found.map_err(|error| failed(error.to_string()))?;
         found
