@@ -235,6 +235,8 @@ fn simulate(asked: &str) {
         .with_ansi(false)
         .without_time();
     let journal_levels = std::env::var("RUST_LOG").unwrap_or_else(|_| STANDARD_LEVELS.to_owned());
+    // Its errors show the real time.
+    let journal_levels = format!("{journal_levels},openraft::core::heartbeat=off");
     tracing_subscriber::registry()
         .with(in_journal.with_filter(costs::broker_lines(&journal_levels)))
         .with(log.with_filter(levels))
