@@ -473,22 +473,21 @@ def test_kafka_streams_resumes_from_its_local_state(source, target, tmp_path, pr
 def test_flink_resumes_from_its_savepoint(source, target, tmp_path):
     link, words = Link("flink", source, target), Words(source, "flink")
 
-    def job(site, name):
+    def job(site, name, checkpoint_interval):
         (tmp_path / name).mkdir(exist_ok=True)
-        arguments = [site.address, words.input, words.output, tmp_path / name]
+        arguments = [site.address, words.input, words.output, tmp_path / name, checkpoint_interval]
         return program(application("flink"), tmp_path / f"{name}.log", "Count", *arguments)
 
     link.create()
     words.send(source)
-    with job(source, "before") as process:
-        words.assert_are_counted(source, process)
+    # Without checkpoints, it is the savepoint that commits the output.
+    with job(source, "before", "1000 h"):
+        eventually(lambda: sum(source.ends(words.output)) == words.turns * len(words.WORDS))
         port = re.search(r"Rest endpoint listening at \S+:(\d+)", (tmp_path / "before.log").read_text())[1]
         (running_job,) = http("GET", f"http://127.0.0.1:{port}/jobs")[1]["jobs"]
-        # Transactions are in progress when the savepoint is taken.
-        with repeating(lambda _: words.send(source)):
-            stop = {"targetDirectory": (tmp_path / "savepoints").as_uri()}
-            assert http("POST", f"http://127.0.0.1:{port}/jobs/{running_job['id']}/stop", stop)[0] == 202
-            eventually(lambda: "switched from state RUNNING to FINISHED" in (tmp_path / "before.log").read_text())
+        stop = {"targetDirectory": (tmp_path / "savepoints").as_uri()}
+        assert http("POST", f"http://127.0.0.1:{port}/jobs/{running_job['id']}/stop", stop)[0] == 202
+        eventually(lambda: "switched from state RUNNING to FINISHED" in (tmp_path / "before.log").read_text())
     words.send(source)
     link.promote()
     link.verify()
@@ -497,8 +496,10 @@ def test_flink_resumes_from_its_savepoint(source, target, tmp_path):
     (savepoint,) = (tmp_path / "savepoints").iterdir()
     shutil.copytree(savepoint, tmp_path / "after" / "chk-0")
     words.send(target)
-    with job(target, "after") as process:
+    with job(target, "after", "1 s") as process:
         words.assert_are_counted(target, process)
+    # Flink has repeated that commit, with Kafka's producer id.
+    assert "producer is already fenced" in (tmp_path / "after.log").read_text()
 
 
 def test_schemas_keep_their_ids(source, target, brokers, tmp_path):
