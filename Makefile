@@ -229,7 +229,7 @@ bench-health: setup-tests build-broker ## CPU of health checks and history with 
 bench-link: setup-tests build-broker ## a cluster link beside MirrorMaker 2, its lag, promotion and idle cost
 	OTTLA_BIN=$(OTTLA) tests/deploy/run -n 0 -s bench_link.py
 
-example: build-broker setup-tests ## runs a complete example with local servers: make example NAME=fraud, or model, logs, audit, cdc, flink
+example: build-broker setup-tests ## runs a complete example with local servers: make example NAME=fraud, or model, logs, audit, cdc, flink, migrate
 	deploy/examples/run $(NAME) $(OTTLA)
 
 bench: setup-tests build ## the published comparison with Apache Kafka; make bench BENCH=--all takes hours, BENCH=--list shows the rows

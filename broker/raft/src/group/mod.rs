@@ -170,7 +170,9 @@ impl Group {
             }
             // Applying is published after it happened, so a change may come a moment late.
             let soon = (tokio::time::Instant::now() + Duration::from_millis(20)).min(deadline);
-            let _ = tokio::time::timeout_at(soon, applied.changed()).await;
+            if let Ok(Err(_stopped)) = tokio::time::timeout_at(soon, applied.changed()).await {
+                tokio::time::sleep_until(soon).await;
+            }
             if tokio::time::Instant::now() >= deadline {
                 return self.leader_epoch();
             }
