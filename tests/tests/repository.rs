@@ -127,7 +127,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 const LAYERS: &[(&str, &str)] = &[
     (
         "broker/node/src",
-        "base metadata partitions cleanup controller_client tiering coordinator transactions share security health bootstrap cluster",
+        "base metadata partitions cleanup controller_client tiering coordinator transactions share links security health bootstrap cluster",
     ),
     ("broker/server/src", "kafka http server simulation"),
     ("broker/offline/src", "doctor recover"),

@@ -47,8 +47,17 @@ fn source(partitions: i32, configs: &[(&str, &str)]) -> Change {
     }])
 }
 
-fn linked() -> ClusterImage {
+fn three_brokers() -> ClusterImage {
     let mut cluster = ClusterImage::with_brokers(3);
+    cluster.replay(vec![crate::features::record(OTTLA_VERSION, 2)]);
+    let refused = change(&mut cluster, definition("old", None)).unwrap_err();
+    assert!(refused.contains("feature upgrade"), "{refused}");
+    cluster.replay(vec![crate::features::record(OTTLA_VERSION, LINKS_LEVEL)]);
+    cluster
+}
+
+fn linked() -> ClusterImage {
+    let mut cluster = three_brokers();
     change(&mut cluster, definition("old", None)).unwrap();
     change(&mut cluster, source(2, &[("retention.ms", "5000")])).unwrap();
     cluster
@@ -98,7 +107,7 @@ fn a_refused_key_stops_no_other_and_a_local_override_lasts_until_the_source_chan
 
 #[test]
 fn a_local_topic_is_never_taken_over_and_a_deleted_mirror_does_not_return() {
-    let mut cluster = ClusterImage::with_brokers(3);
+    let mut cluster = three_brokers();
     cluster.create("t", 1, 3);
     change(&mut cluster, definition("old", None)).unwrap();
     let refused = change(&mut cluster, source(1, &[])).unwrap().refused_topics;

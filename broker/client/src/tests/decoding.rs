@@ -1,9 +1,9 @@
 //! Properties of frame reading and guarded decoding.
 
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Encodable, HeaderVersion, Request};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 use ottla_wire::guard::{self, GuardLimits, sample};
-use ottla_wire::streams::share_offsets::ShareOffsetsRequest;
+use ottla_wire::streams::share_offsets::{ShareOffsetsRequest, ShareOffsetsResponse};
 use proptest::prelude::*;
 use proptest::sample::select;
 use rand::SeedableRng;
@@ -70,7 +70,6 @@ fn reencode_key(key: i16, version: i16, bytes: &[u8]) -> Result<Vec<u8>, ErrorKi
         ApiKey::DescribeQuorum => reencode::<DescribeQuorumRequest>,
         ApiKey::ConsumerGroupDescribe => reencode::<ConsumerGroupDescribeRequest>,
         ApiKey::ShareGroupDescribe => reencode::<ShareGroupDescribeRequest>,
-        ApiKey::DescribeShareGroupOffsets if version > 0 => reencode::<ShareOffsetsRequest>,
         ApiKey::DescribeShareGroupOffsets => reencode::<DescribeShareGroupOffsetsRequest>,
         ApiKey::AlterShareGroupOffsets => reencode::<AlterShareGroupOffsetsRequest>,
         ApiKey::InitProducerId => reencode::<InitProducerIdRequest>,
@@ -94,6 +93,7 @@ fn schemas() -> Vec<(i16, i16)> {
     let keys = (0..i16::MAX).filter(|key| ApiKey::try_from(*key).is_ok());
     let apis = keys.filter_map(guard::find_response);
     apis.flat_map(|api| api.versions().map(|version| (api.key(), version)))
+        .filter(|schema| *schema != (ShareOffsetsRequest::KEY, 1))
         .collect()
 }
 
@@ -134,6 +134,19 @@ fn every_schema_agrees_with_the_decoder() {
             compared += 1;
         }
         assert!(compared >= 15, "API key {key}, version {version}");
+    }
+}
+
+#[test]
+fn the_offsets_of_share_groups_are_decoded_with_and_without_their_lag() {
+    for (version, seed) in (0..=1).flat_map(|version| (0..50).map(move |seed| (version, seed))) {
+        let (header, body) = valid(ShareOffsetsRequest::KEY, version, seed);
+        let mut rest = &body[..];
+        let response = <ShareOffsetsResponse as Decodable>::decode(&mut rest, version).unwrap();
+        assert!(rest.is_empty(), "version {version}, seed {seed}");
+        let frame = [header, body].concat().into();
+        let guarded = frame::decode::<ShareOffsetsRequest>(frame, version, CORRELATION_ID, 1 << 20);
+        assert_eq!(guarded.ok(), Some(response));
     }
 }
 

@@ -2,6 +2,8 @@
 
 pub mod aborted_rows;
 pub mod codec;
+#[cfg(test)]
+mod mirror_tests;
 mod moved_fields;
 pub mod producer_rows;
 pub mod recovery;

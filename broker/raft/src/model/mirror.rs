@@ -217,6 +217,3 @@ impl PartitionState {
         self.transactions.forget_open();
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,12 +1,15 @@
+//! The steps of a mirror, and its stored state.
+
+use ottla_proto::ids::PartitionId;
 use proptest::prelude::*;
 
-use super::MirrorMode::{Closing, Following, ReadOnly, Writable};
-use super::*;
 use crate::format::rows::{decode_partition, encode_partition};
-use crate::model::command::ProducerMeta;
-use crate::model::state::EntryContext;
+use crate::model::command::{BatchMeta, Command, Copied, Outcome, ProducerMeta};
+use crate::model::mirror::MirrorMode::{Closing, Following, ReadOnly, Writable};
+use crate::model::mirror::{Mirror, MirrorMode};
+use crate::model::state::{EntryContext, PartitionState};
 use crate::model::step::{aborted_by, advance, decide};
-use crate::model::transactions::MarkerMeta;
+use crate::model::transactions::{MarkerMeta, TransactionMeta};
 
 const ID: PartitionId = PartitionId(1);
 const BASE: i32 = 1000;
