@@ -49,7 +49,7 @@ async fn is_ready(metrics: SocketAddr) -> bool {
     matches!(http::get(metrics, "/health/ready").await, Ok(answer) if answer.status == 200)
 }
 
-async fn scrape(metrics: SocketAddr) -> (Scrape, String) {
+pub async fn scrape(metrics: SocketAddr) -> (Scrape, String) {
     let answer = http::get(metrics, "/metrics")
         .await
         .expect("/metrics is answered");
@@ -128,6 +128,7 @@ fn documented() -> BTreeMap<String, (String, String)> {
     // Other tests check these sections, against a node that has the feature.
     let optional = [
         "Tiered storage\n",
+        "Links\n",
         "Secured nodes\n",
         "Schema registry\n",
         "Connect workers\n",

@@ -6,6 +6,7 @@ use ottla_tests::prometheus::wait_for_problem;
 
 use super::Site;
 use crate::doctor::{WHOLE, doctor};
+use crate::telemetry::scrape;
 
 fn keyed(keys: &str, value: Option<&str>) -> Batch {
     let record = |key: char| Record {
@@ -117,6 +118,18 @@ async fn after_a_pause_missed_records_are_reported_and_no_deleted_key_stays() {
     target.link_to(&source, "");
     target.mirrors(&source, "t", 0).await;
     target.mirrors(&source, "table", 0).await;
+    let copied =
+        source.log("t", 0).await.batches.len() + source.log("table", 0).await.batches.len();
+    wait_for("the link's metrics", async || {
+        let (found, text) = scrape(metrics).await;
+        let value = |name| found.value(&format!("ottla_link_{name}"), &[("link", "l")]);
+        let is_right =
+            ["partitions", "bytes_total", "lag_records"].map(value) == [2.0, copied as f64, 0.0];
+        (is_right && found.has("ottla_link_lag_seconds"))
+            .then_some(())
+            .ok_or(text)
+    })
+    .await;
     target.run("link pause l").ok();
     wait_for_problem(metrics, "link_paused", true).await;
 
