@@ -48,6 +48,8 @@ ARGUMENTS = {
     "connector apply": "rule.properties",
     "connector offsets set": "c t:0:1",
     "sql backtest": "rule.sql --input t=topic:t",
+    "link create": "l --source 127.0.0.1:1 --topics t",
+    "link promote": "l --yes",
     "audit verify": "archive",
     "audit restore": "archive --topic t --into u",
 }
