@@ -3,6 +3,7 @@
 use std::error::Error;
 
 const LINK_TYPES: [&str; 5] = ["Link", "LinkItem", "LinkSettings", "Mirror", "Setting"];
+const HASHABLE: &str = "#[derive(Eq, Hash)]";
 const JSON: &str = r#"#[doc(hidden)] #[derive(serde::Serialize, serde::Deserialize)] #[serde(rename_all = "snake_case")]"#;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -13,7 +14,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     for name in LINK_TYPES {
         builder = builder.type_attribute(format!(".ottla.metadata.v1.{name}"), "#[doc(hidden)]");
     }
+    // prost derives these only for messages without repeated messages.
+    for name in ["Extension", "LinkSettings", "Mirror"] {
+        builder = builder.message_attribute(format!(".ottla.metadata.v1.{name}"), HASHABLE);
+    }
     builder
+        .enum_attribute(".ottla.metadata.v1.Extension.kind", HASHABLE)
         .type_attribute(".ottla.metadata.v1.LinkDefinition", JSON)
         .type_attribute(".ottla.metadata.v1.LinkState", JSON)
         .type_attribute(".ottla.metadata.v1.MirrorState", JSON)

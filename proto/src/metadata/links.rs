@@ -25,10 +25,6 @@ pub(super) struct Links {
     pub(super) mirrors: SharedMap<Uuid, Arc<Mirror>>,
 }
 
-// prost derives it only for messages without repeated messages.
-impl Eq for LinkSettings {}
-impl Eq for Mirror {}
-
 impl fmt::Debug for LinkSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = f.debug_struct("LinkSettings");
