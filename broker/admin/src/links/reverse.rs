@@ -70,7 +70,7 @@ impl Reversal<'_> {
         match response.obstacles.is_empty() {
             true => Ok(response),
             false => Err(blocked(
-                &format!("cannot {step}. Run the command again when this has passed"),
+                &format!("cannot {step}. Resolve the following, and run the command again"),
                 &response.obstacles,
             )),
         }

@@ -35,7 +35,7 @@ fn json(value: &impl Serialize) -> Bytes {
 fn parse<T: DeserializeOwned>(reply: Option<Bytes>) -> Result<T, RequestError> {
     let parsed = reply.and_then(|reply| serde_json::from_slice(&reply).ok());
     parsed.ok_or_else(|| {
-        RequestError::Unavailable("another node has not understood the request".into())
+        RequestError::Unavailable("another node could not decode the request".into())
     })
 }
 

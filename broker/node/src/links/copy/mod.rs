@@ -234,7 +234,7 @@ impl Shared {
             } else if highest > LINK_SOURCE_EPOCH_MAX {
                 fail(
                     mirrored,
-                    &format!("its leader epoch on the source, {highest}, leaves too few"),
+                    &format!("its leader epoch on the source, {highest}, is too high for a mirror"),
                 );
             } else if highest >= mirrored.epoch_base {
                 raised.push((partition_id, highest));

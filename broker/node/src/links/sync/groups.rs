@@ -264,7 +264,7 @@ impl Seen {
                     },
                 ) if !ignores_lag && !behind.is_disjoint(topics) => {
                     obstacles.push(format!(
-                        "Group {name} has read further on the source than the mirror reaches."
+                        "Group {name} has an offset on the source beyond the mirror's end."
                     ));
                 }
                 (Some(Copied::HasMembers), _) => {

@@ -40,7 +40,7 @@ pub enum Command {
         #[command(flatten)]
         waiting: Waiting,
     },
-    /// Make mirrors writable without the source. What was not copied is missing, and open transactions are aborted.
+    /// Make mirrors writable without the source. Unreplicated records are lost, and open transactions are aborted.
     Failover(Chosen),
     /// Make the source a mirror of this cluster. Both must be Ottla.
     Reverse(reverse::Options),
@@ -284,7 +284,7 @@ async fn fail_over(
     let mut request = request(&name, Action::Failover { topics }, true)?;
     let plan = ask(&context.cluster, &request).await?;
     let topics = count(plan.topics.len(), "topic");
-    let action = format!("fail over {topics} of link {name}, which loses what is not copied yet");
+    let action = format!("fail over {topics} of link {name}, which loses unreplicated records");
     if !confirmation.ask(context, &plan, &text::failover(&plan), &action)? {
         return Ok(());
     }
