@@ -1,4 +1,4 @@
-//! The JSON file of `ottla access apply`: users, the source of their passwords, and their ACLs.
+//! The JSON file of `ottla access apply`: users with the source of their passwords and their ACLs, quotas and topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::Path;
 
 use ottla_admin::acls::{Acl, CLUSTER_NAME, Operation, PatternType, ResourceType, Rule};
+use ottla_admin::topics::NewTopic;
 use ottla_admin::{Named, users};
 use ottla_proto::config::properties;
 use ottla_proto::limits::ADMIN_ANSWER_BYTES;
@@ -13,20 +14,30 @@ use ottla_security::Principal;
 use ottla_security::acl::rights::Kind;
 use serde::Deserialize;
 
+use super::quotas::{self, Quotas};
+use super::topics;
+
 /// What the file asks for.
 #[derive(Default)]
 pub struct Wanted {
+    /// A file without users also works on a cluster without an authorizer.
+    pub has_users: bool,
     /// Every principal of the file. Their ACLs become exactly `acls`.
     pub principals: BTreeSet<String>,
     pub acls: BTreeSet<Acl>,
     pub passwords: Vec<(String, String)>,
     pub deleted: Vec<String>,
+    /// `None` leaves the cluster's quotas as they are.
+    pub quotas: Option<Quotas>,
+    pub topics: Vec<NewTopic>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
-    users: BTreeMap<String, User>,
+    users: Option<BTreeMap<String, User>>,
+    quotas: Option<Vec<quotas::Entry>>,
+    topics: Option<BTreeMap<String, topics::Entry>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -78,8 +89,26 @@ pub fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
 fn parse(bytes: &[u8], variable: impl Fn(&str) -> Option<String>) -> Result<Wanted, String> {
     let text = properties::decode(bytes).map_err(|error| error.to_string())?;
     let document: Document = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-    let mut wanted = Wanted::default();
-    for (name, user) in document.users {
+    if document.users.is_none() && document.quotas.is_none() && document.topics.is_none() {
+        return Err("the file has no users, quotas or topics".into());
+    }
+    let mut wanted = Wanted {
+        has_users: document.users.is_some(),
+        ..Wanted::default()
+    };
+    if let Some(entries) = document.quotas {
+        let quotas = wanted.quotas.insert(Quotas::new());
+        for (number, entry) in (1..).zip(entries) {
+            let added = entry.add_to(quotas);
+            added.map_err(|reason| format!("quota {number}: {reason}"))?;
+        }
+    }
+    for (name, entry) in document.topics.into_iter().flatten() {
+        let topic = entry.into_topic(&name);
+        let topic = topic.map_err(|reason| format!("topic {name:?}: {reason}"))?;
+        wanted.topics.push(topic);
+    }
+    for (name, user) in document.users.into_iter().flatten() {
         wanted
             .add(&name, user, &variable)
             .map_err(|reason| format!("user {name:?}: {reason}"))?;
@@ -210,7 +239,10 @@ mod tests {
         "shop": {"passwordVariable": "SHOP", "acls": [
             {"topic": "orders-", "prefixed": true, "operations": ["Read", "DESCRIBE_CONFIGS"]},
             {"cluster": true, "deny": true, "host": "10.0.0.1", "operations": ["All"]}]},
-        "former": {"deleted": true, "acls": [{"topic": "*", "operations": ["Read"]}]}}}"#;
+        "former": {"deleted": true, "acls": [{"topic": "*", "operations": ["Read"]}]}},
+        "quotas": [{"user": "payer", "config": {"producer_byte_rate": 1000}},
+            {"defaultUser": true, "config": {"consumer_byte_rate": 5}}],
+        "topics": {"refunds": {"partitions": 3, "config": {"retention.ms": -1}}}}"#;
 
     fn parsed(bytes: &[u8]) -> Result<Wanted, String> {
         parse(bytes, |name| (name == "SHOP").then(|| "secret\n".into()))
@@ -247,6 +279,8 @@ mod tests {
                 (CLUSTER_NAME, Literal, "10.0.0.1", 2, Deny),
             ];
             assert_eq!(acls, expected);
+            assert_eq!(wanted.quotas.unwrap().len(), 2);
+            assert_eq!(wanted.topics[0].configs["retention.ms"], "-1");
         }
     }
 
@@ -270,6 +304,22 @@ mod tests {
             ("\"prefixed\"", "\"cluster\"", "exactly one of"),
             ("\"shop\"", "\"User:shop\"", "without \"User:\""),
             ("[\"All\"]", "[]", "needs a resource name and operations"),
+            ("producer_byte_rate", "rate", "quota 1: rate is not a quota"),
+            ("1000", "0", "must be positive"),
+            (
+                "\"user\": \"payer\"",
+                "\"defaultUser\": true",
+                "quota 2: an earlier entry",
+            ),
+            ("\"user\": \"payer\",", "", "it needs a user"),
+            (
+                "\"payer\"",
+                "\"payer\", \"defaultUser\": true",
+                "both a name",
+            ),
+            (": 3", ": 0", "topic \"refunds\": partitions"),
+            ("-1", "null", "retention.ms must be a string"),
+            (FILE, "{}", "no users, quotas or topics"),
         ] {
             let error = parsed(FILE.replace(from, to).as_bytes()).err().unwrap();
             assert!(error.contains(expected), "{to}: {error}");

@@ -17,7 +17,7 @@ mod link;
 pub mod output;
 mod partition;
 mod problems;
-mod quota;
+pub mod quota;
 mod records;
 mod registry;
 mod schema;

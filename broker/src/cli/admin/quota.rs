@@ -11,7 +11,7 @@ use super::Context;
 use super::change::KeyChanges;
 use super::output::{self, Table};
 
-const KEYS: [&str; 5] = [
+pub const KEYS: [&str; 5] = [
     "producer_byte_rate",
     "consumer_byte_rate",
     "request_percentage",
@@ -57,18 +57,21 @@ pub struct Clients {
 
 impl Clients {
     fn entity(self) -> Entity {
-        let parts = [
-            ("user", self.user, self.default_user),
-            ("client-id", self.client_id, self.default_client_id),
-            ("ip", self.ip, self.default_ip),
-        ];
-        let named = parts
-            .into_iter()
-            .filter(|(_, name, is_default)| name.is_some() || *is_default);
-        named
-            .map(|(kind, name, _)| (kind.to_owned(), name))
-            .collect()
+        entity([
+            (self.user, self.default_user),
+            (self.client_id, self.default_client_id),
+            (self.ip, self.default_ip),
+        ])
     }
+}
+
+/// Of a user, a client id and an address, each with its name or whether it is the default.
+pub fn entity(parts: [(Option<String>, bool); 3]) -> Entity {
+    let parts = ["user", "client-id", "ip"].into_iter().zip(parts);
+    parts
+        .filter(|(_, (name, is_default))| name.is_some() || *is_default)
+        .map(|(kind, (name, _))| (kind.to_owned(), name))
+        .collect()
 }
 
 pub async fn run(command: Command, context: &Context) -> Result<()> {
