@@ -9,7 +9,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 
 use super::{brokers, observed, worker};
-use crate::health::{self, Health};
+use crate::health::{self, BrokerState, Health};
 use crate::{Cluster, Result};
 
 /// Problems of clients, which do not keep a broker from being restarted.
@@ -110,6 +110,7 @@ fn merge(
             ) && !CLIENT_KINDS.contains(&&*problem.kind)
         });
     }
+    count_without_majority(&mut health, &details);
     let mut observed = observed::problems(&health, moves);
     let mut phrases = health::phrases(&health, health.lacks_controller());
     phrases.extend(moves.iter().map(|why| (Severity::Warning, why.clone())));
@@ -148,6 +149,24 @@ fn merge(
         attention,
         details,
     }
+}
+
+/// Metadata can still name the leader of a partition that has lost its majority. Kafka needs no majority, so this applies
+/// only to the topics that a broker reports as offline.
+fn count_without_majority(health: &mut Health, reported: &[Problem]) {
+    let offline = reported.iter().filter(|p| p.kind == "partitions_offline");
+    let topics: BTreeSet<&str> = offline.map(|problem| problem.subject.as_str()).collect();
+    let up = health.brokers.iter().filter(|b| b.state == BrokerState::Up);
+    let up: BTreeSet<i32> = up.map(|broker| broker.id).collect();
+    let lost = health.under_replicated_partitions.extract_if(.., |p| {
+        let replicas = &p.state.replicas;
+        topics.contains(p.topic.as_str())
+            && 2 * replicas.iter().filter(|id| up.contains(id)).count() <= replicas.len()
+    });
+    health.offline_partitions.extend(lost);
+    health
+        .offline_partitions
+        .sort_by(|a, b| (&a.topic, a.state.partition).cmp(&(&b.topic, b.state.partition)));
 }
 
 /// Kinds with the same first word, such as `disk_full` and `disk_nearly_full`, describe the same trouble of a subject.
@@ -197,7 +216,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::health::{BrokerHealth, BrokerState, Disk};
+    use crate::health::{BrokerHealth, Disk, UnhealthyPartition};
+    use crate::metadata::Partition;
 
     const ALL: Scope = Scope::All(None);
 
@@ -293,6 +313,27 @@ mod tests {
         let full = reported("disk_full", "broker", Some("fault"));
         let merged = merge(broker(BrokerState::Up, 1), &[], full.clone(), ALL);
         assert_eq!((merged.status, merged.details), (Status::Unhealthy, full));
+    }
+
+    #[test]
+    fn a_partition_without_a_majority_is_offline_if_a_broker_says_so() {
+        let phrases = |reported| {
+            let mut health = broker(BrokerState::Up, 50);
+            health.under_replicated_partitions.push(UnhealthyPartition {
+                topic: "1".into(),
+                state: Partition {
+                    leader: Some(1),
+                    replicas: vec![1, 2, 3],
+                    in_sync_replicas: vec![1],
+                    partition: 0,
+                },
+            });
+            let merged = merge(health, &[], reported, ALL);
+            (merged.health.problems, merged.attention)
+        };
+        let offline = phrases(reported("partitions_offline", "topic", Some("fault")));
+        assert_eq!(offline, (vec!["1 partition is offline".into()], vec![]));
+        assert_eq!(phrases(Vec::new()).1, ["1 partition is under-replicated"]);
     }
 
     #[test]
