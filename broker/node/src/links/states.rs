@@ -9,7 +9,7 @@ use ottla_proto::ids::{GroupId, PartitionId};
 use ottla_proto::limits::GROUP_ENTRY_BATCHES;
 use ottla_proto::metadata::Image;
 use ottla_raft::{Command, Group, Mirror, MirrorMode, Outcome, PartitionState};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::copy::{Mirrored, Progress};
 use super::{Links, lock};
@@ -18,12 +18,18 @@ use crate::partitions::transactions::{Marker, exempt_from_checks, marker_command
 
 /// Between two passes, unless the metadata changes. A pass finds the partitions that this broker has come to lead.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// A pass reads every mirrored partition. Once no metadata or leadership has changed for `SETTLING`, it only has to store
+/// what the fetchers have found, and runs this seldom.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+const SETTLING: Duration = Duration::from_secs(5);
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
 /// After this long without an answer of the source, its last known state is stored for later leaders.
 const STALLED_MS: i64 = 3_000;
 const COMPLETE_REFRESH_MS_MIN: i64 = 60_000;
 
 type Led = BTreeMap<PartitionId, Arc<Mirrored>>;
+/// The groups with mirrors, each with the leader epoch in which this broker leads it.
+type Terms = BTreeMap<GroupId, (Arc<Group>, Option<i32>)>;
 type Steps = BTreeMap<(GroupId, i32), (Arc<Group>, Vec<Command>)>;
 
 /// What a partition should be.
@@ -41,16 +47,33 @@ struct Wanted<'a> {
 
 impl Links {
     pub(super) async fn apply_states(&self) {
-        let mut changes = self.node.topics.changes();
+        let (mut changes, mut changed_at) = (self.node.topics.changes(), Instant::now());
         loop {
             let image = self.node.metadata.current();
-            let steps = self.pass(&image);
+            let (steps, terms) = self.pass(&image);
+            if !steps.is_empty() {
+                changed_at = Instant::now();
+            }
             if commit(steps).await {
                 continue;
             }
-            match self.are_all_writable(&image) {
-                true => drop(changes.changed().await),
-                false => drop(timeout(INTERVAL, changes.changed()).await),
+            if self.are_all_writable(&image) {
+                drop(terms);
+                let _ = changes.changed().await;
+                changed_at = Instant::now();
+                continue;
+            }
+            let due = Instant::now() + IDLE_INTERVAL;
+            loop {
+                let mut known = terms.values();
+                if timeout(INTERVAL, changes.changed()).await.is_ok()
+                    || known.any(|(group, term)| group.leader_epoch() != *term)
+                {
+                    changed_at = Instant::now();
+                }
+                if changed_at.elapsed() < SETTLING || Instant::now() >= due {
+                    break;
+                }
             }
         }
     }
@@ -69,8 +92,8 @@ impl Links {
         })
     }
 
-    fn pass(&self, image: &Image) -> Steps {
-        let (mut steps, mut terms) = (Steps::new(), BTreeMap::new());
+    fn pass(&self, image: &Image) -> (Steps, Terms) {
+        let (mut steps, mut terms) = (Steps::new(), Terms::new());
         let mut by_link = BTreeMap::<&str, Vec<_>>::new();
         by_link.extend(image.links().map(|link| (&*link.name, Vec::new())));
         for (topic, mirror) in image.mirrors() {
@@ -84,10 +107,11 @@ impl Links {
             for topic in &topics {
                 for (index, replica) in topic.replicas() {
                     let group = &replica.group;
-                    let term = *terms
+                    let (_, term) = terms
                         .entry(group.id)
-                        .or_insert_with(|| group.leader_epoch());
-                    let (Some(term), Ok(base)) = (term, replica.epoch_base()) else {
+                        .or_insert_with(|| (group.clone(), group.leader_epoch()));
+                    let led_in = term.and_then(|term| Some((term, replica.epoch_base().ok()?)));
+                    let Some((term, base)) = led_in else {
                         continue;
                     };
                     let known = known
@@ -121,7 +145,7 @@ impl Links {
                 local.led.send_replace(led.collect());
             }
         }
-        steps
+        (steps, terms)
     }
 
     /// The commands that a partition needs, and its mirror state if it takes the source's records.
