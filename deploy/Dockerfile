@@ -11,6 +11,8 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
+# For `ottla --version`: --build-arg OTTLA_COMMIT=$(git rev-parse HEAD)
+ARG OTTLA_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
     --mount=type=cache,target=/rocksdb \

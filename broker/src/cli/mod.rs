@@ -16,6 +16,7 @@ mod registry;
 mod settings;
 mod startup;
 
+use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
 use std::os::unix::process::CommandExt;
@@ -35,6 +36,8 @@ use ottla_connect_worker::role::{Role, Running};
 use ottla_node::security::audit::worker_queues;
 use ottla_offline::doctor;
 use ottla_proto::config::{LogFormat, SecurityProtocol, ServerConfig};
+use ottla_proto::ids::NodeId;
+use ottla_proto::metadata::SUPPORTED_FEATURES;
 use ottla_server::server::Server;
 use ottla_server::server::node::is_clustered;
 use tokio::signal::unix::{SignalKind, signal};
@@ -46,7 +49,7 @@ use crate::logs::start_logs;
 
 /// An event backbone for Kafka clients: every acknowledged record is replicated and synced to disk.
 #[derive(Parser)]
-#[command(name = "ottla", version, disable_help_subcommand = false)]
+#[command(name = "ottla", version, long_version = long_version(), disable_help_subcommand = false)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -91,7 +94,7 @@ enum Command {
     },
     /// Save the connection settings of clusters under names, for --profile.
     Profile(profile::Command),
-    /// Apply users and ACLs from a file to a running cluster, or create the file from IAM policies.
+    /// Apply users, ACLs, quotas and topics from a file to a running cluster, or create the file from IAM policies.
     Access {
         #[command(subcommand)]
         command: access::Command,
@@ -143,6 +146,17 @@ enum Command {
     },
     /// Print a completion script. For bash: source <(ottla completions bash)
     Completions { shell: Shell },
+}
+
+/// The first line is the same as that of `-V`.
+fn long_version() -> &'static str {
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("OTTLA_COMMIT"));
+    let mut text = format!("{version}\ncommit {commit}");
+    for feature in SUPPORTED_FEATURES {
+        let (name, min, max) = (feature.name, feature.min_level, feature.max_level);
+        let _ = write!(text, "\nfeature {name} {min} to {max}");
+    }
+    text.leak()
 }
 
 pub fn run() -> ExitCode {
@@ -222,9 +236,12 @@ async fn wait_for_joining_broker(settings: &Settings, mut refused_others: watch:
 }
 
 /// What follows once a broker has stopped.
+#[derive(Clone, Copy)]
 enum Next {
     Nothing,
     StartAnew,
+    /// A drained broker leaves the cluster.
+    Forget(NodeId),
 }
 
 fn serve(settings: &Settings) -> ExitCode {
@@ -252,14 +269,14 @@ fn serve(settings: &Settings) -> ExitCode {
     };
     match runtime.block_on(run_server(config, settings)) {
         Ok(Next::Nothing) => ExitCode::SUCCESS,
-        Ok(Next::StartAnew) => start_anew(),
+        Ok(Next::StartAnew) => become_command(std::env::args_os().skip(1)),
+        Ok(Next::Forget(id)) => become_command(["broker", "forget", &id.to_string()]),
         Err(message) => fail(&message),
     }
 }
 
-/// In this process's place, so that nobody who looks after it has to.
-fn start_anew() -> ExitCode {
-    let words = std::env::args_os().skip(1);
+/// Runs `ottla` in this process's place, so that a supervisor sees no exit.
+fn become_command(words: impl IntoIterator<Item = impl AsRef<OsStr>>) -> ExitCode {
     let error = match std::env::current_exe() {
         Ok(program) => process::Command::new(program).args(words).exec(),
         Err(error) => error,
@@ -279,17 +296,22 @@ async fn run_server(mut config: ServerConfig, settings: &Settings) -> Result<Nex
     for topic in storage.chain(registry.as_ref().map(registry::Role::topic)) {
         config.protect_topic(topic);
     }
-    let signals =
-        signal(SignalKind::terminate()).and_then(|t| Ok((t, signal(SignalKind::interrupt())?)));
-    let (mut terminate, mut interrupt) =
-        signals.map_err(|e| format!("failed to install signal handlers: {e}"))?;
+    let listen = |kind| signal(kind).map_err(|e| format!("failed to install signal handlers: {e}"));
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut leave = listen(SignalKind::user_defined1())?;
+    let id = config.node_id;
     let stop = async move {
         tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+            // Kubernetes sends SIGTERM as soon as the hook that sent SIGUSR1 has ended.
+            biased;
+            _ = leave.recv() => Next::Forget(id),
+            _ = terminate.recv() => Next::Nothing,
+            _ = interrupt.recv() => Next::Nothing,
         }
     };
-    let stop = stop.shared();
+    let after_stop = stop.shared();
+    let stop = after_stop.clone().map(drop).shared();
     let Some(started) = startup::unless_stopped(Server::start(config), stop.clone()).await else {
         tracing::info!("stopped before startup was complete");
         return Ok(Next::Nothing);
@@ -314,7 +336,7 @@ async fn run_server(mut config: ServerConfig, settings: &Settings) -> Result<Nex
         }
     };
     let next = tokio::select! {
-        () = stop.clone() => Next::Nothing,
+        next = after_stop => next,
         () = server.storage_failed() => {
             tokio::join!(server.go_offline(), stop_roles, stop);
             tracing::info!("stopped");
@@ -324,6 +346,7 @@ async fn run_server(mut config: ServerConfig, settings: &Settings) -> Result<Nex
     };
     match next {
         Next::Nothing => tracing::info!("stopping"),
+        Next::Forget(_) => tracing::info!("stopping, and then leaving the cluster"),
         Next::StartAnew => tracing::info!("another broker is joining; restarting in cluster mode"),
     }
     // Connectors commit to the broker, which serves until they are done.

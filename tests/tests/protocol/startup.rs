@@ -290,7 +290,11 @@ async fn sigterm_does_not_wait_for_long_polls() {
 #[tokio::test]
 async fn version_and_help() {
     for (arguments, word) in [
-        (vec!["--version"], "ottla"),
+        (
+            vec!["--version"],
+            concat!("ottla ", env!("CARGO_PKG_VERSION"), "\ncommit "),
+        ),
+        (vec!["--version"], "\nfeature ottla.version 0 to 3\n"),
         (vec!["help"], "server"),
         (vec!["server", "--help"], "override"),
     ] {
