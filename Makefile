@@ -70,6 +70,7 @@ FUZZ_SECONDS ?= 600
 # Options of `ottla-loadtest compare` for `make bench`: the published table, which takes up to an hour on two cores.
 BENCH ?= --summary --kafka-fsync
 TOOLS := $(OTTLA_TEST_CACHE)/tools
+RELEASES := $(CARGO_TARGET_DIR)/releases
 DEB := $(CARGO_TARGET_DIR)/debian/ottla.deb
 E2E := OTTLA_BIN=$(OTTLA) cargo test $(TEST_FLAGS) --test e2e -- --nocapture
 NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n 1) && skips=$$(tests/skips) && \
@@ -79,7 +80,7 @@ NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n
 # $(call measure,TARGET) runs ignored tests with full optimisation.
 measure = OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) $(1) -- --nocapture --ignored --test-threads=1
 
-.PHONY: run cluster test test-full release-check released-builds test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-health bench-link bench-tiering bench-balance example
+.PHONY: run cluster test test-full release release-check released-builds test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-health bench-link bench-tiering bench-balance example
 
 run: build-broker ## builds, starts a broker with the fraud demo, and keeps running
 	@deploy/demo $(OTTLA)
@@ -151,8 +152,8 @@ test-install: setup-tests ## cargo install --git of the last commit, then produc
 		cargo install --locked --force --root $(OTTLA_TEST_CACHE)/install --git "file://$(CURDIR)" ottla-broker
 	OTTLA_BIN=$(OTTLA_TEST_CACHE)/install/bin/ottla tests/deploy/run -n 0 test_binary.py
 
-test-kubernetes: setup-tests build ## the chart in a real API server; needs root
-	OTTLA_TEST_FULL=1 OTTLA_BIN=$(OTTLA) tests/deploy/run -m kubernetes
+test-kubernetes: setup-tests build ## the chart under a real kubelet; needs root and cgroup v1, and otherwise lists what it skips
+	OTTLA_TEST_FULL=1 OTTLA_BIN=$(OTTLA) tests/deploy/run -n 3 -rs -m kubernetes
 
 dist: setup ## the binary that the image and the package ship, at $(DIST)
 	cargo build --locked --profile dist -p ottla-broker
@@ -161,9 +162,13 @@ dist-aarch64: ## the same for aarch64, cross-compiled, at $(DIST_AARCH64)
 	@.ci/setup --aarch64
 	deploy/build-aarch64
 
-deb: dist ## a Debian package, at $(DEB)
-	@command -v $(TOOLS)/bin/cargo-deb > /dev/null || \
-		CARGO_TARGET_DIR=$(TOOLS)/target cargo install --locked --root $(TOOLS) cargo-deb@3.8.0
+$(TOOLS)/bin/cargo-deb:
+	CARGO_TARGET_DIR=$(TOOLS)/target cargo install --locked --root $(TOOLS) cargo-deb@3.8.0
+
+release: setup-tests dist dist-aarch64 $(TOOLS)/bin/cargo-deb ## tarballs, Debian packages, images, the chart, SBOMs, licences and checksums, in $(RELEASES)
+	deploy/release/build $(RELEASES) --x86_64 $(DIST) --aarch64 $(DIST_AARCH64)
+
+deb: dist $(TOOLS)/bin/cargo-deb ## a Debian package, at $(DEB)
 	mkdir -p $(dir $(DEB))
 	$(TOOLS)/bin/cargo-deb -p ottla-broker --profile dist --no-build --no-strip -o $(DEB)
 

@@ -71,6 +71,10 @@ def program(area, name, package):
     return install(area, name, package.encode(), fill, "conda-forge") / "env"
 
 
+def helm():
+    return program("deploy", "helm", "kubernetes-helm=4.2.0") / "bin" / "helm"
+
+
 def add_program(folder, package, run, *more):
     """Makes `folder` for a package of conda-forge, and what that needs."""
     options = ["--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix", str(folder)]

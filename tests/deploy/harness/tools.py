@@ -28,8 +28,7 @@ def python():
     return _install("python", requirements.read_bytes(), fill, "PyPI") / "bin" / "python"
 
 
-def helm():
-    return installs.program("deploy", "helm", "kubernetes-helm=4.2.0") / "bin" / "helm"
+helm = installs.helm
 
 
 def kubectl():

@@ -1,0 +1,107 @@
+"""The third-party code in the binary and the image: its SBOM, and its licence texts."""
+
+import dataclasses
+import json
+import re
+import subprocess
+import urllib.parse
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import installs
+
+from . import debian
+
+ROOT = Path(__file__).resolve().parents[2]
+# Also matches those of the C and C++ libraries that a crate bundles.
+LICENCE_FILE = re.compile(r"(un)?licen[sc]es?|copying|copyright|notice", re.IGNORECASE)
+SOURCE_SUFFIXES = {".rs", ".py", ".sh", ".h", ".c", ".js", ".json", ".toml", ".yml", ".yaml"}
+
+
+@dataclasses.dataclass(frozen=True)
+class Component:
+    name: str
+    version: str
+    url: str
+    licence: str = ""
+    source: Path | None = None
+    authors: str = ""
+
+    def texts(self) -> Iterator[tuple[str, str]]:
+        for path in sorted(self.source.rglob("*")) if self.source else ():
+            if path.is_file() and LICENCE_FILE.match(path.name) and path.suffix not in SOURCE_SUFFIXES:
+                yield path.name, path.read_text(errors="replace").strip()
+
+
+def crates(target: str) -> Iterator[Component]:
+    """What is linked into the binary: no build scripts, macros or test dependencies."""
+
+    def cargo(*arguments: str) -> str:
+        return subprocess.check_output(["cargo", *arguments, "--locked"], cwd=ROOT, text=True)
+
+    tree = cargo("tree", "-p", "ottla-broker", f"--target={target}", "--edges=normal,no-proc-macro", "--prefix=none")
+    linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
+    for crate in json.loads(cargo("metadata", "--format-version=1", f"--filter-platform={target}"))["packages"]:
+        name, version = crate["name"], crate["version"]
+        if (name, version) in linked and crate["source"]:
+            # Older crates separate the alternatives with a slash.
+            licence = re.sub(r" ?/ ?", " OR ", crate["license"] or "")
+            url = f"pkg:cargo/{name}@{urllib.parse.quote(version)}"
+            yield Component(
+                name, version, url, licence, Path(crate["manifest_path"]).parent, ", ".join(crate["authors"])
+            )
+
+
+def scripts() -> Iterator[Component]:
+    """What the console's bundle contains."""
+    folder = ROOT / "broker" / "console" / "ui"
+    lock = (folder / "package-lock.json").read_bytes()
+
+    def fill(directory: Path, run: Callable[..., None]) -> None:
+        for name in ("package.json", "package-lock.json"):
+            (directory / name).write_bytes((folder / name).read_bytes())
+        run("npm", "ci", "--omit=dev", "--ignore-scripts", "--no-audit", "--no-fund")
+
+    directory = Path(installs.install("tools", "console-bundled", lock, fill, "npm"))
+    for path, package in json.loads(lock)["packages"].items():
+        if path and not package.get("dev"):
+            name, version = path.rsplit("node_modules/", 1)[1], package["version"]
+            url = f"pkg:npm/{urllib.parse.quote(name)}@{version}"
+            yield Component(name, version, url, package["license"], directory / path)
+
+
+def of_image(archives: Sequence[Path]) -> Iterator[Component]:
+    """Their licences are in the image, in /usr/share/doc."""
+    for archive in archives:
+        name, version, architecture = (debian.control(archive, key) for key in ("Package", "Version", "Architecture"))
+        yield Component(name, version, f"pkg:deb/debian/{name}@{urllib.parse.quote(version)}?arch={architecture}")
+
+
+def sbom(version: str, commit: str, components: Sequence[Component]) -> str:
+    """In CycloneDX 1.6."""
+
+    def entry(component: Component) -> dict[str, Any]:
+        fields = {"type": "library", "name": component.name, "version": component.version, "purl": component.url}
+        return fields | ({"licenses": [{"expression": component.licence}]} if component.licence else {})
+
+    ottla = {"type": "application", "name": "ottla", "version": version}
+    metadata = {"component": ottla | {"properties": [{"name": "commit", "value": commit}]}}
+    document = {"bomFormat": "CycloneDX", "specVersion": "1.6", "version": 1, "metadata": metadata}
+    return json.dumps(document | {"components": [*map(entry, components)]}, indent=2) + "\n"
+
+
+def licences(components: Sequence[Component]) -> str:
+    """Each text once, under the components that ship it."""
+    lines, users = ["Ottla contains the following third-party software.", ""], dict[str, list[str]]()
+    for component in sorted(set(components), key=lambda component: component.url):
+        label, texts = f"{component.name} {component.version}", [*component.texts()]
+        if not texts and not component.licence:
+            raise ValueError(f"{label} names no licence")
+        authors = f", by {component.authors}" if component.authors and not texts else ""
+        lines.append(f"{label}: {component.licence or 'see below'}{authors}")
+        for name, text in texts:
+            users.setdefault(text, []).append(f"{label} ({name})")
+    for text, labels in users.items():
+        lines += ["", "=" * 80, *dict.fromkeys(labels), "-" * 80, text]
+    return "\n".join(lines) + "\n"
