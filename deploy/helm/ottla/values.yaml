@@ -2,8 +2,8 @@
 # docs/reference/chart.md explains them. As a dependency, the chart also accepts `enabled`, for the parent's condition, and
 # reads global.imagePullSecrets.
 
-# Number of brokers: 1, or 3 or more. When you lower it, set `helm upgrade --timeout` long enough to drain the removed
-# brokers.
+# Number of brokers: 1, or 3 or more. Lowering it drains the removed brokers; see
+# docs/operate/kubernetes.md#remove-brokers.
 replicas: 3
 
 # An upgrade that restarts pods is rejected while some pods are not ready. Pass `--set repair=true` for an upgrade that
@@ -56,6 +56,16 @@ config: {}
 configFromSecrets: {}
 # Log levels in RUST_LOG syntax. Defaults to info.
 logLevels: ""
+
+# Topics by name. A job creates them, adds partitions and applies `config`. It never deletes a topic.
+#   topics:
+#     payments: { partitions: 12, replicationFactor: 3, config: { retention.ms: 604800000 } }
+topics: {}
+# All client quotas of the cluster: the job removes any others. null leaves the quotas alone.
+#   quotas:
+#     - { defaultUser: true, config: { producer_byte_rate: 10000000 } }
+#     - { user: payments, clientId: import, config: { producer_byte_rate: 50000000 } }
+quotas: null
 
 # Any Kubernetes quantity works here and in the sizes below. A default request follows a lower limit.
 resources:
@@ -132,7 +142,7 @@ security:
   # A release that already runs in plaintext needs three upgrades: to prepare, to switch, and to done, where it stays.
   migration: ""
   # By default the chart creates a CA and certificates. That and generated passwords need `helm install` or `helm upgrade`;
-  # `helm template` and Argo CD would generate new ones each time.
+  # the output of `helm template` or Argo CD has new ones each time, so it can be applied only once.
   tls:
     # A cert-manager issuer that provides ca.crt, such as { name: my-ca, kind: ClusterIssuer }.
     issuerRef: {}
@@ -165,7 +175,7 @@ security:
     - { topic: "*", operations: [Read, Write, Create, DescribeConfigs] }
     # SQL rules delete processed records from their internal topics, and add partitions to them.
     - { topic: connect-, prefixed: true, operations: [Delete, Alter] }
-  # How long the job that applies the users waits for the brokers.
+  # How long the job that applies users, quotas and topics waits for the brokers.
   applyTimeoutSeconds: 1800
 
 # Brokers replicate over the client port by default (shared), so without `security` any client can act as a broker. With
@@ -197,9 +207,20 @@ externalAccess:
   # LoadBalancer only: Service annotations, which can contain {index} and {host} (for external-dns), and the class.
   annotations: {}
   loadBalancerClass: ""
+  # With a host, one more Service leads to all ready brokers, so that clients need only one address. nodePort defaults to
+  # the port below broker 0's. The annotations are added to those above, in which {index} is `bootstrap`.
+  bootstrap: { host: "", nodePort: null, annotations: {} }
+  # With `security`, how these clients log in: scram, oauth (with its keys under `config`) or certificate. Defaults to
+  # the mechanisms of the other ports.
+  login: ""
+  tls:
+    # A Secret with the tls.crt and tls.key of this listener, for `host` and bootstrap.host. Defaults to the brokers'.
+    existingSecret: ""
+    # A Secret with a ca.crt. Clients then need a certificate of that CA, which with `login: certificate` names the user.
+    clientCaSecret: ""
 
 # The pod label that supplies broker.rack; empty sets no rack. Kubernetes 1.35 and newer copies the node's zone to this
-# label. On older versions you must set it by other means.
+# label. For older versions, see docs/reference/chart.md#zones.
 rack:
   podLabel: topology.kubernetes.io/zone
 
@@ -215,10 +236,12 @@ podDisruptionBudget:
 
 # Shutdown phases. The pod's termination grace period is their sum.
 #   sleepSeconds: the broker keeps serving while Kubernetes removes it from Services.
+#   drainSeconds: the longest it keeps running to be drained, only if `replicas` no longer includes it.
 #   waitSeconds: the longest it waits for another broker that is down or catching up.
 #   graceSeconds: the time to complete in-flight requests and exit. Ottla needs at most 30 s.
 shutdown:
   sleepSeconds: 5
+  drainSeconds: 21600
   waitSeconds: 60
   graceSeconds: 60
 # The startup timeout, which must cover replaying the write-ahead log.
@@ -284,6 +307,12 @@ readinessProbe: {}
 # More objects to install with the release. An object is used as it is; a string is rendered as a template first.
 extraObjects: []
 
+# Resources of the chart's jobs and of the pod of `helm test`. CPU and ephemeral storage default to those of `resources`.
+jobs:
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+    limits: { memory: 256Mi }
+
 # The pod that `helm test` runs. Disable it if you apply the output of `helm template` with kubectl.
 tests:
   enabled: true
@@ -347,9 +376,9 @@ connect:
     key.converter: org.apache.kafka.connect.storage.StringConverter
     value.converter: org.apache.kafka.connect.json.JsonConverter
     value.converter.schemas.enable: false
-  # Connector configurations by name. In standalone mode, an invalid value makes the new worker exit at startup. The old
-  # worker keeps running only until its next restart, so run `helm rollback`. In distributed mode, a job applies them after
-  # each install, upgrade and rollback, and an invalid value fails that job.
+  # Connector configurations by name. In standalone mode, an invalid value makes the new worker exit at startup, and the old
+  # worker keeps running. In distributed mode, a job applies them after each install, upgrade and rollback, and an invalid
+  # value fails that job.
   #   connectors:
   #     archive: { connector.class: S3SinkConnector, topics: payments, s3.bucket.name: archive }
   connectors: {}

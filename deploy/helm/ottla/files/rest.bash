@@ -1,5 +1,5 @@
+
 # A client of the Connect REST API at $REST_HOST:$REST_PORT, for the chart's hooks. The image has no curl.
-set -euo pipefail
 # Content-Length counts bytes.
 export LC_ALL=C
 
@@ -52,14 +52,4 @@ rest() {
   [[ $status == 2* ]] && return
   echo "$1 $2 failed (status $status): $body"
   return 1
-}
-
-# retry SECONDS COMMAND...: repeats the command, with backoff, until it succeeds or the time is up.
-retry() {
-  local deadline=$((SECONDS + $1)) delay=1
-  until "${@:2}"; do
-    ((SECONDS < deadline)) || return
-    sleep "$delay"
-    delay=$((delay < 8 ? delay * 2 : 8))
-  done
 }

@@ -18,19 +18,12 @@
 {{- fail (printf "config.%s: %v copies need at least as many brokers (replicas: %d)" $key (get $.Values.config $key) $replicas) }}
 {{- end }}
 {{- end }}
-{{- if and .Values.externalAccess.enabled (not .Values.externalAccess.host) }}
-{{- fail "externalAccess.host: set the name or address at which clients reach the brokers, such as kafka-{index}.example.com" }}
+{{- range $name, $topic := .Values.topics }}
+{{- if gt (($topic).replicationFactor | int) $replicas }}
+{{- fail (printf "topics.%s.replicationFactor: %v copies need at least as many brokers (replicas: %d)" $name $topic.replicationFactor $replicas) }}
 {{- end }}
-{{- if and .Values.externalAccess.enabled (gt $replicas 1) (eq .Values.externalAccess.type "LoadBalancer") (not (contains "{index}" .Values.externalAccess.host)) }}
-{{- fail "externalAccess.host: several load balancers need several names; put {index} into it" }}
 {{- end }}
-{{- if and .Values.externalAccess.enabled .Values.networkPolicy.enabled (not .Values.externalAccess.sourceRanges) }}
-{{- fail "externalAccess.sourceRanges: list the address ranges of the clients; 0.0.0.0/0 allows all, including pods of this cluster" }}
-{{- end }}
-{{- $last := add (int .Values.externalAccess.nodePort) $replicas -1 }}
-{{- if and .Values.externalAccess.enabled (eq .Values.externalAccess.type "NodePort") (gt $last 32767) }}
-{{- fail (printf "externalAccess.nodePort: the last broker would have %d, but the highest node port is 32767" $last) }}
-{{- end }}
+{{- if .Values.externalAccess.enabled }}{{ include "ottla.check.external" . }}{{ end }}
 {{- $ports := .Values.ports }}
 {{- if ne 4 (len (uniq (list (int $ports.kafka) (int $ports.controller) (int $ports.external) (int $ports.metrics)))) }}
 {{- fail "ports: all ports must be different" }}
@@ -83,6 +76,10 @@ free if rack.podLabel is empty; otherwise ottla.pod rejects the duplicate. */}}
 {{- end }}
 {{- $address := printf "%s:%d" (include "ottla.host" (dict "root" $ "part" "" "index" 0)) (int $.Values.ports.kafka) }}
 {{- include "ottla.check.address" (list "ports.kafka" . $address) }}
+{{- end }}
+{{- $kept := $installed.keptBrokers | default 0 | int }}
+{{- if and (gt $kept (int .Values.replicas)) (not .Values.repair) }}
+{{- fail (printf "replicas: the kept volumes hold the data of %d brokers. Install with replicas=%d and then lower it, which drains the others. If their data is lost, pass --set repair=true" $kept $kept) }}
 {{- end }}
 {{- $full := include "ottla.fullname" . }}
 {{- /* Newer versions of Kubernetes accept such a name, so a release may already have one. */}}

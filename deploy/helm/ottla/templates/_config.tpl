@@ -82,8 +82,27 @@ interBroker unset. */}}
 {{- if include "ottla.interBroker.stage" . | int }}{{ .Values.interBroker.port | default 9091 | int }}{{ end -}}
 {{- end -}}
 
+{{/* bootstrap.servers of the listener on which nodes log in. */}}
+{{- define "ottla.interBroker.bootstrap" -}}
+{{- if ge (include "ottla.interBroker.stage" . | int) 2 -}}
+{{ include "ottla.fullname" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ include "ottla.interBroker.port" . }}
+{{- else -}}
+{{ include "ottla.bootstrap" . }}
+{{- end -}}
+{{- end -}}
+
 {{/* The whole server.properties of pod .index of .part. */}}
 {{- define "ottla.properties" -}}
+{{- $isController := or (eq .part "controller") (lt (int .index) (include "ottla.combined" .root | int)) -}}
+{{- include "ottla.properties.of" (merge (dict "isController" $isController "id" (include "ottla.id" .) "nodePort" (include "ottla.externalPort" .)) .) -}}
+{{- end -}}
+
+{{/* The same for every pod of .part that .isController, with the placeholders of files/configure.bash. */}}
+{{- define "ottla.properties.template" -}}
+{{- include "ottla.properties.of" (merge (dict "index" "@INDEX@" "id" "@ID@" "nodePort" "@NODE_PORT@") .) -}}
+{{- end -}}
+
+{{- define "ottla.properties.of" -}}
 {{- $root := .root -}}
 {{- $values := $root.Values -}}
 {{- $owned := fromYaml (include "ottla.owned" $root) -}}
@@ -102,7 +121,7 @@ interBroker unset. */}}
 {{- $client := include "ottla.clientListener" $root -}}
 {{- $protocol := ternary "PLAINTEXT" "SASL_SSL" (eq (include "ottla.security.stage" $root) "off") -}}
 {{- $isBroker := ne .part "controller" -}}
-{{- $isController := or (not $isBroker) (lt (int .index) (include "ottla.combined" $root | int)) -}}
+{{- $isController := not (not .isController) -}}
 {{- $listeners := list -}}
 {{- $advertised := list -}}
 {{- if $isBroker -}}
@@ -120,21 +139,24 @@ interBroker unset. */}}
 {{- if and $isBroker $values.externalAccess.enabled -}}
 {{- $listeners = append $listeners (printf "EXTERNAL://%s:%d" $values.listenAddress (int $values.ports.external)) -}}
 {{- $host := replace "{index}" (toString .index) $values.externalAccess.host -}}
-{{- $advertised = append $advertised (printf "EXTERNAL://%s:%s" $host (include "ottla.externalPort" .)) -}}
+{{- $advertised = append $advertised (printf "EXTERNAL://%s:%v" $host (ternary .nodePort (int $values.ports.external) (eq $values.externalAccess.type "NodePort"))) -}}
+{{- range $key, $value := include "ottla.external.settings" $root | fromYaml -}}
+{{- $_ := merge $config (dict (print "listener.name.external." $key) $value) -}}
+{{- end -}}
 {{- end -}}
 {{- $hasRegistry := and $isBroker (include "ottla.registry.port" $root) -}}
 process.roles={{ ternary "broker" "" $isBroker }}{{ ternary "," "" (and $isBroker $isController) }}{{ ternary "controller" "" $isController }}{{ if $hasRegistry }},registry{{ end }}
 {{- if $hasRegistry }}
 ottla.registry.config=/etc/ottla/registry.properties
 {{- end }}
-node.id={{ include "ottla.id" . }}
+node.id={{ .id }}
 controller.quorum.voters={{ include "ottla.voters" $root }}
 controller.listener.names=CONTROLLER
 listeners={{ join "," $listeners }}
 {{- with $advertised }}
 advertised.listeners={{ join "," . }}
 {{- end }}
-listener.security.protocol.map={{ $client }}:{{ $protocol }},CONTROLLER:{{ $protocol }}{{ if $values.externalAccess.enabled }},EXTERNAL:{{ $protocol }}{{ end }}{{ if $stage }},INTERNAL:{{ $protocol }}{{ end }}
+listener.security.protocol.map={{ $client }}:{{ $protocol }},CONTROLLER:{{ $protocol }}{{ if $values.externalAccess.enabled }},EXTERNAL:{{ ternary "SSL" $protocol (eq ($values.externalAccess.login | default "") "certificate") }}{{ end }}{{ if $stage }},INTERNAL:{{ $protocol }}{{ end }}
 {{- if hasKey $config "ottla.security.migration" }}
 ottla.security.migration.listeners={{ $client }},CONTROLLER{{ if $values.externalAccess.enabled }},EXTERNAL{{ end }}{{ if $stage }},INTERNAL{{ end }}
 {{- end }}
@@ -155,11 +177,22 @@ ottla.memory.bytes={{ include "ottla.budget" (ternary (dict "root" $root "name" 
 {{- end }}
 {{ end -}}
 
-{{/* The port that clients outside use for broker .index. */}}
-{{- define "ottla.externalPort" -}}
-{{- $external := .root.Values.externalAccess -}}
-{{- if eq $external.type "NodePort" }}{{ add (int $external.nodePort) .index }}{{ else }}{{ int .root.Values.ports.external }}{{ end -}}
+{{/* The client file of the `ottla` command in a node's pod. A broker lists itself first, because Services can lack pods that are
+not ready, and the others for when it has stopped. */}}
+{{- define "ottla.client.properties" -}}
+{{- $root := .root -}}
+{{- $logsIn := (include "ottla.security" $root | fromJson).logsIn -}}
+{{- $addresses := list (ternary (include "ottla.interBroker.bootstrap" $root) (include "ottla.bootstrap" $root) (not (not $logsIn))) -}}
+{{- if eq .part "" -}}
+{{- $addresses = prepend $addresses (print (include "ottla.host" (dict "root" $root "part" "" "index" "@INDEX@")) (regexFind ":[0-9]+$" (first $addresses))) -}}
 {{- end -}}
+bootstrap.servers={{ join "," $addresses }}
+{{- if $logsIn }}
+{{ include "ottla.security.nodeClient" $root }}
+{{- else if and (eq .part "") (include "ottla.registry.port" $root) }}
+schema.registry.url=http://127.0.0.1:{{ include "ottla.registry.port" $root }}
+{{- end }}
+{{ end -}}
 
 {{/* Which environment variable sets a key: KIP-975. */}}
 {{- define "ottla.variable" -}}

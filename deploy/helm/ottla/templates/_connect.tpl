@@ -130,16 +130,21 @@ The marker includes the name, so that a copy made through the REST API does not 
 {{- $security := include "ottla.security" . | fromJson -}}
 {{- $sleep := ternary 0 (int .Values.shutdown.sleepSeconds) (empty (include "ottla.connect.ingestPort" .)) -}}
 {{- $probe := printf "{ path: /health, port: rest%s }" (ternary ", scheme: HTTPS" "" (not (not $security.logsIn))) -}}
+{{- $texts := dict "worker.properties" (include "ottla.connect.worker" .) -}}
+{{- range $name, $config := ternary $connect.connectors dict (empty $isDistributed) -}}
+{{- $_ := set $texts (printf "connector-%s.json" $name) (include "ottla.connect.connector" (dict "name" $name "config" $config)) -}}
+{{- end -}}
+{{- $release := include "ottla.files" (dict "name" "release" "files" $texts) | fromJson -}}
+{{- /* A pod's annotations can have 256 KiB in all. */ -}}
+{{- if gt (toJson $texts | len) 131072 -}}
+{{- $volume := dict "name" "release" "configMap" (dict "name" (include "ottla.connect.fullname" .)) -}}
+{{- $release = dict "annotations" (dict "checksum/files" (toJson $texts | sha256sum)) "volume" $volume -}}
+{{- end -}}
 metadata:
   {{- if $isDistributed }}
   labels: { ottla/connect-mode: distributed }
   {{- end }}
-  annotations:
-    # A worker reads its files at its start: a change rolls the pods.
-    checksum/worker: {{ include "ottla.connect.worker" . | sha256sum | quote }}
-    {{- if not $isDistributed }}
-    checksum/connectors: {{ $connect.connectors | toJson | sha256sum | quote }}
-    {{- end }}
+  annotations: {{ toJson $release.annotations }}
 spec:
   serviceAccountName: {{ include "ottla.serviceAccount" (dict "root" . "part" "connect") | quote }}
   automountServiceAccountToken: {{ $connect.serviceAccount.automountServiceAccountToken | default false }}
@@ -233,8 +238,7 @@ spec:
     - {{ include "ottla.connect.restUsers" . }}
     {{- end }}
     {{- end }}
-    - name: release
-      configMap: { name: {{ include "ottla.connect.fullname" . }} }
+    - {{ toJson $release.volume }}
     {{- range $files }}
     - name: file-{{ printf "%s/%s" .name .key | sha256sum | trunc 16 }}
       configMap: { name: {{ .name | quote }}, items: [{ key: {{ .key | quote }}, path: {{ .key | quote }} }] }

@@ -25,7 +25,7 @@
 {{- end }}
 {{- end -}}
 
-{{/* The data of the console's ConfigMap. It has no credentials: the console acts as the signed-in user. */}}
+{{/* The console's files, as YAML. They have no credentials: the console acts as the signed-in user. */}}
 {{- define "ottla.console.files" -}}
 {{- $console := include "ottla.console" . | fromJson -}}
 {{- $client := dict "bootstrap.servers" (include "ottla.bootstrap" .) -}}
@@ -52,9 +52,9 @@
 {{- $console := include "ottla.console" . | fromJson -}}
 {{- $domain := printf "%s.svc.%s" .Release.Namespace .Values.clusterDomain -}}
 {{- $port := int $console.port -}}
+{{- $files := include "ottla.files" (dict "name" "config" "files" (include "ottla.console.files" . | fromYaml)) | fromJson -}}
 metadata:
-  annotations:
-    checksum/config: {{ include "ottla.console.files" . | sha256sum | quote }}
+  annotations: {{ toJson $files.annotations }}
 spec:
   serviceAccountName: {{ include "ottla.serviceAccount" (dict "root" . "part" "") | quote }}
   automountServiceAccountToken: false
@@ -104,7 +104,7 @@ spec:
   volumes:
     # The input of two backtests.
     - { name: tmp, emptyDir: { sizeLimit: 5Gi } }
-    - { name: config, configMap: { name: {{ $console.name }} } }
+    - {{ toJson $files.volume }}
     {{- if $console.logsIn }}
     - { name: tls, secret: { secretName: {{ (.Values.security.tls).existingSecret | default (print $console.name "-tls") | quote }} } }
     {{- end }}

@@ -103,6 +103,15 @@ matchExpressions:
 {{ include "ottla.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ int .Values.ports.kafka }}
 {{- end -}}
 
+{{/* The port of broker 0 in the Service RELEASE-members. */}}
+{{- define "ottla.members.port" -}}20000{{- end -}}
+
+{{/* The ConfigMap that records the number of brokers beyond an uninstall. Another release can have the same fullname later, and
+could not adopt it. */}}
+{{- define "ottla.members.record" -}}
+{{ include "ottla.fullname" . }}-members-{{ sha256sum .Release.Name | trunc 8 }}
+{{- end -}}
+
 {{/* Not empty if nodes keep their data on emptyDir volumes. */}}
 {{- define "ottla.ephemeral" -}}
 {{- if not (dig "enabled" true .Values.persistence) }}true{{ end -}}

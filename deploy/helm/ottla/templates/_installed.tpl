@@ -1,5 +1,5 @@
 {{/* What runs already, as YAML: brokers, voters, the first broker's address, and the StatefulSets with their replicas, ready pods, template and
-volumes; the security stage, users, serviceAcls and generated Secrets, the last three of which outlast an uninstall. Nothing at a first
+volumes; the security stage, users, serviceAcls and generated Secrets, the last three of which outlast an uninstall, as do keptBrokers. Nothing at a first
 install, and nothing where helm can't ask (`helm template`). The only file that asks: tests put another one in its place. */}}
 {{- define "ottla.installed" -}}
 {{- $full := include "ottla.fullname" . -}}
@@ -16,11 +16,22 @@ install, and nothing where helm can't ask (`helm template`). The only file that 
 {{- end -}}
 {{- end -}}
 {{- $access := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-access" $full) | dig "data" dict -}}
+{{- /* Without security it has only topics and quotas. */ -}}
+{{- if not (hasKey $access "node.properties") }}{{ $access = dict }}{{ end -}}
 {{- /* Other installs and upgrades need no right to read claims. */ -}}
 {{- $hasKeptVolume := false -}}
 {{- if and (not $file) (or $access (regexMatch "^[0-9]" $full)) -}}
 {{- $hasKeptVolume = not (empty (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $full))) -}}
 {{- end -}}
+{{- $kept := 0 -}}
+{{- if not $file -}}
+{{- range until (lookup "v1" "ConfigMap" .Release.Namespace (include "ottla.members.record" .) | dig "data" "replicas" 0 | int) -}}
+{{- if ge . (int $.Values.replicas) -}}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $full .) }}{{ $kept = add1 . }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+keptBrokers: {{ $kept }}
 hasService: {{ not (empty (lookup "v1" "Service" .Release.Namespace $full)) }}
 hasKeptVolume: {{ $hasKeptVolume }}
 replicas: {{ dig $full "replicas" 0 $sets }}
@@ -47,5 +58,7 @@ serviceAcls: {{ hasKey $access "service-acls" }}
 {{- end }}
 {{- end }}
 secrets: {{ toJson $secrets }}
+{{- /* A list exists even in a namespace that does not. Helm itself lists Secrets. */}}
+isOffline: {{ not (or $secrets (lookup "v1" "Secret" .Release.Namespace "")) }}
 {{- end }}
 {{- end -}}

@@ -39,14 +39,16 @@ placement and security only: the brokers' variables, volumes, probes and pod aff
 {{- $metadata := dict "labels" $labels -}}
 {{- with $annotations }}{{ $_ := set $metadata "annotations" . }}{{ end -}}
 
-{{- $_ := set $container "image" (include "ottla.image" $root) -}}
-{{- $_ := set $container "imagePullPolicy" $root.Values.image.pullPolicy -}}
-{{- $_ := set $container "securityContext" $settings.securityContext -}}
+{{- range append ($spec.initContainers | default list) $container -}}
+{{- $_ := set . "image" (include "ottla.image" $root) -}}
+{{- $_ := set . "imagePullPolicy" $root.Values.image.pullPolicy -}}
+{{- $_ := set . "securityContext" $settings.securityContext -}}
+{{- end -}}
 {{- with $settings.extraEnvFrom }}{{ $_ := set $container "envFrom" . }}{{ end -}}
 {{- range $settings.extraEnv -}}
 {{- if not (kindIs "invalid" .value) }}{{ $_ := set . "value" (include "ottla.text" (dict "name" (printf "%sextraEnv.%s" $prefix .name) "value" .value)) }}{{ end -}}
 {{- end -}}
-{{- range list (list $container "env" "extraEnv" "name") (list $container "volumeMounts" "extraVolumeMounts" "mountPath") (list $spec "volumes" "extraVolumes" "name") (list $spec "containers" "sidecars" "name") -}}
+{{- range list (list $container "env" "extraEnv" "name") (list $container "volumeMounts" "extraVolumeMounts" "mountPath") (list $spec "volumes" "extraVolumes" "name") (list $spec "containers" "sidecars" "name") (list $spec "initContainers" "initContainers" "name") -}}
 {{- include "ottla.pod.append" (dict "into" (index . 0) "field" (index . 1) "extra" (get $settings (index . 2)) "name" (print $prefix (index . 2)) "key" (index . 3)) -}}
 {{- end -}}
 {{- $volumes := ternary (list "data") list (has .part (list "" "controller")) -}}
@@ -78,7 +80,7 @@ placement and security only: the brokers' variables, volumes, probes and pod aff
 {{- range $settings.topologySpreadConstraints -}}
 {{- if not .labelSelector }}{{ $_ := set . "labelSelector" $selector }}{{ end -}}
 {{- end -}}
-{{- range $key, $value := pick $settings "initContainers" "topologySpreadConstraints" "tolerations" "priorityClassName" "schedulerName" "runtimeClassName" "dnsPolicy" "dnsConfig" "hostAliases" -}}
+{{- range $key, $value := pick $settings "topologySpreadConstraints" "tolerations" "priorityClassName" "schedulerName" "runtimeClassName" "dnsPolicy" "dnsConfig" "hostAliases" -}}
 {{- if $value }}{{ $_ := set $spec $key $value }}{{ end -}}
 {{- end -}}
 {{- range $kind, $rules := $settings.affinity -}}
@@ -138,33 +140,30 @@ topologySpreadConstraints:
 {{- end }}
 {{- end -}}
 
-{{/* The template of a pod that runs once, for a hook. It has the fields .container and the .volumes. */}}
-{{- define "ottla.hookPod" -}}
-{{- $resources := dict "requests" (dict "cpu" "50m" "memory" "64Mi") "limits" (dict "memory" "256Mi") -}}
-{{- $container := merge (dict "name" "ottla" "resources" $resources) .container -}}
-{{- $spec := dict "restartPolicy" "Never" "serviceAccountName" (include "ottla.serviceAccount" (dict "root" .root "part" "")) "automountServiceAccountToken" false "containers" (list $container) -}}
-{{- with .volumes }}{{ $_ := set $spec "volumes" . }}{{ end -}}
-{{- include "ottla.pod" (dict "root" .root "part" "admin" "pod" (dict "spec" $spec | toYaml)) -}}
+{{/* Puts the texts .files, by name, into the pod template itself. Unlike a ConfigMap, it does not change under a pod that an upgrade
+has not reached yet. Gives the pod's .annotations and the .volume named .name, as JSON. */}}
+{{- define "ottla.files" -}}
+{{- $annotations := dict -}}
+{{- $items := list -}}
+{{- range $file, $text := .files -}}
+{{- $key := print "files/" (ternary $file (sha256sum $file | trunc 32) (regexMatch "^[a-z][-a-z0-9.]{0,61}[a-z]$" $file)) -}}
+{{- $_ := set $annotations $key $text -}}
+{{- $items = append $items (dict "path" $file "fieldRef" (dict "fieldPath" (printf "metadata.annotations['%s']" $key))) -}}
+{{- end -}}
+{{- dict "annotations" $annotations "volume" (dict "name" .name "downwardAPI" (dict "items" $items)) | toJson -}}
 {{- end -}}
 
-{{/* The command that runs files/.name with bash. Values reach a script only as variables and files. Kubernetes rewrites $$ and
-$(VARIABLE) in a command, so the scripts use neither. */}}
+{{/* The command that runs the scripts .names of files/ with bash. Values reach a script only as variables and files. Kubernetes
+rewrites $$ and $(VARIABLE) in a command, so the scripts use no $$, and name no function like a variable. */}}
 {{- define "ottla.script" -}}
-{{- $text := print (.root.Files.Get "files/rest.bash") (.root.Files.Get (printf "files/%s" .name)) -}}
+{{- $text := "" -}}
+{{- range prepend .names "common" }}{{ $text = print $text ($.root.Files.Get (printf "files/%s.bash" .)) }}{{ end -}}
 {{- list "/bin/bash" "-c" $text | toJson -}}
 {{- end -}}
 
-{{/* A Job of the Helm hooks .hooks, with the pod of ottla.hookPod. Optional: its .weight. */}}
-{{- define "ottla.hookJob" -}}
-{{- /* A failed job is kept for its log. */ -}}
-{{- $annotations := dict "helm.sh/hook" .hooks "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
-{{- with .weight }}{{ $_ := set $annotations "helm.sh/hook-weight" . }}{{ end -}}
-apiVersion: batch/v1
-kind: Job
-{{ include "ottla.metadata" (dict "root" .root "part" "admin" "name" (printf "%s-%s" (include "ottla.fullname" .root) .name) "annotations" $annotations) }}
-spec:
-  backoffLimit: 0
-  # One week. Helm does not uninstall hooks.
-  ttlSecondsAfterFinished: 604800
-  template: {{- include "ottla.hookPod" . | nindent 4 }}
+{{/* A map as a container's variables, as JSON. */}}
+{{- define "ottla.variables" -}}
+{{- $env := list -}}
+{{- range $name, $value := . }}{{ $env = append $env (dict "name" $name "value" (toString $value)) }}{{ end -}}
+{{- toJson $env -}}
 {{- end -}}

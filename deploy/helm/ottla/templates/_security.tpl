@@ -115,6 +115,16 @@ ssl.truststore.type: PEM
 ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- end -}}
 
+{{/* The client file of a process that has the nodes' password in NODE_PASSWORD. */}}
+{{- define "ottla.security.nodeClient" -}}
+{{- range $key, $value := include "ottla.security.client" "ottla-node" | fromYaml -}}
+{{ $key }}={{ $value }}
+{{ end -}}
+sasl.password=${chart:NODE_PASSWORD}
+config.providers=chart
+config.providers.chart.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+{{- end -}}
+
 {{/* A variable .name from the entry .key of the Secret .secret, as JSON. */}}
 {{- define "ottla.security.variable" -}}
 {{- dict "name" .name "valueFrom" (dict "secretKeyRef" (dict "name" .secret "key" .key)) | toJson -}}
@@ -126,25 +136,14 @@ ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- include "ottla.hook.mount" (dict "hook" .hook "volume" $volume "path" "/etc/ottla-tls") -}}
 {{- end -}}
 
-{{/* Mounts .volume at .path in the container of the hook .hook. */}}
-{{- define "ottla.hook.mount" -}}
-{{- $container := .hook.container -}}
-{{- $_ := set .hook "volumes" (append (.hook.volumes | default list) .volume) -}}
-{{- $_ := set $container "volumeMounts" (append ($container.volumeMounts | default list) (dict "name" .volume.name "mountPath" .path "readOnly" true)) -}}
-{{- end -}}
-
 {{/* Makes the `ottla` command of a hook log in as a node, which needs no stored user and works on the inter-broker listener only. */}}
 {{- define "ottla.security.asNode" -}}
 {{- $root := .root -}}
 {{- $security := include "ottla.security" $root | fromJson -}}
 {{- $full := include "ottla.fullname" $root -}}
-{{- $address := include "ottla.bootstrap" $root -}}
-{{- if ge (include "ottla.interBroker.stage" $root | int) 2 -}}
-{{- $address = printf "%s-headless.%s.svc.%s:%s" $full $root.Release.Namespace $root.Values.clusterDomain (include "ottla.interBroker.port" $root) -}}
-{{- end -}}
 {{- $password := include "ottla.security.variable" (dict "name" "NODE_PASSWORD" "secret" $security.passwords "key" "node-password") | fromJson -}}
 {{- $_ := set .container "env" (append (.container.env | default list) $password) -}}
-{{- $_ := set .container "args" (concat .container.args (list "--bootstrap-server" $address "--command-config" "/etc/ottla-access/node.properties")) -}}
+{{- $_ := set .container "args" (concat .container.args (list "--bootstrap-server" (include "ottla.interBroker.bootstrap" $root) "--command-config" "/etc/ottla-access/node.properties")) -}}
 {{- include "ottla.security.trust" (dict "hook" . "secret" $security.tls) -}}
 {{- include "ottla.hook.mount" (dict "hook" . "path" "/etc/ottla-access" "volume" (dict "name" "access" "configMap" (dict "name" (printf "%s-access" $full)))) -}}
 {{- end -}}
@@ -194,10 +193,11 @@ ssl.truststore.location: /etc/ottla-tls/ca.crt
 {{- $full := include "ottla.fullname" . -}}
 {{- $domain := printf "%s.svc.%s" .Release.Namespace .Values.clusterDomain -}}
 {{- $hosts := dict $full (list (printf "%s-headless.%s" $full $domain) (printf "*.%s-headless.%s" $full $domain) (printf "*.%s-controller-headless.%s" $full $domain)) -}}
-{{- if .Values.externalAccess.enabled -}}
+{{- if and .Values.externalAccess.enabled (not (.Values.externalAccess.tls).existingSecret) -}}
 {{- range until (int .Values.replicas) -}}
 {{- $_ := set $hosts $full (append (get $hosts $full) (replace "{index}" (toString .) $.Values.externalAccess.host | trimAll "[]")) -}}
 {{- end -}}
+{{- with (.Values.externalAccess.bootstrap).host }}{{ $_ := set $hosts $full (append (get $hosts $full) (trimAll "[]" .)) }}{{ end -}}
 {{- end -}}
 {{- if .Values.connect.enabled }}{{ $_ := set $hosts (printf "%s-connect" $full) (list (printf "%s-connect-distributed.%s" $full $domain)) }}{{ end -}}
 {{- if and .Values.connect.enabled (include "ottla.connect.ingestPort" .) -}}

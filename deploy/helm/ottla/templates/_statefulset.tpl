@@ -46,20 +46,39 @@ spec:
 {{- $security := include "ottla.security" .root | fromJson -}}
 {{- $registryPort := and $isBroker (include "ottla.registry.port" .root) -}}
 {{- $registryUsers := and $isBroker (include "ottla.registry.secured" .root) (include "ottla.security" .root | fromJson).hasUserFiles -}}
+{{- $external := ternary (include "ottla.external.secrets" .root | fromJson) dict $isBroker -}}
+{{- /* The pods below this index are controllers. */ -}}
+{{- $controllers := ternary (include "ottla.combined" .root) 1000 $isBroker | int -}}
+{{- /* Nothing here depends on the number of brokers, so adding one restarts no other. */ -}}
+{{- $texts := dict "client.properties" (include "ottla.client.properties" .) -}}
+{{- if $controllers }}{{ $_ := set $texts "controller.properties" (include "ottla.properties.template" (dict "root" .root "part" .part "isController" true)) }}{{ end -}}
+{{- if $isBroker }}{{ $_ := set $texts "broker.properties" (include "ottla.properties.template" (dict "root" .root "part" .part)) }}{{ end -}}
+{{- if $registryPort }}{{ $_ := set $texts "registry.properties" (include "ottla.registry.properties" .root) }}{{ end -}}
+{{- $files := include "ottla.files" (dict "name" "config-template" "files" $texts) | fromJson -}}
+{{- $own := list -}}
+{{- range (include "ottla.settings" . | fromJson).extraEnv }}{{ $own = append $own .name }}{{ end -}}
 {{- with .root -}}
+{{- $sleep := int .Values.shutdown.sleepSeconds -}}
 metadata:
-  annotations:
-    # A process reads its file at its start: a change rolls the pods. What differs between files follows from the values
-    # that are in the first one, too, so that another broker restarts nobody.
-    checksum/config: {{ include "ottla.properties" (dict "root" . "part" $part.part "index" 0) | sha256sum | quote }}
-    {{- if $registryPort }}
-    checksum/registry: {{ include "ottla.registry.properties" . | sha256sum | quote }}
-    {{- end }}
+  annotations: {{ set $files.annotations "kubectl.kubernetes.io/default-container" "ottla" | toJson }}
 spec:
   serviceAccountName: {{ include "ottla.serviceAccount" (dict "root" . "part" "") | quote }}
   automountServiceAccountToken: {{ .Values.serviceAccount.automountServiceAccountToken | default false }}
-  terminationGracePeriodSeconds: {{ add (int .Values.shutdown.sleepSeconds) (int .Values.shutdown.waitSeconds) (int .Values.shutdown.graceSeconds) }}
+  terminationGracePeriodSeconds: {{ add $sleep (ternary (dig "drainSeconds" 21600 .Values.shutdown) 0 $isBroker) .Values.shutdown.waitSeconds .Values.shutdown.graceSeconds }}
   {{- include "ottla.spread" (dict "root" . "part" $part.part "nodes" .Values.spread.nodes "zones" .Values.spread.zones) | nindent 2 }}
+  initContainers:
+    - name: ottla-config
+      command: {{ include "ottla.script" (dict "root" . "names" (list "configure")) }}
+      env:
+        - name: POD_NAME
+          valueFrom: { fieldRef: { fieldPath: metadata.name } }
+        {{- $numbers := dict "CONTROLLERS" $controllers "FIRST_ID" (include "ottla.id" (dict "part" $part.part "index" 0)) }}
+        {{- $_ := set $numbers "FIRST_NODE_PORT" (ternary (int .Values.externalAccess.nodePort) 0 (and $isBroker .Values.externalAccess.enabled)) }}
+        {{- include "ottla.variables" $numbers | fromJsonArray | toYaml | nindent 8 }}
+      resources: {{ $part.resources }}
+      volumeMounts:
+        - { name: config-template, mountPath: /etc/ottla-template, readOnly: true }
+        - { name: config, mountPath: /etc/ottla }
   containers:
     - name: ottla
       command: [/usr/bin/ottla]
@@ -67,6 +86,11 @@ spec:
       env:
         - name: POD_NAME
           valueFrom: { fieldRef: { fieldPath: metadata.name } }
+        {{- if not (or (has "OTTLA_PROFILE" $own) (has "XDG_CONFIG_HOME" $own)) }}
+        # The `ottla` command then reads /etc/ottla/profiles/node.properties.
+        - { name: OTTLA_PROFILE, value: node }
+        - { name: XDG_CONFIG_HOME, value: /etc }
+        {{- end }}
         {{- if and $isBroker .Values.rack.podLabel }}
         - name: KAFKA_BROKER_RACK
           valueFrom: { fieldRef: { fieldPath: {{ printf "metadata.labels['%s']" .Values.rack.podLabel | quote }} } }
@@ -113,6 +137,7 @@ spec:
         periodSeconds: 5
         timeoutSeconds: 3
         failureThreshold: {{ div (add (int .Values.startup.limitSeconds) 4) 5 }}
+        terminationGracePeriodSeconds: {{ add $sleep .Values.shutdown.graceSeconds }}
       # Also fails once a member is offline after a storage failure. The minute until the restart lets a scrape see why.
       livenessProbe:
         httpGet: { path: /health/live, port: metrics }
@@ -120,16 +145,20 @@ spec:
         timeoutSeconds: 5
         failureThreshold: 6
         # What hangs does not end by itself: preStop, and a little more.
-        terminationGracePeriodSeconds: {{ add (int .Values.shutdown.sleepSeconds) 10 }}
+        terminationGracePeriodSeconds: {{ add $sleep 10 }}
       readinessProbe:
         httpGet: { path: /health/ready, port: metrics }
         periodSeconds: 5
         timeoutSeconds: 3
         failureThreshold: 2
-      {{- if gt (int .Values.shutdown.sleepSeconds) 0 }}
+      {{- if $isBroker }}
+      {{- $members := printf "%s-members.%s.svc.%s." (include "ottla.fullname" .) .Release.Namespace .Values.clusterDomain }}
+      {{- $arguments := list "stop" $members (include "ottla.members.port" .) $controllers $sleep | toStrings }}
       lifecycle:
-        # Meanwhile Services forget the pod, so that new clients go to others.
-        preStop: { sleep: { seconds: {{ int .Values.shutdown.sleepSeconds }} } }
+        preStop: { exec: { command: {{ concat (include "ottla.script" (dict "root" . "names" (list "stop")) | fromJsonArray) $arguments | toJson }} } }
+      {{- else if $sleep }}
+      lifecycle:
+        preStop: { sleep: { seconds: {{ $sleep }} } }
       {{- end }}
       resources: {{ $part.resources }}
       volumeMounts:
@@ -141,7 +170,13 @@ spec:
         {{- if $registryUsers }}
         - { name: registry-users, mountPath: /etc/ottla-registry, readOnly: true }
         {{- end }}
+        {{- range $name, $_ := $external }}
+        - { name: {{ $name }}, mountPath: /etc/ottla-{{ $name }}, readOnly: true }
+        {{- end }}
   volumes:
+    {{- range $name, $secret := $external }}
+    - { name: {{ $name }}, secret: {{ toJson $secret }} }
+    {{- end }}
     {{- if $registryUsers }}
     - name: registry-users
       secret: { secretName: {{ $security.passwords | quote }}, items: [{ key: registry-users, path: users }] }
@@ -150,8 +185,8 @@ spec:
     - name: tls
       secret: { secretName: {{ .tls | quote }} }
     {{- end }}
-    - name: config
-      configMap: { name: {{ include "ottla.fullname" . | quote }} }
+    - {{ toJson $files.volume }}
+    - { name: config, emptyDir: { medium: Memory, sizeLimit: 4Mi } }
     {{- if include "ottla.ephemeral" . }}
     - name: data
       emptyDir: { sizeLimit: {{ include "ottla.text" (dict "name" "size" "value" $part.size) | quote }} }

@@ -1,45 +1,65 @@
-{{- if include "ottla.security" . | fromJson }}
+{{- /* The job that applies users, quotas and topics. */}}
+{{- $isSecured := not (empty (include "ottla.security" . | fromJson)) }}
 {{- $file := dict }}
 {{- $env := list }}
+{{- if $isSecured }}
+{{- $_ := set $file "users" dict }}
 {{- range $name, $user := include "ottla.security.users" . | fromJson }}
 {{- $entry := dict "deleted" true }}
 {{- if not $user.deleted }}
-{{- $variable := printf "PASSWORD_%d" (len $env) }}
+{{- /* A job that is still waiting reads a later revision's file. It must not find another user's password under this name. */}}
+{{- $variable := print "PASSWORD_" (toJson $user.passwordSecret | sha256sum | trunc 16 | upper) }}
 {{- $entry = dict "passwordVariable" $variable "acls" ($user.acls | default list) }}
-{{- $env = append $env (dict "name" $variable "valueFrom" (dict "secretKeyRef" $user.passwordSecret)) }}
+{{- $env = append $env (dict "name" $variable "valueFrom" (dict "secretKeyRef" $user.passwordSecret)) | uniq }}
 {{- end }}
-{{- $_ := set $file $name $entry }}
+{{- $_ := set $file.users $name $entry }}
 {{- end }}
+{{- /* Unlike the option, the variable also works with an older image. */}}
+{{- $env = append $env (dict "name" "OTTLA_ACCESS_OWNER" "value" "helm") }}
+{{- end }}
+{{- if kindIs "slice" .Values.quotas }}{{ $_ := set $file "quotas" .Values.quotas }}{{ end }}
+{{- range $name, $topic := .Values.topics }}
+{{- if not (kindIs "invalid" $topic) }}
+{{- $config := dict }}
+{{- range $key, $value := $topic.config }}
+{{- $_ := set $config $key (include "ottla.text" (dict "name" (printf "topics.%s.config.%s" $name $key) "value" $value)) }}
+{{- end }}
+{{- $_ := set $file "topics" (set ($file.topics | default dict) $name (set (omit $topic "config") "config" $config)) }}
+{{- end }}
+{{- end }}
+{{- if $file }}
 {{- /* Kept, because the users and their rights stay on the volumes, and a reinstall must know them as an upgrade does. */}}
 apiVersion: v1
 kind: ConfigMap
-{{ include "ottla.metadata" (dict "root" . "part" "" "suffix" "-access" "annotations" (dict "helm.sh/resource-policy" "keep")) }}
+{{ include "ottla.metadata" (dict "root" . "part" "" "suffix" "-access" "annotations" (ternary (dict "helm.sh/resource-policy" "keep") dict $isSecured)) }}
 data:
+  users.json: |
+    {{- toPrettyJson $file | nindent 4 }}
+  {{- if $isSecured }}
   {{- if include "ottla.security.serviceAcls" . }}
   service-acls: "true"
   {{- else if include "ottla.security.inheritsNoServiceAcls" . }}
   no-service-acls: "true"
   {{- end }}
-  users.json: |
-    {{- dict "users" $file | toPrettyJson | nindent 4 }}
   node.properties: |
-    {{- range $key, $value := include "ottla.security.client" "ottla-node" | fromYaml }}
-    {{ $key }}={{ $value }}
-    {{- end }}
-    sasl.password=${chart:NODE_PASSWORD}
-    config.providers=chart
-    config.providers.chart.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+    {{- include "ottla.security.nodeClient" . | nindent 4 }}
+  {{- end }}
 ---
-{{- $args := list "access" "apply" "/etc/ottla-access/users.json" "--timeout-seconds" (.Values.security.applyTimeoutSeconds | default 1800 | int | toString) }}
-{{- $job := dict "root" . "container" (dict "command" (list "/usr/bin/ottla") "args" $args "env" $env) }}
+{{- $args := list "access" "apply" "/etc/ottla-access/users.json" "--timeout-seconds" ((.Values.security).applyTimeoutSeconds | default 1800 | int | toString) }}
+{{- $job := dict "root" . "retries" 2 "container" (dict "command" (list "/usr/bin/ottla") "args" $args "env" $env) }}
+{{- if $isSecured }}
 {{- include "ottla.security.asNode" $job }}
-{{- $pod := include "ottla.hookPod" $job }}
-{{- /* A Job is immutable, so each revision has its own. It is no hook: with --wait, Helm would run a hook only after the Connect
-workers are ready, and they need their user first. */}}
+{{- else }}
+{{- include "ottla.hook.connect" $job }}
+{{- include "ottla.hook.mount" (dict "hook" $job "path" "/etc/ottla-access" "volume" (dict "name" "access" "configMap" (dict "name" (printf "%s-access" (include "ottla.fullname" .))))) }}
+{{- end }}
+{{- $spec := include "ottla.job.spec" $job }}
+{{- /* A Job is immutable, so each revision has its own. It is no Helm hook: with --wait, Helm would run a hook only after the Connect
+workers are ready, and they need their user first. Argo CD has no revisions, but a kind of hook that runs during the sync. */}}
+{{- $name := printf "%s-access-%s" (include "ottla.fullname" .) (list $spec $file .Release.Revision | toJson | sha256sum | trunc 8) }}
+{{- $argo := dict "argocd.argoproj.io/hook" "Sync" "argocd.argoproj.io/hook-delete-policy" "BeforeHookCreation,HookSucceeded" }}
 apiVersion: batch/v1
 kind: Job
-{{ include "ottla.metadata" (dict "root" . "part" "admin" "name" (printf "%s-access-%s" (include "ottla.fullname" .) (list $pod $file .Release.Revision | toJson | sha256sum | trunc 8))) }}
-spec:
-  backoffLimit: 2
-  template: {{- $pod | nindent 4 }}
+{{ include "ottla.metadata" (dict "root" . "part" "admin" "name" $name "annotations" $argo) }}
+spec: {{- $spec | nindent 2 }}
 {{- end }}

@@ -12,17 +12,16 @@ spec:
     ottla/connect-mode: distributed
   ports:
     - { name: rest, port: {{ int $connect.port }}, targetPort: rest, appProtocol: {{ include "ottla.connect.scheme" . }} }
-{{- $env := list }}
 {{- $host := printf "%s-distributed.%s.svc.%s" $full .Release.Namespace .Values.clusterDomain }}
-{{- range $name, $value := dict "REST_HOST" $host "REST_PORT" (int $connect.port) "TIMEOUT_SECONDS" ($connect.applyTimeoutSeconds | default 240 | int) }}
-{{- $env = append $env (dict "name" $name "value" (toString $value)) }}
-{{- end }}
-{{- $container := dict "command" (include "ottla.script" (dict "root" . "name" "apply-connectors.bash") | fromJsonArray) "env" $env }}
+{{- $env := include "ottla.variables" (dict "REST_HOST" $host "REST_PORT" (int $connect.port) "TIMEOUT_SECONDS" ($connect.applyTimeoutSeconds | default 240 | int)) | fromJsonArray }}
+{{- $container := dict "command" (include "ottla.script" (dict "root" . "names" (list "rest" "apply-connectors")) | fromJsonArray) "env" $env }}
 {{- $_ := set $container "volumeMounts" (list (dict "name" "release" "mountPath" "/etc/ottla-connect/release" "readOnly" true)) }}
 {{- /* Without connectors, a first install has nothing to apply or delete. */}}
 {{- $hooks := print (ternary "post-install," "" (not (empty $connect.connectors))) "post-upgrade,post-rollback" }}
 {{- /* Helm stops at a failed hook. The weight lets the forget job run first, because a repeated upgrade would not run it. */}}
 {{- $job := dict "root" . "name" "connectors" "hooks" $hooks "weight" 1 "container" $container "volumes" (list (dict "name" "release" "configMap" (dict "name" $full))) }}
+{{- /* Makes kubectl report a job that is still busy with other connectors. */}}
+{{- $_ := set $job "annotations" (dict "checksum/connectors" (toJson $connect.connectors | sha256sum)) }}
 {{- $security := include "ottla.security" . | fromJson }}
 {{- if $security.logsIn }}
 {{- include "ottla.security.trust" (dict "hook" $job "secret" $security.connectTls) }}

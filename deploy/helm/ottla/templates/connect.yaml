@@ -9,6 +9,7 @@
 {{- if and $isDistributed $connect.connectorFiles }}
 {{- fail "connect.connectorFiles: distributed workers read no connector files; move these connectors to connect.connectors, or create them through the REST API" }}
 {{- end }}
+# For the job that applies the connectors, and for workers that do not have these files in their template.
 apiVersion: v1
 kind: ConfigMap
 {{ include "ottla.metadata" (dict "root" . "part" "connect") }}

@@ -1,11 +1,6 @@
 {{- with $console := include "ottla.console" . | fromJson }}
 {{- $part := dict "root" $ "part" "console" }}
 {{- $selector := include "ottla.part.selector" $part | fromYaml | toJson }}
-apiVersion: v1
-kind: ConfigMap
-{{ include "ottla.metadata" $part }}
-data: {{- include "ottla.console.files" $ | trim | nindent 2 }}
----
 apiVersion: apps/v1
 kind: Deployment
 {{ include "ottla.metadata" $part }}

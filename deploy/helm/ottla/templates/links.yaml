@@ -11,7 +11,7 @@
 {{- $words := list "apply-link" }}
 {{- range $args }}{{ $words = append $words (replace "$" "$$" .) }}{{ end }}
 {{- $env := list (dict "name" "TIMEOUT_SECONDS" "value" ($link.applyTimeoutSeconds | default 240 | int | toString)) }}
-{{- $container := dict "command" (include "ottla.script" (dict "root" $ "name" "apply-link.bash") | fromJsonArray) "args" $words "env" $env }}
+{{- $container := dict "command" (include "ottla.script" (dict "root" $ "names" (list "apply-link")) | fromJsonArray) "args" $words "env" $env }}
 {{- /* A Job's name has at most 63 characters. */}}
 {{- $short := regexReplaceAll "[^a-z0-9]+" (lower $name) "-" | trunc 8 | trimAll "-" }}
 {{- $suffix := ternary $name (printf "%s-%s" $short (sha256sum $name | trunc 8)) (regexMatch "^[a-z0-9]([-a-z0-9]{0,15}[a-z0-9])?$" $name) }}
@@ -20,11 +20,7 @@
 {{- with $link.existingSecret }}
 {{- include "ottla.hook.mount" (dict "hook" $job "path" "/etc/ottla-link" "volume" (dict "name" "link" "secret" (dict "secretName" .))) }}
 {{- end }}
-{{- if (include "ottla.security" $ | fromJson).logsIn }}
-{{- include "ottla.security.asNode" $job }}
-{{- else }}
-{{- $_ := set $container "args" (concat $words (list "--bootstrap-server" (include "ottla.bootstrap" $))) }}
-{{- end }}
+{{- include "ottla.hook.connect" $job }}
 ---
 {{ include "ottla.hookJob" $job }}
 {{- end }}

@@ -22,7 +22,11 @@ first would wait for a majority for ever. */}}
 {{- if include "ottla.tiering.hasBucket" $node }}
 {{- $original := include "ottla.pod" (dict "root" $ "part" $part "pod" (include "ottla.nodePod" (dict "root" $ "part" $part "resources" "{}"))) | fromYaml }}
 {{- range $field, $value := pick (first $original.spec.containers) "env" "envFrom" "volumeMounts" }}{{ $_ := set (first $spec.containers) $field $value }}{{ end }}
-{{- $_ := set $spec "volumes" (concat $spec.volumes $original.spec.volumes) }}
+{{- $volumes := append $spec.volumes (dict "name" "config" "configMap" (dict "name" (include "ottla.fullname" $))) }}
+{{- range $original.spec.volumes }}{{ if not (has .name (list "config" "config-template")) }}{{ $volumes = append $volumes . }}{{ end }}{{ end }}
+{{- $_ := set $spec "volumes" $volumes }}
+{{- /* They have no profile. */}}
+{{- $_ := set (first $spec.containers) "env" (without (first $spec.containers).env (dict "name" "OTTLA_PROFILE" "value" "node")) }}
 {{- end }}
 {{- with $settings.nodeSelector }}{{ $_ := set $spec "nodeSelector" (include "ottla.strings" (list .) | fromJson) }}{{ end }}
 {{- with $settings.tolerations }}{{ $_ := set $spec "tolerations" . }}{{ end }}

@@ -47,12 +47,12 @@ spec:
       {{- with .Values.networkPolicy.metrics }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
-    - ports: [{ port: kafka }, { port: controller }{{ if include "ottla.interBroker.port" . }}, { port: internal }{{ end }}]
+    - ports: [{ port: kafka }, { port: controller }, { port: metrics }{{ if include "ottla.interBroker.port" . }}, { port: internal }{{ end }}]
       from: [{ podSelector: {{ include "ottla.nodes" . | fromYaml | toJson }} }]
     {{- include "ottla.console.ingress" (list . "kafka" "metrics" (and (include "ottla.registry.port" .) "registry")) }}
     {{- with .Values.networkPolicy.extraIngress }}{{ toYaml . | nindent 4 }}{{ end }}
   egress:
-    - ports: [{ port: {{ int .Values.ports.kafka }} }, { port: {{ int .Values.ports.controller }} }{{ with include "ottla.interBroker.port" . }}, { port: {{ . }} }{{ end }}]
+    - ports: [{ port: {{ int .Values.ports.kafka }} }, { port: {{ int .Values.ports.controller }} }, { port: {{ int .Values.ports.metrics }} }{{ with include "ottla.interBroker.port" . }}, { port: {{ . }} }{{ end }}]
       to: [{ podSelector: {{ include "ottla.nodes" . | fromYaml | toJson }} }]
     - ports: [{ port: 53, protocol: UDP }, { port: 53, protocol: TCP }]
     {{- if (.Values.tieredStorage).enabled }}{{ include "ottla.tiering.egress" .Values.tieredStorage | nindent 4 }}{{ end }}

@@ -12,10 +12,9 @@
 {{- end }}
 {{- $_ := merge $data (dict "node-alternate-password" (get $data "node-password")) }}
 {{- if .hasUserFiles }}
-{{- $_ := merge $data (dict "rest-users" (printf "admin=%s\n" (randAlphaNum 32) | b64enc)) }}
-{{- end }}
-{{- if and .hasUserFiles (include "ottla.registry.port" $) }}
-{{- $_ := merge $data (dict "registry-users" (printf "admin=%s\n" (randAlphaNum 32) | b64enc)) }}
+{{- /* The console forwards the Kafka password. */}}
+{{- $admin := printf "admin=%s\n" (get $data "admin-password" | b64dec | trimSuffix "\n" | replace "\\" "\\\\") | b64enc }}
+{{- $_ := merge $data (dict "rest-users" $admin "registry-users" $admin) }}
 {{- end }}
 {{- $_ := set $secrets .passwords (dict "data" $data) }}
 {{- end }}
@@ -77,6 +76,11 @@ apiVersion: v1
 kind: Secret
 {{ include "ottla.metadata" (dict "root" $ "part" "" "name" $name "annotations" $annotations) }}
 type: {{ $secret.type | default "Opaque" }}
+{{- if (include "ottla.installed" $ | fromYaml).isOffline }}
+# Each rendering without a cluster generates other values, which would lock out the running nodes and clients. To apply
+# the chart again, supply your own Secrets: docs/secure/setup.md#kubernetes.
+immutable: true
+{{- end }}
 data: {{ toJson $secret.data }}
 {{- end }}
 {{- end }}

@@ -31,39 +31,29 @@ spec:
     {{- with include "ottla.registry.port" . }}
     - { name: registry, port: {{ . }}, targetPort: registry, appProtocol: {{ include "ottla.registry.scheme" $ }} }
     {{- end }}
+---
+# One port for each broker of `replicas`, by which a stopping broker learns whether it is being removed: files/stop.bash.
+apiVersion: v1
+kind: Service
+{{ include "ottla.metadata" (dict "root" . "part" "" "suffix" "-members") }}
+spec:
+  type: ClusterIP
+  publishNotReadyAddresses: true
+  selector: {{- include "ottla.selector" . | nindent 4 }}
+  ports:
+    {{- range until (int .Values.replicas) }}
+    - { name: broker-{{ . }}, port: {{ add (include "ottla.members.port" $) . }}, targetPort: metrics }
+    {{- end }}
 {{- if .Values.externalAccess.enabled }}
 {{- $external := .Values.externalAccess }}
 {{- range $i := until (int .Values.replicas) }}
-{{- $host := replace "{index}" (toString $i) $external.host }}
-{{- $annotations := dict }}
-{{- range $key, $value := include "ottla.strings" (list $external.annotations) | fromJson }}
-{{- $_ := set $annotations $key ($value | replace "{index}" (toString $i) | replace "{host}" $host) }}
-{{- end }}
+{{- $port := include "ottla.externalPort" (dict "root" $ "index" $i) }}
 ---
-apiVersion: v1
-kind: Service
-{{ include "ottla.metadata" (dict "root" $ "part" "" "suffix" (printf "-%d-external" $i) "annotations" $annotations) }}
-spec:
-  type: {{ $external.type }}
-  publishNotReadyAddresses: true
-  externalTrafficPolicy: {{ ternary "Local" "Cluster" (eq $external.type "LoadBalancer") }}
-  {{- if eq $external.type "LoadBalancer" }}
-  {{- with $external.loadBalancerClass }}
-  loadBalancerClass: {{ . | quote }}
-  {{- end }}
-  {{- with $external.sourceRanges }}
-  loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- end }}
-  selector:
-    {{- include "ottla.selector" $ | nindent 4 }}
-    statefulset.kubernetes.io/pod-name: {{ include "ottla.fullname" $ }}-{{ $i }}
-  ports:
-    - name: external
-      port: {{ int $.Values.ports.external }}
-      targetPort: external
-      {{- if eq $external.type "NodePort" }}
-      nodePort: {{ add (int $external.nodePort) $i }}
-      {{- end }}
+{{ include "ottla.external.service" (dict "root" $ "index" $i "host" (replace "{index}" (toString $i) $external.host) "port" $port "annotations" (list $external.annotations)) }}
+{{- end }}
+{{- with ($external.bootstrap).host }}
+{{- $port := include "ottla.external.bootstrapPort" $ }}
+---
+{{ include "ottla.external.service" (dict "root" $ "index" "bootstrap" "host" . "port" $port "annotations" (list $external.annotations $external.bootstrap.annotations)) }}
 {{- end }}
 {{- end }}

@@ -1,5 +1,5 @@
 {{- if dig "enabled" true (.Values.tests | default dict) }}
-{{- $container := dict "command" (include "ottla.script" (dict "root" . "name" "produce-consume.bash") | fromJsonArray) }}
+{{- $container := dict "command" (include "ottla.script" (dict "root" . "names" (list "rest" "produce-consume")) | fromJsonArray) }}
 {{- $_ := set $container "env" (list (dict "name" "CONNECT_BOOTSTRAP_SERVERS" "value" (include "ottla.bootstrap" .))) }}
 {{- $_ := set $container "volumeMounts" (list (dict "name" "tmp" "mountPath" "/tmp")) }}
 {{- $hook := dict "root" . "container" $container "volumes" (list (dict "name" "tmp" "emptyDir" dict)) }}

@@ -1,0 +1,12 @@
+# The start of every script.
+set -euo pipefail
+
+# retry SECONDS COMMAND...: repeats the command, with backoff, until it succeeds or the time is up.
+retry() {
+  local deadline=$((SECONDS + $1)) delay=1
+  until "${@:2}"; do
+    ((SECONDS < deadline)) || return
+    sleep "$delay"
+    delay=$((delay < 8 ? delay * 2 : 8))
+  done
+}

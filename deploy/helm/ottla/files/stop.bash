@@ -1,0 +1,58 @@
+
+# A broker's preStop hook. If `replicas` no longer includes the broker, the hook keeps it running until it is drained.
+# The Service $members_host has the port $members_port + N for each broker N of the values. Every tool updates Services
+# before StatefulSets, and reading one needs no rights in the Kubernetes API.
+members_host=$1 members_port=$2 controllers=$3 sleep_seconds=$4 index=${POD_NAME##*-}
+
+# Kubernetes discards a hook's output, so it goes to the broker's log.
+[[ ! -w /proc/1/fd/2 ]] || exec &> /proc/1/fd/2
+
+# answers N: whether a broker responds on the port of broker N. A service mesh accepts any connection, so this needs a reply.
+answers() {
+  timeout 1 bash -c 'exec 3<> "/dev/tcp/$1/$2" && printf "GET /health/live HTTP/1.0\r\n\r\n" >&3 && read -r -N 1 <&3' \
+    answers "$members_host" $((members_port + $1)) 2> /dev/null
+}
+
+# Prints member, removed, or unknown if no port answers, as after an uninstall. A connection can reach a pod that is down, so one
+# failure proves nothing.
+membership() {
+  local found=unknown
+  for _ in {1..8}; do
+    ! answers "$index" || { found=member && break; }
+    [[ $found == removed ]] || ! answers 0 || found=removed
+  done
+  echo "$found"
+}
+
+# Meanwhile Services stop sending new clients to this pod, and learn of a new `replicas`.
+sleep "$sleep_seconds"
+((index > 0)) || exit 0
+((sleep_seconds >= 3)) || sleep $((3 - sleep_seconds))
+[[ $(membership) == removed ]] || exit 0
+
+delay=1 drain= confirmed=$SECONDS
+while true; do
+  if ((index < controllers)); then
+    echo "Broker $index is a controller and cannot be removed. Raise replicas again; see docs/operate/kubernetes.md#remove-brokers."
+  elif [[ -z $drain ]]; then
+    echo "Broker $index is being removed, and runs until it is drained. To cancel, raise replicas again."
+    /usr/bin/ottla broker drain "$index" --command-config /etc/ottla/profiles/node.properties &
+    drain=$!
+  elif ! kill -0 "$drain" 2> /dev/null; then
+    # The signal stops the broker, which then unregisters.
+    if wait "$drain"; then kill -USR1 1 && exit; fi
+    drain=
+  fi
+  sleep "$delay"
+  delay=$((delay < 8 ? delay * 2 : 15))
+  case $(membership) in
+    member) break ;;
+    removed) confirmed=$SECONDS ;;
+    # A short outage of DNS must not end the drain.
+    *) ((SECONDS - confirmed < 300)) || exit 0 ;;
+  esac
+done
+
+echo "Broker $index is no longer being removed."
+[[ -z $drain ]] || kill "$drain" 2> /dev/null || true
+((index < controllers)) || retry 30 /usr/bin/ottla broker undrain "$index" --command-config /etc/ottla/profiles/node.properties
