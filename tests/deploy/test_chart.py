@@ -27,7 +27,12 @@ VALUES = {
             "type": "LoadBalancer",
             "annotations": {"external-dns.alpha.kubernetes.io/hostname": "{host}"},
             "loadBalancerClass": "service.k8s.aws/nlb",
+            "bootstrap": {"host": "kafka.example.com"},
         }
+    },
+    "declared": {
+        "topics": {"payments": {"partitions": 6, "config": {"retention.ms": 604_800_000}}},
+        "quotas": [{"defaultUser": True, "config": {"producer_byte_rate": 10_000_000}}],
     },
     "monitoring": {"monitoring": MONITORING},
     "placement": {
@@ -280,7 +285,7 @@ def test_the_default_is_safe():
     assert pod["automountServiceAccountToken"] is False
     assert pod["enableServiceLinks"] is False
     container = chart.container(objects)
-    sleep_s = container["lifecycle"]["preStop"]["sleep"]["seconds"]
+    sleep_s = int(container["lifecycle"]["preStop"]["exec"]["command"][-1])
     wait_s = int(chart.properties(objects)["ottla.shutdown.wait.ms"]) / 1000
     assert wait_s > 0 and pod["terminationGracePeriodSeconds"] >= sleep_s + wait_s + 30
     assert sleep_s < container["livenessProbe"]["terminationGracePeriodSeconds"] < 30, "what hangs would stay as long"
@@ -404,8 +409,7 @@ def test_memory_budget(limit, percent, bytes_):
 
 def test_a_new_config_rolls_the_pods():
     def checksum(values=None):
-        pod = chart.render(values)["StatefulSet", "ottla"]["spec"]["template"]
-        return pod["metadata"]["annotations"]["checksum/config"]
+        return chart.render(values)["StatefulSet", "ottla"]["metadata"]["annotations"]["checksum/template"]
 
     assert checksum() == checksum()
     assert checksum() != checksum({"config": {"num.partitions": 2}})

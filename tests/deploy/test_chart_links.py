@@ -94,7 +94,7 @@ def test_the_job_applies_a_link_and_keeps_its_state(tmp_path, security):
     def start(objects, name):
         host, address = f"job-{len(pods)}", ADDRESS.format(len(pods) + 1)
         options = {"config_maps": config_maps(objects), "secrets": texts, "network": hosts.add(host, address)}
-        pods.append(Pod(host, chart.pod_template(objects, name)["spec"], tmp_path / host, **options))
+        pods.append(Pod(host, chart.pod_template(objects, name), tmp_path / host, **options))
         pods[-1].start()
         return pods[-1]
 

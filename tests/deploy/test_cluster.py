@@ -11,7 +11,7 @@ import pytest
 
 from harness import FULL, chart, tools
 from harness.cluster import Cluster, Load, run
-from harness.pod import config_maps, isolated
+from harness.pod import isolated
 from harness.ports import wait_for
 
 pytestmark = pytest.mark.skipif(not isolated(), reason="hosts of their own need root")
@@ -134,10 +134,9 @@ def test_controllers_that_are_ready_are_counted_on(cluster):
 def test_three_controllers_become_five(cluster, load):
     """New ones first, then each of the old ones with its new file, as the StatefulSet does it."""
     old, new = cluster.controllers[:3], cluster.controllers[3:]
-    wanted = old[0].config_maps
-    before = config_maps(chart.render(BEFORE | SEPARATE))
+    before = chart.render(BEFORE | SEPARATE)
     for pod in (*old, *cluster.pods):
-        pod.config_maps = before
+        pod.adopt(before)
         pod.start()
     for pod in (*old, *cluster.pods):
         pod.wait()
@@ -147,7 +146,7 @@ def test_three_controllers_become_five(cluster, load):
     for pod in new:
         pod.wait()
     assert told(old, *QUORUM) == [3, 3, 1], "nobody adds them before a majority knows of them"
-    cluster.roll_to(old, wanted)
+    cluster.roll(old, chart.render(BEFORE | {"controllers": {"separate": True, "replicas": 5}}))
     wait_for("five voters", lambda: told(cluster.controllers, *QUORUM) == [5, 5, 1])
     assert_nothing_shown_or_lost(clients.finish())
     logs = "".join(pod.log.read_text() for pod in cluster.controllers)
@@ -210,8 +209,7 @@ def test_a_lost_volume_comes_back_before_its_pod_is_ready(cluster, load):
 def test_one_broker_becomes_three_and_its_topics_get_copies(cluster):
     """By the page's own commands."""
     first, *others = cluster.pods
-    wanted = first.config_maps
-    first.config_maps = config_maps(chart.render({"replicas": 1, "config": {"num.partitions": 6}}))
+    first.adopt(chart.render({"replicas": 1, "config": {"num.partitions": 6}}))
     first.start()
     first.wait()
     for topic in ("payments", "refunds"):
@@ -222,7 +220,6 @@ def test_one_broker_becomes_three_and_its_topics_get_copies(cluster):
         pod.start()
     # The first refusal makes the broker restart in cluster mode, so the other pod may never be refused.
     wait_for("a refusal", lambda: any("the controller runs alone" in pod.log.read_text() for pod in others))
-    first.update(wanted)
     for pod in (*others, first):
         pod.wait()
     assert first.process is process and process.poll() is None, "nobody had to restart it"

@@ -51,7 +51,9 @@ def test_a_security_migration_exposes_it_only_once_users_sign_in(tmp_path):
         values = ON | {"security": {"enabled": True, "migration": stage}}
         objects = chart.render_upgrade(tmp_path, installed({}, before), values)
         assert (("Service", NAME) in objects) == is_exposed
-        assert ("SASL_SSL" in objects["ConfigMap", NAME]["data"]["client.properties"]) == is_exposed
+        assert (
+            "SASL_SSL" in chart.files(chart.pod_template(objects, NAME), "config")["client.properties"]
+        ) == is_exposed
 
 
 @needs_root
@@ -66,8 +68,9 @@ def test_a_user_of_a_secured_release_signs_in(tmp_path):
     broker = node(objects, tmp_path / "broker", **shared)
 
     def pod(kind, name):
-        spec = objects[kind, name]["spec"]["template"]["spec"]
-        return Pod(name, spec, tmp_path / name, config_maps=config_maps(objects), **shared)
+        return Pod(
+            name, objects[kind, name]["spec"]["template"], tmp_path / name, config_maps=config_maps(objects), **shared
+        )
 
     def call(path, *more):
         options = ["--silent", "--noproxy", "*", "--cacert", tmp_path / "ca.crt", "--header", "x-ottla-console: 1"]

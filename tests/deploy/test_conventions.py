@@ -75,8 +75,9 @@ def test_every_workload_takes_every_pod_setting():
         labels = selector | {"owner": word, word: "20261225", "brokers": "20261225"}
         assert labels.items() <= metadata["labels"].items()
         assert metadata["annotations"][word] == "true"
-        for key in given.keys() & {"nodeSelector", "tolerations", "initContainers", "hostAliases", "dnsConfig"}:
+        for key in given.keys() & {"nodeSelector", "tolerations", "hostAliases", "dnsConfig"}:
             assert pod[key] == given[key]
+        assert pod["initContainers"][-1:] == given["initContainers"]
         assert pod["priorityClassName"] == pod["schedulerName"] == pod["runtimeClassName"] == word
         assert pod["affinity"]["nodeAffinity"] == NODE_AFFINITY and "podAntiAffinity" in pod["affinity"]
         (constraint,) = pod["topologySpreadConstraints"]

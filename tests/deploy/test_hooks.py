@@ -52,8 +52,8 @@ class Release:
         objects = chart.render(BROKER | {"connect": connect or {}})
         host, address = f"{name}-{len(self.pods)}", ADDRESS.format(len(self.pods) + 1)
         options = {"config_maps": config_maps(objects), "secrets": SECRETS, "address": address}
-        spec = chart.pod_template(objects, name)["spec"]
-        self.pods.append(Pod(host, spec, self.folder / host, network=self.hosts.add(host, address), **options))
+        template = chart.pod_template(objects, name)
+        self.pods.append(Pod(host, template, self.folder / host, network=self.hosts.add(host, address), **options))
         return self.pods[-1]
 
 

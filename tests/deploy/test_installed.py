@@ -3,7 +3,10 @@
 import json
 
 import pytest
+import test_chart
+import test_conventions
 import test_released_chart
+import yaml
 
 from harness import chart
 from harness.kubernetes import Kubernetes
@@ -24,6 +27,26 @@ def kubernetes(tmp_path_factory):
         yield kubernetes
     finally:
         kubernetes.stop()
+
+
+@pytest.mark.parametrize("parts", test_chart.ALONE, ids=lambda parts: "+".join(parts) or "default")
+def test_the_api_server_takes_every_object(kubernetes, parts):
+    objects = chart.render(test_chart.merged(parts), "--skip-tests").values()
+    known = [found for found in objects if found["kind"] not in test_chart.OPERATOR_KINDS]
+    kubernetes.kubectl("apply", "--dry-run=server", "--validate=strict", "-f", "-", data=yaml.safe_dump_all(known))
+
+
+@pytest.mark.parametrize("name", ["ottla", "no", "v1.2"])
+def test_the_api_server_takes_all_pod_settings(kubernetes, name):
+    objects = chart.render(test_conventions.EVERYTHING, "--skip-tests", release=name).values()
+    kubernetes.kubectl("apply", "--dry-run=server", "--validate=strict", "-f", "-", data=yaml.safe_dump_all(objects))
+
+
+def test_the_api_server_refuses_what_schemas_do_not(kubernetes):
+    (service,) = [found for (kind, name), found in chart.render().items() if (kind, name) == ("Service", "ottla")]
+    service["spec"]["ports"][0]["targetPort"] = "-"
+    done = kubernetes.kubectl("apply", "--dry-run=server", "--validate=strict", "-f", "-", data=yaml.safe_dump(service), check=False)
+    assert done.returncode != 0 and "targetPort" in done.stderr
 
 
 def say_ready(kubernetes, index):
@@ -143,3 +166,41 @@ def test_a_reinstall_leaves_no_removed_user_on_the_volumes(kubernetes):
         release.reinstall()
     kubernetes.call("DELETE", claim)
     assert release.apply() == ON
+
+
+def test_a_reinstall_with_fewer_brokers_than_volumes_is_refused(kubernetes):
+    def install(**values):
+        kubernetes.helm("install", "fewer", str(chart.CHART), values={"fullnameOverride": "fewer"} | values)
+
+    claims = f"/api/v1/namespaces/{chart.NAMESPACE}/persistentvolumeclaims"
+    install(replicas=5)
+    wait_for("the claims", lambda: kubernetes.get(f"{claims}/data-fewer-4"))
+    kubernetes.helm("uninstall", "fewer")
+    with pytest.raises(chart.Refused, match="replicas: the kept volumes hold the data of 5 brokers"):
+        install(replicas=3)
+    install(replicas=5)
+    # The volumes of brokers that were removed before the uninstall do not count.
+    kubernetes.helm("upgrade", "fewer", str(chart.CHART), "--reuse-values", "--set=replicas=4", "--no-hooks")
+    kubernetes.helm("uninstall", "fewer")
+    install(replicas=4)
+    kubernetes.helm("uninstall", "fewer")
+    kubernetes.call("DELETE", f"{claims}/data-fewer-3")
+    install(replicas=3)
+
+
+def test_secrets_that_were_generated_without_a_cluster_are_never_replaced(kubernetes):
+    def apply():
+        objects = chart.render({"fullnameOverride": "piped", "security": {"enabled": True}}, release="piped").values()
+        secrets = [found for found in objects if found["kind"] == "Secret"]
+        return kubernetes.kubectl("apply", "-f", "-", data=yaml.safe_dump_all(secrets), check=False)
+
+    def secrets(name):
+        found = kubernetes.kubectl("get", "secrets", "-l", f"app.kubernetes.io/instance={name}", "-o", "json")
+        return json.loads(found.stdout)["items"]
+
+    assert apply().returncode == 0
+    first = secrets("piped")
+    assert apply().stderr.count("field is immutable") == len(first) == 3
+    assert secrets("piped") == first
+    kubernetes.helm("install", "helm", str(chart.CHART), values={"security": {"enabled": True}})
+    assert [secret.get("immutable") for secret in secrets("helm")] == [None] * 3

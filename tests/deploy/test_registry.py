@@ -74,8 +74,8 @@ def test_a_secured_release_registers_a_schema_after_a_login(tmp_path):
     hosts = Hosts(tmp_path, {f"{name}.{DOMAIN}": ADDRESS.format(1) for name in ("ottla", "ottla-0.ottla-headless")})
     broker = node(objects, tmp_path / "broker", network=hosts.add("broker", ADDRESS.format(1)), secrets=texts)
 
-    def register(users):
-        login = texts["ottla-passwords", users].strip().replace("=", ":")
+    def register(password):
+        login = "admin:" + texts["ottla-passwords", password]
         options = ["--silent", "--noproxy", "*", "--cacert", str(tmp_path / "ca.crt"), "--user", login]
         request = ["--json", json.dumps({"schema": '"int"'}), f"https://ottla.{DOMAIN}:8081/subjects/a/versions"]
         done = subprocess.run(hosts.clients.within("curl", *options, *request), capture_output=True, timeout=60)
@@ -84,8 +84,8 @@ def test_a_secured_release_registers_a_schema_after_a_login(tmp_path):
     try:
         broker.start()
         broker.wait()
-        wait_for("a registered schema", lambda: register("registry-users").get("id") == 1)
-        assert register("rest-users")["error_code"] == 401
+        wait_for("a registered schema", lambda: register("admin-password").get("id") == 1)
+        assert register("node-password")["error_code"] == 401
     finally:
         broker.kill()
         hosts.close()

@@ -1,5 +1,6 @@
 """A release of chart 0.1.0 upgrades with its values unchanged. test_installed.py repeats this with an API server."""
 
+import re
 import shutil
 import tarfile
 
@@ -23,6 +24,7 @@ VALUES = {
         "global": {"storageClass": "slow", "imageRegistry": "mirror.example.com"},
     },
 }
+NEW_VARIABLES = {"CONNECT_REST_ADVERTISED_HOST_NAME", "OTTLA_PROFILE", "XDG_CONFIG_HOME"}
 # The fields of `spec` that Kubernetes does not let an upgrade change, or that clients depend on.
 FIXED = {
     "StatefulSet": ("selector", "serviceName", "podManagementPolicy", "volumeClaimTemplates"),
@@ -40,8 +42,8 @@ def test_an_upgrade_keeps_names_and_immutable_fields(name, tmp_path):
     before = chart.render(VALUES[name], chart=chart.RELEASED)
     after = chart.render(VALUES[name])
     assert chart.render(VALUES[name], chart=reused) == after
-    new_kinds = {kind for kind, object_name in after.keys() ^ before.keys() if "-dashboard-" not in object_name}
-    assert new_kinds == {"Pod"}, "only dashboards and the test pod are new"
+    new_names = [object_name for _, object_name in after.keys() ^ before.keys()]
+    assert [found for found in new_names if not re.search("-dashboard-|-members|-test$", found)] == []
     for (kind, object_name), old in before.items():
         new = after[kind, object_name]
         for field in FIXED.get(kind, ()):
@@ -51,8 +53,18 @@ def test_an_upgrade_keeps_names_and_immutable_fields(name, tmp_path):
             for pod in pods:
                 (container,) = pod["containers"]
                 container["image"] = container["image"].split(":")[0]
-                container["env"] = [v for v in container["env"] if v["name"] != "CONNECT_REST_ADVERTISED_HOST_NAME"]
+                container["env"] = [v for v in container["env"] if v["name"] not in NEW_VARIABLES]
+                # The configuration is in the pod template now.
+                pod["volumes"] = [
+                    v for v in pod["volumes"] if v["name"] not in {"config", "config-template", "release"}
+                ]
             if kind == "Deployment":
                 pods[1]["volumes"].remove({"name": "rule-state", "emptyDir": {"sizeLimit": "10Gi"}})
                 container["volumeMounts"].remove({"name": "rule-state", "mountPath": "/var/lib/ottla-state"})
+            else:
+                assert [init["name"] for init in pods[1].pop("initContainers")] == ["ottla-config"]
+                del container["startupProbe"]["terminationGracePeriodSeconds"]
+                if "exec" in (hook := container.get("lifecycle", {}).get("preStop", {})):
+                    hook["sleep"] = {"seconds": int(hook.pop("exec")["command"][-1])}
+                    pods[1]["terminationGracePeriodSeconds"] -= 6 * 3600
             assert pods[0] == pods[1]

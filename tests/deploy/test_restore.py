@@ -51,7 +51,7 @@ def test_a_release_is_restored_from_snapshots_of_different_times(tmp_path):
         """As `kubectl exec`: in the maintenance pod's container, which sees one volume."""
         spec = manifests[f"data-{node.name}"]["spec"]
         spec["containers"][0]["command"] = ["/usr/bin/ottla", "recover", *words.split()]
-        pod = Pod("maintenance", spec, node.folder, config_maps={}, network=node.network, data=node.data)
+        pod = Pod("maintenance", {"spec": spec}, node.folder, config_maps={}, network=node.network, data=node.data)
         return subprocess.check_output(pod.isolated_command(), input=data, timeout=120)
 
     try:

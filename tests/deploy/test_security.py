@@ -136,8 +136,8 @@ class Pods:
     def add(self, objects, name):
         host, address = f"pod-{len(self.all)}", ADDRESS.format(self.first_address + len(self.all))
         options = {"config_maps": config_maps(objects), "secrets": secrets(objects), "address": address}
-        spec = chart.pod_template(objects, name)["spec"]
-        self.all.append(Pod(host, spec, self.folder / host, network=self.hosts.add(host, address), **options))
+        template = chart.pod_template(objects, name)
+        self.all.append(Pod(host, template, self.folder / host, network=self.hosts.add(host, address), **options))
         return self.all[-1]
 
     def run(self, objects, name):

@@ -72,6 +72,7 @@ def test_a_maintenance_pod_has_what_a_restore_from_the_bucket_needs(node: str) -
     pod = objects["Pod", f"{node}-maintenance-1"]["spec"]
     (container,) = pod["containers"]
     original = chart.container(objects, node)
+    original["env"].remove({"name": "OTTLA_PROFILE", "value": "node"})
     assert (container["env"], container["volumeMounts"]) == (original["env"], original["volumeMounts"])
     assert sorted(volume["name"] for volume in pod["volumes"]) == ["config", "data", "tls"]
     assert {"s3", "backup"} <= {secret["name"] for secret in secret_variables(objects, node).values()}

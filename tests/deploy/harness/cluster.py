@@ -11,7 +11,7 @@ import sys
 import time
 
 from harness import FULL, chart, tools
-from harness.pod import Network, config_maps, node
+from harness.pod import Network, node
 from harness.ports import wait_for
 
 CLIENT = pathlib.Path(__file__).with_name("client.py")
@@ -40,7 +40,22 @@ def run(*command, limit_s=60):
     assert done.returncode == 0, done.stderr
 
 
-class Hosts:
+class Clients:
+    """Runs clients through `self.clients.within`."""
+
+    def kcat(self, bootstrap, *arguments, data=None):
+        command = self.clients.within("kcat", "-b", bootstrap, *arguments)
+        done = subprocess.run(command, input=data, text=True, capture_output=True, timeout=60)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def partitions(self, bootstrap, topic=None):
+        """What one broker says of the partitions of a topic, or of all."""
+        told = json.loads(self.kcat(bootstrap, "-L", "-J"))
+        return [partition for found in told["topics"] if topic in (None, found["topic"]) for partition in found["partitions"]]
+
+
+class Hosts(Clients):
     """Joined by a bridge, which is on the host of the clients. `names`: {name: address}, for everybody."""
 
     def __init__(self, folder, names):
@@ -72,17 +87,6 @@ class Hosts:
     def remove(self, network):
         self.networks.remove(network)
         network.close()
-
-    def kcat(self, bootstrap, *arguments, data=None):
-        command = self.clients.within("kcat", "-b", bootstrap, *arguments)
-        done = subprocess.run(command, input=data, text=True, capture_output=True, timeout=60)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
-
-    def partitions(self, bootstrap, topic=None):
-        """What one broker says of the partitions of a topic, or of all."""
-        told = json.loads(self.kcat(bootstrap, "-L", "-J"))
-        return [partition for found in told["topics"] if topic in (None, found["topic"]) for partition in found["partitions"]]
 
     def close(self):
         for network in self.networks:
@@ -120,13 +124,9 @@ class Cluster:
     def roll(self, pods, objects, when_ready=lambda _: True):
         """As the StatefulSet's controller does: the highest first, the next once it has been ready for a while.
         `when_ready(pod)` must hold as soon as the pod says that it is."""
-        self.roll_to(pods, config_maps(objects), when_ready)
-
-    def roll_to(self, pods, config_maps, when_ready=lambda _: True):
         for pod in reversed(pods):
             assert pod.terminate() == 0
-            # A new ConfigMap; the pods' specs differ in a checksum only.
-            pod.config_maps = config_maps
+            pod.adopt(objects)
             pod.start()
             pod.wait("startupProbe")
             pod.wait()

@@ -13,7 +13,7 @@ from harness import chart, tools
 from harness.ports import wait_for
 
 TOKEN = "only-for-this-test"
-# What a release of the chart needs. The node and volume controllers would interfere with harness/kubelet.py.
+# What a release of the chart needs. There are no nodes or volumes.
 CONTROLLERS = "deployment,disruption,garbagecollector,job,replicaset,statefulset"
 
 

@@ -17,11 +17,13 @@ import time
 
 from ports import free_ports
 
-from harness import machine, tools
+from harness import chart, machine, tools
 
 CONTAINER = pathlib.Path(__file__).with_name("container.py")
 CONFIG, DATA = "/etc/ottla", "/var/lib/ottla"
 PROBE_TIMEOUT_S = 60
+# A broker's grace period also has hours for a drain.
+LONGEST_STOP_S = 300
 # What the hooks' scripts may use besides `ottla`. The image has them.
 SCRIPT_TOOLS = ("bash", "cat", "openssl", "sleep", "timeout")
 
@@ -61,14 +63,14 @@ class Network:
 
 
 class Pod:
-    """A pod by its spec, with the texts that it refers to: ConfigMaps as {name: {key: text}}, Secrets as {(name, key): text}.
+    """A pod by its template, with the texts that it refers to: ConfigMaps as {name: {key: text}}, Secrets as {(name, key): text}.
 
     A volume that it writes to, of whatever kind, is the folder `data`.
     """
 
-    def __init__(self, name, spec, folder, *, config_maps, secrets=None, zone="", network=None, address="127.0.0.1", data=None):
-        (self.container,) = spec["containers"]
-        self.name, self.spec, self.zone, self.address = name, spec, zone, address
+    def __init__(self, name, template, folder, *, config_maps, secrets=None, zone="", network=None, address="127.0.0.1", data=None):
+        self.name, self.template, self.zone, self.address = name, template, zone, address
+        self.here = lambda text: text
         self.config_maps, self.secrets = config_maps, secrets or {}
         self.folder = pathlib.Path(folder)
         self.data = pathlib.Path(data or self.folder / "data")
@@ -89,18 +91,31 @@ class Pod:
         else:
             self._use_this_machine()
 
+    @property
+    def spec(self):
+        return self.template["spec"]
+
+    @property
+    def container(self):
+        (only,) = self.spec["containers"]
+        return only
+
+    def adopt(self, objects):
+        """From its next start, a pod of a StatefulSet has the template of these objects."""
+        self.template = chart.pod_template(objects, self.name.rsplit("-", 1)[0])
+
     def _use_this_machine(self):
         """Other ports and paths, and nothing else."""
+        rendered = self.ports
         real = dict(zip(self.ports, free_ports(len(self.ports))))
 
         def here(text):
-            for port, number in self.ports.items():
+            for port, number in rendered.items():
                 text = text.replace(f":{number}", f":{real[port]}")
             text = re.sub(r"//ottla-\d+\.[a-z.-]+:", "//127.0.0.1:", text)
             return text.replace("0.0.0.0", "127.0.0.1").replace("[::]", "127.0.0.1").replace(DATA, str(self.data))
 
-        self.config_maps = {name: {key: here(text) for key, text in texts.items()} for name, texts in self.config_maps.items()}
-        self.ports = real
+        self.here, self.ports = here, real
 
     def env(self):
         """What Kubernetes hands over: the downward API, and nothing of the machine's."""
@@ -150,6 +165,10 @@ class Pod:
     def _texts(self, mount):
         """{file: text} of a mounted ConfigMap or Secret; None for other volumes."""
         source = {volume["name"]: volume for volume in self.spec.get("volumes", [])}.get(mount["name"], {})
+        if "downwardAPI" in source:
+            return chart.files(self.template, mount["name"])
+        if mount["name"] == "config" and "emptyDir" in source:
+            return chart.configured(self.template, self.name)
         if config_map := source.get("configMap"):
             texts = self.config_maps[config_map["name"]]
             return {item["path"]: texts[item["key"]] for item in config_map["items"]} if "items" in config_map else texts
@@ -157,15 +176,6 @@ class Pod:
             texts = {key: text for (name, key), text in self.secrets.items() if name == secret["secretName"]}
             return {item["path"]: texts[item["key"]] for item in secret["items"]} if "items" in secret else texts
         return None
-
-    def update(self, config_maps):
-        """What the kubelet does with files of ConfigMaps that have changed; not with those mounted by subPath, nor with those that are gone."""
-        self.config_maps = self.config_maps | config_maps
-        for mount in self.container.get("volumeMounts", []):
-            for file, text in (self._texts(mount) or {}).items() if "subPath" not in mount else ():
-                draft = self.folder / f"{file}.new"
-                draft.write_text(text)
-                draft.replace(self.folder / mount["name"] / file)
 
     def _volume(self, mount):
         """What a mount shows: texts as files, or the folder that outlives the process."""
@@ -176,7 +186,8 @@ class Pod:
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir()
         for file, text in texts.items():
-            (folder / file).write_text(text)
+            (folder / file).parent.mkdir(exist_ok=True)
+            (folder / file).write_text(self.here(text))
         return str(folder / mount.get("subPath", ""))
 
     def _container(self, volumes, mounts):
@@ -187,7 +198,7 @@ class Pod:
         self.folder.chmod(0o755)
         root = self.folder / "root"
         root.mkdir(exist_ok=True)
-        self.resolve({})
+        (self.folder / "container-hosts").write_text(f"127.0.0.1 {self.name}\n{self.network.hosts}")
         spec = {
             "root": str(root),
             "files": {"/etc/nsswitch.conf": "hosts: files\n"},
@@ -204,11 +215,6 @@ class Pod:
         file = self.folder / "container.json"
         file.write_text(json.dumps(spec))
         return file
-
-    def resolve(self, names):
-        """Sets the container's DNS: the network's names, and these ({name: address}). It applies to a running container too."""
-        lines = "".join(f"{address} {name}\n" for name, address in ({self.name: "127.0.0.1"} | names).items())
-        (self.folder / "container-hosts").write_text(lines + self.network.hosts)
 
     def run(self):
         """Runs a hook's pod to its end, and returns the exit code."""
@@ -254,11 +260,13 @@ class Pod:
 
     def terminate(self, grace_s=None):
         """What the kubelet does: preStop, SIGTERM, and SIGKILL when the grace period is over: the pod's, or a probe's."""
-        sleep_s = self.container.get("lifecycle", {}).get("preStop", {}).get("sleep", {}).get("seconds", 0)
+        hook = self.container.get("lifecycle", {}).get("preStop", {})
+        # A broker's hook needs Services. Unless the broker is being removed, it only sleeps.
+        sleep_s = int(hook["exec"]["command"][-1]) if "exec" in hook else hook.get("sleep", {}).get("seconds", 0)
         time.sleep(sleep_s)
         self.process.send_signal(signal.SIGTERM)
         try:
-            return self.process.wait((grace_s or self.spec["terminationGracePeriodSeconds"]) - sleep_s)
+            return self.process.wait(min(grace_s or self.spec["terminationGracePeriodSeconds"], LONGEST_STOP_S) - sleep_s)
         except subprocess.TimeoutExpired:
             self.kill()
             raise PodError(f"killed: it outlived its grace period\n{self.tail()}") from None
@@ -294,12 +302,11 @@ def config_maps(objects):
 
 def node(objects, folder, *, name="ottla", index=0, **options):
     """Pod number `index` of a rendered StatefulSet."""
-    spec = objects["StatefulSet", name]["spec"]["template"]["spec"]
-    return Pod(f"{name}-{index}", spec, folder, config_maps=config_maps(objects), **options)
+    return Pod(f"{name}-{index}", chart.pod_template(objects, name), folder, config_maps=config_maps(objects), **options)
 
 
 def worker(objects, folder, broker, *, secrets, others):
     """A pod of the rendered Deployment of connectors, beside a broker's pod: their Services lead to this host. `others`: ConfigMaps."""
-    spec = objects["Deployment", "ottla-connect"]["spec"]["template"]["spec"]
+    template = chart.pod_template(objects, "ottla-connect")
     texts = config_maps(objects) | others
-    return Pod("ottla-connect-x", spec, folder, config_maps=texts, secrets=secrets, network=broker.network)
+    return Pod("ottla-connect-x", template, folder, config_maps=texts, secrets=secrets, network=broker.network)

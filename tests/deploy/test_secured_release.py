@@ -1,0 +1,76 @@
+"""A secured release works as the manual prints it. Under a real kubelet."""
+
+import json
+import subprocess
+
+import pytest
+from test_kubernetes import until
+
+from harness.cluster import DOMAIN
+
+pytestmark = pytest.mark.kubernetes
+
+NODE = "198.18.0.1"
+
+
+def test_the_console_jobs_and_commands_work_under_a_resource_quota(release, tmp_path):
+    hard = {"limits.cpu": "20", "limits.memory": "40Gi"}
+    quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "team"}, "spec": {"hard": hard}}
+    release.node.create(quota)
+    until("the quota", lambda: release.node.get("resourcequota", "team")["status"])
+    on = {"enabled": True, "resources": {"limits": {"cpu": 1}}}
+    values = {"replicas": 1, "resources": on["resources"], "security": {"enabled": True}, "registry": {"enabled": True}}
+    notes = release.install(values | {"console": on, "connect": on | {"mode": "distributed"}}, "--wait")
+    assert "security.httpUsers=scram" in notes
+    assert "Produced and consumed" in release.node.helm("test", "ottla", "--logs")
+    assert "ottla-0.ottla-headless" in release.ottla("broker", "list")
+
+    (tmp_path / "ca.crt").write_text(release.secret("ottla-tls", "ca.crt"))
+    curl = ["curl", "--silent", "--fail-with-body", "--cacert", tmp_path / "ca.crt"]
+    curl += ["--header", "x-ottla-console: 1", "--cookie", tmp_path / "cookies", "--cookie-jar", tmp_path / "cookies"]
+    api = f"https://ottla-console.{DOMAIN}:8080/api"
+    login = {"username": "admin", "password": release.secret("ottla-passwords", "admin-password")}
+    release.node.run(*curl, "--json", json.dumps(login), f"{api}/session")
+    for page in ("topics", "pipelines", "schemas"):
+        assert json.loads(release.node.run(*curl, f"{api}/{page}").stdout) is not None
+
+
+def issue(folder, name, ca=None, *extensions):
+    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+    command += ["-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt"]
+    if ca:
+        command += ["-CA", f"{ca}.crt", "-CAkey", f"{ca}.key", "-addext", "basicConstraints=CA:FALSE"]
+    subprocess.run([*command, *extensions], cwd=folder, check=True, capture_output=True)
+
+
+def test_the_external_listener_has_its_own_login_certificate_and_bootstrap_address(release, tmp_path):
+    for ca in ("public", "clients"):
+        issue(tmp_path, ca)
+    issue(tmp_path, "kafka", "public", "-addext", f"subjectAltName=IP:{NODE}")
+    for name, ca in (("shop", "clients"), ("stranger", "public")):
+        issue(tmp_path, name, ca)
+    create = ["create", "secret"]
+    release.node.kubectl(*create, "tls", "public", f"--cert={tmp_path}/kafka.crt", f"--key={tmp_path}/kafka.key")
+    release.node.kubectl(*create, "generic", "clients", f"--from-file=ca.crt={tmp_path}/clients.crt")
+    external = {"enabled": True, "host": NODE, "sourceRanges": ["0.0.0.0/0"], "bootstrap": {"host": NODE}}
+    external |= {"login": "certificate", "tls": {"existingSecret": "public", "clientCaSecret": "clients"}}
+    users = {"CN=shop": {"acls": [{"topic": "orders", "operations": ["Read", "Write"]}]}}
+    topics = {"orders": {"partitions": 6}, "salaries": {}}
+    notes = release.install(
+        {"externalAccess": external, "security": {"enabled": True, "users": users}, "topics": topics}
+    )
+    assert f"From outside:\n\n  {NODE}:31089\n" in notes
+
+    def kcat(name, *words, data=""):
+        settings = {"security.protocol": "SSL", "ssl.ca.location": tmp_path / "public.crt"}
+        settings |= {"ssl.certificate.location": tmp_path / f"{name}.crt", "ssl.key.location": tmp_path / f"{name}.key"}
+        options = [f"-X{key}={value}" for key, value in settings.items()]
+        return release.node.run("kcat", "-b", f"{NODE}:31089", *options, *words, data=data, check=False)
+
+    listed = json.loads(kcat("shop", "-L", "-J").stdout)
+    assert sorted(broker["name"] for broker in listed["brokers"]) == [f"{NODE}:{31090 + n}" for n in range(3)]
+    assert [(topic["topic"], len(topic["partitions"])) for topic in listed["topics"]] == [("orders", 6)]
+    for partition in range(6):
+        assert kcat("shop", "-P", "-t", "orders", "-p", partition, data=f"{partition}\n").returncode == 0
+    assert release.records("orders") == [*"012345"]
+    assert "alert" in kcat("stranger", "-L").stderr
