@@ -279,6 +279,31 @@ def test_a_rule_and_its_sinks_are_exact_after_a_switch_and_a_switch_back(link, e
     switch(west, east, 80)
 
 
+def test_a_late_payment_stays_uncounted_after_a_switch(link, east, west, database):
+    counted, late = [*range(1000, 1040), *range(2000, 2040)], 500
+    start_pipeline(link, database, counted)
+    with worker_on(east) as worker:
+        pay(east, [late])
+        pay(east, range(2040, 2048))
+        counted += range(2040, 2048)
+        wait_until_delivered(worker, database, counted)
+    # A restart on the same site keeps the state.
+    with worker_on(east) as worker:
+        pay(east, range(2048, 2056))
+        counted += range(2048, 2056)
+        wait_until_delivered(worker, database, counted)
+    assert output(east) == totals(counted)
+
+    west.run("link", "reverse", link.name, "--old-source", east.address, "--yes", "--wait", WAIT_S)
+    with worker_on(west) as worker:
+        pay(west, range(2056, 2064))
+        counted += range(2056, 2064)
+        wait_until_delivered(worker, database, counted)
+        assert not worker.tasks()["rule"].get("warnings")
+    found, expected = output(west), totals(counted)
+    assert found == expected, (len(found), sorted(set(found) - set(expected)), sorted(set(expected) - set(found)))
+
+
 def test_a_rule_and_its_sinks_are_exact_after_a_failover_to_a_complete_mirror(link, east, west, database):
     start_pipeline(link, database, range(40))
     with worker_on(east) as worker:

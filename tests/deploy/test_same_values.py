@@ -81,6 +81,7 @@ def test_a_broker_that_cannot_be_drained_keeps_running_until_replicas_is_raised(
 
 def test_a_restarted_container_keeps_the_configuration_of_its_pod(release):
     release.install()
+    release.ottla("topic", "create", "greetings")
     before = release.pods()
     # The first new pod does not start, so the others stay at the old revision.
     release.begin({"config": {"ottla.metrics.tls.enable": True}})
@@ -88,12 +89,12 @@ def test_a_restarted_container_keeps_the_configuration_of_its_pod(release):
     release.node.kubectl("annotate", "pod", "ottla-0", "refresh=files")
     release.node.signal("ottla-0", signal.SIGKILL)
     until("a restart", lambda: release.restarts()["ottla-0"] == 1 and "ottla-0" in release.ready())
-    release.node.kubectl("delete", "pod", "ottla-1")
-    until("a new pod", lambda: release.ready() == {"ottla-0", "ottla-1"})
-    assert release.pods()["ottla-1"] != before["ottla-1"]
-    for pod in ("ottla-0", "ottla-1"):
-        file = release.node.kubectl("exec", pod, "--", "cat", f"/etc/ottla/{pod}.properties").stdout
-        assert f"node.id={pod[-1]}\n" in file and "tls.enable" not in file
+    file = release.node.kubectl("exec", "ottla-0", "--", "cat", "/etc/ottla/ottla-0.properties").stdout
+    assert "node.id=0\n" in file and "tls.enable" not in file
+    release.produce("greetings", "hello")
+    release.node.helm("rollback", "ottla")
+    release.wait()
+    assert {name for name, uid in release.pods().items() if uid != before[name]} == {"ottla-2"}
 
 
 class Story:

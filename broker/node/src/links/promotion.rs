@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_proto::limits::LINK_QUIET_MS;
+use ottla_proto::limits::{LEADER_EPOCHS_PER_GROUP, LINK_QUIET_MS};
 use ottla_proto::links::{Change, LinkState, LinkStatus, MirrorState, Note, Response};
 use ottla_proto::metadata::Image;
 use tokio::time::{Instant, sleep_until};
 
+use super::copy::CHANGE_PARTITIONS;
 use super::requests::Answer;
 use super::selection::Pattern;
 use super::source::{Name, Source};
@@ -37,6 +38,15 @@ fn select(image: &Image, link: &str, pattern: &Pattern) -> (Vec<String>, BTreeSe
     }
     all.sort();
     (all, mirrors)
+}
+
+/// A failover can lose records, so it skips as many leader epochs as a recovery. Rules tell it from a promotion by that.
+fn epochs_after_loss(image: &Image, mirrors: &BTreeSet<String>) -> Vec<(u64, i32)> {
+    let topics = mirrors.iter().filter_map(|name| image.topic(name));
+    let partitions = topics.flat_map(|topic| &topic.partitions);
+    partitions
+        .map(|p| (p.id.0, p.epoch_base.saturating_add(LEADER_EPOCHS_PER_GROUP)))
+        .collect()
 }
 
 fn none_matches(link: &str) -> RequestError {
@@ -141,7 +151,14 @@ impl Links {
     ) -> Answer {
         let ends_link = pattern.is_none();
         let pattern = Pattern::of_topics(pattern).map_err(RequestError::Refused)?;
-        let (topics, _) = select(&self.node.metadata.current(), link, &pattern);
+        let image = self.node.metadata.current();
+        let (topics, mirrors) = select(&image, link, &pattern);
+        if !dry_run {
+            for epochs in epochs_after_loss(&image, &mirrors).chunks(CHANGE_PARTITIONS) {
+                let change = Change::RaiseEpochs(epochs.to_vec());
+                self.change(link, change, false).await?;
+            }
+        }
         let change = Change::Open {
             topics: topics.clone(),
             ends_link,

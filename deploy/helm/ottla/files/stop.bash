@@ -13,15 +13,15 @@ answers() {
     answers "$members_host" $((members_port + $1)) 2> /dev/null
 }
 
-# Prints member, removed, or unknown if no port answers, as after an uninstall. A connection can reach a pod that is down, so one
-# failure proves nothing.
+# Prints member, removed, or unknown if no port answers, as after an uninstall. A connection can reach a pod that is down, which is
+# as likely on broker 0's port as on this one's. So only many answers there, without one here, prove a removal.
 membership() {
-  local found=unknown
-  for _ in {1..8}; do
-    ! answers "$index" || { found=member && break; }
-    [[ $found == removed ]] || ! answers 0 || found=removed
+  local answered=0 failed=0
+  while ((answered < 12 && failed < 10)); do
+    if answers "$index"; then echo member && return; fi
+    if answers 0; then answered=$((answered + 1)) failed=0; else failed=$((failed + 1)); fi
   done
-  echo "$found"
+  if ((failed)); then echo unknown; else echo removed; fi
 }
 
 # Meanwhile Services stop sending new clients to this pod, and learn of a new `replicas`.

@@ -28,7 +28,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 /// The source's leaders are looked up this often even if no fetch fails.
 const ROUTES_LIFETIME: Duration = Duration::from_secs(60);
 /// Partitions in one request to the controller.
-const CHANGE_PARTITIONS: usize = 1000;
+pub(super) const CHANGE_PARTITIONS: usize = 1000;
 
 /// A following partition during one leader epoch of this broker.
 pub(super) struct Mirrored {

@@ -1,5 +1,7 @@
 //! What a mark remembers of leader epochs, in order to notice that the brokers have lost records.
 
+use std::ops::Range;
+
 use ottla_connect::time::iso_timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -9,8 +11,17 @@ use crate::sql::task::setup::Setup;
 /// may have seen later elections.
 pub const SKIPPED_EPOCHS: i32 = 1 << 9;
 
+/// A mirror's leader epochs are about 4,096 above its source's. A failover, which can lose records, skips 65,536 more.
+const MIRRORED_EPOCHS: Range<i32> = 7 << 9..1 << 15;
+
+/// Whether the log was recovered, moved or failed over.
 pub fn has_skipped_epochs(before: i32, now: i32) -> bool {
-    now.saturating_sub(before) >= SKIPPED_EPOCHS
+    now.saturating_sub(before) >= SKIPPED_EPOCHS && !is_promoted(before, now)
+}
+
+/// Whether the log is a complete copy that a cluster link has made.
+pub fn is_promoted(before: i32, now: i32) -> bool {
+    MIRRORED_EPOCHS.contains(&now.saturating_sub(before))
 }
 
 /// A position in a log. The log was truncated if the leader epoch ends before the offset.
@@ -93,5 +104,20 @@ impl Recovery {
             _ => ". The state was rebuilt from the input",
         };
         format!("{what} (found at {}){state}", iso_timestamp(self.at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_promotion_is_told_from_a_recovery_and_from_a_failover() {
+        let (link, loss) = (4096, 65_536);
+        // The task has seen 100 elections more than the copy or the backup.
+        let kind = |skip| (is_promoted(100, skip), has_skipped_epochs(100, skip));
+        assert_eq!(kind(200), (false, false));
+        assert_eq!([link, 2 * link].map(kind), [(true, false); 2]);
+        assert_eq!([1024, loss, link + loss].map(kind), [(false, true); 3]);
     }
 }

@@ -184,7 +184,10 @@ impl Facts<'_> {
         }
         progress.anchors = self.findings.map(|found| found.anchor);
         progress.recovery = report.and_then(|report| report.recovery);
-        progress.outputs = report.map(|report| report.outputs).unwrap_or_default();
+        // A promotion raises the epochs of the outputs too, and loses none of their records.
+        let is_promoted = self.findings.iter().any(|found| found.is_promoted);
+        let outputs = report.filter(|_| !is_promoted).map(|report| report.outputs);
+        progress.outputs = outputs.unwrap_or_default();
         if received.lost_from.is_some() || (is_lost && received.is_recovered_or_moved) {
             // Events that were on their way may be gone, so all after the watermark are answered again.
             progress.rebuild.answer_again_from(progress.written.floor());

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::draft::Recovered;
 use crate::sql::fault::Fault;
 use crate::sql::task::cluster::{EpochEnd, Source, bounds};
-use crate::sql::task::formats::epochs::{Anchor, has_skipped_epochs};
+use crate::sql::task::formats::epochs::{Anchor, has_skipped_epochs, is_promoted};
 use crate::sql::task::formats::marks::Marks;
 use crate::sql::task::progress::Progress;
 use crate::sql::task::setup::{Setup, hash};
@@ -34,6 +34,7 @@ pub struct Finding {
     /// The first offset that was read and then lost.
     pub lost_from: Option<i64>,
     pub is_recovered_or_moved: bool,
+    pub is_promoted: bool,
 }
 
 /// The findings for each partition, in the order of the anchors.
@@ -73,6 +74,7 @@ pub fn examine(
                 lost_from: stored.filter(|anchor| end < anchor.offset).map(|_| end),
                 is_recovered_or_moved: stored
                     .is_some_and(|anchor| has_skipped_epochs(anchor.epoch, current)),
+                is_promoted: stored.is_some_and(|anchor| is_promoted(anchor.epoch, current)),
             };
         }
     }
