@@ -108,7 +108,7 @@ test: ## every kind of test, with small counts: what CI runs
 test-full: released-builds ## every scenario except those of test-deploy, with full counts, and a short run of the fuzzer
 	$(MAKE) OTTLA_TEST_FULL=1 test test-api fuzz-short
 
-release-check: ## test-full, test-deploy and test-install, without what has passed on this commit; some parts: PARTS="upgrades deploy"
+release-check: ## test-full, test-deploy, test-install and release, without what has passed on this commit; some parts: PARTS="upgrades deploy"
 	@tests/release-check $(PARTS)
 
 released-builds: build ## the binaries that the rolling upgrades start from

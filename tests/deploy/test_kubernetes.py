@@ -14,7 +14,7 @@ from harness.node import VERSION
 from harness.ports import wait_for
 from harness.release import FITS, WAIT_S, merged
 
-pytestmark = pytest.mark.kubernetes
+pytestmark = [pytest.mark.kubernetes, pytest.mark.xdist_group("life")]
 
 # What restarts every pod.
 CHANGED = {"config": {"log.retention.hours": 24}}

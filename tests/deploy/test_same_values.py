@@ -12,7 +12,7 @@ from harness import chart
 from harness.cluster import Load
 from harness.release import merged
 
-pytestmark = pytest.mark.kubernetes
+pytestmark = [pytest.mark.kubernetes, pytest.mark.xdist_group("values")]
 
 SEED = int(os.environ.get("OTTLA_SEED", "1"))
 STEPS = int(os.environ.get("OTTLA_CHART_STEPS", "8"))

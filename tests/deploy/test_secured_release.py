@@ -8,7 +8,7 @@ from test_kubernetes import until
 
 from harness.cluster import DOMAIN
 
-pytestmark = pytest.mark.kubernetes
+pytestmark = [pytest.mark.kubernetes, pytest.mark.xdist_group("secured")]
 
 NODE = "198.18.0.1"
 

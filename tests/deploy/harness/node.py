@@ -98,6 +98,9 @@ class Node(Clients):
             group.mkdir()
             for name in {"cpuset.cpus", "cpuset.mems"} & {file.name for file in group.iterdir()}:
                 (group / name).write_text((group.parent / name).read_text())
+            # By default, all its pods and daemons together would get as much CPU as one other process.
+            if (group / "cpu.shares").exists():
+                (group / "cpu.shares").write_text("4096")
         enter = "".join(f"echo $$ > {group}/cgroup.procs; " for group in self.groups) + 'exec "$@"'
         command = [
             "setpriv",
