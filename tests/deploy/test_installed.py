@@ -178,7 +178,10 @@ def test_a_reinstall_with_fewer_brokers_than_volumes_is_refused(kubernetes):
     kubernetes.helm("uninstall", "fewer")
     with pytest.raises(chart.Refused, match="replicas: the kept volumes hold the data of 5 brokers"):
         install(replicas=3)
-    install(replicas=5)
+    install(replicas=5, maintenance=True)
+    with pytest.raises(chart.Refused, match="replicas: the kept volumes hold the data of 5 brokers"):
+        kubernetes.helm("upgrade", "fewer", str(chart.CHART), "--reuse-values", "--set=replicas=3,maintenance=false")
+    kubernetes.helm("upgrade", "fewer", str(chart.CHART), "--reuse-values", "--set=maintenance=false")
     # The volumes of brokers that were removed before the uninstall do not count.
     kubernetes.helm("upgrade", "fewer", str(chart.CHART), "--reuse-values", "--set=replicas=4", "--no-hooks")
     kubernetes.helm("uninstall", "fewer")

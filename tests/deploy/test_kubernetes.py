@@ -21,7 +21,7 @@ CHANGED = {"config": {"log.retention.hours": 24}}
 
 
 def until(what, condition):
-    return wait_for(what, condition, WAIT_S, pause_s=2)
+    return wait_for(what, condition, WAIT_S, pause_s=3)
 
 
 def assert_nothing_shown_or_lost(seen):

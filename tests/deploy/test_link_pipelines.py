@@ -478,3 +478,11 @@ def test_batches_are_equal_after_the_leaders_of_the_source_move(west, tmp_path):
         assert sorted(west.values("moved-plain")) == sorted(sent)
         link.promote()
         link.verify()
+
+
+def test_a_declared_topic_keeps_its_source_settings_until_it_is_promoted(link, east, west, tmp_path):
+    eventually(lambda: west.ends("payments"))
+    (tmp_path / "topics.json").write_text('{"topics": {"payments": {"partitions": 9}}}')
+    assert "is a mirror" in west.run("access", "apply", tmp_path / "topics.json").stderr
+    link.promote()
+    assert "1 changed" in west.run("access", "apply", tmp_path / "topics.json").stdout

@@ -40,16 +40,16 @@ def test_each_pod_writes_its_own_file_from_the_template(values):
 
 
 def test_no_long_running_pod_reads_a_config_map_that_an_upgrade_changes():
-    connect = {"enabled": True, "connectors": {"alerts": SINK, "long." + "name" * 12: SINK}}
+    connect = {"enabled": True, "connectors": {"alerts": SINK, "rule": SINK | {"sql": AWKWARD}}}
     objects = chart.render(SECURED | {"connect": connect, "console": {"enabled": True}, "registry": {"enabled": True}})
     for name in ("ottla", "ottla-connect", "ottla-console"):
         assert not [volume for volume in chart.pod_template(objects, name)["spec"]["volumes"] if "configMap" in volume]
-    files = chart.files(chart.pod_template(objects, "ottla-connect"), "release")
+    files = chart.configured(chart.pod_template(objects, "ottla-connect"))
     stored = objects["ConfigMap", "ottla-connect"]["data"]
     assert {name: text.strip() for name, text in files.items()} == {name: text.strip() for name, text in stored.items()}
 
 
-def test_connectors_too_large_for_annotations_still_install_and_restart_their_workers():
+def test_connectors_too_large_for_variables_still_install_and_restart_their_workers():
     def template(letter):
         connectors = {"alerts": SINK | {"http.headers": "a:" + letter * 300_000}}
         return chart.pod_template(
@@ -64,9 +64,9 @@ def test_connectors_too_large_for_annotations_still_install_and_restart_their_wo
 def test_the_number_of_brokers_changes_a_service_and_no_pod():
     three, five = (chart.render(SECURED | {"replicas": count, "externalAccess": EXTERNAL}) for count in (3, 5))
     assert chart.pod_template(three, "ottla") == chart.pod_template(five, "ottla")
-    assert [port["port"] for port in five["Service", "ottla-members"]["spec"]["ports"]] == [*range(20000, 20005)]
+    assert [port["port"] for port in five["Service", "ottla-members"]["spec"]["ports"]] == [*range(20000, 20005), 19999]
     stopped = chart.render({"replicas": 5, "maintenance": True})
-    assert len(stopped["Service", "ottla-members"]["spec"]["ports"]) == 5, "maintenance drains nobody"
+    assert len(stopped["Service", "ottla-members"]["spec"]["ports"]) == 6, "maintenance drains nobody"
 
 
 def jobs(objects):
@@ -99,7 +99,15 @@ def test_topics_and_quotas_need_no_security():
     file = json.loads(objects["ConfigMap", "ottla-access"]["data"]["users.json"])
     expected = {"payments": {"config": {"retention.bytes": "1099511627776"}}, "plain": {"config": {}}}
     assert file == {"topics": expected, "quotas": []}
-    assert jobs(chart.render()) == []
+    assert jobs(chart.render()) == jobs(chart.render({"topics": topics, "maintenance": True})) == []
+
+
+def test_a_topic_that_a_link_selects_is_left_to_it():
+    link = {"source": "kafka:9092", "topics": r"shop\..*|hr", "excludeTopics": r".*\.tmp"}
+    values = {"links": {"old": link}, "topics": {"shop.orders": {}, "shop.tmp": {}, "hr": {}, "hr2": {}}}
+    file = json.loads(chart.render(values)["ConfigMap", "ottla-access"]["data"]["users.json"])
+    assert [*file["topics"]] == ["hr2", "shop.tmp"]
+    assert "topics.hr is not applied while the link old selects it." in chart.notes(values)
 
 
 @pytest.mark.parametrize("login", ["scram", "oauth"])

@@ -56,13 +56,13 @@ def test_an_upgrade_keeps_names_and_immutable_fields(name, tmp_path):
                 container["env"] = [v for v in container["env"] if v["name"] not in NEW_VARIABLES]
                 # The configuration is in the pod template now.
                 pod["volumes"] = [
-                    v for v in pod["volumes"] if v["name"] not in {"config", "config-template", "release"}
+                    v for v in pod["volumes"] if v["name"] not in {"config", "release"}
                 ]
+            assert [init["name"] for init in pods[1].pop("initContainers")] == ["ottla-config"]
             if kind == "Deployment":
                 pods[1]["volumes"].remove({"name": "rule-state", "emptyDir": {"sizeLimit": "10Gi"}})
                 container["volumeMounts"].remove({"name": "rule-state", "mountPath": "/var/lib/ottla-state"})
             else:
-                assert [init["name"] for init in pods[1].pop("initContainers")] == ["ottla-config"]
                 del container["startupProbe"]["terminationGracePeriodSeconds"]
                 if "exec" in (hook := container.get("lifecycle", {}).get("preStop", {})):
                     hook["sleep"] = {"seconds": int(hook.pop("exec")["command"][-1])}

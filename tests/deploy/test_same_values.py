@@ -2,13 +2,14 @@
 
 import os
 import random
+import re
 import signal
 
 import pytest
 import yaml
 from test_kubernetes import assert_nothing_shown_or_lost, until
 
-from harness import chart
+from harness import chart, tools
 from harness.cluster import Load
 from harness.release import merged
 
@@ -77,6 +78,12 @@ def test_a_broker_that_cannot_be_drained_keeps_running_until_replicas_is_raised(
     assert release.volumes() == volumes and release.records("wide") == ["hello"]
     fill(release, "single")
     assert 3 in release.holders("single")
+
+    release.begin({"replicas": 3}, "--no-hooks")
+    until("a drain", lambda: "is being removed" in release.log("ottla-3"))
+    (command,) = re.findall(r"`(kubectl exec NAME .*)`", (tools.ROOT / "docs/operate/kubernetes.md").read_text())
+    release.follow(command.replace("NAME", "ottla-3"))
+    until("a pod that has given up", lambda: "ottla-3" not in release.pods())
 
 
 def test_a_restarted_container_keeps_the_configuration_of_its_pod(release):

@@ -236,7 +236,8 @@ podDisruptionBudget:
 
 # Shutdown phases. The pod's termination grace period is their sum.
 #   sleepSeconds: the broker keeps serving while Kubernetes removes it from Services.
-#   drainSeconds: the longest it keeps running to be drained, only if `replicas` no longer includes it.
+#   drainSeconds: the longest it keeps running to be drained, only if `replicas` no longer includes it. Keep it well
+#     below a Karpenter NodePool's terminationGracePeriod, or pods are deleted regardless of the disruption budget.
 #   waitSeconds: the longest it waits for another broker that is down or catching up.
 #   graceSeconds: the time to complete in-flight requests and exit. Ottla needs at most 30 s.
 shutdown:

@@ -84,25 +84,14 @@ def pod_template(objects, name):
     return found["spec"].get("template", found)
 
 
-def files(template, volume):
-    """{file: text} of a volume that shows the pod's annotations."""
-    (source,) = [found["downwardAPI"] for found in template["spec"]["volumes"] if found["name"] == volume]
-    annotations = template["metadata"]["annotations"]
-    return {item["path"]: annotations[item["fieldRef"]["fieldPath"].split("'")[1]] for item in source["items"]}
-
-
-def configured(template, pod):
-    """{file: text} of what the init container of a node's pod writes."""
+def configured(template, pod="pod-0"):
+    """{file: text} of what the pod's first init container writes."""
     init = template["spec"]["initContainers"][0]
     with tempfile.TemporaryDirectory() as folder:
-        given, written = pathlib.Path(folder, "ottla-template"), pathlib.Path(folder, "ottla")
-        for directory in (given, written):
-            directory.mkdir()
-        for file, text in files(template, "config-template").items():
-            (given / file).write_text(text)
-        env = {variable["name"]: variable.get("value", pod) for variable in init["env"]} | {"PATH": "/usr/bin:/bin"}
-        subprocess.run([word.replace("/etc/", f"{folder}/") for word in init["command"]], env=env, check=True)
-        return {str(file.relative_to(written)): file.read_text() for file in written.rglob("*.properties")}
+        env = {variable["name"]: variable.get("value", pod).replace("$$", "$") for variable in init["env"]}
+        command = [word.replace("/etc/ottla/", f"{folder}/") for word in init["command"]]
+        subprocess.run(command, env=env | {"PATH": "/usr/bin:/bin"}, check=True)
+        return {str(file.relative_to(folder)): file.read_text() for file in pathlib.Path(folder).rglob("*.*")}
 
 
 def container(objects, name="ottla"):

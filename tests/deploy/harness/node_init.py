@@ -189,7 +189,7 @@ def main() -> None:
         while (child := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) is not None:
             check_daemons()
             os.waitpid(child.si_pid, 0)
-        time.sleep(0.5)
+        time.sleep(1)
 
 
 if __name__ == "__main__":

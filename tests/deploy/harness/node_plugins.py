@@ -1,11 +1,11 @@
 """Stand-ins for a storage driver and a network plugin on the node of node_init.py."""
 
+import http.client
 import json
 import shutil
 import ssl
 import subprocess
 import traceback
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -42,8 +42,9 @@ def allowed(rule: Object, direction: str, pod: Object, pods: list[Object]) -> It
 class Plugins:
     def __init__(self, token: str, environment: dict[str, str]) -> None:
         self.token, self.environment, self.rules = token, environment, ""
-        self.trust = ssl.create_default_context(cafile="/run/api/apiserver.crt")
-        self.trust.check_hostname = False
+        trust = ssl.create_default_context(cafile="/run/api/apiserver.crt")
+        trust.check_hostname = False
+        self.connection = http.client.HTTPSConnection("127.0.0.1", 6443, timeout=60, context=trust)
         for name, is_default in (("disk", True), ("fixed", False)):
             default = {"storageclass.kubernetes.io/is-default-class": str(is_default).lower()}
             storage_class = {"metadata": {"name": name, "annotations": default}, "provisioner": "tests/disk"}
@@ -54,17 +55,20 @@ class Plugins:
     def call(self, verb: str, path: str, body: Object | None = None) -> Any:
         kind = "application/merge-patch+json" if verb == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
-        data = json.dumps(body).encode() if body else None
-        request = urllib.request.Request(f"https://127.0.0.1:6443/{path}", data, headers, method=verb)
-        with urllib.request.urlopen(request, timeout=60, context=self.trust) as response:
-            return json.load(response)
+        self.connection.request(verb, f"/{path}", json.dumps(body) if body else None, headers)
+        response = self.connection.getresponse()
+        text = response.read()
+        if response.status >= 300:
+            raise OSError(f"{verb} {path}: {text!r}")
+        return json.loads(text)
 
     def reconcile(self) -> None:
         try:
             self.provide_volumes()
             self.enforce_policies()
-        except OSError:
+        except (OSError, http.client.HTTPException):
             traceback.print_exc()
+            self.connection.close()
 
     def provide_volumes(self) -> None:
         volumes = {

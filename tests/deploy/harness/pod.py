@@ -165,9 +165,7 @@ class Pod:
     def _texts(self, mount):
         """{file: text} of a mounted ConfigMap or Secret; None for other volumes."""
         source = {volume["name"]: volume for volume in self.spec.get("volumes", [])}.get(mount["name"], {})
-        if "downwardAPI" in source:
-            return chart.files(self.template, mount["name"])
-        if mount["name"] == "config" and "emptyDir" in source:
+        if mount["name"] in ("config", "release") and "emptyDir" in source:
             return chart.configured(self.template, self.name)
         if config_map := source.get("configMap"):
             texts = self.config_maps[config_map["name"]]

@@ -65,7 +65,7 @@ class Release:
         return True
 
     def wait(self) -> None:
-        wait_for("a rollout", self.is_rolled_out, WAIT_S, pause_s=2)
+        wait_for("a rollout", self.is_rolled_out, WAIT_S, pause_s=3)
 
     def _pods(self) -> list[Values]:
         """Without those of jobs and of `helm test`."""

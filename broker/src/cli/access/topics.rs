@@ -1,18 +1,23 @@
 //! The topics of `ottla access apply`. Applying them never deletes a topic or a partition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_admin::topics::{self, Alteration, ConfigEntry, ConfigSource, NewTopic};
-use ottla_admin::{Cluster, Error, Result};
+use ottla_admin::{Cluster, Error, ErrorKind, Result, links};
+use ottla_proto::links::MirrorState;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Resetting one of these can delete records, so a topic keeps them until the file gives a value.
-const RETENTION_KEYS: [&str; 8] = [
+/// Resetting one of these can delete records or fill a disk, so a topic keeps them until the file gives a value.
+const RETENTION_KEYS: [&str; 12] = [
     "cleanup.policy",
     "delete.retention.ms",
+    "local.retention.bytes",
+    "local.retention.ms",
     "max.compaction.lag.ms",
+    "message.timestamp.type",
     "min.compaction.lag.ms",
+    "remote.log.copy.disable",
     "remote.log.delete.on.disable",
     "remote.storage.enable",
     "retention.bytes",
@@ -50,9 +55,16 @@ impl Entry {
 
 /// Applies every topic that it can, and returns the errors of the others.
 pub async fn apply(cluster: &Cluster, wanted: &[NewTopic]) -> Result<Vec<Error>> {
-    let existing = cluster.metadata().await?.topics;
+    let (existing, mirrors) = (cluster.metadata().await?.topics, mirrors(cluster).await?);
     let (mut created, mut changed, mut errors) = (0, 0, Vec::new());
     for topic in wanted {
+        if mirrors.contains(&topic.name) {
+            let name = &topic.name;
+            eprintln!(
+                "ottla: warning: topic {name} is a mirror, and keeps the settings of its source"
+            );
+            continue;
+        }
         let done = match existing.get(&topic.name) {
             None => topics::create(cluster, topic).await.map(|_| created += 1),
             Some(found) => {
@@ -69,6 +81,17 @@ pub async fn apply(cluster: &Cluster, wanted: &[NewTopic]) -> Result<Vec<Error>>
     Ok(errors)
 }
 
+async fn mirrors(cluster: &Cluster) -> Result<BTreeSet<String>> {
+    let links = match links::status(cluster, None).await {
+        // Kafka has no links, and a team may manage its topics without rights on the cluster.
+        Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Denied) => Vec::new(),
+        links => links?,
+    };
+    let topics = links.into_iter().flat_map(|link| link.mirrors);
+    let mirrors = topics.filter(|topic| topic.state != MirrorState::Writable);
+    Ok(mirrors.map(|topic| topic.topic).collect())
+}
+
 async fn update(cluster: &Cluster, topic: &NewTopic, size: (usize, usize)) -> Result<bool> {
     let configs = topics::configs(cluster, &topic.name).await?;
     let (alteration, kept) = plan(topic, size, &configs);
@@ -80,6 +103,9 @@ async fn update(cluster: &Cluster, topic: &NewTopic, size: (usize, usize)) -> Re
         || !alteration.unset.is_empty();
     if is_changed {
         topics::alter(cluster, &topic.name, &alteration).await?;
+    }
+    for key in &alteration.unset {
+        println!("Topic {}: reset {key}.", topic.name);
     }
     Ok(is_changed)
 }
@@ -116,7 +142,7 @@ fn plan(
             Some(wanted) if Some(wanted) == value.as_ref() => drop(alteration.set.remove(name)),
             Some(_) => {}
             None if RETENTION_KEYS.contains(&name.as_str()) => kept.push(format!(
-                "{name}={}, because a reset could delete records; give it a value",
+                "{name}={}, because it decides which records are kept; give it a value",
                 value.as_deref().unwrap_or_default()
             )),
             None => alteration.unset.push(name.clone()),

@@ -1,24 +1,23 @@
 
-# Writes a node's files from those of its pod template, which are the same for all pods of a StatefulSet.
-from=/etc/ottla-template to=/etc/ottla
+# Writes a node's files from variables, which are the same for all pods of a StatefulSet.
 index=${POD_NAME##*-}
-role=broker
-((index >= CONTROLLERS)) || role=controller
 
-# fill FILE: prints it with this pod's numbers in the keys that the chart owns.
+# fill TEXT: prints it with this pod's numbers in the keys that the chart owns.
 fill() {
   local line
-  while IFS= read -r line || [[ -n $line ]]; do
+  printf '%s' "$1" | while IFS= read -r line || [[ -n $line ]]; do
     if [[ $line == @(node.id|advertised.listeners|bootstrap.servers)=* ]]; then
       line=${line//@INDEX@/$index}
       line=${line//@ID@/$((FIRST_ID + index))}
       line=${line//@NODE_PORT@/$((FIRST_NODE_PORT + index))}
     fi
     printf '%s\n' "$line"
-  done < "$from/$1"
+  done
 }
 
-fill "$role.properties" > "$to/$POD_NAME.properties"
-[[ ! -f $from/registry.properties ]] || cat "$from/registry.properties" > "$to/registry.properties"
-mkdir -p "$to/profiles"
-fill client.properties > "$to/profiles/node.properties"
+role=BROKER
+((index >= CONTROLLERS)) || role=CONTROLLER
+fill "${!role}" > "/etc/ottla/$POD_NAME.properties"
+[[ ! -v REGISTRY ]] || printf '%s\n' "$REGISTRY" > /etc/ottla/registry.properties
+mkdir -p /etc/ottla/profiles
+fill "$CLIENT" > /etc/ottla/profiles/node.properties

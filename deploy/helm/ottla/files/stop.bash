@@ -1,25 +1,26 @@
 
 # A broker's preStop hook. If `replicas` no longer includes the broker, the hook keeps it running until it is drained.
-# The Service $members_host has the port $members_port + N for each broker N of the values. Every tool updates Services
-# before StatefulSets, and reading one needs no rights in the Kubernetes API.
-members_host=$1 members_port=$2 controllers=$3 sleep_seconds=$4 index=${POD_NAME##*-}
+# The Service $members_host has the port $members_port + N for each broker N of the values, and the one below for comparison.
+# Every tool updates Services before StatefulSets, and using one needs no rights in the Kubernetes API.
+members_host=$1 members_port=$2 controllers=$3 drain_seconds=$4 sleep_seconds=$5 index=${POD_NAME##*-}
 
 # Kubernetes discards a hook's output, so it goes to the broker's log.
 [[ ! -w /proc/1/fd/2 ]] || exec &> /proc/1/fd/2
 
-# answers N: whether a broker responds on the port of broker N. A service mesh accepts any connection, so this needs a reply.
+# answers N: whether a broker responds on the port of broker N. A service mesh accepts any connection, and can send its own errors.
 answers() {
-  timeout 1 bash -c 'exec 3<> "/dev/tcp/$1/$2" && printf "GET /health/live HTTP/1.0\r\n\r\n" >&3 && read -r -N 1 <&3' \
-    answers "$members_host" $((members_port + $1)) 2> /dev/null
+  local status
+  status=$(timeout 1 bash -c 'exec 3<> "/dev/tcp/$1/$2" && printf "GET /health/live HTTP/1.0\r\n\r\n" >&3 && read -r _ status _ <&3 && echo "$status"' \
+    answers "$members_host" $((members_port + $1)) 2> /dev/null) && [[ $status == 200 ]]
 }
 
 # Prints member, removed, or unknown if no port answers, as after an uninstall. A connection can reach a pod that is down, which is
-# as likely on broker 0's port as on this one's. So only many answers there, without one here, prove a removal.
+# as likely on the port for comparison as on this broker's. So only many answers there, without one here, prove a removal.
 membership() {
   local answered=0 failed=0
   while ((answered < 12 && failed < 10)); do
     if answers "$index"; then echo member && return; fi
-    if answers 0; then answered=$((answered + 1)) failed=0; else failed=$((failed + 1)); fi
+    if answers -1; then answered=$((answered + 1)) failed=0; else failed=$((failed + 1)); fi
   done
   if ((failed)); then echo unknown; else echo removed; fi
 }
@@ -28,10 +29,14 @@ membership() {
 sleep "$sleep_seconds"
 ((index > 0)) || exit 0
 ((sleep_seconds >= 3)) || sleep $((3 - sleep_seconds))
-[[ $(membership) == removed ]] || exit 0
+case $(membership) in
+  member) exit 0 ;;
+  unknown) echo "Broker $index stops without a drain: $members_host does not answer, as after an uninstall." && exit 0 ;;
+esac
 
 delay=1 drain= confirmed=$SECONDS
 while true; do
+  ((SECONDS < drain_seconds)) || { echo "Broker $index stops without a complete drain: shutdown.drainSeconds has passed." && exit 0; }
   if ((index < controllers)); then
     echo "Broker $index is a controller and cannot be removed. Raise replicas again; see docs/operate/kubernetes.md#remove-brokers."
   elif [[ -z $drain ]]; then
@@ -49,7 +54,7 @@ while true; do
     member) break ;;
     removed) confirmed=$SECONDS ;;
     # A short outage of DNS must not end the drain.
-    *) ((SECONDS - confirmed < 300)) || exit 0 ;;
+    *) ((SECONDS - confirmed < 300)) || { echo "Broker $index stops without a complete drain: $members_host is gone." && exit 0; } ;;
   esac
 done
 

@@ -79,7 +79,7 @@ free if rack.podLabel is empty; otherwise ottla.pod rejects the duplicate. */}}
 {{- end }}
 {{- $kept := $installed.keptBrokers | default 0 | int }}
 {{- if and (gt $kept (int .Values.replicas)) (not .Values.repair) }}
-{{- fail (printf "replicas: the kept volumes hold the data of %d brokers. Install with replicas=%d and then lower it, which drains the others. If their data is lost, pass --set repair=true" $kept $kept) }}
+{{- fail (printf "replicas: the kept volumes hold the data of %d brokers. Start them with replicas=%d and then lower it, which drains the others. If their data is lost, pass --set repair=true" $kept $kept) }}
 {{- end }}
 {{- $full := include "ottla.fullname" . }}
 {{- /* Newer versions of Kubernetes accept such a name, so a release may already have one. */}}

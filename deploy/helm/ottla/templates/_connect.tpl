@@ -134,17 +134,14 @@ The marker includes the name, so that a copy made through the REST API does not 
 {{- range $name, $config := ternary $connect.connectors dict (empty $isDistributed) -}}
 {{- $_ := set $texts (printf "connector-%s.json" $name) (include "ottla.connect.connector" (dict "name" $name "config" $config)) -}}
 {{- end -}}
-{{- $release := include "ottla.files" (dict "name" "release" "files" $texts) | fromJson -}}
-{{- /* A pod's annotations can have 256 KiB in all. */ -}}
-{{- if gt (toJson $texts | len) 131072 -}}
-{{- $volume := dict "name" "release" "configMap" (dict "name" (include "ottla.connect.fullname" .)) -}}
-{{- $release = dict "annotations" (dict "checksum/files" (toJson $texts | sha256sum)) "volume" $volume -}}
-{{- end -}}
+{{- $resources := include "ottla.resources" (dict "name" "connect.resources" "resources" $connect.resources "defaults" (dict "cpu" "250m" "memory" "1Gi")) -}}
+{{- /* Linux limits a variable to 128 KiB. */ -}}
+{{- $fits := lt (toJson $texts | len) 131072 -}}
 metadata:
   {{- if $isDistributed }}
   labels: { ottla/connect-mode: distributed }
   {{- end }}
-  annotations: {{ toJson $release.annotations }}
+  annotations: { checksum/files: {{ toJson $texts | sha256sum | quote }} }
 spec:
   serviceAccountName: {{ include "ottla.serviceAccount" (dict "root" . "part" "connect") | quote }}
   automountServiceAccountToken: {{ $connect.serviceAccount.automountServiceAccountToken | default false }}
@@ -154,6 +151,10 @@ spec:
   {{- $nodes := ternary "none" "preferred" (eq .Values.spread.nodes "none") }}
   {{- $zones := ternary "none" "ScheduleAnyway" (eq .Values.spread.zones "none") }}
   {{- include "ottla.spread" (dict "root" . "part" "connect" "nodes" $nodes "zones" $zones) | nindent 2 }}
+  {{- if $fits }}
+  initContainers:
+    - {{ include "ottla.filesContainer" (dict "root" . "volume" "release" "files" $texts "resources" $resources) }}
+  {{- end }}
   containers:
     - name: connect
       command: [/usr/bin/ottla]
@@ -213,7 +214,7 @@ spec:
         # HTTP sources keep answering until the Service sends new connections to other workers.
         preStop: { sleep: { seconds: {{ $sleep }} } }
       {{- end }}
-      resources: {{ include "ottla.resources" (dict "name" "connect.resources" "resources" $connect.resources "defaults" (dict "cpu" "250m" "memory" "1Gi")) }}
+      resources: {{ $resources }}
       volumeMounts:
         - { name: release, mountPath: /etc/ottla-connect/release, readOnly: true }
         {{- range $files }}
@@ -238,7 +239,11 @@ spec:
     - {{ include "ottla.connect.restUsers" . }}
     {{- end }}
     {{- end }}
-    - {{ toJson $release.volume }}
+    {{- if $fits }}
+    - {{ include "ottla.configVolume" "release" }}
+    {{- else }}
+    - { name: release, configMap: { name: {{ include "ottla.connect.fullname" . }} } }
+    {{- end }}
     {{- range $files }}
     - name: file-{{ printf "%s/%s" .name .key | sha256sum | trunc 16 }}
       configMap: { name: {{ .name | quote }}, items: [{ key: {{ .key | quote }}, path: {{ .key | quote }} }] }

@@ -52,13 +52,13 @@
 {{- $console := include "ottla.console" . | fromJson -}}
 {{- $domain := printf "%s.svc.%s" .Release.Namespace .Values.clusterDomain -}}
 {{- $port := int $console.port -}}
-{{- $files := include "ottla.files" (dict "name" "config" "files" (include "ottla.console.files" . | fromYaml)) | fromJson -}}
-metadata:
-  annotations: {{ toJson $files.annotations }}
+{{- $resources := include "ottla.resources" (dict "name" "console.resources" "resources" $console.resources "defaults" (dict "cpu" "50m" "memory" "64Mi")) -}}
 spec:
   serviceAccountName: {{ include "ottla.serviceAccount" (dict "root" . "part" "") | quote }}
   automountServiceAccountToken: false
   terminationGracePeriodSeconds: 30
+  initContainers:
+    - {{ include "ottla.filesContainer" (dict "root" . "files" (include "ottla.console.files" . | fromYaml) "resources" $resources) }}
   containers:
     - name: console
       command: [/usr/bin/ottla]
@@ -94,7 +94,7 @@ spec:
       {{- end }}
       ports:
         - { name: console, containerPort: {{ $port }} }
-      resources: {{ include "ottla.resources" (dict "name" "console.resources" "resources" $console.resources "defaults" (dict "cpu" "50m" "memory" "64Mi")) }}
+      resources: {{ $resources }}
       volumeMounts:
         - { name: config, mountPath: /etc/ottla-console, readOnly: true }
         - { name: tmp, mountPath: /tmp }
@@ -104,7 +104,7 @@ spec:
   volumes:
     # The input of two backtests.
     - { name: tmp, emptyDir: { sizeLimit: 5Gi } }
-    - {{ toJson $files.volume }}
+    - {{ include "ottla.configVolume" "config" }}
     {{- if $console.logsIn }}
     - { name: tls, secret: { secretName: {{ (.Values.security.tls).existingSecret | default (print $console.name "-tls") | quote }} } }
     {{- end }}

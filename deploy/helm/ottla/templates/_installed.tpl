@@ -1,9 +1,10 @@
 {{/* What runs already, as YAML: brokers, voters, the first broker's address, and the StatefulSets with their replicas, ready pods, template and
 volumes; the security stage, users, serviceAcls and generated Secrets, the last three of which outlast an uninstall, as do keptBrokers. Nothing at a first
-install, and nothing where helm can't ask (`helm template`). The only file that asks: tests put another one in its place. */}}
+install, and nothing where helm can't ask (`helm template`). Tests put another file in its place. */}}
 {{- define "ottla.installed" -}}
 {{- $full := include "ottla.fullname" . -}}
-{{- $file := get (lookup "v1" "ConfigMap" .Release.Namespace $full | dig "data" dict) (printf "%s-0.properties" $full) -}}
+{{- $files := lookup "v1" "ConfigMap" .Release.Namespace $full | dig "data" dict -}}
+{{- $file := get $files (printf "%s-0.properties" $full) -}}
 {{- $sets := dict -}}
 {{- range $name := list $full (printf "%s-controller" $full) -}}
 {{- with lookup "apps/v1" "StatefulSet" $.Release.Namespace $name -}}
@@ -23,13 +24,16 @@ install, and nothing where helm can't ask (`helm template`). The only file that 
 {{- if and (not $file) (or $access (regexMatch "^[0-9]" $full)) -}}
 {{- $hasKeptVolume = not (empty (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $full))) -}}
 {{- end -}}
-{{- $kept := 0 -}}
+{{- /* Brokers that have a volume but no pod cannot be drained: after an uninstall, or during maintenance. */ -}}
+{{- $stopped := 0 -}}
 {{- if not $file -}}
-{{- range until (lookup "v1" "ConfigMap" .Release.Namespace (include "ottla.members.record" .) | dig "data" "replicas" 0 | int) -}}
-{{- if ge . (int $.Values.replicas) -}}
+{{- $stopped = lookup "v1" "ConfigMap" .Release.Namespace (include "ottla.members.record" .) | dig "data" "replicas" 0 -}}
+{{- else if not (dig $full "replicas" 0 $sets) -}}
+{{- $stopped = regexFindAll (printf "(?m)^%s-[0-9]+\\.properties$" $full) (keys $files | join "\n") -1 | len -}}
+{{- end -}}
+{{- $kept := 0 -}}
+{{- range untilStep (int .Values.replicas) (int $stopped) 1 -}}
 {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $full .) }}{{ $kept = add1 . }}{{ end -}}
-{{- end -}}
-{{- end -}}
 {{- end -}}
 keptBrokers: {{ $kept }}
 hasService: {{ not (empty (lookup "v1" "Service" .Release.Namespace $full)) }}
@@ -58,7 +62,5 @@ serviceAcls: {{ hasKey $access "service-acls" }}
 {{- end }}
 {{- end }}
 secrets: {{ toJson $secrets }}
-{{- /* A list exists even in a namespace that does not. Helm itself lists Secrets. */}}
-isOffline: {{ not (or $secrets (lookup "v1" "Secret" .Release.Namespace "")) }}
 {{- end }}
 {{- end -}}

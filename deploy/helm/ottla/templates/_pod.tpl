@@ -34,8 +34,9 @@ placement and security only: the brokers' variables, volumes, probes and pod aff
 {{- $spec := $pod.spec -}}
 {{- $container := first $spec.containers -}}
 
+{{- $own := ternary (dict "kubectl.kubernetes.io/default-container" $container.name) dict (hasKey $spec "initContainers") -}}
 {{- $labels := include "ottla.labels" (dict "root" $root "part" .part "more" (list $settings.podLabels (dig "metadata" "labels" dict $pod))) | fromJson -}}
-{{- $annotations := include "ottla.strings" (list $settings.podAnnotations (dig "metadata" "annotations" dict $pod)) | fromJson -}}
+{{- $annotations := include "ottla.strings" (list $own $settings.podAnnotations (dig "metadata" "annotations" dict $pod)) | fromJson -}}
 {{- $metadata := dict "labels" $labels -}}
 {{- with $annotations }}{{ $_ := set $metadata "annotations" . }}{{ end -}}
 
@@ -140,17 +141,27 @@ topologySpreadConstraints:
 {{- end }}
 {{- end -}}
 
-{{/* Puts the texts .files, by name, into the pod template itself. Unlike a ConfigMap, it does not change under a pod that an upgrade
-has not reached yet. Gives the pod's .annotations and the .volume named .name, as JSON. */}}
-{{- define "ottla.files" -}}
-{{- $annotations := dict -}}
-{{- $items := list -}}
-{{- range $file, $text := .files -}}
-{{- $key := print "files/" (ternary $file (sha256sum $file | trunc 32) (regexMatch "^[a-z][-a-z0-9.]{0,61}[a-z]$" $file)) -}}
-{{- $_ := set $annotations $key $text -}}
-{{- $items = append $items (dict "path" $file "fieldRef" (dict "fieldPath" (printf "metadata.annotations['%s']" $key))) -}}
+{{/* The init container that writes a pod's files into its .volume (`config`), as JSON: .script with .args, .variables and .resources.
+
+The texts are in the pod template itself, which unlike a ConfigMap does not change under a pod that an upgrade has not reached. They are
+no annotations, because log collectors copy those into every line. */}}
+{{- define "ottla.configContainer" -}}
+{{- $env := list (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) -}}
+{{- $container := dict "name" "ottla-config" "env" (concat $env (include "ottla.variables" .variables | fromJsonArray)) "resources" (fromJson .resources) -}}
+{{- $_ := set $container "command" (concat (include "ottla.script" (dict "root" .root "names" (list .script)) | fromJsonArray) (prepend (.args | default list) .script)) -}}
+{{- set $container "volumeMounts" (list (dict "name" (.volume | default "config") "mountPath" "/etc/ottla")) | toJson -}}
 {{- end -}}
-{{- dict "annotations" $annotations "volume" (dict "name" .name "downwardAPI" (dict "items" $items)) | toJson -}}
+
+{{/* The same for the texts .files, by name. */}}
+{{- define "ottla.filesContainer" -}}
+{{- $names := keys .files | sortAlpha -}}
+{{- $variables := dict -}}
+{{- range $number, $name := $names }}{{ $_ := set $variables (printf "FILE_%d" $number) (get $.files $name) }}{{ end -}}
+{{- include "ottla.configContainer" (merge (dict "script" "files" "args" $names "variables" $variables) .) -}}
+{{- end -}}
+
+{{- define "ottla.configVolume" -}}
+{ name: {{ . }}, emptyDir: { medium: Memory, sizeLimit: 4Mi } }
 {{- end -}}
 
 {{/* The command that runs the scripts .names of files/ with bash. Values reach a script only as variables and files. Kubernetes
@@ -161,9 +172,9 @@ rewrites $$ and $(VARIABLE) in a command, so the scripts use no $$, and name no 
 {{- list "/bin/bash" "-c" $text | toJson -}}
 {{- end -}}
 
-{{/* A map as a container's variables, as JSON. */}}
+{{/* A map as a container's variables, as JSON. Kubernetes turns $$ into $. */}}
 {{- define "ottla.variables" -}}
 {{- $env := list -}}
-{{- range $name, $value := . }}{{ $env = append $env (dict "name" $name "value" (toString $value)) }}{{ end -}}
+{{- range $name, $value := . }}{{ $env = append $env (dict "name" $name "value" (toString $value | replace "$" "$$")) }}{{ end -}}
 {{- toJson $env -}}
 {{- end -}}

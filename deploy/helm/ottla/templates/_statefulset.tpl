@@ -50,35 +50,23 @@ spec:
 {{- /* The pods below this index are controllers. */ -}}
 {{- $controllers := ternary (include "ottla.combined" .root) 1000 $isBroker | int -}}
 {{- /* Nothing here depends on the number of brokers, so adding one restarts no other. */ -}}
-{{- $texts := dict "client.properties" (include "ottla.client.properties" .) -}}
-{{- if $controllers }}{{ $_ := set $texts "controller.properties" (include "ottla.properties.template" (dict "root" .root "part" .part "isController" true)) }}{{ end -}}
-{{- if $isBroker }}{{ $_ := set $texts "broker.properties" (include "ottla.properties.template" (dict "root" .root "part" .part)) }}{{ end -}}
-{{- if $registryPort }}{{ $_ := set $texts "registry.properties" (include "ottla.registry.properties" .root) }}{{ end -}}
-{{- $files := include "ottla.files" (dict "name" "config-template" "files" $texts) | fromJson -}}
+{{- $variables := dict "CLIENT" (include "ottla.client.properties" .) "CONTROLLERS" $controllers "FIRST_ID" (include "ottla.id" (dict "part" .part "index" 0)) -}}
+{{- $_ := set $variables "FIRST_NODE_PORT" (ternary (int .root.Values.externalAccess.nodePort) 0 (and $isBroker .root.Values.externalAccess.enabled)) -}}
+{{- if $controllers }}{{ $_ := set $variables "CONTROLLER" (include "ottla.properties.template" (dict "root" .root "part" .part "isController" true)) }}{{ end -}}
+{{- if $isBroker }}{{ $_ := set $variables "BROKER" (include "ottla.properties.template" (dict "root" .root "part" .part)) }}{{ end -}}
+{{- if $registryPort }}{{ $_ := set $variables "REGISTRY" (include "ottla.registry.properties" .root) }}{{ end -}}
 {{- $own := list -}}
 {{- range (include "ottla.settings" . | fromJson).extraEnv }}{{ $own = append $own .name }}{{ end -}}
 {{- with .root -}}
 {{- $sleep := int .Values.shutdown.sleepSeconds -}}
-metadata:
-  annotations: {{ set $files.annotations "kubectl.kubernetes.io/default-container" "ottla" | toJson }}
+{{- $drain := ternary (dig "drainSeconds" 21600 .Values.shutdown) 0 $isBroker | int -}}
 spec:
   serviceAccountName: {{ include "ottla.serviceAccount" (dict "root" . "part" "") | quote }}
   automountServiceAccountToken: {{ .Values.serviceAccount.automountServiceAccountToken | default false }}
-  terminationGracePeriodSeconds: {{ add $sleep (ternary (dig "drainSeconds" 21600 .Values.shutdown) 0 $isBroker) .Values.shutdown.waitSeconds .Values.shutdown.graceSeconds }}
+  terminationGracePeriodSeconds: {{ add $sleep $drain .Values.shutdown.waitSeconds .Values.shutdown.graceSeconds }}
   {{- include "ottla.spread" (dict "root" . "part" $part.part "nodes" .Values.spread.nodes "zones" .Values.spread.zones) | nindent 2 }}
   initContainers:
-    - name: ottla-config
-      command: {{ include "ottla.script" (dict "root" . "names" (list "configure")) }}
-      env:
-        - name: POD_NAME
-          valueFrom: { fieldRef: { fieldPath: metadata.name } }
-        {{- $numbers := dict "CONTROLLERS" $controllers "FIRST_ID" (include "ottla.id" (dict "part" $part.part "index" 0)) }}
-        {{- $_ := set $numbers "FIRST_NODE_PORT" (ternary (int .Values.externalAccess.nodePort) 0 (and $isBroker .Values.externalAccess.enabled)) }}
-        {{- include "ottla.variables" $numbers | fromJsonArray | toYaml | nindent 8 }}
-      resources: {{ $part.resources }}
-      volumeMounts:
-        - { name: config-template, mountPath: /etc/ottla-template, readOnly: true }
-        - { name: config, mountPath: /etc/ottla }
+    - {{ include "ottla.configContainer" (dict "root" . "script" "configure" "variables" $variables "resources" $part.resources) }}
   containers:
     - name: ottla
       command: [/usr/bin/ottla]
@@ -153,7 +141,7 @@ spec:
         failureThreshold: 2
       {{- if $isBroker }}
       {{- $members := printf "%s-members.%s.svc.%s." (include "ottla.fullname" .) .Release.Namespace .Values.clusterDomain }}
-      {{- $arguments := list "stop" $members (include "ottla.members.port" .) $controllers $sleep | toStrings }}
+      {{- $arguments := list "stop" $members (include "ottla.members.port" .) $controllers $drain $sleep | toStrings }}
       lifecycle:
         preStop: { exec: { command: {{ concat (include "ottla.script" (dict "root" . "names" (list "stop")) | fromJsonArray) $arguments | toJson }} } }
       {{- else if $sleep }}
@@ -185,8 +173,7 @@ spec:
     - name: tls
       secret: { secretName: {{ .tls | quote }} }
     {{- end }}
-    - {{ toJson $files.volume }}
-    - { name: config, emptyDir: { medium: Memory, sizeLimit: 4Mi } }
+    - {{ include "ottla.configVolume" "config" }}
     {{- if include "ottla.ephemeral" . }}
     - name: data
       emptyDir: { sizeLimit: {{ include "ottla.text" (dict "name" "size" "value" $part.size) | quote }} }

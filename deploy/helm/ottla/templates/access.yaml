@@ -19,7 +19,7 @@
 {{- end }}
 {{- if kindIs "slice" .Values.quotas }}{{ $_ := set $file "quotas" .Values.quotas }}{{ end }}
 {{- range $name, $topic := .Values.topics }}
-{{- if not (kindIs "invalid" $topic) }}
+{{- if not (or (kindIs "invalid" $topic) (include "ottla.link.of" (list $ $name))) }}
 {{- $config := dict }}
 {{- range $key, $value := $topic.config }}
 {{- $_ := set $config $key (include "ottla.text" (dict "name" (printf "topics.%s.config.%s" $name $key) "value" $value)) }}
@@ -44,6 +44,8 @@ data:
   node.properties: |
     {{- include "ottla.security.nodeClient" . | nindent 4 }}
   {{- end }}
+{{- /* During maintenance no broker would answer. */}}
+{{- if not .Values.maintenance }}
 ---
 {{- $args := list "access" "apply" "/etc/ottla-access/users.json" "--timeout-seconds" ((.Values.security).applyTimeoutSeconds | default 1800 | int | toString) }}
 {{- $job := dict "root" . "retries" 2 "container" (dict "command" (list "/usr/bin/ottla") "args" $args "env" $env) }}
@@ -62,4 +64,5 @@ apiVersion: batch/v1
 kind: Job
 {{ include "ottla.metadata" (dict "root" . "part" "admin" "name" $name "annotations" $argo) }}
 spec: {{- $spec | nindent 2 }}
+{{- end }}
 {{- end }}

@@ -25,3 +25,10 @@
 {{ include "ottla.hookJob" $job }}
 {{- end }}
 {{- end }}
+{{/* Of (root, topic): the link that mirrors it. A topic that was created first would keep the link from doing so. */}}
+{{- define "ottla.link.of" -}}
+{{- $topic := last . -}}
+{{- range $name, $link := (first .).Values.links -}}
+{{- if and $link (regexMatch (printf "^(?:%s)$" $link.topics) $topic) (not (regexMatch (printf "^(?:%s)$" ($link.excludeTopics | default "")) $topic)) }}{{ $name }} {{ end -}}
+{{- end -}}
+{{- end -}}

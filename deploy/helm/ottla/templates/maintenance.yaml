@@ -23,7 +23,7 @@ first would wait for a majority for ever. */}}
 {{- $original := include "ottla.pod" (dict "root" $ "part" $part "pod" (include "ottla.nodePod" (dict "root" $ "part" $part "resources" "{}"))) | fromYaml }}
 {{- range $field, $value := pick (first $original.spec.containers) "env" "envFrom" "volumeMounts" }}{{ $_ := set (first $spec.containers) $field $value }}{{ end }}
 {{- $volumes := append $spec.volumes (dict "name" "config" "configMap" (dict "name" (include "ottla.fullname" $))) }}
-{{- range $original.spec.volumes }}{{ if not (has .name (list "config" "config-template")) }}{{ $volumes = append $volumes . }}{{ end }}{{ end }}
+{{- range $original.spec.volumes }}{{ if ne .name "config" }}{{ $volumes = append $volumes . }}{{ end }}{{ end }}
 {{- $_ := set $spec "volumes" $volumes }}
 {{- /* They have no profile. */}}
 {{- $_ := set (first $spec.containers) "env" (without (first $spec.containers).env (dict "name" "OTTLA_PROFILE" "value" "node")) }}

@@ -54,6 +54,10 @@ spec:
   egress:
     - ports: [{ port: {{ int .Values.ports.kafka }} }, { port: {{ int .Values.ports.controller }} }, { port: {{ int .Values.ports.metrics }} }{{ with include "ottla.interBroker.port" . }}, { port: {{ . }} }{{ end }}]
       to: [{ podSelector: {{ include "ottla.nodes" . | fromYaml | toJson }} }]
+    {{- if gt (int .Values.replicas) 1 }}
+    # The Service of the members, for network plugins that filter before they translate addresses, such as Amazon's.
+    - ports: [{ port: {{ sub (include "ottla.members.port" .) 1 }}, endPort: {{ add (include "ottla.members.port" .) .Values.replicas -1 }} }]
+    {{- end }}
     - ports: [{ port: 53, protocol: UDP }, { port: 53, protocol: TCP }]
     {{- if (.Values.tieredStorage).enabled }}{{ include "ottla.tiering.egress" .Values.tieredStorage | nindent 4 }}{{ end }}
     {{- range .Values.links }}{{ with . }}{{ include "ottla.link.egress" . | nindent 4 }}{{ end }}{{ end }}

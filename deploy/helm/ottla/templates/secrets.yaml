@@ -67,6 +67,8 @@ spec:
 {{- end }}
 {{- end }}
 
+{{- /* A list exists even in a namespace that does not. Helm itself lists Secrets. */}}
+{{- $isOffline := and $secrets (not (or $installed (lookup "v1" "Secret" $.Release.Namespace ""))) }}
 {{- range $name, $secret := $secrets }}
 {{- /* Kept, so that clients still log in after a reinstall, and a value can name a Secret that the chart generated before. */}}
 {{- $annotations := $secret.annotations | default dict }}
@@ -76,7 +78,7 @@ apiVersion: v1
 kind: Secret
 {{ include "ottla.metadata" (dict "root" $ "part" "" "name" $name "annotations" $annotations) }}
 type: {{ $secret.type | default "Opaque" }}
-{{- if (include "ottla.installed" $ | fromYaml).isOffline }}
+{{- if $isOffline }}
 # Each rendering without a cluster generates other values, which would lock out the running nodes and clients. To apply
 # the chart again, supply your own Secrets: docs/secure/setup.md#kubernetes.
 immutable: true

@@ -44,6 +44,8 @@ spec:
     {{- range until (int .Values.replicas) }}
     - { name: broker-{{ . }}, port: {{ add (include "ottla.members.port" $) . }}, targetPort: metrics }
     {{- end }}
+    # Last, because a network plugin that opens only the first port of each target would otherwise fake a removal.
+    - { name: comparison, port: {{ sub (include "ottla.members.port" .) 1 }}, targetPort: metrics }
 {{- if .Values.externalAccess.enabled }}
 {{- $external := .Values.externalAccess }}
 {{- range $i := until (int .Values.replicas) }}

@@ -37,8 +37,9 @@ def test_a_topic_follows_the_file_and_loses_no_record_by_omission(apply, admin, 
     await_topic(admin, name, 2, {"retention.ms": "-1", "max.message.bytes": "2000000"})
     assert apply({"topics": {name: {"partitions": 2, "config": config}}}).stdout == "Topics: 0 created, 0 changed.\n"
 
-    warnings = apply({"topics": {name: {"partitions": 3, "replicationFactor": 5}}}).stderr
-    assert "keeps retention.ms=-1" in warnings and "ottla partition move" in warnings
+    done = apply({"topics": {name: {"partitions": 3, "replicationFactor": 5}}})
+    assert "keeps retention.ms=-1" in done.stderr and "ottla partition move" in done.stderr
+    assert "reset max.message.bytes" in done.stdout
     await_topic(admin, name, 3, {"retention.ms": "-1"})
     assert "keeps 3 partitions" in apply({"topics": {name: {"partitions": 1, "config": {"retention.ms": 5000}}}}).stderr
     await_topic(admin, name, 3, {"retention.ms": "5000"})
