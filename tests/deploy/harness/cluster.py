@@ -8,6 +8,7 @@ import json
 import pathlib
 import subprocess
 import sys
+import tempfile
 import time
 
 from harness import FULL, chart, tools
@@ -175,19 +176,25 @@ class Load:
 
     def __init__(self, hosts, bootstrap, topic, security=None):
         command = hosts.clients.within(sys.executable, "-B", str(CLIENT), bootstrap, topic, str(PAUSE_S), json.dumps(security or {}))
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
-        self.process = subprocess.Popen(command, **pipes)
-        assert self.process.stdout.readline() == "both work\n", self.process.communicate()
+        # A pipe would fill up during a long outage, and block the clients.
+        self.log = tempfile.TemporaryFile("w+")
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, text=True)
+        assert self.process.stdout.readline() == "both work\n", self._logged()
+
+    def _logged(self):
+        self.log.seek(0)
+        return self.log.read()
 
     def finish(self):
         """What it has seen, once all that was sent is read."""
-        out, errors = self.process.communicate(input="stop\n", timeout=120)
-        assert self.process.returncode == 0, errors
+        out, _ = self.process.communicate(input="stop\n", timeout=120)
+        assert self.process.returncode == 0, self._logged()
         # librdkafka's log, which pytest shows if the test fails.
-        print(errors)
+        print(self._logged())
         return json.loads(out)
 
     def close(self):
         if self.process.poll() is None:
             self.process.kill()
             self.process.communicate()
+        self.log.close()
