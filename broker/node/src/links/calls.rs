@@ -9,7 +9,7 @@ use ottla_proto::peer::extension::Kind;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::sync::offsets::GroupOffsets;
+use super::sync::offsets::{GroupOffsets, Offset};
 use super::{Links, RequestError};
 use crate::metadata::Metadata;
 
@@ -24,6 +24,8 @@ pub(super) enum Call {
     Status(String),
     /// To the groups' coordinator. Answered with a `Copied` for each.
     Offsets(String, Vec<GroupOffsets>),
+    /// To every broker, with the ends of unfinished copies. Answered with whether no group is left beyond them.
+    Clamp(String, Vec<Offset>),
     /// To the owner.
     Request(Request),
 }
@@ -77,7 +79,7 @@ impl Links {
     ) -> Result<T, RequestError> {
         let wait_ms = match call {
             Call::Status(_) => STATUS_MS,
-            Call::Offsets(..) => CALL_MS,
+            Call::Offsets(..) | Call::Clamp(..) => CALL_MS,
             Call::Request(_) => REQUEST_MS,
         };
         let kind = Kind::LinkCall(json(call)).into();
@@ -100,6 +102,7 @@ impl Links {
                     .map(|group| self.store_offsets(&link, group));
                 json(&join_all(stored).await)
             }
+            Ok(Call::Clamp(link, ends)) => json(&Box::pin(self.clamp_offsets(&link, &ends)).await),
             Ok(Call::Request(request)) => json(&Box::pin(self.carry_out(request)).await),
             Err(_) => Bytes::new(),
         }

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ottla_proto::limits::{LEADER_EPOCHS_PER_GROUP, LINK_QUIET_MS};
 use ottla_proto::links::{Change, LinkState, LinkStatus, MirrorState, Note, Response};
 use ottla_proto::metadata::Image;
 use tokio::time::{Instant, sleep_until};
 
+use super::calls::Call;
 use super::copy::CHANGE_PARTITIONS;
 use super::requests::Answer;
 use super::selection::Pattern;
 use super::source::{Name, Source};
+use super::sync::offsets::Offset;
 use super::sync::{Pass, unwritable};
 use super::{Links, RequestError, lock};
 
@@ -153,7 +156,9 @@ impl Links {
         let pattern = Pattern::of_topics(pattern).map_err(RequestError::Refused)?;
         let image = self.node.metadata.current();
         let (topics, mirrors) = select(&image, link, &pattern);
-        if !dry_run {
+        let mut notes = Vec::new();
+        if !dry_run && !mirrors.is_empty() {
+            notes.extend(self.clamp_to_unfinished_copies(link, &mirrors).await?);
             for epochs in epochs_after_loss(&image, &mirrors).chunks(CHANGE_PARTITIONS) {
                 let change = Change::RaiseEpochs(epochs.to_vec());
                 self.change(link, change, false).await?;
@@ -171,8 +176,48 @@ impl Links {
                 links: vec![self.status_of(link).await?],
                 ..Response::default()
             }),
-            false => self.settled(link, topics).await,
+            false => Ok(Response {
+                notes,
+                ..self.settled(link, topics).await?
+            }),
         }
+    }
+
+    /// A partition that is being copied again can end before the offsets that groups have in it. They would skip new records.
+    async fn clamp_to_unfinished_copies(
+        &self,
+        link: &str,
+        mirrors: &BTreeSet<String>,
+    ) -> Result<Option<Note>, RequestError> {
+        let status = self.status_of(link).await?;
+        let unfinished = status.partitions().filter(|(topic, each)| {
+            mirrors.contains(&topic.topic)
+                && topic.state == MirrorState::Following
+                && each.leader.is_some()
+                && each.complete_ms.is_none()
+        });
+        let ends = Vec::from_iter(unfinished.map(|(topic, each)| Offset {
+            topic: topic.topic.clone(),
+            partition: each.partition,
+            offset: each.end_offset,
+            mirror_end: Some(each.end_offset),
+            has_moved: true,
+            ..Offset::default()
+        }));
+        if ends.is_empty() {
+            return Ok(None);
+        }
+        let (image, call) = (
+            self.node.metadata.current(),
+            Call::Clamp(link.to_owned(), ends),
+        );
+        let brokers = image.brokers().filter(|broker| broker.is_active());
+        let calls = Vec::from_iter(brokers.map(|broker| self.call::<bool>(broker.id, &call)));
+        let answers = join_all(calls).await;
+        let warning = "Some partitions were not copied completely, and a group can have an offset beyond their fork. Check \
+            with `ottla group describe` before you start the producers, or that group skips new records.";
+        let is_complete = answers.iter().all(|answer| matches!(answer, Ok(true)));
+        Ok((!is_complete).then(|| Note::new(warning.to_owned())))
     }
 
     /// Changes nothing while there are obstacles. It can be repeated after an unknown outcome.

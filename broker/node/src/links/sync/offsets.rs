@@ -129,6 +129,39 @@ impl Links {
         stored.unwrap_or_else(|outcome| outcome)
     }
 
+    /// Moves this broker's consumer groups back to these ends, if they are beyond them. Returns whether all could be moved.
+    pub(in crate::links) async fn clamp_offsets(&self, link: &str, ends: &[Offset]) -> bool {
+        let listed = self.node.coordinators.list_groups(&[]).await;
+        let Ok(groups) = listed.map(|(groups, _permit)| groups) else {
+            return false;
+        };
+        let mut is_complete = true;
+        for listed in groups {
+            if listed.type_name().eq_ignore_ascii_case("share") {
+                continue;
+            }
+            let group = listed.group_id;
+            let Ok(own) = self.committed(&group).await else {
+                is_complete = false;
+                continue;
+            };
+            let is_beyond = |end: &&Offset| {
+                let own = own.get(&(end.topic.clone(), end.partition));
+                own.is_some_and(|(offset, _)| *offset > end.offset)
+            };
+            let offsets = Vec::from_iter(ends.iter().filter(is_beyond).cloned());
+            if !offsets.is_empty() {
+                let moved = GroupOffsets {
+                    group,
+                    is_share: false,
+                    offsets,
+                };
+                is_complete &= self.store_offsets(link, moved).await == Copied::Done;
+            }
+        }
+        is_complete
+    }
+
     async fn send(&self, group: &str, command: Command) -> Result<Response, Copied> {
         match self
             .node
