@@ -486,3 +486,20 @@ def test_a_declared_topic_keeps_its_source_settings_until_it_is_promoted(link, e
     assert "is a mirror" in west.run("access", "apply", tmp_path / "topics.json").stderr
     link.promote()
     assert "1 changed" in west.run("access", "apply", tmp_path / "topics.json").stdout
+
+
+def test_a_failover_during_a_copy_leaves_no_group_beyond_the_fork(east, west):
+    """A partition that is copied again starts empty, and its groups still have their offsets."""
+    east.create("payments", partitions=1)
+    for first in range(0, 1000, 100):
+        send(east.producer(), "payments", numbered(str(first), 100), partition=0)
+    link = Link("slow", east, west)
+    link.selection = ["--topics", "payments", "--throttle", "1"]
+    link.create()
+    eventually(lambda: west.ends("payments")[0] > 0)
+    west.commit("ahead", "payments", 900)
+    west.commit("behind", "payments", 1)
+    fail_over(link)
+    (fork,) = west.ends("payments")
+    assert fork < 900
+    assert [group_offsets(west, group)["payments", 0][0] for group in ("ahead", "behind")] == [fork, 1]

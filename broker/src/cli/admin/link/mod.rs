@@ -294,6 +294,9 @@ async fn fail_over(
     context.show(&response, || {
         format!("{}Failed over {topics}.", text::aborted(&response))
     })?;
+    for warning in &response.notes {
+        output::note(&format!("ottla: warning: {}", warning.text));
+    }
     check_settled(&response)
 }
 
