@@ -51,9 +51,7 @@ def test_a_security_migration_exposes_it_only_once_users_sign_in(tmp_path):
         values = ON | {"security": {"enabled": True, "migration": stage}}
         objects = chart.render_upgrade(tmp_path, installed({}, before), values)
         assert (("Service", NAME) in objects) == is_exposed
-        assert (
-            "SASL_SSL" in chart.configured(chart.pod_template(objects, NAME))["client.properties"]
-        ) == is_exposed
+        assert ("SASL_SSL" in chart.configured(chart.pod_template(objects, NAME))["client.properties"]) == is_exposed
 
 
 @needs_root

@@ -55,9 +55,7 @@ def test_an_upgrade_keeps_names_and_immutable_fields(name, tmp_path):
                 container["image"] = container["image"].split(":")[0]
                 container["env"] = [v for v in container["env"] if v["name"] not in NEW_VARIABLES]
                 # The configuration is in the pod template now.
-                pod["volumes"] = [
-                    v for v in pod["volumes"] if v["name"] not in {"config", "release"}
-                ]
+                pod["volumes"] = [v for v in pod["volumes"] if v["name"] not in {"config", "release"}]
             assert [init["name"] for init in pods[1].pop("initContainers")] == ["ottla-config"]
             if kind == "Deployment":
                 pods[1]["volumes"].remove({"name": "rule-state", "emptyDir": {"sizeLimit": "10Gi"}})
