@@ -12,7 +12,7 @@ RUN apt-get update \
 WORKDIR /src
 COPY . .
 # For `ottla --version`: --build-arg OTTLA_COMMIT=$(git rev-parse HEAD)
-ARG OTTLA_COMMIT
+ARG OTTLA_COMMIT=
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
     --mount=type=cache,target=/rocksdb \

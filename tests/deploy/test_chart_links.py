@@ -38,7 +38,8 @@ def test_each_link_has_a_job_and_an_egress_rule_and_restarts_nobody():
         assert job["spec"]["template"]["spec"].get("volumes") == volumes
     ports = [{"port": 9093}, {"port": 9094}]
     assert objects["NetworkPolicy", "ottla"]["spec"]["egress"][-2:] == [{"ports": ports}, {"ports": ports, "to": peers}]
-    assert [key for key in without if without[key] != objects[key]] == [("NetworkPolicy", "ottla")]
+    changed = [key for key in without if without[key] != objects[key]]
+    assert changed == [("NetworkPolicy", "ottla"), ("ConfigMap", "ottla")], "Argo CD needs a change outside hooks"
     assert set(objects) - set(without) == {("Job", name) for name in jobs(objects)}
     for name in jobs(chart.render({"links": links, "fullnameOverride": "x" * 40})):
         assert re.fullmatch(r"[a-z0-9][-a-z0-9]{0,61}[a-z0-9]", name)

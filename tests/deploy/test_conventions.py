@@ -116,7 +116,9 @@ def test_what_other_pods_inherit_from_brokers():
         assert pod["nodeSelector"] == {"pool": "brokers"} and pod["affinity"]["nodeAffinity"] == NODE_AFFINITY
         assert ("tolerations" in pod) == (name != "ottla-connect")
         (container,) = pod["containers"]
-        assert "initContainers" not in pod and "envFrom" not in container
+        assert {init["name"] for init in pod.get("initContainers", [])} <= {
+            "ottla-config"
+        } and "envFrom" not in container
 
 
 def test_as_a_dependency(tmp_path):

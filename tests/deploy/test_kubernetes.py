@@ -210,7 +210,7 @@ def test_a_released_chart_upgrades_and_its_workers_become_distributed(release):
     def rest(method, path, body=None):
         release.node.kubectl("rollout", "status", "deployment/ottla-connect", f"--timeout={WAIT_S}s")
         until("one worker", lambda: len(release.pods()) == 2)
-        command = ["curl", "--silent", "--fail", "--retry-all-errors", "--retry=6", f"-X{method}"]
+        command = ["curl", "--silent", "--fail", "--retry-all-errors", "--retry", 6, f"-X{method}"]
         command += ["--json", json.dumps(body)] if body else []
         return json.loads(release.node.run(*command, f"http://ottla-connect.{DOMAIN}:8083{path}").stdout)
 

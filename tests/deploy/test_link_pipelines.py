@@ -299,6 +299,7 @@ def test_a_late_payment_stays_uncounted_after_a_switch(link, east, west, databas
         pay(west, range(2056, 2064))
         counted += range(2056, 2064)
         wait_until_delivered(worker, database, counted)
+        worker.wait_for_warning("rule", "late records")
         assert [warning.split(":")[0] for warning in worker.tasks()["rule"]["warnings"]] == ["late records"]
     found, expected = output(west), totals(counted)
     assert found == expected, (len(found), sorted(set(found) - set(expected)), sorted(set(expected) - set(found)))

@@ -22,7 +22,9 @@ def settings(objects):
 # None is what `helm upgrade --reuse-values` leaves of a release that did not have the value.
 @pytest.mark.parametrize("registry", [{}, None])
 def test_it_is_off_by_default(registry):
-    assert "registry" not in json.dumps(list(chart.render({"registry": registry}).values()))
+    # The init container's script is the same for all values.
+    text = json.dumps(list(chart.render({"registry": registry}).values()))
+    assert "registry" not in text.replace("> /etc/ottla/registry.properties", "")
 
 
 def test_brokers_serve_it_to_kafka_clients_and_workers():

@@ -90,7 +90,7 @@ def test_the_packaged_chart_names_the_image(files):
 
 def test_the_sbom_and_the_licences_cover_what_is_shipped(files):
     names = {component["name"] for component in json.loads((files / f"{NAME}.cdx.json").read_text())["components"]}
-    assert {"tokio", "openraft", "librocksdb-sys", "preact", "libssl3"} <= names
+    assert {"tokio", "openraft", "rust-librocksdb-sys", "preact", "libssl3"} <= names
     assert not {"proptest", "esbuild", "ottla-node"} & names
     text = (files / "THIRD-PARTY-LICENSES.txt").read_text()
     assert "The LevelDB Authors" in text and re.search(r"^uplot \S+ \(LICENSE\)$", text, re.M)

@@ -193,7 +193,7 @@ def test_a_secured_release_admits_its_users_jobs_and_workers_only(tmp_path, list
 
         release = installed(objects, "installed", users={"shop": {}}) | {"voters": "", "address": ""}
         security = SECURITY | {"users": {"shop": {"deleted": True}}}
-        without = chart.render_upgrade(tmp_path, release, values | {"security": security})
+        without = chart.render_upgrade(tmp_path, release, values | {"security": security, "connect": connect})
         assert "1 deleted. ACLs: 0 created, 6 deleted" in pods.run(without, access_job(without))
         with pytest.raises(AssertionError, match="Authentication failed"):
             hosts.kcat(bootstrap, *shop, "-L", "-m", "1")
@@ -294,7 +294,7 @@ def test_service_acls_are_on_for_new_releases_and_kept_by_upgrades(tmp_path, bef
     values = {"security": security, "connect": {"enabled": True, "mode": "distributed"}, "registry": {"enabled": True}}
     installed = chart.installed(3) | {"security": "installed", "serviceAcls": before}
     objects = chart.render(values) if before is None else chart.render_upgrade(tmp_path, installed, values)
-    assert str(objects).count("ottla.rest.acls.enable=true") == 2 * expected
+    assert str(config_maps(objects)).count("ottla.rest.acls.enable=true") == 2 * expected
     access = objects["ConfigMap", "ottla-access"]["data"]
     users = json.loads(access["users.json"])["users"]
     assert ("service-acls" in access) == expected
@@ -338,8 +338,8 @@ def test_scram_http_users_need_no_password_file(has_acls: bool) -> None:
     connect = {"enabled": True, "mode": "distributed", "connectors": {"hook": SINK}}
     objects = chart.render({"security": security, "connect": connect, "registry": {"enabled": True}})
     text = str(objects)
-    assert text.count("ottla.rest.scram.enable=true") == 2
-    assert text.count("ottla.rest.admin.users=admin") == 2 * (not has_acls)
+    assert str(config_maps(objects)).count("ottla.rest.scram.enable=true") == 2
+    assert str(config_maps(objects)).count("ottla.rest.admin.users=admin") == 2 * (not has_acls)
     assert not re.search("password.file|rest-users|registry-users", text)
     assert "'name': 'ADMIN_PASSWORD'" in str(objects["Job", "ottla-connectors"])
 
