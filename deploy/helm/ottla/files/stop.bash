@@ -31,7 +31,7 @@ sleep "$sleep_seconds"
 ((sleep_seconds >= 3)) || sleep $((3 - sleep_seconds))
 case $(membership) in
   member) exit 0 ;;
-  unknown) echo "Broker $index stops without a drain: $members_host does not answer, as after an uninstall." && exit 0 ;;
+  unknown) echo "Broker $index stops without a drain: the Service $members_host does not respond. This is expected during an uninstall." && exit 0 ;;
 esac
 
 delay=1 drain= confirmed=$SECONDS
@@ -54,7 +54,7 @@ while true; do
     member) break ;;
     removed) confirmed=$SECONDS ;;
     # A short outage of DNS must not end the drain.
-    *) ((SECONDS - confirmed < 300)) || { echo "Broker $index stops without a complete drain: $members_host is gone." && exit 0; } ;;
+    *) ((SECONDS - confirmed < 300)) || { echo "Broker $index stops without a complete drain: the Service $members_host has not responded for 5 minutes." && exit 0; } ;;
   esac
 done
 
