@@ -1,4 +1,4 @@
-# The image of Ottla: docker build -f deploy/Dockerfile -t ottla:0.2.0 .
+# The image of Ottla: docker build -f deploy/Dockerfile -t ottla:0.3.0 .
 #
 # On x86-64 it needs a CPU with AVX2 (x86-64-v3); see .cargo/config.toml. The first build compiles RocksDB and all
 # dependencies. Later builds reuse them from the cache mounts.

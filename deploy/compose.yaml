@@ -8,7 +8,7 @@
 name: ottla
 services:
   ottla:
-    image: ottla:0.2.0
+    image: ottla:0.3.0
     build:
       context: ..
       dockerfile: deploy/Dockerfile
@@ -28,7 +28,7 @@ services:
 
   connect:
     profiles: [sinks]
-    image: ottla:0.2.0
+    image: ottla:0.3.0
     command: [connect-distributed, /etc/ottla/connect.properties]
     depends_on: { ottla: { condition: service_healthy } }
     ports: ["127.0.0.1:8083:8083"]
