@@ -231,7 +231,8 @@ def test_promotion(tmp_path: Path) -> None:
 
 def test_idle(tmp_path: Path) -> None:
     with cluster(tmp_path / "source", 1) as (source, theirs), cluster(tmp_path / "target", 3) as (target, ours):
-        link, _ = mirrored("idle", source, target, 100, 100)
+        link, topics = mirrored("idle", source, target, 100, 100)
+        source.commit("idle", topics[0], 0)
 
         def cores() -> list[float]:
             time.sleep(20)

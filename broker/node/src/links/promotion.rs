@@ -15,7 +15,7 @@ use super::requests::Answer;
 use super::selection::Pattern;
 use super::source::{Name, Source};
 use super::sync::offsets::Offset;
-use super::sync::{Pass, unwritable};
+use super::sync::{Pass, gap_warning, unwritable};
 use super::{Links, RequestError, lock};
 
 /// The high watermark and the last stable offset of each partition of the source.
@@ -156,9 +156,10 @@ impl Links {
         let pattern = Pattern::of_topics(pattern).map_err(RequestError::Refused)?;
         let image = self.node.metadata.current();
         let (topics, mirrors) = select(&image, link, &pattern);
-        let mut notes = Vec::new();
+        let status = self.status_of(link).await?;
+        let mut notes = Vec::from_iter(gap_warning(&status, &mirrors));
         if !dry_run && !mirrors.is_empty() {
-            notes.extend(self.clamp_to_unfinished_copies(link, &mirrors).await?);
+            notes.extend(self.clamp_to_unfinished_copies(&status, &mirrors).await);
             for epochs in epochs_after_loss(&image, &mirrors).chunks(CHANGE_PARTITIONS) {
                 let change = Change::RaiseEpochs(epochs.to_vec());
                 self.change(link, change, false).await?;
@@ -173,7 +174,8 @@ impl Links {
             _ if topics.is_empty() && !ends_link => Err(none_matches(link)),
             true => Ok(Response {
                 topics,
-                links: vec![self.status_of(link).await?],
+                links: vec![status],
+                notes,
                 ..Response::default()
             }),
             false => Ok(Response {
@@ -186,10 +188,9 @@ impl Links {
     /// A partition that is being copied again can end before the offsets that groups have in it. They would skip new records.
     async fn clamp_to_unfinished_copies(
         &self,
-        link: &str,
+        status: &LinkStatus,
         mirrors: &BTreeSet<String>,
-    ) -> Result<Option<Note>, RequestError> {
-        let status = self.status_of(link).await?;
+    ) -> Option<Note> {
         let unfinished = status.partitions().filter(|(topic, each)| {
             mirrors.contains(&topic.topic)
                 && topic.state == MirrorState::Following
@@ -205,11 +206,11 @@ impl Links {
             ..Offset::default()
         }));
         if ends.is_empty() {
-            return Ok(None);
+            return None;
         }
         let (image, call) = (
             self.node.metadata.current(),
-            Call::Clamp(link.to_owned(), ends),
+            Call::Clamp(status.name.clone(), ends),
         );
         let brokers = image.brokers().filter(|broker| broker.is_active());
         let calls = Vec::from_iter(brokers.map(|broker| self.call::<bool>(broker.id, &call)));
@@ -217,7 +218,7 @@ impl Links {
         let warning = "Some partitions were not copied completely, and a group can have an offset beyond their fork. Check \
             with `ottla group describe` before you start the producers, or that group skips new records.";
         let is_complete = answers.iter().all(|answer| matches!(answer, Ok(true)));
-        Ok((!is_complete).then(|| Note::new(warning.to_owned())))
+        (!is_complete).then(|| Note::new(warning.to_owned()))
     }
 
     /// Changes nothing while there are obstacles. It can be repeated after an unknown outcome.
@@ -270,16 +271,18 @@ impl Links {
             let checked = async {
                 let before = read_ends(&source, &image, &topics).await?;
                 let quiet = Instant::now() + Duration::from_millis(LINK_QUIET_MS);
-                let pass = Pass::Final {
-                    topics: &topics,
-                    ignores_consumers,
-                    ignores_lag: goal == Goal::CheckBeforeFence,
-                };
                 sleep_until(quiet).await;
                 let status = self
                     .status_of(name)
                     .await
                     .map_err(|error| error.to_string())?;
+                let pass = Pass::Final {
+                    topics: &topics,
+                    ignores_consumers,
+                    ignores_lag: goal == Goal::CheckBeforeFence,
+                    is_drained: differences(&status, &topics, before.clone(), Goal::Check)
+                        .is_empty(),
+                };
                 let mut obstacles = differences(&status, &topics, before.clone(), goal);
                 obstacles.extend(self.sync_groups(name, &source, &mut syncer, pass).await);
                 drained = read_ends(&source, &image, &topics).await?;

@@ -22,7 +22,7 @@ use crate::partitions::topics::{Replica, ServedTopic, position};
 
 const SETTLE_WAIT: Duration = Duration::from_secs(8);
 /// A long poll of an idle partition is no lag.
-const IDLE_MS: i64 = 1_500;
+pub(super) const IDLE_MS: i64 = 1_500;
 
 /// What one broker knows of a link.
 #[derive(Default, Serialize, Deserialize)]

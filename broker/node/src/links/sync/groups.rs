@@ -9,10 +9,12 @@ use kafka_protocol::messages::{GroupId, ListGroupsRequest, OffsetFetchRequest};
 use ottla_client::ErrorKind;
 use ottla_proto::ids::{NodeId, PartitionId};
 use ottla_proto::links::{MirrorState, Note};
+use tokio::time::Instant;
 
 use super::Findings;
 use super::offsets::{Copied, GroupOffsets, Offset};
 use super::share_groups::read_start_offsets;
+use super::snapshot::{Pending, Snapshot};
 use crate::links::Links;
 use crate::links::calls::Call;
 use crate::links::source::{Name, Source, check};
@@ -24,15 +26,29 @@ const RIGHT: &str = "Describe on the group and its topics";
 
 #[derive(Clone, Copy)]
 pub(in crate::links) enum Pass<'a> {
+    /// These take turns: one reads a snapshot, and a later one stores it.
     Regular,
     /// The last one before these topics are promoted.
     Final {
         topics: &'a BTreeSet<String>,
         ignores_consumers: bool,
         ignores_lag: bool,
+        /// Whether their mirrors equal the source. If not, the groups are only checked.
+        is_drained: bool,
     },
     /// After a reversal: the source's offsets replace whatever the groups had here.
     Exact,
+}
+
+impl Pass<'_> {
+    fn stores(self, topic: &str) -> bool {
+        match self {
+            Pass::Final {
+                topics, is_drained, ..
+            } => is_drained && topics.contains(topic),
+            Pass::Regular | Pass::Exact => true,
+        }
+    }
 }
 
 /// Each offset with its metadata.
@@ -46,6 +62,7 @@ pub(super) struct Seen {
     groups: BTreeMap<String, SeenGroup>,
     /// From the last full round.
     config_notes: Vec<Note>,
+    pub pending: Pending,
 }
 
 #[derive(Default)]
@@ -69,6 +86,7 @@ pub(super) struct SourceGroup {
 }
 
 impl Links {
+    /// Returns when the offsets were read, or `None` if they wait for the mirrors.
     pub(super) async fn copy_groups(
         &self,
         (link, source): (&str, &Source),
@@ -76,7 +94,7 @@ impl Links {
         pass: Pass<'_>,
         found: &mut Findings,
         obstacles: &mut Vec<String>,
-    ) -> Result<(), String> {
+    ) -> Result<Option<i64>, String> {
         let image = self.node.metadata.current();
         let following = image
             .mirrors_of(link)
@@ -86,9 +104,11 @@ impl Links {
         let partitions = Vec::from_iter(partitions.map(|partition| partition.id));
         if partitions != seen.partitions {
             (seen.partitions, seen.rounds) = (partitions, 0);
+            seen.pending.snapshot = None;
         }
         if topics.is_empty() || source.definition.groups.is_empty() {
-            return Ok(());
+            seen.pending = Pending::default();
+            return Ok(Some(self.now_ms()));
         }
         let is_final = matches!(
             pass,
@@ -97,18 +117,27 @@ impl Links {
                 ..
             }
         );
+        let snapshot = if !matches!(pass, Pass::Regular) {
+            (seen.pending.snapshot).take_if(|_| topics.keys().any(|topic| pass.stores(topic)));
+            Some(self.read_snapshot(source, is_final).await?)
+        } else if seen.pending.snapshot.is_some() {
+            self.release_snapshot((link, source), &mut seen.pending)
+                .await?
+        } else {
+            seen.pending.snapshot = Some(self.read_snapshot(source, false).await?);
+            None
+        };
+        let Some(snapshot) = snapshot else {
+            return Ok(None);
+        };
         let is_full = !matches!(pass, Pass::Regular) || seen.rounds.is_multiple_of(FULL_ROUNDS);
-        seen.rounds += 1;
-        let listing = source.list(Some(&[])).await?;
+        // The next round stores what a promotion leaves out.
+        seen.rounds = match pass {
+            Pass::Final { .. } => 0,
+            _ => seen.rounds + 1,
+        };
         let (mut listed, mut due, mut configurable) = (BTreeSet::new(), Vec::new(), Vec::new());
-        for groups in join_all(
-            listing
-                .brokers
-                .values()
-                .map(|broker| read(source, broker, is_final)),
-        )
-        .await
-        {
+        for groups in snapshot.groups {
             let groups =
                 groups.inspect_err(|why| found.fail(format!("Some groups are not copied: {why}.")));
             for group in groups.into_iter().flatten() {
@@ -167,7 +196,7 @@ impl Links {
                 if is_full && group.has_configs && !known.offsets.is_empty() {
                     configurable.push(name.clone());
                 }
-                if !known.offsets.is_empty()
+                if known.offsets.keys().any(|(topic, _)| pass.stores(topic))
                     && (is_full || known.outcome.as_ref().is_none_or(Copied::is_pending))
                 {
                     due.push((name, group.is_share));
@@ -189,6 +218,7 @@ impl Links {
             let offsets = known
                 .offsets
                 .iter()
+                .filter(|((topic, _), _)| pass.stores(topic))
                 .map(|(name, (offset, metadata))| Offset {
                     topic: name.0.clone(),
                     partition: name.1,
@@ -213,7 +243,7 @@ impl Links {
         for (name, outcome) in join_all(calls).await.into_iter().flatten() {
             let known = seen.groups.get_mut(&name).expect("it was just seen");
             if !outcome.is_pending() {
-                known.moved.clear();
+                known.moved.retain(|(topic, _)| !pass.stores(topic));
             }
             known.outcome = Some(outcome);
         }
@@ -222,7 +252,24 @@ impl Links {
         }
         found.notes.extend(seen.config_notes.iter().cloned());
         seen.report(pass, found, obstacles);
-        Ok(())
+        Ok(Some(snapshot.began_ms))
+    }
+
+    async fn read_snapshot(
+        &self,
+        source: &Source,
+        requires_stable: bool,
+    ) -> Result<Snapshot, String> {
+        let (began_ms, listing) = (self.now_ms(), source.list(Some(&[])).await?);
+        let reads = listing
+            .brokers
+            .values()
+            .map(|broker| read(source, broker, requires_stable));
+        Ok(Snapshot {
+            groups: join_all(reads).await,
+            began_ms,
+            ended: Instant::now(),
+        })
     }
 
     async fn send_offsets(

@@ -5,6 +5,7 @@ mod group_configs;
 mod groups;
 pub(super) mod offsets;
 mod share_groups;
+mod snapshot;
 mod topics;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 pub(super) use self::access::{CHANGES_PER_REQUEST, copied_acls, unwritable};
 pub(super) use self::groups::Pass;
+pub(super) use self::snapshot::gap_warning;
 pub(super) use self::topics::deleted_item;
 use super::source::Source;
 use super::{Links, lock, owner};
@@ -65,10 +67,13 @@ impl Report {
 #[derive(Default)]
 pub(super) struct Syncer {
     groups: groups::Seen,
+    /// Of the last pass that stored offsets.
+    found: Findings,
 }
 
 pub(super) async fn run(links: Arc<Links>, link: Arc<Link>) {
     let (local, mut source, mut due) = (links.local(&link.name), None, Instant::now());
+    local.syncer.lock().await.groups.pending.snapshot = None;
     loop {
         if owner(&links.node.metadata.current()) != Some(links.node.metadata.node_id()) {
             (*local.syncer.lock().await, source) = (Syncer::default(), None);
@@ -92,7 +97,7 @@ pub(super) async fn run(links: Arc<Links>, link: Arc<Link>) {
                 report.topics.errors = vec![(None, why)]
             }),
         }
-        sleep(Duration::from_millis(LINK_GROUP_SYNC_MS)).await;
+        sleep(Duration::from_millis(LINK_GROUP_SYNC_MS / 2)).await;
     }
 }
 
@@ -120,7 +125,7 @@ impl Links {
         syncer: &mut Syncer,
         pass: Pass<'_>,
     ) -> Vec<String> {
-        let (mut found, mut obstacles, began_ms) = (Findings::default(), Vec::new(), self.now_ms());
+        let (mut found, mut obstacles) = (Findings::default(), Vec::new());
         let copied = self.copy_groups(
             (link, source),
             &mut syncer.groups,
@@ -128,13 +133,19 @@ impl Links {
             &mut found,
             &mut obstacles,
         );
-        if let Err(why) = copied.await {
-            found.fail(format!("Groups are not copied: {why}"));
+        let read_ms = copied.await;
+        match &read_ms {
+            Ok(Some(_)) => syncer.found = found.clone(),
+            Ok(None) => found = syncer.found.clone(),
+            Err(why) => found.fail(format!("Groups are not copied: {why}")),
         }
+        found.notes.extend(syncer.groups.pending.notes());
         obstacles.extend(found.errors.iter().map(|(_, text)| text.clone()));
         self.report(link, |report| {
-            if found.errors.is_empty() {
-                report.groups_synced_ms = Some(began_ms);
+            if let Ok(Some(read_ms)) = read_ms
+                && found.errors.is_empty()
+            {
+                report.groups_synced_ms = Some(read_ms);
             }
             (report.groups, report.group_count) = (found, syncer.groups.count());
         });

@@ -129,7 +129,7 @@ impl Links {
         stored.unwrap_or_else(|outcome| outcome)
     }
 
-    /// Moves this broker's consumer groups back to these ends, if they are beyond them. Returns whether all could be moved.
+    /// Moves this broker's groups back to these ends, if they are beyond them. Returns whether all could be moved.
     pub(in crate::links) async fn clamp_offsets(&self, link: &str, ends: &[Offset]) -> bool {
         let listed = self.node.coordinators.list_groups(&[]).await;
         let Ok(groups) = listed.map(|(groups, _permit)| groups) else {
@@ -137,11 +137,13 @@ impl Links {
         };
         let mut is_complete = true;
         for listed in groups {
-            if listed.type_name().eq_ignore_ascii_case("share") {
-                continue;
-            }
+            let is_share = listed.type_name().eq_ignore_ascii_case("share");
             let group = listed.group_id;
-            let Ok(own) = self.committed(&group).await else {
+            let own = match is_share {
+                true => self.start_offsets(&group).await.map(|(_, own)| own),
+                false => self.committed(&group).await,
+            };
+            let Ok(own) = own else {
                 is_complete = false;
                 continue;
             };
@@ -153,7 +155,7 @@ impl Links {
             if !offsets.is_empty() {
                 let moved = GroupOffsets {
                     group,
-                    is_share: false,
+                    is_share,
                     offsets,
                 };
                 is_complete &= self.store_offsets(link, moved).await == Copied::Done;
@@ -263,6 +265,26 @@ impl Links {
         Ok(outcome)
     }
 
+    /// Of a share group, with the stamp of its state.
+    async fn start_offsets(&self, group: &str) -> Result<(i64, Own), Copied> {
+        let (image, store) = (self.node.metadata.current(), &self.node.share_groups.store);
+        let Outcome::Described { stamp, partitions } = store
+            .request(group, Operation::Describe)
+            .await
+            .map_err(failed)?
+        else {
+            return Err(failed("its state is not available"));
+        };
+        let own = partitions.into_iter().filter_map(|summary| {
+            let name = image.topic_by_id(summary.partition.0)?.name.to_string();
+            Some((
+                (name, summary.partition.1),
+                (summary.start_offset, String::new()),
+            ))
+        });
+        Ok((stamp, own.collect()))
+    }
+
     /// Delivery counts, and acknowledgements above the start offset, cannot be read from a source.
     async fn store_start_offsets(
         &self,
@@ -283,21 +305,8 @@ impl Links {
             )
         };
         check().await?;
-        let Outcome::Described { stamp, partitions } = store
-            .request(&group, Operation::Describe)
-            .await
-            .map_err(failed)?
-        else {
-            return Err(failed("its state is not available"));
-        };
-        let own = partitions.into_iter().filter_map(|summary| {
-            let name = image.topic_by_id(summary.partition.0)?.name.to_string();
-            Some((
-                (name, summary.partition.1),
-                (summary.start_offset, String::new()),
-            ))
-        });
-        let (stored, outcome) = plan(offsets, &own.collect(), true);
+        let (stamp, own) = self.start_offsets(&group).await?;
+        let (stored, outcome) = plan(offsets, &own, true);
         let offsets = stored
             .iter()
             .filter_map(|each| Some(((image.topic(&each.topic)?.id, each.partition), each.offset)));

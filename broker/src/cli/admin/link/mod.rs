@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ottla_admin::links::{self, ask, ask_until_done, blocked};
 use ottla_admin::{Error, Result};
-use ottla_proto::links::{Action, LinkDefinition, Request, Response};
+use ottla_proto::links::{Action, LinkDefinition, Note, Request, Response};
 use serde_json::json;
 
 use super::Context;
@@ -285,6 +285,8 @@ async fn fail_over(
     let plan = ask(&context.cluster, &request).await?;
     let topics = count(plan.topics.len(), "topic");
     let action = format!("fail over {topics} of link {name}, which loses unreplicated records");
+    let warn = |note: &Note| output::note(&format!("ottla: warning: {}", note.text));
+    plan.notes.iter().for_each(warn);
     if !confirmation.ask(context, &plan, &text::failover(&plan), &action)? {
         return Ok(());
     }
@@ -294,9 +296,8 @@ async fn fail_over(
     context.show(&response, || {
         format!("{}Failed over {topics}.", text::aborted(&response))
     })?;
-    for warning in &response.notes {
-        output::note(&format!("ottla: warning: {}", warning.text));
-    }
+    let is_new = |note: &&Note| plan.notes.iter().all(|shown| shown.text != note.text);
+    response.notes.iter().filter(is_new).for_each(warn);
     check_settled(&response)
 }
 
