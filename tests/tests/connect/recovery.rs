@@ -1,4 +1,4 @@
-//! Sinks and workers after a broker is restored from a backup.
+//! Sinks and workers after a broker is restored from a backup, or a mirror takes over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -46,6 +46,19 @@ async fn shows(worker: &Worker, path: &str, text: &str) {
     .await;
 }
 
+fn sinks(seaweed: &Seaweed, receiver: &Receiver, keys: &str) -> [String; 3] {
+    let [plain, audited] = ARCHIVES.map(|name| {
+        connector(seaweed, name, name, keys)
+            .replace(
+                "FieldPartitioner\npartition.field.name=country",
+                "DefaultPartitioner",
+            )
+            .replace("ottla.rotate.idle.ms=300\n", "")
+            .replace("enable=true", &format!("enable={}", name == "audited"))
+    });
+    [plain, audited, hook("hook", TOPIC, receiver, "")]
+}
+
 struct Scene {
     worker: Worker,
     broker: Broker,
@@ -62,19 +75,7 @@ impl Scene {
     async fn on(broker: Broker, seaweed: Seaweed, keys: &str) -> Scene {
         let receiver = Receiver::start(&[]);
         create(&broker, TOPIC, 0..4).await;
-        let [plain, audited] = ARCHIVES.map(|name| {
-            connector(&seaweed, name, name, keys)
-                .replace(
-                    "FieldPartitioner\npartition.field.name=country",
-                    "DefaultPartitioner",
-                )
-                .replace("ottla.rotate.idle.ms=300\n", "")
-                .replace("enable=true", &format!("enable={}", name == "audited"))
-        });
-        let worker = start(
-            &broker,
-            &[plain, audited, hook("hook", TOPIC, &receiver, "")],
-        );
+        let worker = start(&broker, &sinks(&seaweed, &receiver, keys));
         let scene = Scene {
             worker,
             broker,
@@ -197,6 +198,59 @@ async fn restarted_sinks_continue_from_older_and_from_newer_offsets_full_only() 
     scene.worker.start();
     scene.commits(20).await;
     scene.check(&[0..12, 108..116, 208..220]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_with_old_offsets_archives_no_record_twice() {
+    let keys = "rotate.schedule.interval.ms=1000\ntimezone=UTC\n";
+    let (mut scene, mirror) = (Scene::start(Seaweed::start(), keys).await, broker().await);
+    let link = |words: &[&str]| {
+        let mut command = Command::new(binary());
+        command
+            .arg("link")
+            .args(words)
+            .arg(format!("--bootstrap-server={}", mirror.address));
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    let source = format!("--source={}", scene.broker.address);
+    link(&["create", "l", &source, "--topics=.*"]);
+    for (name, (offset, _, metadata)) in SINKS.into_iter().zip(scene.commits(4).await) {
+        let copy = (offset, -1, metadata);
+        eventually("the offset", async || {
+            committed(&mirror, name).await.filter(|it| *it == copy)
+        })
+        .await;
+    }
+    link(&[
+        "create",
+        "l",
+        &source,
+        "--topics=.*",
+        "--replace",
+        "--groups=",
+    ]);
+    for numbers in [4..6, 6..7, 7..10] {
+        scene.produce(numbers.clone()).await;
+        scene.commits(numbers.end).await;
+    }
+    eventually("the records", async || {
+        let mut connection = Connection::open(mirror.address).await.ok()?;
+        (connection.list_offset(TOPIC, 0, -1).await.ok()?.offset == 10).then_some(())
+    })
+    .await;
+    scene.worker.kill9();
+    scene.broker.kill9();
+    link(&["failover", "l", "--yes"]);
+
+    scene.broker = mirror;
+    scene.produce(10..15).await;
+    scene.worker = start(&scene.broker, &sinks(&scene.seaweed, &scene.receiver, keys));
+    scene.commits(15).await;
+    scene.check(&[0..10, 10..15]);
+    let taken = scene.receiver.taken();
+    let ids = BTreeSet::from_iter(taken.iter().map(|request| request["id"].to_string()));
+    assert_eq!(ids.len(), 15);
 }
 
 /// The log is truncated at `end` while the offsets 8 to 11 are planned.

@@ -146,6 +146,20 @@ impl<T> Segments<T> {
         self.rebuilt_end().is_some()
     }
 
+    /// Ends the open segment at `last`, as one did whose plan is lost, so that it forms the same objects. No bound applies
+    /// to it. `clock_ms` is the time in its paths.
+    pub fn repeat(&mut self, last: i64, clock_ms: i64) {
+        if last >= self.next && !self.has_fixed_end() {
+            self.open.end = last.checked_add(1);
+            self.open.clock_ms.get_or_insert(clock_ms);
+        }
+    }
+
+    /// Whether the open segment is rebuilt or repeated.
+    pub fn has_fixed_end(&self) -> bool {
+        self.is_rebuilding() || self.open.end.is_some()
+    }
+
     /// The first and last offsets of the ranges that are not rebuilt yet.
     pub fn inherited(&self) -> Vec<(i64, i64)> {
         let upgrade = self.upgrade.iter().map(|u| (u.first, u.last));
@@ -181,7 +195,8 @@ impl<T> Segments<T> {
             return Err(SegmentError::Order { offset, next });
         }
         while self.next < position {
-            let end = self.rebuilt_end().map_or(position, |end| end.min(position));
+            let end = self.rebuilt_end().or(self.open.end);
+            let end = end.map_or(position, |end| end.min(position));
             self.open.counts.pass(why, (end - self.next) as u64);
             self.next = end;
             self.settle()?;
@@ -267,9 +282,10 @@ impl<T> Segments<T> {
     /// Closes the segment if the last offset completed it.
     pub fn settle(&mut self) -> Result<(), SegmentError> {
         let full = std::mem::take(&mut self.full);
+        let has_ended = self.open.end.take_if(|end| *end == self.next).is_some();
         match self.rebuilt_end() {
             Some(end) if end == self.next => self.close_rebuilt()?,
-            None if full => self.close(),
+            None if full || has_ended => self.close(),
             _ => {}
         }
         self.skip_passed();
@@ -304,7 +320,7 @@ impl<T> Segments<T> {
         first.filter(|_| self.can_close())
     }
 
-    /// Closes all open objects, unless they are being rebuilt.
+    /// Closes all open objects, unless the segment has a fixed end.
     pub fn close(&mut self) {
         if !self.can_close() {
             return;
@@ -339,7 +355,7 @@ impl<T> Segments<T> {
 
     fn can_close(&self) -> bool {
         let accounts = self.bounds.policy.chained && self.next > self.open.first;
-        !self.is_rebuilding() && (accounts || !self.open.objects.is_empty())
+        !self.has_fixed_end() && (accounts || !self.open.objects.is_empty())
     }
 
     fn describe_open(&self) -> PlannedSegment {

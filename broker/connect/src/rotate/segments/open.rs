@@ -54,6 +54,8 @@ impl<T> Object<T> {
 #[derive(Debug)]
 pub(super) struct Open<T> {
     pub first: i64,
+    /// See [`super::Segments::repeat`].
+    pub end: Option<i64>,
     pub counts: Counts,
     /// By their first offsets.
     pub objects: Vec<Object<T>>,
@@ -74,6 +76,7 @@ impl<T> Open<T> {
     pub fn new(first: i64) -> Self {
         Open {
             first,
+            end: None,
             counts: Counts::default(),
             objects: Vec::new(),
             taking: HashMap::new(),

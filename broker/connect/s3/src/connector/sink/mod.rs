@@ -13,6 +13,7 @@
 //! | `transfer.rs` | uploading an object, and recognising one that exists |
 //! | `foreign.rs` | comparing it with one that another program wrote |
 //! | `recovery.rs` | continuing after the brokers have lost records or commits |
+//! | `survivors.rs` | finding the objects of lost commits |
 //! | `ending.rs` | leaving no plan behind when the task stops or fails |
 
 mod default_types;
@@ -25,6 +26,7 @@ mod place;
 mod plan_keys;
 mod recovery;
 mod room;
+mod survivors;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -45,10 +47,12 @@ use ottla_connect_sdk::clients::column_types;
 use ottla_connect_sdk::sinks::blame::{Decision, Policy, Rejection, Suspect};
 use ottla_connect_sdk::sinks::context::Surroundings;
 
+use self::earlier::Waiting;
 use self::ending::Failure;
 use self::partition::Partition;
 use self::place::{NotPlaced, Placer};
 use self::recovery::Series;
+use self::survivors::Search;
 pub use self::task::S3Task;
 use super::S3Config;
 use super::audit::{Auditor, Clusters, Opening};
@@ -151,6 +155,7 @@ impl S3Sink {
         // The chain refuses offsets that were set back, so an audited connector needs only one series.
         let audit_series = self.auditor.as_ref().map(|a| Series::new(a.writer_tag()));
         let series = audit_series.or(stored_series);
+        let search = series.and_then(|series| Search::new(series, &source));
         let series = series.unwrap_or_else(|| Series::new(rand::random()));
         let is_truncated = recovery::is_truncated(&metadata, start.offset, origin, &source);
         if is_truncated {
@@ -197,6 +202,7 @@ impl S3Sink {
         let mut state = Partition::new(segments, committed, opening, series);
         state.is_portable = is_portable;
         state.is_truncated = is_truncated;
+        state.search = search;
         self.open.insert(partition, state);
         Ok(())
     }
@@ -316,19 +322,27 @@ impl S3Sink {
     fn put(&mut self, records: Vec<SinkRecord>, now_ms: i64) -> Result<Report, SinkError> {
         let mut report = Report::default();
         for record in records {
-            let name = TopicPartition::of(&record.original);
-            match self.take(&name, &record, now_ms) {
-                Ok(None) => {}
-                Ok(Some(error)) => report.bad.push(BadRecord {
-                    record: record.original,
-                    error,
-                }),
-                Err(error) => self.fail_partition(&name, &error),
-            }
+            self.put_one(record, &mut report, now_ms);
         }
         self.spool();
         self.pressure(&mut report);
         Ok(report)
+    }
+
+    fn put_one(&mut self, record: SinkRecord, report: &mut Report, now_ms: i64) {
+        let name = TopicPartition::of(&record.original);
+        if self.look_up(&name, &record, now_ms) {
+            let bytes = record.original.size_bytes();
+            return self.hold(&name, Waiting::Record(record.into()), bytes);
+        }
+        match self.take(&name, &record, now_ms) {
+            Ok(None) => {}
+            Ok(Some(error)) => report.bad.push(BadRecord {
+                record: record.original,
+                error,
+            }),
+            Err(error) => self.fail_partition(&name, &error),
+        }
     }
 
     fn passed(
@@ -337,7 +351,9 @@ impl S3Sink {
         position: i64,
         why: Passed,
     ) -> Result<(), SinkError> {
-        if let Some(partition) = self.open.get_mut(name).filter(|p| !p.halted) {
+        if self.open.get(name).is_some_and(Partition::awaits_lookup) {
+            self.hold(name, Waiting::Passed(position, why), 0);
+        } else if let Some(partition) = self.open.get_mut(name).filter(|p| !p.halted) {
             match partition.segments.advance(position, why) {
                 Ok(()) | Err(SegmentError::Order { .. }) => {}
                 Err(error) => self.fail_partition(name, &error),
@@ -349,6 +365,9 @@ impl S3Sink {
     fn flush(&mut self, now_ms: i64, deadline_ms: Option<i64>) -> Result<Report, SinkError> {
         let mut report = Report::default();
         self.collect(&mut report);
+        if deadline_ms.is_none() {
+            self.collect_lookups(&mut report, now_ms)?;
+        }
         self.note_deadline(now_ms, deadline_ms);
         if self.failure.is_some() || self.last_start_ms.is_some_and(|last| now_ms >= last) {
             self.open.values_mut().for_each(Partition::withdraw);
@@ -371,7 +390,9 @@ impl S3Sink {
         report.wake_ms = match deadline_ms {
             _ if uploading || checkpointing || self.failure.is_some() => Some(now_ms + POLL_MS),
             Some(_) => None,
-            None if self.open.values().any(|p| p.locating) => Some(now_ms + POLL_MS),
+            None if self.open.values().any(|p| p.locating || p.awaits_lookup()) => {
+                Some(now_ms + POLL_MS)
+            }
             None => clocks.min(),
         };
         self.pressure(&mut report);

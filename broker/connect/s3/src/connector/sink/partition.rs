@@ -8,6 +8,7 @@ use ottla_connect_sdk::clients::column_types::PORTABLE;
 
 use super::place::Contents;
 use super::recovery::Series;
+use super::survivors::Search;
 use super::uploads::{Probe, Upload};
 use crate::connector::audit::{Chain, Opening};
 use crate::connector::evolution::CurrentSchemas;
@@ -50,6 +51,7 @@ pub(super) struct Partition {
     pub is_truncated: bool,
     /// Whether an object has needed another name.
     pub has_renamed: bool,
+    pub search: Option<Search>,
 }
 
 impl Partition {
@@ -82,7 +84,12 @@ impl Partition {
             is_portable: false,
             is_truncated: false,
             has_renamed: false,
+            search: None,
         }
+    }
+
+    pub fn awaits_lookup(&self) -> bool {
+        self.search.as_ref().is_some_and(Search::is_waiting)
     }
 
     fn commit(&self) -> (Commit, Version) {

@@ -2,6 +2,7 @@
 //! here, before it is in a plan. Hot path: a record that follows another one of its object costs the text of its
 //! output, and no other allocation.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
@@ -22,6 +23,10 @@ use crate::connector::layout::{Described, Layout};
 const SOURCE_MARK: char = '\u{4}';
 /// The same for dead letters that are replayed.
 const REPLAY_MARK: char = '\u{3}';
+/// A sink that keeps up has read a record this long after its timestamp.
+const READ_DELAY_MS: i64 = 60_000;
+/// One with a backlog can have read it at any time since. So many of those times are tried.
+const CLOCK_STEPS: i64 = 48;
 
 /// The records of an object that is not uploaded yet.
 pub(super) struct Contents {
@@ -168,6 +173,37 @@ impl Placer {
         Ok(())
     }
 
+    /// If the record would begin an object: the names that an earlier task can have given to its first uploaded file,
+    /// each with the time in its path.
+    pub fn possible_names(
+        &mut self,
+        partition: &Partition,
+        record: &SinkRecord,
+        now_ms: i64,
+    ) -> BTreeMap<String, i64> {
+        let Ok(Some(described)) = self.layout_mut(partition).describe(record) else {
+            return BTreeMap::new();
+        };
+        let (raw, segments) = (&record.original, &partition.segments);
+        let written_ms = raw
+            .timestamp
+            .filter(|ms| (0..now_ms).contains(ms) && !self.layout.naming.is_stable());
+        let times = written_ms.into_iter().flat_map(|ms| {
+            let later = (0..CLOCK_STEPS).map(move |step| ms + (now_ms - ms) / CLOCK_STEPS * step);
+            later.chain([ms + READ_DELAY_MS])
+        });
+        let clocks = BTreeSet::from_iter(times.chain([now_ms]).map(|ms| segments.clock_ms(ms)));
+        let named = clocks.into_iter().filter_map(|clock_ms| {
+            let output = self.with_topic(record, self.layout.output(record, clock_ms).ok()?);
+            if segments.newest(&output).is_some() {
+                return None;
+            }
+            let names = self.names(&self.layout, record, &output, raw.offset, &described);
+            Some((names.ok()?.pop()?, clock_ms))
+        });
+        named.collect()
+    }
+
     fn layout_mut(&mut self, partition: &Partition) -> &mut Layout {
         match has_second_plan(partition) {
             true => &mut self.second_layout,
@@ -207,7 +243,7 @@ impl Placer {
         }
         let clock_ms = segments.clock_ms(now_ms);
         let mut output = layout.output(record, clock_ms)?;
-        let may_differ = !self.layout.naming.is_stable() && !segments.is_rebuilding();
+        let may_differ = !self.layout.naming.is_stable() && !segments.has_fixed_end();
         if may_differ && partition.clock_checked_ms != now_ms {
             let current = self.layout.output(record, now_ms)?;
             // The path of a tombstone may have no time in it.

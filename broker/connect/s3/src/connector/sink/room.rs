@@ -67,10 +67,10 @@ impl S3Sink {
         Ok(true)
     }
 
-    /// As many as have a quarter of the budget. Those that are being rebuilt cannot be closed.
+    /// As many as have a quarter of the budget. Those with a fixed end cannot be closed.
     fn close_largest(&mut self) {
         let partitions = self.open.values_mut();
-        let mut partitions: Vec<_> = partitions.filter(|p| !p.segments.is_rebuilding()).collect();
+        let mut partitions: Vec<_> = partitions.filter(|p| !p.segments.has_fixed_end()).collect();
         partitions.sort_by_cached_key(|p| std::cmp::Reverse(p.open_bytes()));
         let mut closed = 0;
         for partition in partitions {
@@ -91,6 +91,7 @@ impl S3Sink {
     pub(super) fn pressure(&mut self, report: &mut Report) {
         let cramped = self.cramped && self.open.values().any(Partition::has_closed);
         let uploading = self.open.values().any(Partition::is_uploading);
+        let is_crowded = self.is_crowded();
         for (name, partition) in &mut self.open {
             // With nothing to upload, only more records can end a segment that is being rebuilt.
             let must_read =
@@ -99,6 +100,8 @@ impl S3Sink {
                 true => (false, 0),
                 false => (cramped, partition.waiting()),
             };
+            let search = partition.search.as_ref();
+            let cramped = cramped || search.is_some_and(|search| search.needs_pause(is_crowded));
             if (cramped || waiting > WAITING_MAX) && !partition.paused {
                 partition.paused = true;
                 report.pause.push(name.clone());

@@ -17,6 +17,7 @@ use ottla_connect_sdk::clients::column_types;
 use super::earlier::{Earlier, Finished, Waiting};
 use super::level::Level;
 use super::plan_keys::PlanKeys;
+use super::survivors::Search;
 use super::{POLL_MS, Planning, S3Sink, recovery};
 use crate::connector::resource;
 
@@ -291,6 +292,8 @@ impl SinkTask for S3Task {
         let placed = sinks.filter_map(|sink| Some(sink.open.get(name)?.segments.records()));
         let finishing = self.earlier.iter().filter_map(|e| e.partitions.get(name));
         let waiting = finishing.flat_map(|finishing| &finishing.waiting);
+        let search = self.current.open.get(name).and_then(|p| p.search.as_ref());
+        let waiting = waiting.chain(search.into_iter().flat_map(Search::waiting));
         let waiting = waiting.filter(|(waiting, _)| matches!(waiting, Waiting::Record(_)));
         placed.sum::<u64>() + waiting.count() as u64
     }

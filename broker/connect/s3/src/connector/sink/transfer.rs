@@ -25,6 +25,8 @@ const UPLOAD: &str = "ottla-upload";
 pub const ORIGIN: &str = "ottla-origin";
 /// Object metadata: the newest Kafka timestamp of its records.
 const TIMESTAMP: &str = "ottla-timestamp";
+/// Object metadata: the last offset of its segment.
+const SEGMENT_END: &str = "ottla-segment-last-offset";
 /// Names that are looked up at a time.
 const PROBES_MAX: usize = 16;
 /// The store rounds times to seconds, and clocks differ.
@@ -42,8 +44,9 @@ pub(super) struct Transfer {
     planner: Planner,
     series: Option<Series>,
     is_truncated: bool,
-    /// The segment's first offset.
+    /// The segment's offsets.
     first: i64,
+    last: i64,
 }
 
 pub(super) struct Uploaded {
@@ -51,6 +54,31 @@ pub(super) struct Uploaded {
     pub entries: Vec<ObjectEntry>,
     /// The object's name, if the usual one was taken before a recovery.
     pub renamed: Option<String>,
+}
+
+fn series_of(found: &Stored) -> Option<Series> {
+    Series::of_upload(u64::from_str_radix(found.marks.get(UPLOAD)?, 16).ok()?)
+}
+
+fn is_from(found: &Stored, origin: Origin, partition: i32) -> bool {
+    found.marks.get(ORIGIN) == Some(&origin.to_string())
+        && found.marks.get(PARTITION) == Some(&partition.to_string())
+}
+
+/// The last offset of the file's segment, if this series of this partition wrote it.
+pub(super) fn segment_end(
+    found: &Stored,
+    series: Series,
+    origin: Origin,
+    partition: i32,
+) -> Option<i64> {
+    let is_own = series_of(found) == Some(series) && is_from(found, origin, partition);
+    found
+        .marks
+        .get(SEGMENT_END)
+        .filter(|_| is_own)?
+        .parse()
+        .ok()
 }
 
 impl Transfer {
@@ -70,6 +98,7 @@ impl Transfer {
             series: Series::of_upload(segment.plan.upload),
             is_truncated,
             first: segment.plan.first,
+            last: segment.plan.last,
         }
     }
 
@@ -127,6 +156,7 @@ impl Transfer {
             (UPLOAD, self.upload.clone()),
             (ORIGIN, self.origin.to_string()),
             (TIMESTAMP, newest_ms.to_string()),
+            (SEGMENT_END, self.last.to_string()),
         ];
         let (mut names, mut entries, mut renamed) = (object.names, Vec::new(), None);
         // The values come last, so that a reader who finds them finds their keys and headers.
@@ -227,11 +257,9 @@ impl Transfer {
 
     /// Whether this partition wrote the file under a plan whose records or commit the brokers have lost.
     fn precedes_recovery(&self, found: &Stored) -> bool {
-        let upload = found.marks.get(UPLOAD);
-        let series = upload.and_then(|id| Series::of_upload(u64::from_str_radix(id, 16).ok()?));
-        upload != Some(&self.upload)
-            && found.marks.get(ORIGIN) == Some(&self.origin.to_string())
-            && found.marks.get(PARTITION) == Some(&self.source.partition.to_string())
+        let series = series_of(found);
+        found.marks.get(UPLOAD) != Some(&self.upload)
+            && is_from(found, self.origin, self.source.partition)
             && (self.is_truncated || (series.is_some() && series == self.series))
     }
 

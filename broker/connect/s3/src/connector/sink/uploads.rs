@@ -21,14 +21,14 @@ use crate::connector::store::{Attempts, Bucket};
 /// Objects that a task uploads at a time; each is in memory as a whole.
 const UPLOADS_MAX: usize = 4;
 /// The same while they are small.
-const SMALL_UPLOADS_MAX: usize = 16;
+pub(super) const SMALL_UPLOADS_MAX: usize = 16;
 const SMALL_BYTES_MAX: u64 = 8 << 20;
 
 /// Dropping it cancels them.
-type Jobs<T> = JoinSet<Result<T, SinkError>>;
+pub(super) type Jobs<T> = JoinSet<Result<T, SinkError>>;
 
 /// The result of a job that has ended.
-fn ended<T: 'static>(jobs: &mut Jobs<T>) -> Option<Result<T, SinkError>> {
+pub(super) fn ended<T: 'static>(jobs: &mut Jobs<T>) -> Option<Result<T, SinkError>> {
     let joined = jobs.try_join_next()?;
     Some(joined.unwrap_or_else(|e| Err(fatal(format!("an upload ended abnormally: {e}")))))
 }

@@ -1,6 +1,7 @@
 //! A task against a bucket in memory: renamed fields, and plans of other configurations and releases.
 
 mod columns;
+mod survivors;
 mod takeover;
 
 use std::sync::Arc;
@@ -92,9 +93,13 @@ fn records(
 
 /// Flushes and commits until the committed offset is `end`. Returns the partitions that were resumed.
 async fn run(task: &mut dyn SinkTask, end: i64) -> Vec<TopicPartition> {
+    run_at(task, end, 0).await
+}
+
+async fn run_at(task: &mut dyn SinkTask, end: i64, now_ms: i64) -> Vec<TopicPartition> {
     let mut resumed = Vec::new();
     for _ in 0..60_000 {
-        resumed.extend(task.flush(0, None).unwrap().resume);
+        resumed.extend(task.flush(now_ms, None).unwrap().resume);
         let commits = task.pre_commit(0).unwrap();
         task.committed(0).unwrap();
         if commits.iter().any(|(_, commit)| commit.offset == end) {
