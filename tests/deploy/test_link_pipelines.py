@@ -336,11 +336,26 @@ def test_a_failover_with_old_group_offsets_counts_no_payment_twice(link, east, w
     with worker_on(west) as worker:
         pay(west, range(80, 100))
         wait_until_delivered(worker, database, range(100))
-    assert stored_payments(database) == list(range(100))
-    # Alerts can be repeated, with their ids.
-    assert sorted(set(output(west))) == totals(range(100))
-    assert len({alert["_alert_id"] for alert in alerts(west)}) == 100
-    assert table(database, "totals") == output(west)
+    assert_is_exact(west, database, range(100))
+
+
+def test_a_failover_under_load_neither_repeats_nor_loses_an_alert(link, east, west, database):
+    start_pipeline(link, database, range(40))
+    with worker_on(east) as worker:
+        with repeating(lambda turn: pay(east, range(40 + 4 * turn, 44 + 4 * turn))):
+            eventually(lambda: group_offsets(west, "connect-rule")["payments", 0][0] > 100)
+            link.run("pause")
+        worker.crash()
+    fail_over(link)
+    kept = sorted(json.loads(value)["id"] for value in west.values("payments"))
+    new = range(kept[-1] + 100, kept[-1] + 120)
+    with worker_on(west) as worker:
+        pay(west, new)
+        wait_until_delivered(worker, database, [*kept, *new])
+        worker.wait_for(lambda: {row[0] for row in output(west)} >= {*kept, *new})
+    # The mirror can have the alert of a payment that it lacks.
+    assert [row for row in output(west) if row[0] in {*kept, *new}] == totals([*kept, *new])
+    assert [n for n in stored_payments(database) if n in {*kept, *new}] == [*kept, *new]
 
 
 @pytest.mark.parametrize("early", [0, 20, 60], ids=["shorter-log", "partly-reused", "longer-log"])
@@ -500,6 +515,7 @@ def test_a_failover_during_a_copy_leaves_no_group_beyond_the_fork(east, west):
     eventually(lambda: west.ends("payments")[0] > 0)
     west.commit("ahead", "payments", 900)
     west.commit("behind", "payments", 1)
+    assert "their output has a gap" in link.run("failover", "--dry-run").stderr
     fail_over(link)
     (fork,) = west.ends("payments")
     assert fork < 900

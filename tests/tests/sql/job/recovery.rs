@@ -87,12 +87,11 @@ async fn offsets_from_another_moment(partitions: i32) {
     let older = stop(scene, partitions).await;
     scene.api.command("resume").await;
     scene.kafka.pay(&[("d", "c1", 4)]).await;
-    let first = alert(scene, "d", 4);
+    alert(scene, "d", 4);
     stop(scene, partitions).await;
     resume_at(scene, &older).await;
-    assert_eq!(alert(scene, "d", 4), first);
     scene.kafka.pay(&[("e", "c1", 5)]).await;
-    alert(scene, "e", 5);
+    scene.alerts.expect(&[("e", 5)]);
     scene.api.warns("lost their latest commits").await;
 }
 

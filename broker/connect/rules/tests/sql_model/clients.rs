@@ -8,11 +8,14 @@ use std::time::Duration;
 
 use ottla_connect::data::RawRecord;
 use ottla_connect_rules::sql::task::{
-    At, Cluster, Fault, GroupOffset, History, Outgoing, Sink, Source,
+    At, Cluster, EpochEnd, Fault, GroupOffset, History, Outgoing, Sink, Source,
 };
 use serde_json::{Value, json};
 
 use crate::kafka::Kafka;
+
+/// The leader epoch after a failover. Before it, it is 0.
+const FAILOVER_EPOCH: i32 = 4096 + 65_536;
 
 #[derive(Clone)]
 pub struct Client {
@@ -99,6 +102,21 @@ impl Cluster for Client {
         Ok(found
             .map(|offset| offset.cloned().unwrap_or((-1, String::new())))
             .collect())
+    }
+
+    fn epoch_ends(
+        &self,
+        topic: &str,
+        epochs: &[(i32, Option<i32>)],
+    ) -> Result<HashMap<i32, EpochEnd>, Fault> {
+        let kafka = self.kafka.borrow();
+        let ends = epochs.iter().map(|&(index, epoch)| {
+            let log = &kafka.logs[kafka.find(topic, index)];
+            let current = log.fork.map_or(0, |_| FAILOVER_EPOCH);
+            let end = log.fork.filter(|_| epoch == Some(0)).unwrap_or(log.end());
+            (index, EpochEnd { current, end })
+        });
+        Ok(ends.collect())
     }
 
     fn first_hole(

@@ -16,6 +16,8 @@ pub struct Log {
     /// By offset. Markers, and aborted or compacted records, are `None`.
     pub records: Vec<Option<RawRecord>>,
     pub start: i64,
+    /// Where a failover has cut it.
+    pub fork: Option<i64>,
     /// By offset, what retention and compaction have taken from an input.
     pub removed: BTreeMap<i64, RawRecord>,
     /// The offsets of each producer's records that have no marker yet.
@@ -32,6 +34,18 @@ impl Log {
             .values()
             .map(|offsets| offsets[0] as i64)
             .fold(self.end(), i64::min)
+    }
+
+    /// Loses the records from a stable offset on, and aborts the transaction that is open there.
+    pub fn cut(&mut self, fork: i64, is_transactional: bool) {
+        self.records.truncate(fork as usize);
+        let open = self
+            .records
+            .iter_mut()
+            .rev()
+            .take_while(|it| is_transactional && it.is_some());
+        open.for_each(|record| *record = None);
+        (self.fork, self.start) = (Some(fork), self.start.min(fork));
     }
 
     pub fn committed(&self) -> impl Iterator<Item = &RawRecord> {

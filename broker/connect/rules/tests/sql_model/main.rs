@@ -6,6 +6,7 @@ mod clients;
 mod connector;
 mod disk;
 mod edits;
+mod failover;
 mod kafka;
 #[path = "../../../../../tests/tests/sql/model/oracle.rs"]
 mod oracle;

@@ -67,6 +67,16 @@ impl Loss {
     }
 }
 
+/// The first and the last Kafka timestamp of output that the rule may have written in commits that are lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overlap(pub i64, pub i64);
+
+impl Overlap {
+    pub fn and(self, other: Overlap) -> Overlap {
+        Overlap(self.0.min(other.0), self.1.max(other.1))
+    }
+}
+
 /// The last loss that a partition has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {

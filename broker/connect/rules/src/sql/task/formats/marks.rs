@@ -5,7 +5,7 @@ use ottla_sql::engine::Format;
 use serde::{Deserialize, Serialize};
 
 use super::checkpoint::{Epoch, Tally};
-use super::epochs::{Anchors, Outputs, Recovery};
+use super::epochs::{Anchors, Outputs, Overlap, Recovery};
 use crate::sql::columns::Columns;
 use crate::sql::fault::Fault;
 use crate::sql::task::cluster::Cluster;
@@ -45,6 +45,10 @@ pub struct Report {
     pub recovery: Option<Recovery>,
     #[serde(default)]
     pub outputs: Outputs,
+    /// When it was committed.
+    pub at: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<Overlap>,
     /// See [`Setup::shape`].
     pub shape: Option<u64>,
     pub job_floor: Option<i64>,

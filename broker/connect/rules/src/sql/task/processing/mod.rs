@@ -12,6 +12,7 @@ mod quality;
 mod receive;
 mod refresh;
 mod rejects;
+mod repeats;
 mod slices;
 mod splice;
 mod upstream;
@@ -34,6 +35,7 @@ use self::partition::{Partition, Partitions};
 use self::process::{Halt, Processor};
 use self::quality::Quality;
 use self::refresh::Refresh;
+use self::repeats::Repeats;
 use self::watch::Peers;
 use crate::sql::decode::RecordDecoder;
 use crate::sql::fault::Fault;
@@ -75,6 +77,7 @@ struct Shared {
     waiting: Option<ConnectError>,
     unsettled: usize,
     quality: Quality,
+    repeats: Repeats,
 }
 
 impl Shared {
@@ -91,6 +94,7 @@ impl Shared {
             waiting: &mut self.waiting,
             unsettled: &mut self.unsettled,
             quality: &mut self.quality,
+            repeats: &self.repeats,
             outputs: Vec::new(),
             now: work.setup.cluster.now(),
         }
@@ -167,6 +171,7 @@ impl Task {
         let mut partitions = Partitions::from_iter(
             recovered.map(|(index, it)| (index, Partition::new(setup, index, it))),
         );
+        let repeats = Repeats::load(setup, marks, &partitions)?;
         let epoch = partitions
             .values()
             .next()
@@ -220,6 +225,7 @@ impl Task {
                 waiting: None,
                 unsettled: 0,
                 quality,
+                repeats,
             },
         };
         task.share_cache(setup);
@@ -341,6 +347,8 @@ impl Task {
     fn step(&mut self, work: &mut Work<'_>, paused: bool) -> Result<(), Fault> {
         let setup = work.setup;
         self.check_outputs(setup);
+        let is_busy = paused || self.waiting().is_some() || work.counts.lag > BACKLOG_RECORDS;
+        self.expire_repeats(setup, is_busy);
         let pauses_advance = paused && self.is_advancing();
         let (mut outcome, paused) = (Ok(()), paused || self.is_advancing());
         if paused {

@@ -83,8 +83,8 @@ impl Task {
             let outputs = self.partitions.values().filter_map(|partition| partition.progress.outputs[slot]);
             let at = outputs.map(|output| output.at).max().filter(|at| *at >= since)?;
             Some(format!(
-                "topic {name} was recovered or moved (found at {}). A move loses nothing. After a recovery, {what} can be \
-                 missing: set the rule's offsets back to before the backup to write them again",
+                "topic {name} was recovered or moved (found at {}). Ignore this after a move, or after a failover \
+                 that gave no warning. After a recovery, {what} can be missing: set the rule's offsets back to before the backup to write them again",
                 iso_timestamp(at)
             ))
         });

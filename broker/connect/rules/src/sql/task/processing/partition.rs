@@ -135,6 +135,8 @@ impl Partition {
             anchors: progress.anchors,
             recovery: progress.recovery,
             outputs: progress.outputs,
+            at: progress.saved_at,
+            overlap: progress.overlap,
             shape: setup.shape(),
             job_floor: progress.handover.job_floor,
             is_reshaping: progress.rebuild.is_reshaping(),
@@ -185,6 +187,7 @@ impl Partition {
             .save(unless_max(self.state.first_waiting()));
         lookups::expire(setup, progress);
         progress.stamp = rand::random();
+        progress.saved_at = Some(setup.cluster.now());
         self.reported = Some(self.report(setup));
         let mut mark = Mark {
             partitions: 0,

@@ -10,6 +10,7 @@ use ottla_sql::value::DataError;
 use super::outbox::Outbox;
 use super::partition::Partition;
 use super::quality::Quality;
+use super::repeats::Repeats;
 use crate::sql::decode::{RecordDecoder, Rejection};
 use crate::sql::fault::Fault;
 use crate::sql::task::cluster::{Outgoing, Sink};
@@ -19,7 +20,7 @@ use crate::sql::task::setup::Setup;
 use crate::sql::task::time::chain;
 
 /// How far a producer's clock may be ahead of the worker's.
-const MAX_SKEW_MS: i64 = 5000;
+pub const MAX_SKEW_MS: i64 = 5000;
 /// Event times that would be in this century if they were seconds.
 const LIKE_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
 
@@ -62,6 +63,7 @@ pub struct Processor<'a> {
     /// The number of events since the states were last settled.
     pub unsettled: &'a mut usize,
     pub quality: &'a mut Quality,
+    pub repeats: &'a Repeats,
     /// Empty between calls.
     pub outputs: Vec<Output>,
     pub now: i64,
@@ -426,7 +428,7 @@ impl Processor<'_> {
             }
             let time = self.time_or_now(output.time);
             let topic = &config.rule.targets()[config.rule.sink_of(&output)];
-            self.sink.send(Outgoing {
+            let row = Outgoing {
                 topic,
                 partition: None,
                 key: output.key.as_deref().map(str::as_bytes),
@@ -445,8 +447,16 @@ impl Processor<'_> {
                         ),
                     },
                 ],
-            })?;
-            self.counts.sent += 1;
+            };
+            // Without a timestamp, a new record has the id of the lost one at its offset.
+            let is_identified = output.window.is_some() || output.origin.timestamp >= 0;
+            if !(is_identified
+                && partition.progress.overlap.is_some()
+                && self.repeats.contains(&row))
+            {
+                self.sink.send(row)?;
+                self.counts.sent += 1;
+            }
             partition.is_dirty = true;
         }
         Ok(())

@@ -55,6 +55,13 @@ impl Processor<'_> {
         tally.add(index.unwrap_or(record.partition), record.offset, self.now);
     }
 
+    fn send_once(&mut self, record: Outgoing<'_>) -> Result<(), Fault> {
+        match self.repeats.contains(&record) {
+            true => Ok(()),
+            false => self.sink.send(record),
+        }
+    }
+
     pub fn late(&mut self, tally: &mut Tally, record: &RawRecord) -> Result<(), Fault> {
         self.count(tally, record);
         let late = &mut self.counts.sql.get_or_insert_default().late;
@@ -80,7 +87,7 @@ impl Processor<'_> {
             key: format!("__connect.late.{name}"),
             value: Some(value.into()),
         }));
-        self.sink.send(Outgoing {
+        self.send_once(Outgoing {
             topic: late_topic,
             partition: None,
             key: record.key.as_deref(),
@@ -146,7 +153,7 @@ impl Processor<'_> {
         };
         // A timestamp that the topic refuses would abort every transaction.
         letter.drop_timestamp();
-        self.sink.send(Outgoing {
+        self.send_once(Outgoing {
             topic: &letter.topic,
             partition: None,
             key: letter.key.as_deref(),

@@ -95,6 +95,9 @@ impl Task {
         let (config, now) = (&setup.config, setup.cluster.now());
         let (rule, input) = (&config.rule, &config.input);
         let mut all = self.output_warnings(setup, now - SHOWN_MS);
+        if now - self.started_at < SHOWN_MS {
+            all.extend_from_slice(&self.shared.repeats.warnings);
+        }
         all.extend(self.late(setup));
         all.extend(self.skipped(setup));
         all.extend(lookups::warnings(

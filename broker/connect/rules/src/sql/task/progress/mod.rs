@@ -18,7 +18,7 @@ pub use self::repartition::Repartition;
 pub use self::sessions::Sessions;
 pub use self::written::Written;
 use crate::sql::task::formats::checkpoint::{Checkpoint, Tally};
-use crate::sql::task::formats::epochs::{Anchors, Outputs, Recovery};
+use crate::sql::task::formats::epochs::{Anchors, Outputs, Overlap, Recovery};
 use crate::sql::task::formats::ledger::Ledger;
 use crate::sql::task::formats::partitioners::Partitioners;
 use crate::sql::topics::Topic;
@@ -83,10 +83,12 @@ pub struct Progress {
     pub ledger: Option<Ledger>,
     pub late: Tally,
     pub skipped: Tally,
-    /// These three are stored only in the offset's mark.
+    /// These are stored only in the offset's mark.
     pub anchors: Anchors,
     pub recovery: Option<Recovery>,
     pub outputs: Outputs,
+    pub saved_at: Option<i64>,
+    pub overlap: Option<Overlap>,
 }
 
 impl Progress {
@@ -133,6 +135,8 @@ impl Progress {
             anchors: Anchors::default(),
             recovery: None,
             outputs: Outputs::default(),
+            saved_at: None,
+            overlap: None,
         }
     }
 

@@ -12,7 +12,7 @@ use super::succession::Succession;
 use crate::sql::fault::Fault;
 use crate::sql::task::cluster::merged::SEPARATOR;
 use crate::sql::task::formats::checkpoint::{Checkpoint, Epoch};
-use crate::sql::task::formats::epochs::{Loss, Recovery};
+use crate::sql::task::formats::epochs::{Loss, Overlap, Recovery};
 use crate::sql::task::formats::marks::{Mark, Marks};
 use crate::sql::task::progress::emitted::Emitted;
 use crate::sql::task::progress::{Position, Progress, earlier, unless_max};
@@ -188,11 +188,47 @@ impl Facts<'_> {
         let is_promoted = self.findings.iter().any(|found| found.is_promoted);
         let outputs = report.filter(|_| !is_promoted).map(|report| report.outputs);
         progress.outputs = outputs.unwrap_or_default();
-        if received.lost_from.is_some() || (is_lost && received.is_recovered_or_moved) {
+        let answers_again =
+            received.lost_from.is_some() || (is_lost && received.is_recovered_or_moved);
+        let overlaps = [
+            report.and_then(|report| report.overlap),
+            self.overlap(is_lost, answers_again),
+        ];
+        progress.overlap = overlaps.into_iter().flatten().reduce(Overlap::and);
+        if answers_again {
             // Events that were on their way may be gone, so all after the watermark are answered again.
             progress.rebuild.answer_again_from(progress.written.floor());
         }
         progress
+    }
+
+    /// Set if the output can have rows that the partition is about to compute. After a failover, its mark is older than
+    /// the output, which a rule without state can tell only from the leader epochs.
+    fn overlap(&self, is_lost: bool, answers_again: bool) -> Option<Overlap> {
+        let (setup, mark) = (self.log.setup, self.mark?);
+        let report = mark.report?;
+        let is_finished =
+            !setup.repartitions() && self.offset() == self.log.high && report.due.is_none();
+        if is_finished
+            || !(is_lost
+                || self
+                    .findings
+                    .iter()
+                    .any(|found| found.is_recovered_or_moved))
+        {
+            return None;
+        }
+        let mut since = report.at?;
+        if answers_again {
+            // No record has a Kafka timestamp that is further before its event time.
+            let leads = self
+                .marks
+                .iter()
+                .filter_map(|(_, mark)| mark.report)
+                .map(|it| it.lead);
+            since = since.min(mark.floor.saturating_sub(leads.fold(i64::MIN, i64::max)));
+        }
+        Some(Overlap(since.max(0), setup.cluster.now()))
     }
 
     /// Points the progress at the current repartition topic.

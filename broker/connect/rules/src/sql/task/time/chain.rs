@@ -40,6 +40,13 @@ fn parse<'a>(value: &'a [u8], topic: &str) -> Option<(i64, i64, &'a str)> {
     (fields.next()? == topic).then_some((time, completed, fields.next()?))
 }
 
+/// The event time of a row that this rule has written.
+pub fn own_row_time(setup: &Setup, record: &RawRecord) -> Option<i64> {
+    let header = record.headers.iter().find(|header| header.key == HEADER)?;
+    let (time, _, name) = parse(header.value.as_deref()?, &record.topic)?;
+    (name.split_once(',')?.1 == setup.group).then_some(time)
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Sender {
     /// `i64::MAX` while it has nothing to do.
