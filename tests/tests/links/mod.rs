@@ -1,6 +1,7 @@
 //! Cluster links between two Ottla clusters. tests/deploy has those from Apache Kafka.
 
 mod copying;
+mod offsets;
 mod security;
 mod switching;
 

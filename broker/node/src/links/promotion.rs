@@ -87,11 +87,11 @@ async fn read_ends(
     Ok(ends.chain(gone).collect())
 }
 
-/// Why the mirrors do not equal the source's partitions.
+/// Why the mirrors do not equal the source's partitions. `age_ms` is the time since `ends` were asked for.
 fn differences(
     status: &LinkStatus,
     topics: &BTreeSet<String>,
-    mut ends: Ends,
+    (mut ends, age_ms): (Ends, i64),
     goal: Goal,
 ) -> Vec<String> {
     let mut found = Vec::new();
@@ -122,7 +122,7 @@ fn differences(
                 each.end_offset
             ),
             _ if each.has_open_transaction => "has an open transaction".to_owned(),
-            _ if each.lag_ms != Some(0) && each.end_offset > 0 => {
+            _ if each.lag_ms.is_none_or(|ms| ms > age_ms) && each.end_offset > 0 => {
                 "has not been compared with the source yet".to_owned()
             }
             _ => continue,
@@ -269,9 +269,11 @@ impl Links {
         let mut drained = Ends::new();
         if response.obstacles.is_empty() && !topics.is_empty() {
             let checked = async {
+                let began = Instant::now();
                 let before = read_ends(&source, &image, &topics).await?;
                 let quiet = Instant::now() + Duration::from_millis(LINK_QUIET_MS);
                 sleep_until(quiet).await;
+                let age_ms = began.elapsed().as_millis() as i64;
                 let status = self
                     .status_of(name)
                     .await
@@ -280,10 +282,15 @@ impl Links {
                     topics: &topics,
                     ignores_consumers,
                     ignores_lag: goal == Goal::CheckBeforeFence,
-                    is_drained: differences(&status, &topics, before.clone(), Goal::Check)
-                        .is_empty(),
+                    is_drained: differences(
+                        &status,
+                        &topics,
+                        (before.clone(), age_ms),
+                        Goal::Check,
+                    )
+                    .is_empty(),
                 };
-                let mut obstacles = differences(&status, &topics, before.clone(), goal);
+                let mut obstacles = differences(&status, &topics, (before.clone(), age_ms), goal);
                 obstacles.extend(self.sync_groups(name, &source, &mut syncer, pass).await);
                 drained = read_ends(&source, &image, &topics).await?;
                 let written = written(&before, &drained).into_iter();

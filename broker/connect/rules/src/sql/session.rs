@@ -37,8 +37,9 @@ use super::topics::{Purger, Topic, Topics};
 
 /// The time between checks of the topics.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The time between deletions of processed repartition records.
-const PURGE_EVERY: Duration = Duration::from_secs(5);
+/// The time between deletions of processed repartition records. They stay for at least this long, so that a cluster link
+/// can copy them.
+const PURGE_EVERY: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: &str = "max.poll.interval.ms";
 /// Its default with a remote model. Thousands of rows can be scored between two commits, and before format 3 all of a window.
@@ -66,6 +67,8 @@ pub struct Session {
     purger: Purger,
     /// When repartition records were last deleted, and below which offsets.
     purged: (Instant, Vec<(i32, i64)>),
+    /// The offsets below which they were processed at that time.
+    purgeable: Vec<(i32, i64)>,
     tables: Tables,
     /// Whether polled records wait for the lookup tables to catch up.
     awaits_tables: bool,
@@ -236,6 +239,7 @@ impl Session {
             wanted_format,
             purger: Purger::new(admin),
             purged: (Instant::now(), Vec::new()),
+            purgeable: Vec::new(),
             awaits_tables: false,
             stored: BTreeMap::new(),
             working_since: None,
@@ -374,7 +378,12 @@ impl Session {
         if let (Phase::Active(task), Some(topic)) = (&self.phase, &self.setup.topics.repartition)
             && self.purged.0.elapsed() >= PURGE_EVERY
         {
-            let received = Vec::from_iter(task.received());
+            let mut received = std::mem::replace(&mut self.purgeable, task.received().collect());
+            received.retain(|(index, offset)| {
+                self.purgeable
+                    .iter()
+                    .any(|now| now.0 == *index && now.1 >= *offset)
+            });
             if received != self.purged.1 && !received.is_empty() {
                 self.purger
                     .delete(&self.context.runtime, &topic.name, &received);

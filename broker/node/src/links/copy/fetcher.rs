@@ -52,6 +52,8 @@ pub(super) struct Entry {
     backoff: Backoff,
     /// The source's high watermark, if it has reported one in this session.
     source_end: Option<i64>,
+    /// During a backlog: a time, and an offset that the source's end had not passed then.
+    goal: Option<(i64, i64)>,
     /// The first offset of a transaction that has ended on the source and is open here, and whether an earlier response
     /// has said so. One response proves nothing, because the source reads its offsets at different times.
     unended: Option<(i64, bool)>,
@@ -130,6 +132,7 @@ impl Fetcher {
                 sent: None,
                 backoff: BACKOFF,
                 source_end: None,
+                goal: None,
                 unended: None,
                 is_suspect: false,
             });
@@ -157,7 +160,7 @@ impl Fetcher {
         if entry.step != Step::Stopped {
             entry.step = step;
         }
-        (entry.source_end, entry.unended) = (None, None);
+        (entry.source_end, entry.goal, entry.unended) = (None, None, None);
         entry
     }
 
@@ -231,6 +234,7 @@ impl Fetcher {
         let wanted = self.fetch_bytes.min(room.fetch_bytes()).min(most);
         let memory = room.reserve(wanted, Instant::now() + TIMEOUT).await;
         let memory = memory.ok_or("this broker has no memory for fetches")?;
+        let asked_ms = shared.links.now_ms();
         let Some(response) = self.fetch(connection, memory.num_permits()).await? else {
             return Ok(());
         };
@@ -239,7 +243,7 @@ impl Fetcher {
         drop(memory);
         // A throttled response omits partitions that have changed.
         if delay_ms <= 0 || bytes > 0 {
-            self.note_progress(answered_ms);
+            self.note_progress(asked_ms, answered_ms);
         }
         if bytes * 2 >= self.fetch_bytes {
             self.fetch_bytes = (self.fetch_bytes * 2).min(LINK_FETCH_BYTES_MAX);
@@ -442,8 +446,9 @@ impl Fetcher {
         entry.backoff.reset();
     }
 
-    /// A partition that a session's response omits has not changed on the source.
-    fn note_progress(&mut self, answered_ms: i64) {
+    /// A partition that a session's response omits has not changed on the source. A response can take long to arrive, so
+    /// it only vouches for the time of its request.
+    fn note_progress(&mut self, asked_ms: i64, answered_ms: i64) {
         let mut lacks_marker = Vec::new();
         for (key, entry) in &mut self.entries {
             let Some(source_end) = entry.source_end else {
@@ -458,10 +463,15 @@ impl Fetcher {
             (progress.source_end, progress.contact_ms, progress.error) =
                 (Some(source_end), answered_ms, None);
             if entry.end < source_end {
+                let reached = entry.goal.take_if(|(_, end)| *end <= entry.end);
+                if let Some((time_ms, _)) = reached.filter(|_| progress.complete_ms > 0) {
+                    progress.complete_ms = time_ms;
+                }
+                entry.goal.get_or_insert((asked_ms, source_end));
                 entry.unended = None;
                 continue;
             }
-            progress.complete_ms = answered_ms;
+            (progress.complete_ms, entry.goal) = (asked_ms, None);
             if let Some((_, is_repeated)) = &mut entry.unended
                 && std::mem::replace(is_repeated, true)
             {

@@ -48,7 +48,7 @@ pub(super) struct Mirrored {
 pub(super) struct Progress {
     pub led_since_ms: i64,
     pub source_end: Option<i64>,
-    /// When the mirror last had all records of the source; 0 if it never had.
+    /// The mirror has all records that the source had at this time. It is 0 until the mirror has first caught up.
     pub complete_ms: i64,
     /// When the source last answered for this partition.
     pub contact_ms: i64,

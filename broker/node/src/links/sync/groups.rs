@@ -9,12 +9,11 @@ use kafka_protocol::messages::{GroupId, ListGroupsRequest, OffsetFetchRequest};
 use ottla_client::ErrorKind;
 use ottla_proto::ids::{NodeId, PartitionId};
 use ottla_proto::links::{MirrorState, Note};
-use tokio::time::Instant;
 
 use super::Findings;
 use super::offsets::{Copied, GroupOffsets, Offset};
 use super::share_groups::read_start_offsets;
-use super::snapshot::{Pending, Snapshot};
+use super::snapshot::Pending;
 use crate::links::Links;
 use crate::links::calls::Call;
 use crate::links::source::{Name, Source, check};
@@ -99,12 +98,11 @@ impl Links {
         let following = image
             .mirrors_of(link)
             .filter(|(_, m)| m.state() == MirrorState::Following);
-        let topics = BTreeMap::from_iter(following.map(|(topic, _)| (&*topic.name, topic)));
+        let mut topics = BTreeMap::from_iter(following.map(|(topic, _)| (&*topic.name, topic)));
         let partitions = topics.values().flat_map(|topic| topic.partitions.iter());
         let partitions = Vec::from_iter(partitions.map(|partition| partition.id));
         if partitions != seen.partitions {
             (seen.partitions, seen.rounds) = (partitions, 0);
-            seen.pending.snapshot = None;
         }
         if topics.is_empty() || source.definition.groups.is_empty() {
             seen.pending = Pending::default();
@@ -117,20 +115,22 @@ impl Links {
                 ..
             }
         );
+        let is_full = !matches!(pass, Pass::Regular) || seen.rounds.is_multiple_of(FULL_ROUNDS);
         let snapshot = if !matches!(pass, Pass::Regular) {
             (seen.pending.snapshot).take_if(|_| topics.keys().any(|topic| pass.stores(topic)));
-            Some(self.read_snapshot(source, is_final).await?)
+            Some(self.read_snapshot(source, is_final, None).await?)
         } else if seen.pending.snapshot.is_some() {
             self.release_snapshot((link, source), &mut seen.pending)
                 .await?
         } else {
-            seen.pending.snapshot = Some(self.read_snapshot(source, false).await?);
+            let pending = (!is_full).then_some(&seen.pending);
+            seen.pending.snapshot = Some(self.read_snapshot(source, false, pending).await?);
             None
         };
         let Some(snapshot) = snapshot else {
             return Ok(None);
         };
-        let is_full = !matches!(pass, Pass::Regular) || seen.rounds.is_multiple_of(FULL_ROUNDS);
+        topics.retain(|name, _| !snapshot.is_recreated(&image, name));
         // The next round stores what a promotion leaves out.
         seen.rounds = match pass {
             Pass::Final { .. } => 0,
@@ -197,7 +197,9 @@ impl Links {
                     configurable.push(name.clone());
                 }
                 if known.offsets.keys().any(|(topic, _)| pass.stores(topic))
-                    && (is_full || known.outcome.as_ref().is_none_or(Copied::is_pending))
+                    && (is_full
+                        || known.outcome == Some(Copied::HasMembers)
+                        || known.outcome.as_ref().is_none_or(Copied::is_pending))
                 {
                     due.push((name, group.is_share));
                 }
@@ -255,23 +257,6 @@ impl Links {
         Ok(Some(snapshot.began_ms))
     }
 
-    async fn read_snapshot(
-        &self,
-        source: &Source,
-        requires_stable: bool,
-    ) -> Result<Snapshot, String> {
-        let (began_ms, listing) = (self.now_ms(), source.list(Some(&[])).await?);
-        let reads = listing
-            .brokers
-            .values()
-            .map(|broker| read(source, broker, requires_stable));
-        Ok(Snapshot {
-            groups: join_all(reads).await,
-            began_ms,
-            ended: Instant::now(),
-        })
-    }
-
     async fn send_offsets(
         &self,
         link: &str,
@@ -314,6 +299,23 @@ impl Seen {
                         "Group {name} has an offset on the source beyond the mirror's end."
                     ));
                 }
+                (
+                    Some(Copied::HasMembers),
+                    Pass::Final {
+                        topics,
+                        ignores_consumers: false,
+                        ..
+                    },
+                ) if group
+                    .offsets
+                    .keys()
+                    .any(|(topic, _)| topics.contains(topic)) =>
+                {
+                    obstacles.push(format!(
+                        "Group {name} has members here, so it lacks its offsets from the source. Stop them and wait for \
+                         their sessions to end, or add --ignore-consumers."
+                    ));
+                }
                 (Some(Copied::HasMembers), _) => {
                     found.notes.push(Note::new(format!(
                         "Group {name} has members here, so its offsets are not copied."
@@ -329,7 +331,7 @@ impl Seen {
 }
 
 /// The link's groups that one broker of the source coordinates.
-async fn read(
+pub(super) async fn read(
     source: &Source,
     broker: &str,
     requires_stable: bool,

@@ -86,8 +86,8 @@ pub(super) async fn run(links: Arc<Links>, link: Arc<Link>) {
             Ok(source) => {
                 let mut syncer = local.syncer.lock().await;
                 if due <= Instant::now() {
-                    due = Instant::now() + Duration::from_millis(LINK_SYNC_MS);
                     links.sync_definitions(&link.name, source).await;
+                    due = Instant::now() + Duration::from_millis(LINK_SYNC_MS);
                 }
                 links
                     .sync_groups(&link.name, source, &mut syncer, Pass::Regular)

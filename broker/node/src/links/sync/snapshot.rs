@@ -2,16 +2,21 @@
 //! writes its output before it commits, so a failover then leaves no gap in that output.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 
+use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use ottla_proto::limits::LINK_BROKEN_MS;
 use ottla_proto::links::{LinkStatus, MirrorState, Note};
+use ottla_proto::metadata::Image;
 use tokio::time::Instant;
 
-use super::groups::SourceGroup;
-use crate::links::Links;
-use crate::links::source::{Name, Source};
+use super::groups::{SourceGroup, read};
+use super::topics::unmirrored;
+use crate::links::source::{Listing, Name, Source};
 use crate::links::status::IDLE_MS;
+use crate::links::{Links, lock};
 
 /// A transaction's markers reach its offsets and its output at different moments.
 const MARKER_MS: i64 = 1_000;
@@ -22,25 +27,45 @@ pub(super) struct Snapshot {
     /// Of each broker of the source.
     pub groups: Vec<Result<Vec<SourceGroup>, String>>,
     pub began_ms: i64,
-    pub ended: Instant,
+    ended: Instant,
+    /// Of the groups' names and offsets.
+    hash: u64,
+    /// All topics, read after the offsets. `None` if there are no groups.
+    listing: Option<Arc<Listing>>,
+}
+
+impl Snapshot {
+    /// Whether its offsets refer to another topic of that name than the mirror.
+    pub fn is_recreated(&self, image: &Image, name: &str) -> bool {
+        self.listing.as_ref().is_some_and(|listing| {
+            listing
+                .topics
+                .get(name)
+                .is_some_and(|topic| topic.error_code == 0)
+                && !listing.has_original(image, name)
+        })
+    }
 }
 
 #[derive(Default)]
 pub(super) struct Pending {
-    /// It is dropped if the link or its partitions change, or if newer offsets are stored.
+    /// It is dropped if the link changes, or if newer offsets are stored.
     pub snapshot: Option<Snapshot>,
     /// Partitions that have outlasted the wait, until they catch up.
     ignored: BTreeSet<Name>,
     /// One that has kept the snapshot waiting for long.
     awaited: Option<Name>,
+    /// The hash and listing of the last snapshot that was released. An equal one needs no listing and no wait.
+    released: Option<(u64, Arc<Listing>)>,
 }
 
-/// The partitions that can lack records of this age. One that has never caught up, or has stopped, does not count.
+/// The partitions that can lack records of this age. A diverged one does not count, and a first copy only briefly.
 fn behind(status: &LinkStatus, age_ms: i64) -> BTreeSet<Name> {
     let partitions = status.partitions().filter(|(topic, each)| {
-        let lags = each
-            .lag_ms
-            .is_some_and(|ms| ms.max(IDLE_MS) + MARKER_MS > age_ms);
+        let lags = match each.lag_ms {
+            Some(ms) => ms.max(IDLE_MS) + MARKER_MS > age_ms,
+            None => each.lag_records() != Some(0) && age_ms < LINK_BROKEN_MS,
+        };
         topic.state == MirrorState::Following
             && each.diverged_offset.is_none()
             && (lags || each.leader.is_none())
@@ -80,7 +105,14 @@ impl Pending {
         self.ignored.retain(|name| behind.contains(name));
         self.awaited = None;
         match behind.difference(&self.ignored).next().cloned() {
-            None => return self.snapshot.take(),
+            None => {
+                let snapshot = self.snapshot.take()?;
+                self.released = snapshot
+                    .listing
+                    .clone()
+                    .map(|listing| (snapshot.hash, listing));
+                return Some(snapshot);
+            }
             // The next snapshot needs an answer, so nothing is stored after the source has failed.
             Some(_) if age_ms > WAIT_MS => (self.snapshot, self.ignored) = (None, behind),
             Some(name) => self.awaited = (age_ms > LINK_BROKEN_MS).then_some(name),
@@ -104,15 +136,48 @@ impl Pending {
 }
 
 impl Links {
+    /// Without `pending`, it always lists the topics.
+    pub(super) async fn read_snapshot(
+        &self,
+        source: &Source,
+        requires_stable: bool,
+        pending: Option<&Pending>,
+    ) -> Result<Snapshot, String> {
+        let (began_ms, brokers) = (self.now_ms(), source.list(Some(&[])).await?.brokers);
+        let groups = join_all(brokers.values().map(|it| read(source, it, requires_stable))).await;
+        let (ended, all) = (Instant::now(), || groups.iter().flatten().flatten());
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let hashes = all().map(|group| hasher.hash_one((&group.id, &group.offsets)));
+        let hash = hashes.fold(0, u64::wrapping_add);
+        let listing = match pending.and_then(|pending| pending.released.as_ref()) {
+            _ if all().next().is_none() => None,
+            Some((released, listing)) if *released == hash => Some(listing.clone()),
+            _ => Some(Arc::new(source.list(None).await?)),
+        };
+        Ok(Snapshot {
+            groups,
+            began_ms,
+            ended,
+            hash,
+            listing,
+        })
+    }
+
     /// Takes the snapshot out, if the mirrors have caught up with it.
     pub(super) async fn release_snapshot(
         &self,
         (link, source): (&str, &Source),
         pending: &mut Pending,
     ) -> Result<Option<Snapshot>, String> {
-        let has_groups =
-            |snapshot: &&Snapshot| snapshot.groups.iter().flatten().any(|all| !all.is_empty());
-        let Some(snapshot) = pending.snapshot.as_ref().filter(has_groups) else {
+        let released = pending.released.as_ref().map(|(hash, _)| *hash);
+        let is_new = |it: &&Snapshot| Some(it.hash) != released || !pending.ignored.is_empty();
+        let Some(
+            snapshot @ Snapshot {
+                listing: Some(listing),
+                ..
+            },
+        ) = pending.snapshot.as_ref().filter(is_new)
+        else {
             return Ok(pending.snapshot.take());
         };
         let age_ms = snapshot.ended.elapsed().as_millis() as i64;
@@ -121,6 +186,12 @@ impl Links {
             .await
             .map_err(|error| error.to_string())?;
         let mut behind = behind(&status, age_ms);
+        let mut missing = unmirrored(&self.node.metadata.current(), (link, source), listing);
+        // A topic that cannot be mirrored is a problem of its own.
+        for (refused, _) in &lock(&self.local(link).report).topics.errors {
+            missing.retain(|(topic, _)| Some(topic) != refused.as_ref());
+        }
+        behind.extend(missing);
         if !behind.is_empty() {
             let topics = BTreeSet::from_iter(behind.iter().map(|(topic, _)| topic.as_str()));
             let listing = source.list(Some(&Vec::from_iter(topics))).await;
@@ -131,7 +202,10 @@ impl Links {
             let definite = [0, ResponseError::UnknownTopicOrPartition.code()];
             behind.retain(|(name, _)| {
                 let topic = listing.topics.get(name);
-                listing.has_original(&image, name)
+                let is_new =
+                    image.topic(name).is_none() && topic.is_some_and(|it| it.error_code == 0);
+                is_new
+                    || listing.has_original(&image, name)
                     || topic.is_some_and(|it| !definite.contains(&it.error_code))
             });
         }
@@ -159,6 +233,8 @@ mod tests {
                 groups: Vec::new(),
                 began_ms: 0,
                 ended: Instant::now(),
+                hash: 0,
+                listing: None,
             });
             let names = behind
                 .iter()

@@ -15,7 +15,7 @@ use ottla_wire::origin::Origin;
 
 use super::Findings;
 use crate::links::Links;
-use crate::links::source::{Source, check};
+use crate::links::source::{Listing, Name, Source, check};
 
 const TOPIC_RESOURCE: i8 = 2;
 const SET_ON_THE_TOPIC: i8 = 1;
@@ -112,6 +112,23 @@ fn is_wanted(image: &Image, link: &str, source: &Source, name: &str) -> bool {
         Some(mirror) => mirror.state() == MirrorState::Following,
         None => source.selection.has_topic(name),
     }
+}
+
+/// The last partition of each listed topic that the link has yet to create or extend.
+pub(super) fn unmirrored(
+    image: &Image,
+    (link, source): (&str, &Source),
+    listing: &Listing,
+) -> Vec<Name> {
+    let missing = listing.topics.iter().filter(|(name, topic)| {
+        let own = image.topic(name).map_or(0, |own| own.partitions.len());
+        own < topic.partitions.len()
+            && is_wanted(image, link, source, name)
+            && deleted_item(image, link, source, name, topic).is_none()
+    });
+    missing
+        .map(|(name, topic)| (name.clone(), topic.partitions.len() as i32 - 1))
+        .collect()
 }
 
 /// The item that keeps a selected topic from being mirrored again, if its mirror was deleted here.

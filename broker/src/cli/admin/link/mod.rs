@@ -107,7 +107,7 @@ pub struct Waiting {
     /// How long to wait for the source to be drained.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     wait: u32,
-    /// Go on although groups still read the source. They will read some records again here.
+    /// Go on although groups still have members. They will read some records again here.
     #[arg(long)]
     ignore_consumers: bool,
 }
