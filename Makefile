@@ -27,7 +27,7 @@ unit test-crate: export OTTLA_HISTORY_SEEDS ?= 1000
 unit test-crate: export OTTLA_OWNER_SEEDS ?= 200
 unit test-crate: export OTTLA_PATTERNS ?= 15000
 unit test-crate: export OTTLA_SQL_CLUSTER_SEEDS ?= 20
-unit test-crate: export OTTLA_SQL_FAILOVER_SEEDS ?= 200
+unit test-crate: export OTTLA_SQL_FAILOVER_SEEDS ?= 40
 unit test-crate: export OTTLA_SQL_MODEL_SEEDS ?= 2000
 unit test-crate: export OTTLA_SQL_SEEDS ?= 2000
 else

@@ -315,7 +315,12 @@ def test_share_groups_continue_where_they_stopped(source, target):
         for group in readers:
             assert share(source, group, "shared", part[-1]) == part
     link.create()
-    link.promote()
+    eventually(lambda: link.run("promote", "--dry-run"))
+    # A group that has moved first is no obstacle.
+    with closing(ShareConsumer(target.client | {"group.id": groups[0]})) as moved:
+        moved.subscribe(["shared"])
+        eventually(lambda: not moved.poll(1) and "Stable" in target.run("group", "describe", groups[0]).stdout)
+        link.promote()
     link.verify()
     send(target.producer(), "shared", values[15:])
     # Kafka's start offset can precede the last records that were acknowledged.

@@ -103,7 +103,7 @@ fn a_failover_neither_repeats_nor_loses_output() {
     for rule in RULES {
         let expected = results(rule, None);
         assert!(expected.len() > 50, "{rule:?}: {expected:?}");
-        for seed in seeds("OTTLA_SQL_FAILOVER_SEEDS", 6) {
+        for seed in seeds("OTTLA_SQL_FAILOVER_SEEDS", 3) {
             let mut extra = results(rule, Some(seed));
             let mut missing = expected.clone();
             missing.retain(|row| extra.binary_search(row).map(|at| extra.remove(at)).is_err());

@@ -304,7 +304,10 @@ impl Links {
                 },
             )
         };
-        check().await?;
+        // Members matter only if there is something to store.
+        if let Err(failure @ Copied::Failed(_)) = check().await {
+            return Err(failure);
+        }
         let (stamp, own) = self.start_offsets(&group).await?;
         let (stored, outcome) = plan(offsets, &own, true);
         let offsets = stored
