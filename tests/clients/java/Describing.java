@@ -79,7 +79,16 @@ final class Describing {
 
     public static void groupMadeByItsOffsetsAlone() throws Exception {
         String topic = Clients.topic("simple", 1);
-        setOffset(topic, new TopicPartition(topic, 0), 3).all().get();
+        // Unlike a consumer, the admin client does not retry this error.
+        Suite.waitFor("the coordinator to know the topic", () -> {
+            try {
+                setOffset(topic, new TopicPartition(topic, 0), 3).all().get();
+                return true;
+            } catch (java.util.concurrent.ExecutionException e) {
+                Suite.check(e.getCause() instanceof org.apache.kafka.common.errors.UnknownTopicOrPartitionException, e);
+                return false;
+            }
+        });
         ConsumerGroupDescription group = ADMIN.describeConsumerGroups(List.of(topic)).all().get().get(topic);
         Suite.equal(GroupState.EMPTY, group.groupState());
         Suite.equal(true, group.isSimpleConsumerGroup());
