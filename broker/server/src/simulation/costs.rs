@@ -22,8 +22,8 @@ pub enum Cost {
     /// From one node to another.
     ConnectionAttempts(NodeId, NodeId),
     FailedCalls(NodeId, NodeId),
-    /// From a site's broker to the source of its link.
-    LinkConnectionAttempts(&'static str, NodeId),
+    /// From a site's broker to one of its source. One retry goes through all bootstrap servers.
+    LinkConnectionAttempts(&'static str, NodeId, NodeId),
     LinkRequests(&'static str, NodeId),
     /// Of one log statement, on all nodes together.
     LogLines(&'static str),

@@ -105,7 +105,7 @@ impl Wire {
     }
 
     async fn dial(self: Arc<Wire>, from: (usize, NodeId), to: (usize, NodeId)) -> Option<Stream> {
-        Cost::LinkConnectionAttempts(SITES[from.0], from.1).count();
+        Cost::LinkConnectionAttempts(SITES[from.0], from.1, to.1).count();
         self.carry(from.0, Fault::LosesRequests).await?;
         let source = self.world(to.0)?;
         let opened = Connection::open(&source, LINK_CLIENTS + from.1, to.1);
