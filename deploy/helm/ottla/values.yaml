@@ -234,6 +234,11 @@ spread:
 podDisruptionBudget:
   enabled: true
 
+# Refuses to remove brokers or controllers with `kubectl scale`, an edit or an autoscaler, which would skip the drain.
+# It installs a ValidatingAdmissionPolicy, so the installer needs cluster-wide rights.
+scaleGuard:
+  enabled: false
+
 # Shutdown phases. The pod's termination grace period is their sum.
 #   sleepSeconds: the broker keeps serving while Kubernetes removes it from Services.
 #   drainSeconds: the longest it keeps running to be drained, only if `replicas` no longer includes it. Keep it well

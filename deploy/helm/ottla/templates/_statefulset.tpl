@@ -5,12 +5,15 @@
 {{- $name := include "ottla.part.fullname" . -}}
 {{- $pod := include "ottla.pod" (dict "root" .root "part" .part "pod" (include "ottla.nodePod" .)) -}}
 {{- include "ottla.check.ready" (dict "root" .root "name" $name "template" (sha256sum $pod)) -}}
+{{- $replicas := ternary (int .replicas) 0 (not .root.Values.maintenance) -}}
+{{- $annotations := dict "checksum/template" (sha256sum $pod) -}}
+{{- if (.root.Values.scaleGuard).enabled }}{{ $_ := set $annotations "ottla/replicas" (toString $replicas) }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
-{{ include "ottla.metadata" (dict "root" .root "part" .part "annotations" (dict "checksum/template" (sha256sum $pod))) }}
+{{ include "ottla.metadata" (dict "root" .root "part" .part "annotations" $annotations) }}
 spec:
   serviceName: {{ $name }}-headless
-  replicas: {{ if .root.Values.maintenance }}0{{ else }}{{ int .replicas }}{{ end }}
+  replicas: {{ $replicas }}
   # A majority must be up before any is ready. Upgrades still go one by one, and wait for readiness.
   podManagementPolicy: Parallel
   updateStrategy: { type: RollingUpdate }
