@@ -30,12 +30,13 @@ pub(crate) fn batches(
     reads: &[BatchRead],
     max_bytes: usize,
     failed: Failed,
-) -> Vec<Batches> {
+) -> Vec<Option<Batches>> {
     let view = |read: &BatchRead| View::new(db, read.partition, read.offsets.end);
     let views = Vec::from_iter(reads.iter().map(view));
     let mut reader = Reader::of(db);
-    let (mut readings, mut left) = (Vec::new(), max_bytes);
+    let (mut readings, mut skipped, mut left) = (Vec::new(), Vec::new(), max_bytes);
     for (read, view) in reads.iter().zip(&views) {
+        let is_first = left == max_bytes;
         let (offset, max_bytes) = (read.offsets.start, read.max_bytes.min(left));
         let begin = |view| {
             Reading::begin(
@@ -45,14 +46,26 @@ pub(crate) fn batches(
                 &mut reader,
             )
         };
-        let reading = view.as_ref().map(begin);
+        let mut reading = view.as_ref().map(begin);
+        let oversized = reading.take_if(|it| !is_first && it.bytes > read.max_bytes);
+        skipped.push(oversized.is_some());
         left = left.saturating_sub(reading.as_ref().map_or(0, |reading| reading.bytes));
         readings.push(reading);
         if left == 0 {
             break;
         }
     }
-    finish(readings, &mut reader, failed)
+    let mut has_batches = false;
+    let results = finish(readings, &mut reader, failed).into_iter();
+    let results = results.zip(skipped).map_while(|(result, is_skipped)| {
+        has_batches |= result.as_ref().is_ok_and(|found| !found.is_empty());
+        match is_skipped {
+            // After only failures the results end, so that an unreadable partition cannot starve this one.
+            true => has_batches.then_some(None),
+            false => Some(Some(result)),
+        }
+    });
+    results.collect()
 }
 
 /// Reads what is listed, and starts to load what the next reads of the same sizes will need.

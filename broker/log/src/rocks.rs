@@ -413,10 +413,11 @@ impl Store for RocksStore {
         max_bytes: usize,
     ) -> Result<Vec<Bytes>, StoreError> {
         let read = BatchRead::new(partition, offset..end_offset, max_bytes);
-        self.batches_of(&[read], max_bytes).remove(0)
+        let first = self.batches_of(&[read], max_bytes).remove(0);
+        first.expect("the first read is never skipped")
     }
 
-    fn batches_of(&self, reads: &[BatchRead], max_bytes: usize) -> Vec<Batches> {
+    fn batches_of(&self, reads: &[BatchRead], max_bytes: usize) -> Vec<Option<Batches>> {
         let failed = |partition, error, from| self.unreadable_batch(partition, error, from);
         read::batches(&self.db, reads, max_bytes, &failed)
     }

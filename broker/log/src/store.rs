@@ -270,19 +270,24 @@ pub trait Store: Send + Sync + 'static {
     ) -> Result<Vec<Bytes>, StoreError>;
 
     /// [`Store::batches`] for several partitions, which a store can read in the order of its files. Each read is also
-    /// limited to what the earlier ones have left of `max_bytes`. The results end once nothing is left, but never before
-    /// the first.
+    /// limited to what the earlier ones have left of `max_bytes`. The results can end early, but never before
+    /// the first. Once a batch is found, a read whose first batch exceeds its own limit gets `None`.
     fn batches_of(
         &self,
         reads: &[BatchRead],
         max_bytes: usize,
-    ) -> Vec<Result<Vec<Bytes>, StoreError>> {
+    ) -> Vec<Option<Result<Vec<Bytes>, StoreError>>> {
         let (mut results, mut left) = (Vec::new(), max_bytes);
         for read in reads {
             let Range { start, end } = read.offsets;
             let result = self.batches(read.partition, start, end, read.max_bytes.min(left));
-            left = left.saturating_sub(result.iter().flatten().map(Bytes::len).sum());
-            results.push(result);
+            let bytes: usize = result.iter().flatten().map(Bytes::len).sum();
+            if left < max_bytes && bytes > read.max_bytes {
+                results.push(None);
+                continue;
+            }
+            left = left.saturating_sub(bytes);
+            results.push(Some(result));
             if left == 0 {
                 break;
             }

@@ -52,12 +52,12 @@ fn all_of(partitions: u64) -> Vec<BatchRead> {
     (0..partitions).map(read).collect()
 }
 
-fn read_calls() -> u64 {
+fn io_count(prefix: &str) -> u64 {
     let mut text = [0; 512];
     let file = fs::File::open("/proc/thread-self/io").unwrap();
     let length = file.read_at(&mut text, 0).unwrap();
     let mut lines = str::from_utf8(&text[..length]).unwrap().lines();
-    let count = lines.find_map(|line| line.strip_prefix("syscr: "));
+    let count = lines.find_map(|line| line.strip_prefix(prefix));
     count.unwrap().parse().unwrap()
 }
 
@@ -67,14 +67,14 @@ fn interleaved_partitions_take_one_system_call_per_megabyte() {
     interleave(&store, 100, 5, |_| SIZE);
     // A process's first read also looks up the number of cores.
     store.batches_of(&all_of(1), 1);
-    let before = read_calls();
+    let before = io_count("syscr: ");
     let results = store.batches_of(&all_of(100), usize::MAX);
     // The counter includes its own read.
-    assert_eq!(read_calls() - before - 1, 4);
+    assert_eq!(io_count("syscr: ") - before - 1, 4);
     assert_eq!(results.len(), 100);
     for (partition, found) in (0..).zip(results) {
         let expected = Vec::from_iter((0..5).map(|nth| batch(partition, nth, SIZE)));
-        assert!(found.unwrap() == expected, "{partition}");
+        assert!(found.unwrap().unwrap() == expected, "{partition}");
     }
 }
 
@@ -92,7 +92,7 @@ fn a_corrupt_batch_affects_no_other_partition() {
             file.write_all_at(&[9], at).unwrap();
         }
         let results = store.batches_of(&all_of(3), usize::MAX).into_iter();
-        let found = Vec::from_iter(results.map(Result::ok));
+        let found = Vec::from_iter(results.flatten().map(Result::ok));
         let first = |partition, count| {
             Some(Vec::from_iter(
                 (0..count).map(|nth| batch(partition, nth, SIZE)),
@@ -104,6 +104,26 @@ fn a_corrupt_batch_affects_no_other_partition() {
         let last = 10 * (batches as i64 - 2);
         assert_eq!(unreadable, [(PartitionId(1), 0), (PartitionId(2), last)]);
     }
+}
+
+#[test]
+fn only_the_first_readable_batch_is_read_beyond_its_partitions_limit() {
+    let (folder, store) = open();
+    interleave(&store, 32, 1, |_| SIZE);
+    let mut reads = all_of(32);
+    reads[..31].iter_mut().for_each(|read| read.max_bytes = 100);
+    store.batches_of(&reads, 1);
+    let before = io_count("rchar: ");
+    let results = store.batches_of(&reads, 4 * SIZE);
+    assert_eq!((io_count("rchar: ") - before) / SIZE as u64, 2);
+    let found = Vec::from_iter(results.into_iter().flatten().flat_map(Result::unwrap));
+    assert!(found == [batch(0, 0, SIZE), batch(31, 0, SIZE)]);
+
+    let path = folder.path().join(&blob_files(folder.path())[0]);
+    let file = fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(&[9], 1000).unwrap();
+    let results = store.batches_of(&reads, 4 * SIZE);
+    assert!(matches!(results[..], [Some(Err(_))]));
 }
 
 #[test]
@@ -121,7 +141,7 @@ fn the_limits_are_those_of_one_read_after_another() {
     );
     proptest!(|(reads in prop::collection::vec(read, 0..6), max_bytes in 1..200_000usize)| {
         let results = |store: &dyn Store| {
-            Vec::from_iter(store.batches_of(&reads, max_bytes).into_iter().map(Result::unwrap))
+            Vec::from_iter(store.batches_of(&reads, max_bytes).into_iter().map(|it| it.transpose().unwrap()))
         };
         prop_assert!(results(&store) == results(&model));
     });

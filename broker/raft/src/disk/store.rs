@@ -140,7 +140,7 @@ impl Store for MonitoredStore {
         self.read(|store| store.batches(id, from, to, max))
     }
 
-    fn batches_of(&self, reads: &[BatchRead], max: usize) -> Vec<Result<Vec<Bytes>>> {
+    fn batches_of(&self, reads: &[BatchRead], max: usize) -> Vec<Option<Result<Vec<Bytes>>>> {
         self.read(|store| store.batches_of(reads, max))
     }
 

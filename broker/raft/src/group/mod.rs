@@ -321,9 +321,12 @@ impl Group {
             .batches_of(&Vec::from_iter(stored), max_bytes);
         let results = results.into_iter().zip(reads);
         let results = results.map(|(result, (group, partition, offsets, _))| match result {
+            None => Ok(Vec::new()),
             // The offsets can be in a gap, or in a write that is still queued.
-            Ok(found) if found.is_empty() => group.read(partition, offsets.start, offsets.end, 1),
-            result => result.map_err(|error| group.unreadable(error)),
+            Some(Ok(found)) if found.is_empty() => {
+                group.read(partition, offsets.start, offsets.end, 1)
+            }
+            Some(result) => result.map_err(|error| group.unreadable(error)),
         });
         results.collect()
     }

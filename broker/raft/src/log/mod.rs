@@ -398,7 +398,15 @@ impl GroupLog {
                     Some(_) if !is_mirror => {}
                     _ if !is_leader && !partition.has_readers() => partition.evict(base_offset),
                     _ => {
-                        partition.cache(base_offset, last_offset, head.clone(), body.clone());
+                        match is_leader {
+                            true => partition.cache(
+                                base_offset,
+                                last_offset,
+                                head.clone(),
+                                body.clone(),
+                            ),
+                            false => partition.cache_copy(base_offset, last_offset, &head, body),
+                        }
                         let size = BATCH_HEAD_BYTES + body.len() + BATCH_OVERHEAD_BYTES;
                         cached.push((partition, base_offset, size));
                     }

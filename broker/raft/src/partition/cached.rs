@@ -27,6 +27,17 @@ impl Inner {
         let first = self.cache.partition_point(|b| b.last_offset < offset);
         (self.cache.get(first)?.base_offset <= offset).then_some(first)
     }
+
+    fn evict(&mut self, base_offset: i64) {
+        let cache = &mut self.cache;
+        while cache.front().is_some_and(|b| b.base_offset <= base_offset) {
+            cache.pop_front();
+        }
+        // The budget covers a few slots for each cached batch, and none for a past burst.
+        if cache.capacity() > 4 * cache.len() {
+            cache.shrink_to(2 * cache.len());
+        }
+    }
 }
 
 impl Partition {
@@ -52,14 +63,17 @@ impl Partition {
         });
     }
 
+    /// For a batch that shares its buffers with uncached ones. Its slices would keep those in memory, outside the budget.
+    pub(crate) fn cache_copy(&self, base_offset: i64, last_offset: i64, head: &[u8], body: &[u8]) {
+        let mut copy = Bytes::from([head, body].concat());
+        self.cache(base_offset, last_offset, copy.split_to(head.len()), copy);
+    }
+
     /// Drops cached batches up to and with the one at `base_offset`.
     pub(crate) fn evict(&self, base_offset: i64) {
         let mut inner = self.inner();
         inner.recent_aborts.forget_before(base_offset + 1);
-        let cache = &mut inner.cache;
-        while cache.front().is_some_and(|b| b.base_offset <= base_offset) {
-            cache.pop_front();
-        }
+        inner.evict(base_offset);
     }
 
     /// Drops cached batches that end before `offset`: the disk has others by now.
@@ -143,5 +157,29 @@ impl Partition {
             found.push(batch.body.clone());
         }
         Some(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_proto::limits::BATCH_OVERHEAD_BYTES;
+
+    use super::*;
+
+    #[test]
+    fn the_queue_never_takes_more_than_its_batches_are_charged() {
+        let mut inner = Inner::default();
+        inner.cache.extend((0..20_000).map(|offset| CachedBatch {
+            base_offset: offset,
+            last_offset: offset,
+            head: Bytes::new(),
+            body: Bytes::new(),
+        }));
+        for offset in 0..20_000 {
+            inner.evict(offset);
+            let bytes = inner.cache.capacity() * size_of::<CachedBatch>();
+            assert!(bytes <= inner.cache.len() * BATCH_OVERHEAD_BYTES);
+        }
+        assert_eq!(inner.cache.capacity(), 0);
     }
 }

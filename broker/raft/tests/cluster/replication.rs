@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_log::{Op, StateKey, Store, Tag};
+use ottla_log::{BATCH_HEAD_BYTES, Op, StateKey, Store, Tag};
 use ottla_proto::ids::{NodeId, PartitionId};
 use ottla_raft::{Command, Faults, Outcome};
 use ottla_simulation::DiskStore;
@@ -384,6 +384,15 @@ async fn a_follower_caches_batches_only_while_they_are_read_there() {
     );
     append(1).await;
     assert!(is_cached(follower, 2));
+    // A slice of the received message would keep the other partitions' batches in memory.
+    let partition = cluster.group(follower).partition(PartitionId(1));
+    let body = partition.read_cached(2, 4, 1).unwrap().remove(1);
+    let size = body.len();
+    partition.forget_cached_before(4);
+    let mut buffer = body.try_into_mut().expect("nothing else shares the buffer");
+    buffer.clear();
+    assert!(buffer.try_reclaim(BATCH_HEAD_BYTES + size));
+    assert_eq!(buffer.capacity(), BATCH_HEAD_BYTES + size);
     tokio::time::sleep(Duration::from_secs(61)).await;
     append(2).await;
     assert!(!is_cached(follower, 4));
