@@ -35,6 +35,22 @@ def test_the_console_jobs_and_commands_work_under_a_resource_quota(release, tmp_
         assert json.loads(release.node.run(*curl, f"{api}/{page}").stdout) is not None
 
 
+def test_a_missing_secret_delays_no_revocation(release):
+    def values(**users):
+        return {"replicas": 1, "security": {"enabled": True, "users": users}}
+
+    def users():
+        return {user["name"] for user in release.report("user", "list")["users"]}
+
+    release.install(values(alice={}))
+    assert users() == {"admin", "alice"}
+    release.begin(values(alice={"deleted": True}, bob={"passwordSecret": {"name": "late", "key": "password"}}))
+    until("the revocation", lambda: users() == {"admin"})
+    release.node.kubectl("create", "secret", "generic", "late", "--from-literal=password=secret")
+    release.wait()
+    assert users() == {"admin", "bob"}
+
+
 def issue(folder, name, ca=None, *extensions):
     command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
     command += ["-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt"]

@@ -73,6 +73,9 @@ WRONG = [
     ({"connect": {"enabled": True}}, "connect.connectors: no connectors are configured"),
     ({"connect": {"connectors": {"Archive": SINK}}}, "invalid propertyName 'Archive'"),
     ({"connect": {"connectors": {"archive": {}}}}, "missing property 'connector.class'"),
+    ({"topics": {"a": {"config": {"retention.ms": "7d"}}}}, "'/topics/a/config/retention.ms'"),
+    ({"topics": {"a": {"config": {"retention.msx": 1}}}}, "retention.msx"),
+    ({"topics": {"a": {"config": {"cleanup.policy": "compacted"}}}}, "'/topics/a/config/cleanup.policy'"),
     ({"connect": {"connectors": {"archive": {"topics": ["a"]}}}}, "'/connect/connectors/archive/topics'"),
     (
         {"connect": {"enabled": True, "connectors": {"a": SINK | {"flush.size": 1 << 62}}}},

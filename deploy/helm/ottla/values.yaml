@@ -58,6 +58,7 @@ configFromSecrets: {}
 logLevels: ""
 
 # Topics by name. A job creates them, adds partitions and applies `config`. It never deletes a topic.
+# Write `{}` for the defaults, because Helm drops an entry without a value.
 #   topics:
 #     payments: { partitions: 12, replicationFactor: 3, config: { retention.ms: 604800000 } }
 topics: {}

@@ -28,7 +28,6 @@ def main():
 
     producer = Producer({**access, "enable.idempotence": True, "linger.ms": 0})
     consumer = Consumer({**access, "group.id": "fraud", "auto.offset.reset": "earliest"})
-    consumer.subscribe([topic])
 
     def take(wait_s):
         message = consumer.poll(wait_s)
@@ -38,11 +37,15 @@ def main():
             read.add(message.value().decode())
 
     sent = 0
-    said = False
+    said = subscribed = False
     while not ended.is_set():
         producer.produce(topic, key=str(sent % 17), value=f"payment {sent}", on_delivery=delivered)
         sent += 1
         producer.poll(0)
+        # The producer may have to create the topic, and until then a consumer reports that it is unknown.
+        if not subscribed and len(acknowledged) > FIRST // 2:
+            subscribed = True
+            consumer.subscribe([topic])
         take(0)
         time.sleep(float(pause_s))
         if not said and len(read) > FIRST:

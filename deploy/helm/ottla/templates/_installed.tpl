@@ -38,6 +38,7 @@ install, and nothing where helm can't ask (`helm template`). Tests put another f
 keptBrokers: {{ $kept }}
 hasService: {{ not (empty (lookup "v1" "Service" .Release.Namespace $full)) }}
 hasKeptVolume: {{ $hasKeptVolume }}
+hasSecuredVolume: {{ and $hasKeptVolume (not (empty $access)) (not (hasKey $access "accepts-plaintext")) }}
 replicas: {{ dig $full "replicas" 0 $sets }}
 voters: {{ regexFind "controller.quorum.voters=.*" $file | trimPrefix "controller.quorum.voters=" | quote }}
 address: {{ regexFind "advertised.listeners=[A-Z]+://[^,\n]*" $file | splitList "://" | last | quote }}
@@ -53,7 +54,7 @@ users: {{ dig "users.json" "{}" $access | fromJson | dig "users" dict | toJson }
 {{- if or (hasKey $access "service-acls") (hasKey $access "no-service-acls") (and $file $access) }}
 serviceAcls: {{ hasKey $access "service-acls" }}
 {{- end }}
-{{- $names := list (printf "%s-passwords" $full) (printf "%s-ca" $full) (printf "%s-tls" $full) (printf "%s-connect-tls" $full) }}
+{{- $names := list (printf "%s-passwords" $full) (printf "%s-ca" $full) (printf "%s-tls" $full) (printf "%s-connect-tls" $full) (printf "%s-console-tls" $full) }}
 {{- range $name, $_ := .Values.security.users }}{{ $names = append $names (include "ottla.security.userSecret" (list $ $name)) }}{{ end }}
 {{- $secrets := dict }}
 {{- range $name := $names }}

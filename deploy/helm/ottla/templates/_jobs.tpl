@@ -9,10 +9,11 @@ so they also get those that the brokers have. */}}
 {{- include "ottla.resources" (dict "name" "jobs.resources" "resources" $resources "defaults" (dict "cpu" "50m" "memory" "64Mi")) -}}
 {{- end -}}
 
-{{/* The template of a pod that runs once. It has the field .container. Optional: .volumes, .annotations and .restartPolicy. */}}
+{{/* The template of a pod that runs once. It has the field .container. Optional: the container .init, .volumes, .annotations and .restartPolicy. */}}
 {{- define "ottla.hookPod" -}}
 {{- $container := merge (dict "name" "ottla" "resources" (include "ottla.job.resources" .root | fromJson)) .container -}}
 {{- $spec := dict "restartPolicy" (.restartPolicy | default "Never") "serviceAccountName" (include "ottla.serviceAccount" (dict "root" .root "part" "")) "automountServiceAccountToken" false "containers" (list $container) -}}
+{{- with .init }}{{ $_ := set $spec "initContainers" (list (merge (pick $container "resources") .)) }}{{ end -}}
 {{- with .volumes }}{{ $_ := set $spec "volumes" . }}{{ end -}}
 {{- $pod := dict "metadata" (dict "annotations" (.annotations | default dict)) "spec" $spec -}}
 {{- include "ottla.pod" (dict "root" .root "part" "admin" "pod" (toYaml $pod)) -}}

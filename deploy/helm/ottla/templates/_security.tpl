@@ -23,6 +23,11 @@
 {{- with include "ottla.security" . | fromJson }}{{ .migration | default "installed" }}{{ else }}off{{ end -}}
 {{- end -}}
 
+{{/* Not empty if clients need no login. */}}
+{{- define "ottla.security.acceptsPlaintext" -}}
+{{- if has (include "ottla.security.stage" .) (list "off" "prepare" "switch") }}true{{ end -}}
+{{- end -}}
+
 {{/* Not empty if ACLs apply to connectors and subjects. With existingSecret or migration they default to off, because the
 clients may have no ACLs yet, and without a cluster an upgrade looks like an install. */}}
 {{- define "ottla.security.serviceAcls" -}}
@@ -234,6 +239,9 @@ config.providers.chart.class=org.apache.kafka.common.config.provider.EnvVarConfi
 {{- end -}}
 {{- end -}}
 {{- $installed := include "ottla.installed" . | fromYaml -}}
+{{- if and $installed.hasSecuredVolume (include "ottla.security.acceptsPlaintext" .) -}}
+{{- fail (printf "security: the kept volumes belong to a secured release, and these values let anyone read them. Install with its security values or, to open the data, first delete the ConfigMap %s-access" (include "ottla.fullname" .)) -}}
+{{- end -}}
 {{- if $installed.voters -}}
 {{- $before := $installed.security | default "off" -}}
 {{- $stage := include "ottla.security.stage" . -}}

@@ -24,7 +24,8 @@ spec:
   {{- if $isPersistent }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: {{ $persistence.whenDeleted }}
-    whenScaled: {{ if .root.Values.maintenance }}Retain{{ else }}{{ $persistence.whenScaled }}{{ end }}
+    {{- /* Nothing drains a controller. */}}
+    whenScaled: {{ if or .part .root.Values.maintenance }}Retain{{ else }}{{ $persistence.whenScaled }}{{ end }}
   # Immutable, so common labels and annotations do not apply.
   volumeClaimTemplates:
     - metadata:

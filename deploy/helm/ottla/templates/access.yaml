@@ -2,6 +2,9 @@
 {{- $isSecured := not (empty (include "ottla.security" . | fromJson)) }}
 {{- $file := dict }}
 {{- $env := list }}
+{{- $rights := dict }}
+{{- /* Unlike the option, the variable also works with an older image. */}}
+{{- $owner := dict "name" "OTTLA_ACCESS_OWNER" "value" "helm" }}
 {{- if $isSecured }}
 {{- $_ := set $file "users" dict }}
 {{- range $name, $user := include "ottla.security.users" . | fromJson }}
@@ -13,9 +16,9 @@
 {{- $env = append $env (dict "name" $variable "valueFrom" (dict "secretKeyRef" $user.passwordSecret)) | uniq }}
 {{- end }}
 {{- $_ := set $file.users $name $entry }}
+{{- $_ := set $rights $name (omit $entry "passwordVariable") }}
 {{- end }}
-{{- /* Unlike the option, the variable also works with an older image. */}}
-{{- $env = append $env (dict "name" "OTTLA_ACCESS_OWNER" "value" "helm") }}
+{{- $env = append $env $owner }}
 {{- end }}
 {{- if kindIs "slice" .Values.quotas }}{{ $_ := set $file "quotas" .Values.quotas }}{{ end }}
 {{- range $name, $topic := .Values.topics }}
@@ -41,16 +44,26 @@ data:
   {{- else if include "ottla.security.inheritsNoServiceAcls" . }}
   no-service-acls: "true"
   {{- end }}
+  {{- if include "ottla.security.acceptsPlaintext" . }}
+  accepts-plaintext: "true"
+  {{- end }}
+  rights.json: |
+    {{- toJson (dict "users" $rights) | nindent 4 }}
   node.properties: |
     {{- include "ottla.security.nodeClient" . | nindent 4 }}
   {{- end }}
 {{- /* During maintenance no broker would answer. */}}
 {{- if not .Values.maintenance }}
 ---
-{{- $args := list "access" "apply" "/etc/ottla-access/users.json" "--timeout-seconds" ((.Values.security).applyTimeoutSeconds | default 1800 | int | toString) }}
+{{- $timeout := (.Values.security).applyTimeoutSeconds | default 1800 | int | toString }}
+{{- $args := list "access" "apply" "/etc/ottla-access/users.json" "--timeout-seconds" $timeout }}
 {{- $job := dict "root" . "retries" 2 "container" (dict "command" (list "/usr/bin/ottla") "args" $args "env" $env) }}
 {{- if $isSecured }}
 {{- include "ottla.security.asNode" $job }}
+{{- /* That container waits for every user's Secret. A missing one must not delay revocations. */}}
+{{- $init := dict "name" "rights" "command" (list "/usr/bin/ottla") "args" (list "access" "apply" "/etc/ottla-access/rights.json" "--timeout-seconds" $timeout) "env" (list $owner) }}
+{{- include "ottla.security.asNode" (dict "root" . "container" $init) }}
+{{- $_ := set $job "init" $init }}
 {{- else }}
 {{- include "ottla.hook.connect" $job }}
 {{- include "ottla.hook.mount" (dict "hook" $job "path" "/etc/ottla-access" "volume" (dict "name" "access" "configMap" (dict "name" (printf "%s-access" (include "ottla.fullname" .))))) }}

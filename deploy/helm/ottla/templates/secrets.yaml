@@ -12,9 +12,17 @@
 {{- end }}
 {{- $_ := merge $data (dict "node-alternate-password" (get $data "node-password")) }}
 {{- if .hasUserFiles }}
-{{- /* The console forwards the Kafka password. */}}
-{{- $admin := printf "admin=%s\n" (get $data "admin-password" | b64dec | trimSuffix "\n" | replace "\\" "\\\\") | b64enc }}
-{{- $_ := merge $data (dict "rest-users" $admin "registry-users" $admin) }}
+{{- /* The console forwards the Kafka password, so the copies follow it. `copied-admin` tells them from a line that was edited. */}}
+{{- $admin := printf "admin=%s" (get $data "admin-password" | b64dec | trimSuffix "\n" | replace "\\" "\\\\") }}
+{{- $copied := get $data "copied-admin" | b64dec | default $admin }}
+{{- range $key := list "rest-users" "registry-users" }}
+{{- $lines := list }}
+{{- range get $data $key | b64dec | default (print $admin "\n") | splitList "\n" }}
+{{- $lines = append $lines (ternary (replace $copied $admin .) . (eq (trimSuffix "\r" .) $copied)) }}
+{{- end }}
+{{- $_ := set $data $key (join "\n" $lines | b64enc) }}
+{{- end }}
+{{- $_ := set $data "copied-admin" (b64enc $admin) }}
 {{- end }}
 {{- $_ := set $secrets .passwords (dict "data" $data) }}
 {{- end }}
