@@ -171,6 +171,36 @@ async fn min_bytes_waits_for_enough() {
 }
 
 #[tokio::test]
+async fn min_bytes_counts_records_that_are_only_on_disk() {
+    within(TEST_SECONDS, "min_bytes", async {
+        let mut bench = Bench::restartable().await;
+        let batch = Batch::filled(1, 6_000);
+        bench.append(&batch).await;
+        bench.broker.kill9();
+        bench.broker.restart().await;
+        bench.reconnect().await;
+        let topic = bench.topic.clone();
+        let ask = |min_bytes, max_wait_ms| FetchAsk {
+            min_bytes,
+            max_wait_ms,
+            ..FetchAsk::of(&topic, 0, 0)
+        };
+        let mut waiting = bench.connect().await;
+        let request = fetch_request(&[ask(10_000, LONG_WAIT_MS)]);
+        let sent = waiting.send(FETCH, &request).await.unwrap();
+        for ending in [ask(5_000, LONG_WAIT_MS), ask(10_000, 300)] {
+            let data = bench.connection.fetch(ending).await.unwrap();
+            assert_eq!(sizes(bytes(&data)).len(), 1);
+        }
+        bench.append(&small(1)).await;
+        bench.append(&batch).await;
+        let answer = waiting.receive::<FetchRequest>(FETCH, sent).await.unwrap();
+        assert_eq!(sizes(bytes(&answer.responses[0].partitions[0])).len(), 3);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn max_wait_ends_an_empty_poll() {
     within(TEST_SECONDS, "max_wait", async {
         let mut bench = Bench::start().await;

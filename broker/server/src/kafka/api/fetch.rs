@@ -34,6 +34,7 @@ use super::throttle::{self, FetchQuota};
 use super::{Malformed, Reply, RequestContext};
 use crate::kafka::services::Services;
 use read::Answer;
+use wait::Measured;
 
 /// The first version with the endpoints that a leader hint needs.
 const HINTS_SINCE: i16 = 16;
@@ -52,6 +53,7 @@ struct Fetch<'a> {
     read_committed: bool,
     max_bytes: usize,
     deadline: Instant,
+    measured: &'a Measured,
 }
 
 impl<'a> Fetch<'a> {
@@ -86,12 +88,13 @@ pub(super) async fn handle(
         }
     };
     let config = services.metadata.config();
-    let topics = look_up(&services, &context, &permit, &session.set);
+    let mut topics = look_up(&services, &context, &permit, &session.set);
     let max_bytes = (request.max_bytes.max(0) as usize).min(config.fetch.max_bytes as usize);
-    let fetch = Fetch {
+    let unresolved = Fetch {
         services: &services,
         set: &session.set,
-        topics: &topics,
+        topics: &[],
+        measured: &Measured::new(),
         rack: Some(&*request.rack_id)
             .filter(|rack| config.replication.nearest_replica && !rack.is_empty()),
         read_committed: request.isolation_level != 0,
@@ -101,34 +104,54 @@ pub(super) async fn handle(
     let quota = FetchQuota::of(&services, &context);
     let min_bytes = quota.limit((request.min_bytes.max(0) as usize).min(max_bytes));
     let mut gone = context.peer.gone.clone();
-    let has_waited = tokio::select! {
-        biased;
-        has_waited = fetch.wait_for_bytes(min_bytes, now) => has_waited,
-        _ = gone.wait_for(|gone| *gone) => true,
-        () = session.lease.revoked() => true,
-    };
-    if let Some(throttle_time_ms) = quota.throttled_ms() {
-        let response = fetch::FetchResponse {
-            session_id: sessions.finish_throttled(session, Instant::now()),
-            throttle_time_ms,
-            ..Default::default()
+    let mut measured = Measured::new();
+    let (mut answers, memory) = loop {
+        let fetch = Fetch {
+            topics: &topics,
+            measured: &measured,
+            ..unresolved
         };
-        return Ok(reply(&context, response, None));
-    }
-    // A permission may have been revoked during the wait.
-    let rechecked = (has_waited && !context.access(&services).is_open())
-        .then(|| look_up(&services, &context, &permit, &session.set));
-    let topics = rechecked.as_ref().unwrap_or(&topics);
-    let fetch = Fetch { topics, ..fetch };
-    let (mut answers, memory) = fetch
-        .read(quota.limit(max_bytes), request.max_bytes < 0)
-        .await;
+        let (has_waited, is_abandoned) = tokio::select! {
+            biased;
+            has_waited = fetch.wait_for_bytes(min_bytes, now) => (has_waited, false),
+            _ = gone.wait_for(|gone| *gone) => (true, true),
+            () = session.lease.revoked() => (true, true),
+        };
+        if let Some(throttle_time_ms) = quota.throttled_ms() {
+            let response = fetch::FetchResponse {
+                session_id: sessions.finish_throttled(session, Instant::now()),
+                throttle_time_ms,
+                ..Default::default()
+            };
+            return Ok(reply(&context, response, None));
+        }
+        // A permission may have been revoked during the wait.
+        if has_waited && !context.access(&services).is_open() {
+            topics = look_up(&services, &context, &permit, &session.set);
+        }
+        let fetch = Fetch {
+            topics: &topics,
+            ..unresolved
+        };
+        let (answers, memory) = fetch
+            .read(quota.limit(max_bytes), request.max_bytes < 0)
+            .await;
+        // Only a read tells the size of uncached records. If they were too few, the fetch waits once more.
+        let may_wait = memory.is_some() && measured.is_empty() && !is_abandoned;
+        match may_wait
+            .then(|| fetch.too_few(&answers, min_bytes))
+            .flatten()
+        {
+            Some(found) => measured = found,
+            None => break (answers, memory),
+        }
+    };
     answers.retain(|answer| session.record(answer.at, &answer.partition));
     // Each topic appears once in the response.
     answers.sort_unstable_by_key(|answer| answer.at);
-    count(&services, &context, topics, &answers);
+    count(&services, &context, &topics, &answers);
     let leaders = match version {
-        HINTS_SINCE.. => add_hints(&services, &context, topics, &mut answers),
+        HINTS_SINCE.. => add_hints(&services, &context, &topics, &mut answers),
         _ => BTreeMap::new(),
     };
     let keys = topic_keys(&session.set, &answers);

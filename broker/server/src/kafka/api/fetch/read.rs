@@ -178,7 +178,7 @@ impl Fetch<'_> {
     }
 
     /// The offset at which a read from `offset` must stop. `None` if there is nothing to read.
-    fn readable_end(&self, offset: i64, partition: &fetch::Partition) -> Option<i64> {
+    pub(super) fn readable_end(&self, offset: i64, partition: &fetch::Partition) -> Option<i64> {
         let end = match self.read_committed {
             true => partition.last_stable_offset,
             false => partition.high_watermark,

@@ -1,6 +1,7 @@
 //! The long poll. A fetch is woken by the partitions that it watches and by metadata changes. It polls only
 //! while it waits for room in the cache of remote records.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +15,39 @@ use tokio::time::Instant;
 
 use super::Fetch;
 use super::committed::Extent;
+use super::read::{Answer, size};
 use crate::kafka::api::fetch_role::{Role, Roles, offset_error};
-use crate::kafka::api::fetch_sessions::Wanted;
+use crate::kafka::api::fetch_sessions::{Position, Wanted};
 
 const REMOTE_WAIT: &str = "remote.fetch.max.wait.ms";
 
+/// What an earlier read of the same fetch found in each partition.
+pub(super) type Measured = BTreeMap<Position, Extent>;
+
 impl Fetch<'_> {
+    /// Set if `answers` hold all that there is to read, that is less than `min_bytes`, and time is left.
+    /// As in Kafka, errors and remote records do not wait.
+    pub(super) fn too_few(&self, answers: &[Answer], min_bytes: usize) -> Option<Measured> {
+        let bytes: usize = answers.iter().map(|a| size(&a.partition.records)).sum();
+        if bytes >= min_bytes || Instant::now() >= self.deadline || self.remote_reader().is_some() {
+            return None;
+        }
+        let mut measured = Measured::new();
+        for Answer {
+            at,
+            wanted,
+            partition,
+        } in answers
+        {
+            (partition.error_code == 0).then_some(())?;
+            if let Some(end) = self.readable_end(wanted.offset, partition) {
+                let extent = Extent::of(&partition.records).ok();
+                measured.insert(*at, extent.filter(|extent| extent.end_offset >= end)?);
+            }
+        }
+        (!measured.is_empty()).then_some(measured)
+    }
+
     /// Returns when `min_bytes` can be read, a partition has an error, or the deadline has passed. False if that is
     /// at once. As in Kafka, a fetch that would return nothing waits for remote records until their own deadline,
     /// or until their load fails.
@@ -145,8 +173,9 @@ impl Fetch<'_> {
             if !both_tiers && replica.is_some_and(|r| r.partition.is_remote(wanted.offset)) {
                 return false;
             }
-            let available = replica
-                .and_then(|r| self.available(&mut roles, r, index, wanted, min_bytes, bytes == 0));
+            let available = replica.and_then(|r| {
+                self.available(&mut roles, r, (at, index, wanted), min_bytes, bytes == 0)
+            });
             bytes += available.unwrap_or(min_bytes);
             bytes >= min_bytes
         })
@@ -158,8 +187,7 @@ impl Fetch<'_> {
         &self,
         roles: &mut Roles,
         replica: &Replica,
-        index: i32,
-        wanted: &Wanted,
+        (at, index, wanted): (Position, i32, &Wanted),
         enough: usize,
         is_first: bool,
     ) -> Option<usize> {
@@ -180,15 +208,17 @@ impl Fetch<'_> {
         if partition.is_remote(offset) && !replica.is_readable(offset).unwrap_or(false) {
             return Some(0);
         }
-        let stable = self.read_committed.then(|| replica.last_stable_offset());
-        let cached = match stable {
-            Some(stable) if offset >= stable => return Some(0),
-            Some(stable) if stable < bounds.high_watermark => {
-                cached_before(partition, offset, stable, enough)
-            }
-            _ => partition.cached_bytes(offset, enough),
+        let (known, next) = match self.measured.get(&at) {
+            Some(extent) => (extent.bytes, extent.end_offset),
+            None => (0, offset),
         };
-        let (bytes, mut limit) = (cached.unwrap_or(enough), wanted.max_bytes());
+        let stable = self.read_committed.then(|| replica.last_stable_offset());
+        let cached = match stable.unwrap_or(bounds.high_watermark) {
+            end if next >= end => return Some(known),
+            end if end < bounds.high_watermark => cached_before(partition, next, end, enough),
+            _ => partition.cached_bytes(next, enough),
+        };
+        let (bytes, mut limit) = (known + cached.unwrap_or(enough), wanted.max_bytes());
         if is_first && bytes > limit {
             limit = limit.max(partition.cached_bytes(offset, 1).unwrap_or(enough));
         }
