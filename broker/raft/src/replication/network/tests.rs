@@ -208,3 +208,20 @@ async fn a_session_ends_when_its_position_has_been_purged() {
         assert_eq!(answers.len(), if ends { 1 } else { 10 }, "{purged}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_appends_of_groups_that_are_ready_share_a_frame_up_to_its_size() {
+    let half = ottla_proto::limits::PEER_FRAME_BYTES / 2;
+    for (bytes, expected) in [(100, vec![5]), (half, vec![2, 2, 1])] {
+        let ((sender, mut sent), (_answers, receiver)) = (mpsc::channel(16), mpsc::channel(1));
+        let link = Link::start(Connection { sender, receiver }, Arc::default());
+        // The link's writer has an append before the other groups run.
+        link.append(peer::Append::default(), bytes);
+        for link in vec![link.clone(); 4] {
+            tokio::spawn(async move { link.append(peer::Append::default(), bytes) });
+        }
+        for appends in expected {
+            assert_eq!(sent.recv().await.unwrap().appends.len(), appends);
+        }
+    }
+}
