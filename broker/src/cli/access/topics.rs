@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_admin::topics::{self, Alteration, ConfigEntry, ConfigSource, NewTopic};
-use ottla_admin::{Cluster, Error, ErrorKind, Result, links};
+use ottla_admin::{Cluster, Error, ErrorKind, Result, links, own_topics};
 use ottla_proto::links::MirrorState;
 use serde::Deserialize;
 use serde_json::Value;
@@ -102,6 +102,7 @@ async fn update(cluster: &Cluster, topic: &NewTopic, size: (usize, usize)) -> Re
         || !alteration.set.is_empty()
         || !alteration.unset.is_empty();
     if is_changed {
+        own_topics::guard_alteration(cluster, &topic.name, &alteration).await?;
         topics::alter(cluster, &topic.name, &alteration).await?;
     }
     for key in &alteration.unset {

@@ -51,6 +51,15 @@ def test_an_invalid_topic_stops_no_other(apply, admin, name):
     await_topic(admin, f"{name}-b", 1, {})
 
 
+def test_the_state_of_a_rule_cannot_be_lost_by_declaring_its_topic(apply, admin, name):
+    topic, compacted = f"connect-{name}-changelog", {"partitions": 1, "config": {"cleanup.policy": "compact"}}
+    apply({"topics": {topic: compacted}})
+    await_topic(admin, topic, 1, compacted["config"])
+    for change in ({"partitions": 2}, {"config": {"cleanup.policy": "delete"}}):
+        assert "it holds the state of a SQL rule" in apply({"topics": {topic: compacted | change}}, code=1).stderr
+    assert apply({"topics": {topic: compacted}}).stdout == "Topics: 0 created, 0 changed.\n"
+
+
 def test_the_quotas_of_the_file_replace_all_others(three_brokers, tmp_path):
     _, ottla = three_brokers
 
