@@ -54,7 +54,6 @@ pub fn findings(
     }
     let protocols: BTreeSet<String> = brokers.values().flat_map(protocols).collect();
     findings.extend(protocols.iter().filter_map(|protocol| listener(protocol)));
-    findings.extend(brokers.values().find_map(controller_login));
     findings
 }
 
@@ -244,30 +243,6 @@ fn protocols(settings: &Settings) -> Vec<String> {
         .collect()
 }
 
-/// A broker that is not a controller, with a secured inter-broker listener.
-fn controller_login(settings: &Settings) -> Option<Finding> {
-    let set = |key| value(settings, key).filter(|value| !value.is_empty());
-    set("process.roles").filter(|roles| !roles.contains("controller"))?;
-    let name = set("inter.broker.listener.name").or(set("security.inter.broker.protocol"))?;
-    let protocol = protocol(settings, name).filter(|protocol| protocol != "PLAINTEXT")?;
-    let prefix = format!("listener.name.{}", name.to_lowercase());
-    let sasl = protocol.starts_with("SASL").then(|| {
-        format!("sasl.mechanism.inter.broker.protocol and {prefix}.MECHANISM.sasl.jaas.config")
-    });
-    let tls = protocol.ends_with("SSL").then(|| {
-        format!("{prefix}.ssl.truststore.*, and {prefix}.ssl.keystore.* if it requires client certificates")
-    });
-    let keys = Vec::from_iter(sasl.into_iter().chain(tls)).join("; ");
-    let message = format!(
-        "unlike Kafka's, Ottla's dedicated controllers connect to the brokers' listener {name} ({protocol})"
-    );
-    let action = format!(
-        "Unless the brokers accept the credentials of the controller listener, give the controllers a broker's values of \
-         {keys}. See docs/secure/peers.md."
-    );
-    Some(Finding::difference("controller_login", message).action(action))
-}
-
 fn listener(protocol: &str) -> Option<Finding> {
     let message = format!("the source has a {protocol} listener, but Ottla's default is PLAINTEXT");
     let finding = Finding::difference("listener", message).with("protocol", protocol);
@@ -433,29 +408,14 @@ mod tests {
     }
 
     #[test]
-    fn dedicated_controllers_need_a_login_on_a_secured_inter_broker_listener() {
-        let finding = |roles, listener| {
-            let settings = [
-                ("process.roles", roles, Origin::Broker),
-                ("inter.broker.listener.name", listener, Origin::Broker),
-                (
-                    "listener.security.protocol.map",
-                    "A:SASL_PLAINTEXT,B:PLAINTEXT",
-                    Origin::Broker,
-                ),
-            ];
-            format!("{:?}", findings(&BTreeMap::new(), &one("1", &settings)))
-        };
-        let text = finding("broker", "A");
-        assert!(
-            text.contains("listener.name.a.MECHANISM.sasl.jaas.config")
-                && !text.contains("truststore"),
-            "{text}"
-        );
-        assert_eq!(
-            [finding("broker", "B"), finding("broker,controller", "A")],
-            ["[]", "[]"]
-        );
+    fn dedicated_controllers_need_no_login_on_a_secured_inter_broker_listener() {
+        let settings = [
+            ("process.roles", "broker"),
+            ("inter.broker.listener.name", "A"),
+            ("listener.security.protocol.map", "A:SASL_PLAINTEXT"),
+        ];
+        let settings = settings.map(|(key, value)| (key, value, Origin::Broker));
+        assert!(findings(&BTreeMap::new(), &one("1", &settings)).is_empty());
     }
 
     #[test]
