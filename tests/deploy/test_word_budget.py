@@ -8,13 +8,13 @@ from harness import tools
 BUDGETS = {
     "docs": 3_400,
     "docs/internals": 7_600,
-    "docs/internals/decisions": 17_200,
-    "docs/operate": 16_100,
-    "docs/pipelines": 27_200,
-    "docs/reference": 75_900,
-    "docs/runbooks": 8_000,
-    "docs/secure": 9_800,
-    "docs/use": 9_800,
+    "docs/internals/decisions": 16_400,
+    "docs/operate": 14_900,
+    "docs/pipelines": 23_200,
+    "docs/reference": 72_500,
+    "docs/runbooks": 7_400,
+    "docs/secure": 9_200,
+    "docs/use": 8_300,
 }
 
 

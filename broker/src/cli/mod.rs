@@ -99,7 +99,7 @@ enum Command {
         #[command(subcommand)]
         command: access::Command,
     },
-    /// Check a Kafka cluster before a migration, and verify the copy afterwards. Only reads.
+    /// Check a Kafka cluster before a migration, and verify the copy afterwards.
     Migrate {
         #[command(subcommand)]
         command: MigrateCommand,
@@ -137,7 +137,7 @@ enum Command {
     /// Show the records that contributed to an alert of a SQL rule, and verify them in their archives.
     ///
     /// Exit code 0: the records reproduce the alert, and each is verified in every archive of the topic; 1: the output
-    /// says what is not proven.
+    /// says what is not proven; 6: access is denied.
     Evidence(Box<ottla_connect_worker::cli::evidence::EvidenceCommand>),
     /// Verify offline what connectors have delivered, or restore a topic from its archive.
     Audit {

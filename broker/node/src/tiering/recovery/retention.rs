@@ -41,7 +41,7 @@ impl Held<'_> {
         // Descriptors are written only at that level.
         if !context.has_level_3() {
             rebuilt.notes.push(
-                "can have objects of ottla.version 3, which 5ebf9211 cannot read. Do not roll back"
+                "can have objects of ottla.version 3, which Ottla 0.2.0 cannot read. Do not roll back"
                     .to_owned(),
             );
         }
