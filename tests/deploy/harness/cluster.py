@@ -5,7 +5,9 @@ Hosts are network namespaces joined by a bridge; the headless Services' names ar
 
 import itertools
 import json
+import os
 import pathlib
+import signal
 import subprocess
 import sys
 import tempfile
@@ -178,7 +180,7 @@ class Load:
         command = hosts.clients.within(sys.executable, "-B", str(CLIENT), bootstrap, topic, str(PAUSE_S), json.dumps(security or {}))
         # A pipe would fill up during a long outage, and block the clients.
         self.log = tempfile.TemporaryFile("w+")
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, text=True)
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, text=True, process_group=0)
         assert self.process.stdout.readline() == "both work\n", self._logged()
 
     def _logged(self):
@@ -189,12 +191,13 @@ class Load:
         """What it has seen, once all that was sent is read."""
         out, _ = self.process.communicate(input="stop\n", timeout=120)
         assert self.process.returncode == 0, self._logged()
-        # librdkafka's log, which pytest shows if the test fails.
-        print(self._logged())
         return json.loads(out)
 
     def close(self):
         if self.process.poll() is None:
-            self.process.kill()
+            # nsenter forks, and its child would keep the pipes open.
+            os.killpg(self.process.pid, signal.SIGKILL)
             self.process.communicate()
+        # librdkafka's log, which pytest shows if the test fails.
+        print(self._logged())
         self.log.close()
