@@ -29,7 +29,7 @@ def test_a_rollback_to_fewer_controllers_changes_nothing(kubernetes, name, suffi
     for count in counts:
         apply(kubernetes, name, values(count))
     for _ in range(2):
-        with pytest.raises(chart.Refused, match=f"cannot-reduce-controllers-to-{fewer}"):
+        with pytest.raises(chart.Refused, match=f"controllers-exceed-{fewer}"):
             kubernetes.helm("rollback", name, "1")
     assert size(kubernetes, name + suffix) == more
     kubernetes.helm("rollback", name, "2")

@@ -43,7 +43,7 @@ def test_an_upgrade_keeps_names_and_immutable_fields(name, tmp_path):
     after = chart.render(VALUES[name])
     assert chart.render(VALUES[name], chart=reused) == after
     new_names = [object_name for _, object_name in after.keys() ^ before.keys()]
-    assert [found for found in new_names if not re.search("-dashboard-|-members|-reduce-|-test$", found)] == []
+    assert [found for found in new_names if not re.search("-dashboard-|-members|-exceed-|-test$", found)] == []
     for (kind, object_name), old in before.items():
         new = after[kind, object_name]
         for field in FIXED.get(kind, ()):

@@ -7,7 +7,8 @@ ConfigMap for each lower count, and first writes that of its own count as a hook
 ---
 apiVersion: v1
 kind: ConfigMap
-{{ include "ottla.metadata" (dict "root" $ "part" "" "name" (printf "%s-cannot-reduce-controllers-to-%d" (include "ottla.fullname" $) .) "annotations" (ternary $hook dict (eq . $count))) }}
+{{ include "ottla.metadata" (dict "root" $ "part" "" "name" (printf "%s-controllers-exceed-%d" (include "ottla.fullname" $) .) "annotations" (ternary $hook dict (eq . $count))) }}
 immutable: {{ lt . $count }}
+data: { count: "{{ . }}" }
 {{- end }}
 {{- end }}
