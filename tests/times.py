@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Runs make targets in turn until one fails. Then prints their wall and CPU times, and those of the slowest tests.
+The output ends with the messages of failed Rust tests, because a CI service may keep only its end.
 
 An argument `a,b+c` runs `a` and then `b`, with `c` beside them. The output of `c` is printed when it ends.
 
@@ -18,8 +19,11 @@ from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, NamedTuple
+from xml.etree import ElementTree
 
 SLOWEST = 20
+REPORTS = "target/nextest/*/junit.xml"
+MESSAGE_LINES = 8
 
 
 class Time(NamedTuple):
@@ -58,6 +62,12 @@ def show(title: str, times: Iterable[Time]) -> None:
         print(f"{wall:8.1f} {cpu:8.1f}  {name[:160]}")
 
 
+def show_failures(report: Path) -> None:
+    for test in ElementTree.parse(report).iterfind(".//testcase[failure]"):
+        lines = test.findtext("failure", "").splitlines()[:MESSAGE_LINES]
+        print(f"\nFailed: {test.get('name')}", *(f"  {line[:500]}" for line in lines), sep="\n")
+
+
 def run(phases: list[str], done: list[str], output: IO[bytes] | None = None) -> int:
     for index, phase in enumerate(phases):
         old = [f"--assume-old={earlier}" for earlier in done + phases[:index]]
@@ -94,6 +104,8 @@ def main(steps: list[str]) -> int:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text("")
     os.environ["OTTLA_TIMES"] = str(path)
+    for report in Path().glob(REPORTS):
+        report.unlink()
     status, began = 0, time.monotonic()
     done: list[str] = []
     for step in steps:
@@ -105,6 +117,8 @@ def main(steps: list[str]) -> int:
     show("Slowest tests", sorted(tests, reverse=True)[:SLOWEST])
     show("Most CPU time", sorted(tests, key=lambda test: -test.cpu)[:SLOWEST])
     show("Phases", [*ran, Time(time.monotonic() - began, sum(phase.cpu for phase in ran), "all")])
+    for report in Path().glob(REPORTS):
+        show_failures(report)
     return status
 
 

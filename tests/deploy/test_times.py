@@ -31,6 +31,23 @@ def test_a_failed_test_ends_the_run_and_is_listed(tmp_path):
     assert names == ["binary module::name", "binary module::name", "first", "second", "all"]
 
 
+def test_the_output_ends_with_the_failure_messages_of_this_run(tmp_path):
+    (tmp_path / "target/nextest/default").mkdir(parents=True)
+    (tmp_path / "junit.xml").write_text(
+        '<testsuites><testsuite><testcase name="good"/><testcase name="bad">'
+        "<failure>panicked at a.rs\nno leader</failure></testcase></testsuite></testsuites>"
+    )
+    (tmp_path / "Makefile").write_text("unit:\n\t@cp junit.xml target/nextest/default; exit 1\nbuild:\n\t@exit 1\n")
+
+    def output(phase):
+        environment = {"PATH": os.environ["PATH"], "CARGO_TARGET_DIR": str(tmp_path)}
+        command = [tools.ROOT / "tests/times.py", phase]
+        return subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True).stdout
+
+    assert output("unit").endswith("all\n\nFailed: bad\n  panicked at a.rs\n  no leader\n")
+    assert output("build").endswith("all\n")
+
+
 def test_a_failure_beside_other_phases_ends_the_run(tmp_path):
     (tmp_path / "Makefile").write_text(
         "a:\n\t@timeout 60 sh -c 'until [ -e began ]; do sleep 0.1; done'; echo ran a\n"
