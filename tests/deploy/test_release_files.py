@@ -69,6 +69,14 @@ def test_the_readme_works_from_the_tarball(files, tmp_path):
     assert "hello" in printed.splitlines()
 
 
+def test_the_manual_links_only_to_files_of_the_tarball(files, tmp_path):
+    with tarfile.open(files / f"{NAME}.tar.gz") as archive:
+        archive.extractall(tmp_path)
+    pages = [tmp_path / NAME / "README.md", *(tmp_path / NAME / "docs").rglob("*.md")]
+    targets = [page.parent / link for page in pages for link in re.findall(r"\]\(([^):#]+)[)#]", page.read_text())]
+    assert targets and [target for target in targets if not target.exists()] == []
+
+
 def test_the_package_installs_and_has_the_licences(files, tmp_path):
     (package,) = files.glob("*.deb")
     assert "THIRD-PARTY-LICENSES.txt" in output("dpkg-deb", "--contents", package)
