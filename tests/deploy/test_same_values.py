@@ -6,7 +6,6 @@ import re
 import signal
 
 import pytest
-import yaml
 from test_kubernetes import assert_nothing_shown_or_lost, until
 
 from harness import chart, tools
@@ -157,9 +156,7 @@ class Story:
         if self.tool == "helm":
             self.release.uninstall()
         else:
-            manifests = [found for found in yaml.safe_load_all(self.release.manifests(values)) if found]
-            self.release.node.kubectl("delete", "--ignore-not-found", "-f-", data=yaml.safe_dump_all(manifests))
-            until("no pod", lambda: not self.release.pods())
+            self.release.delete(values)
         self.change(values)
 
     def crash(self):

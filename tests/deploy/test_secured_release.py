@@ -1,6 +1,7 @@
 """A secured release works as the manual prints it. Under a real kubelet."""
 
 import json
+import re
 import subprocess
 
 import pytest
@@ -49,6 +50,63 @@ def test_a_missing_secret_delays_no_revocation(release):
     release.node.kubectl("create", "secret", "generic", "late", "--from-literal=password=secret")
     release.wait()
     assert users() == {"admin", "bob"}
+
+
+def refusal(release, pod, text):
+    def log():
+        return release.node.kubectl("logs", pod, "--all-containers", "--ignore-errors", check=False).stdout
+
+    until(f"the refusal of {pod}", lambda: text in log())
+    assert pod not in release.ready()
+    return log()
+
+
+def test_a_reinstall_with_kubectl_does_not_open_a_secured_volume(release):
+    plaintext = {"replicas": 1}
+    secured = plaintext | {"security": {"enabled": True}}
+    release.apply(secured)
+    release.wait()
+    release.ottla("topic", "create", "salaries")
+    release.produce("salaries", "100")
+    release.delete(secured)
+    release.apply(plaintext)
+    refusal(release, "ottla-0", "belongs to a secured release")
+
+    release.apply(secured)
+    release.node.kubectl("delete", "pod", "ottla-0", "--ignore-not-found", "--timeout=2m")
+    release.wait()
+    assert release.records("salaries") == ["100"]
+
+    release.delete(secured)
+    release.apply(plaintext)
+    (command,) = re.findall("kubectl exec .*", refusal(release, "ottla-0", "belongs to a secured release"))
+    release.follow(command)
+    release.wait()
+    assert release.records("salaries") == ["100"]
+
+
+def test_a_move_to_kubectl_with_own_secrets_does_not_turn_off_service_acls(release):
+    def values(**security):
+        services = {"registry": {"enabled": True}, "connect": {"enabled": True, "mode": "distributed"}}
+        return services | {"replicas": 1, "security": {"enabled": True} | security}
+
+    def has_acls():
+        release.wait()
+        file = release.node.kubectl("exec", "ottla-0", "--", "cat", "/etc/ottla/registry.properties").stdout
+        return "ottla.rest.acls.enable=true" in file
+
+    own = {"existingSecret": "ottla-passwords", "tls": {"existingSecret": "ottla-tls"}}
+    release.install(values(tls={"extraHosts": [f"ottla-connect.{DOMAIN}", f"ottla-connect-distributed.{DOMAIN}"]}))
+    assert has_acls()
+    before = release.pods().keys()
+    release.apply(values(**own))
+    until("a new worker", lambda: release.pods().keys() - before)
+    for pod in (*(release.pods().keys() - before), "ottla-0"):
+        refusal(release, pod, "Set security.serviceAcls")
+
+    for choice in (True, False, None):
+        release.apply(values(**own, serviceAcls=choice))
+        assert has_acls() == bool(choice)
 
 
 def issue(folder, name, ca=None, *extensions):

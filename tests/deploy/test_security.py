@@ -302,6 +302,18 @@ def test_service_acls_are_on_for_new_releases_and_kept_by_upgrades(tmp_path, bef
     assert users["shop"]["acls"] == acls
 
 
+def test_a_volume_is_marked_as_secured_only_while_it_needs_a_login(tmp_path):
+    def is_marked_after(step):
+        objects = chart.render({"security": {"enabled": True, "migration": step}})
+        chart.configured(chart.pod_template(objects, "ottla"), data=tmp_path)
+        return (tmp_path / "secured").exists()
+
+    assert not is_marked_after(""), "Ottla initializes only an empty directory"
+    (tmp_path / "meta.properties").touch()
+    steps = ["prepare", "switch", "done", "switch", "prepare", ""]
+    assert [step for step in steps if is_marked_after(step)] == ["done", ""]
+
+
 def test_service_acls_are_never_off_in_silence(tmp_path):
     values = {"security": SECURITY}
     only_secrets = {"voters": "", "secrets": installed(chart.render(values), "installed")["secrets"]}

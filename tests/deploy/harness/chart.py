@@ -84,12 +84,13 @@ def pod_template(objects, name):
     return found["spec"].get("template", found)
 
 
-def configured(template, pod="pod-0"):
-    """{file: text} of what the pod's first init container writes."""
+def configured(template, pod="pod-0", data=None):
+    """{file: text} of what the pod's first init container writes. The directory `data` is its data volume."""
     init = template["spec"]["initContainers"][0]
     with tempfile.TemporaryDirectory() as folder:
         env = {variable["name"]: variable.get("value", pod).replace("$$", "$") for variable in init["env"]}
         command = [word.replace("/etc/ottla/", f"{folder}/") for word in init["command"]]
+        command = [word.replace("/var/lib/ottla/", f"{data or folder}/") for word in command]
         subprocess.run(command, env=env | {"PATH": "/usr/bin:/bin"}, check=True)
         return {str(file.relative_to(folder)): file.read_text() for file in pathlib.Path(folder).rglob("*.*")}
 

@@ -4,6 +4,8 @@ import base64
 import json
 from typing import Any
 
+import yaml
+
 from harness import chart
 from harness.cluster import DOMAIN
 from harness.node import Node
@@ -46,6 +48,12 @@ class Release:
     def apply(self, values: Values) -> None:
         """`helm template | kubectl apply`, without waiting for the pods."""
         self.node.kubectl("apply", "--filename=-", data=self.manifests(values))
+
+    def delete(self, values: Values) -> None:
+        """`helm template | kubectl delete`."""
+        manifests = [found for found in yaml.safe_load_all(self.manifests(values)) if found]
+        self.node.kubectl("delete", "--ignore-not-found", "--filename=-", data=yaml.safe_dump_all(manifests))
+        wait_for("no pod", lambda: not self.pods(), WAIT_S)
 
     def uninstall(self) -> None:
         self.node.helm("uninstall", "ottla")

@@ -151,9 +151,15 @@ spec:
   {{- $nodes := ternary "none" "preferred" (eq .Values.spread.nodes "none") }}
   {{- $zones := ternary "none" "ScheduleAnyway" (eq .Values.spread.zones "none") }}
   {{- include "ottla.spread" (dict "root" . "part" "connect" "nodes" $nodes "zones" $zones) | nindent 2 }}
-  {{- if $fits }}
+  {{- $isGuarded := and $security.logsIn (include "ottla.security.assumesNoServiceAcls" .) }}
+  {{- if or $fits $isGuarded }}
   initContainers:
+    {{- if $fits }}
     - {{ include "ottla.filesContainer" (dict "root" . "volume" "release" "files" $texts "resources" $resources) }}
+    {{- end }}
+    {{- if $isGuarded }}
+    - {{ include "ottla.security.serviceAclsGuard" (dict "root" . "resources" $resources) }}
+    {{- end }}
   {{- end }}
   containers:
     - name: connect

@@ -135,3 +135,8 @@ could not adopt it. */}}
 {{- define "ottla.share" -}}
 {{- mulf (include "ottla.bytes" .of) .percent 0.01 | floor | printf "%.0f" -}}
 {{- end -}}
+
+{{/* Not empty if the chart is rendered without a cluster. A list exists even in a namespace that does not. Helm itself lists Secrets. */}}
+{{- define "ottla.offline" -}}
+{{- if not (lookup "v1" "Secret" .Release.Namespace "") }}true{{ end -}}
+{{- end -}}

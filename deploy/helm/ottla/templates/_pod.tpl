@@ -141,7 +141,7 @@ topologySpreadConstraints:
 {{- end }}
 {{- end -}}
 
-{{/* The init container that writes a pod's files into its .volume (`config`), as JSON: .script with .args, .variables and .resources.
+{{/* The init container that writes a pod's files into its .volume (`config`), as JSON: .script with .args, .variables, .resources and further .mounts.
 
 The texts are in the pod template itself, which unlike a ConfigMap does not change under a pod that an upgrade has not reached. They are
 no annotations, because log collectors copy those into every line. */}}
@@ -149,7 +149,7 @@ no annotations, because log collectors copy those into every line. */}}
 {{- $env := list (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) -}}
 {{- $container := dict "name" "ottla-config" "env" (concat $env (include "ottla.variables" .variables | fromJsonArray)) "resources" (fromJson .resources) -}}
 {{- $_ := set $container "command" (concat (include "ottla.script" (dict "root" .root "names" (list .script)) | fromJsonArray) (prepend (.args | default list) .script)) -}}
-{{- set $container "volumeMounts" (list (dict "name" (.volume | default "config") "mountPath" "/etc/ottla")) | toJson -}}
+{{- set $container "volumeMounts" (prepend (.mounts | default list) (dict "name" (.volume | default "config") "mountPath" "/etc/ottla")) | toJson -}}
 {{- end -}}
 
 {{/* The same for the texts .files, by name. */}}

@@ -49,6 +49,19 @@ clients may have no ACLs yet, and without a cluster an upgrade looks like an ins
 {{- if not (or (kindIs "bool" .Values.security.serviceAcls) (include "ottla.security.serviceAcls" .)) }}true{{ end -}}
 {{- end -}}
 
+{{/* Not empty if the chart also could not ask the cluster whether they were on. */}}
+{{- define "ottla.security.assumesNoServiceAcls" -}}
+{{- if and (include "ottla.security.inheritsNoServiceAcls" .) (include "ottla.offline" .) }}true{{ end -}}
+{{- end -}}
+
+{{/* The init container, with .resources, that fails if that assumption is wrong. As JSON. */}}
+{{- define "ottla.security.serviceAclsGuard" -}}
+{{- $record := dict "name" (printf "%s-service-acls" (include "ottla.fullname" .root)) "key" "enabled" "optional" true -}}
+{{- $env := list (dict "name" "HAD_SERVICE_ACLS" "valueFrom" (dict "configMapKeyRef" $record)) -}}
+{{- $command := include "ottla.script" (dict "root" .root "names" (list "service-acls")) | fromJsonArray -}}
+{{- dict "name" "ottla-service-acls" "command" $command "env" $env "resources" (fromJson .resources) "terminationMessagePolicy" "FallbackToLogsOnError" | toJson -}}
+{{- end -}}
+
 {{/* Of (root, password file): the logins and rights of a REST API, as YAML. */}}
 {{- define "ottla.security.restLogins" -}}
 {{- $hasAcls := include "ottla.security.serviceAcls" (first .) -}}
@@ -240,7 +253,7 @@ config.providers.chart.class=org.apache.kafka.common.config.provider.EnvVarConfi
 {{- end -}}
 {{- $installed := include "ottla.installed" . | fromYaml -}}
 {{- if and $installed.hasSecuredVolume (include "ottla.security.acceptsPlaintext" .) -}}
-{{- fail (printf "security: the kept volumes belong to a secured release, and these values let anyone read them. Install with its security values or, to open the data, first delete the ConfigMap %s-access" (include "ottla.fullname" .)) -}}
+{{- fail (printf "security: the kept volumes belong to a secured release, and these values let anyone read them. Install with its security values or, to open the data, first delete the ConfigMap %s-access and then follow the log of each pod's container ottla-config" (include "ottla.fullname" .)) -}}
 {{- end -}}
 {{- if $installed.voters -}}
 {{- $before := $installed.security | default "off" -}}

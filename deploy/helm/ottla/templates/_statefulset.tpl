@@ -56,6 +56,7 @@ spec:
 {{- /* Nothing here depends on the number of brokers, so adding one restarts no other. */ -}}
 {{- $variables := dict "CLIENT" (include "ottla.client.properties" .) "CONTROLLERS" $controllers "FIRST_ID" (include "ottla.id" (dict "part" .part "index" 0)) -}}
 {{- $_ := set $variables "FIRST_NODE_PORT" (ternary (int .root.Values.externalAccess.nodePort) 0 (and $isBroker .root.Values.externalAccess.enabled)) -}}
+{{- $_ := set $variables "SECURITY" (include "ottla.security.stage" .root) -}}
 {{- if $controllers }}{{ $_ := set $variables "CONTROLLER" (include "ottla.properties.template" (dict "root" .root "part" .part "isController" true)) }}{{ end -}}
 {{- if $isBroker }}{{ $_ := set $variables "BROKER" (include "ottla.properties.template" (dict "root" .root "part" .part)) }}{{ end -}}
 {{- if $registryPort }}{{ $_ := set $variables "REGISTRY" (include "ottla.registry.properties" .root) }}{{ end -}}
@@ -70,7 +71,10 @@ spec:
   terminationGracePeriodSeconds: {{ add $sleep $drain .Values.shutdown.waitSeconds .Values.shutdown.graceSeconds }}
   {{- include "ottla.spread" (dict "root" . "part" $part.part "nodes" .Values.spread.nodes "zones" .Values.spread.zones) | nindent 2 }}
   initContainers:
-    - {{ include "ottla.configContainer" (dict "root" . "script" "configure" "variables" $variables "resources" $part.resources) }}
+    - {{ include "ottla.configContainer" (dict "root" . "script" "configure" "variables" $variables "resources" $part.resources "mounts" (list (dict "name" "data" "mountPath" "/var/lib/ottla"))) }}
+    {{- if and $isBroker (include "ottla.registry.secured" .) (include "ottla.security.assumesNoServiceAcls" .) }}
+    - {{ include "ottla.security.serviceAclsGuard" $part }}
+    {{- end }}
   containers:
     - name: ottla
       command: [/usr/bin/ottla]

@@ -75,8 +75,7 @@ spec:
 {{- end }}
 {{- end }}
 
-{{- /* A list exists even in a namespace that does not. Helm itself lists Secrets. */}}
-{{- $isOffline := and $secrets (not (or $installed (lookup "v1" "Secret" $.Release.Namespace ""))) }}
+{{- $isOffline := and $secrets (not $installed) (include "ottla.offline" $) }}
 {{- range $name, $secret := $secrets }}
 {{- /* Kept, so that clients still log in after a reinstall, and a value can name a Secret that the chart generated before. */}}
 {{- $annotations := $secret.annotations | default dict }}
