@@ -434,7 +434,7 @@ def test_a_rebuild_without_an_edit_warns_of_a_changed_table_and_continues(stack:
         lambda: "Empty" in stack.run("group", "describe", f"connect-{rule.name}", *stack.brokers).stdout,
     )
     rule.set_rate(100)
-    stack.topic("delete", f"connect-{rule.name}-{lost}", "--yes")
+    stack.topic("delete", f"connect-{rule.name}-{lost}", "--yes", "--force")
     rule.connector("resume")
     wait_for("the warning", rule.warns, 120)
     assert rule.total() == 700
@@ -449,9 +449,9 @@ def test_a_table_that_the_rule_has_not_read_is_judged_by_its_timestamps_and_remo
     assert rule.preview("amount * rate")["replays"][0]["missing"] is None
     rule.set_rate(None)
     rule.apply("amount * rate", code=2)
-    policy = [f"--config={key}=100" for key in ("max.compaction.lag.ms", "segment.ms", "delete.retention.ms")]
-    stack.topic("alter", rule.table, *policy, "--yes")
-    wait_for("compaction", lambda: not stack.topic("consume", rule.table, "--json"), 120)
+    # Compaction keeps the last batch, but retention does not.
+    stack.topic("alter", rule.table, "--config=cleanup.policy=compact,delete", "--yes")
+    stack.topic("delete-records", f"{rule.table}:0", "--before", 2, "--yes")
     rule.expire(1)
     refused = rule.apply("2 * amount * rate", code=2).stderr
     assert "other-rates, which has changed" in refused and "before offset 1 are deleted" in refused

@@ -198,7 +198,9 @@ def test_a_sequence_of_operations_loses_nothing_and_widens_no_right(release, too
     kinds = [story.upgrade, story.upgrade, story.rollback, story.upgrade, story.rollback, story.reinstall, story.crash]
     operations = [kinds[step % len(kinds)] for step in range(STEPS)]
     story.chance.shuffle(operations)
-    load = Load(release.node, release.bootstrap, "payments", release.login())
+    # A reinstall stops all brokers together. librdkafka can deadlock if it then bootstraps again:
+    # https://github.com/confluentinc/librdkafka/issues/5476
+    load = Load(release.node, release.bootstrap, "payments", release.login() | {"metadata.recovery.strategy": "none"})
     try:
         for operation in operations:
             operation()

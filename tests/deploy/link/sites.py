@@ -134,9 +134,13 @@ class Site:
         return f"{broker.host}:{broker.port}"
 
     def batches(self, topic: str) -> list[list[batches.Batch]]:
-        """Those of each partition."""
-        ranges = enumerate(zip(self.starts(topic), self.ends(topic), strict=True))
-        return [batches.fetch(self.leader(topic, index), topic, index, *offsets) for index, offsets in ranges]
+        """Those of each partition. Reads again if a leader moves."""
+
+        def read() -> list[list[batches.Batch]]:
+            ranges = enumerate(zip(self.starts(topic), self.ends(topic), strict=True))
+            return [batches.fetch(self.leader(topic, index), topic, index, *offsets) for index, offsets in ranges]
+
+        return eventually(read)
 
     def records(self, topic: str, level: str = "read_committed") -> list[Record]:
         """Ordered by partition and offset."""
