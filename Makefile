@@ -78,6 +78,8 @@ NEXTEST = nextest=$$(set -o pipefail; python3 tests/servers.py nextest | tail -n
 	OTTLA_BIN=$(OTTLA) OTTLA_KILLS=$(KILLS) \
 	"$$nextest/bin/cargo-nextest" nextest run $(TEST_FLAGS) --tests --profile $(NEXTEST_PROFILE) \
 	--config 'target."cfg(unix)".runner="$(CURDIR)/tests/timed"'
+# The fuzzer has its own lock file, which goes stale when the version or dependencies of a fuzzed crate change.
+LOCK_FUZZ := cargo update --quiet --workspace --manifest-path tests/fuzz/Cargo.toml
 # $(call measure,TARGET) runs ignored tests with full optimisation.
 measure = OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) $(1) -- --nocapture --ignored --test-threads=1
 
@@ -175,6 +177,7 @@ deb: dist $(TOOLS)/bin/cargo-deb ## a Debian package, at $(DEB)
 
 verify: setup-tests ## checks formatting, lints and generated files; changes nothing
 	cargo fmt --all --check
+	$(LOCK_FUZZ) --locked
 	cargo clippy $(CHECKED_FLAGS) --all-targets -- -D warnings
 	@.ci/lint-python
 	@.ci/lint-js
@@ -183,6 +186,7 @@ verify: setup-tests ## checks formatting, lints and generated files; changes not
 
 fix: setup-tests
 	cargo fmt --all
+	$(LOCK_FUZZ)
 	cargo clippy $(CHECKED_FLAGS) --all-targets --fix --allow-dirty --allow-staged
 	@.ci/lint-python --fix
 	@.ci/lint-js --fix
