@@ -62,6 +62,7 @@ def test_an_upgrade_keeps_names_and_immutable_fields(name, tmp_path):
                 container["volumeMounts"].remove({"name": "rule-state", "mountPath": "/var/lib/ottla-state"})
             else:
                 del container["startupProbe"]["terminationGracePeriodSeconds"]
+                container.get("lifecycle", {}).pop("postStart", None)
                 if "exec" in (hook := container.get("lifecycle", {}).get("preStop", {})):
                     hook["sleep"] = {"seconds": int(hook.pop("exec")["command"][-1])}
                     pods[1]["terminationGracePeriodSeconds"] -= 6 * 3600

@@ -12,6 +12,7 @@ from harness.cluster import DOMAIN
 pytestmark = [pytest.mark.kubernetes, pytest.mark.xdist_group("secured")]
 
 NODE = "198.18.0.1"
+OWN_SECRETS = {"existingSecret": "ottla-passwords", "tls": {"existingSecret": "ottla-tls"}}
 
 
 def test_the_console_jobs_and_commands_work_under_a_resource_quota(release, tmp_path):
@@ -61,28 +62,51 @@ def refusal(release, pod, text):
     return log()
 
 
-def test_a_reinstall_with_kubectl_does_not_open_a_secured_volume(release):
-    plaintext = {"replicas": 1}
-    secured = plaintext | {"security": {"enabled": True}}
-    release.apply(secured)
-    release.wait()
+@pytest.mark.parametrize(
+    ("nodes", "security"),
+    [
+        ({"replicas": 3}, {"enabled": True, "migration": "switch"} | OWN_SECRETS),
+        ({"replicas": 1, "controllers": {"separate": True, "replicas": 1}}, {}),
+    ],
+    ids=["three-brokers-switch", "dedicated-controller-plaintext"],
+)
+def test_a_reinstall_with_kubectl_does_not_open_a_secured_volume(release, nodes, security):
+    plaintext = nodes | {"shutdown": {"sleepSeconds": 0, "waitSeconds": 5}}
+    release.install(plaintext | {"security": {"enabled": True}})
     release.ottla("topic", "create", "salaries")
     release.produce("salaries", "100")
-    release.delete(secured)
-    release.apply(plaintext)
-    refusal(release, "ottla-0", "belongs to a secured release")
+    pods = [pod for pod in release.pods() if re.fullmatch(r"ottla(-controller)?-\d", pod)]
+    assert len(pods) > 1
+    for pod in pods:
+        # A snapshot or a crash of the first pod leaves a marked volume too.
+        assert release.node.kubectl("exec", pod, "--", "cat", "/var/lib/ottla/secured").stdout == "installed\n"
+    release.uninstall()
+    release.apply(plaintext | {"security": security})
+    for pod in pods:
+        refusal(release, pod, "belongs to a secured release")
 
-    release.apply(secured)
-    release.node.kubectl("delete", "pod", "ottla-0", "--ignore-not-found", "--timeout=2m")
+    release.apply(plaintext | {"security": {"enabled": True} | OWN_SECRETS})
+    release.node.kubectl("delete", "pod", *pods, "--ignore-not-found", "--timeout=2m")
     release.wait()
     assert release.records("salaries") == ["100"]
 
-    release.delete(secured)
     release.apply(plaintext)
-    (command,) = re.findall("kubectl exec .*", refusal(release, "ottla-0", "belongs to a secured release"))
-    release.follow(command)
+    refusal(release, max(pods), "belongs to a secured release")
+    release.node.kubectl("delete", "pod", *pods, "--ignore-not-found", "--timeout=2m")
+    for pod in pods:
+        (command,) = re.findall("kubectl exec .*", refusal(release, pod, "belongs to a secured release"))
+        release.follow(command)
     release.wait()
     assert release.records("salaries") == ["100"]
+
+
+def test_a_secured_node_that_exits_at_its_first_start_shows_why_and_can_be_corrected(release):
+    secured = {"replicas": 1, "security": {"enabled": True}}
+    release.begin(secured | {"extraEnv": [{"name": "KAFKA_NUM_PARTITIONS", "value": "several"}]})
+    refusal(release, "ottla-0", "several")
+    release.begin(secured)
+    release.wait()
+    assert release.registered() == {0}
 
 
 def test_a_move_to_kubectl_with_own_secrets_does_not_turn_off_service_acls(release):
@@ -95,17 +119,16 @@ def test_a_move_to_kubectl_with_own_secrets_does_not_turn_off_service_acls(relea
         file = release.node.kubectl("exec", "ottla-0", "--", "cat", "/etc/ottla/registry.properties").stdout
         return "ottla.rest.acls.enable=true" in file
 
-    own = {"existingSecret": "ottla-passwords", "tls": {"existingSecret": "ottla-tls"}}
     release.install(values(tls={"extraHosts": [f"ottla-connect.{DOMAIN}", f"ottla-connect-distributed.{DOMAIN}"]}))
     assert has_acls()
     before = release.pods().keys()
-    release.apply(values(**own))
+    release.apply(values(**OWN_SECRETS))
     until("a new worker", lambda: release.pods().keys() - before)
     for pod in (*(release.pods().keys() - before), "ottla-0"):
         refusal(release, pod, "Set security.serviceAcls")
 
     for choice in (True, False, None):
-        release.apply(values(**own, serviceAcls=choice))
+        release.apply(values(**OWN_SECRETS, serviceAcls=choice))
         assert has_acls() == bool(choice)
 
 

@@ -303,15 +303,16 @@ def test_service_acls_are_on_for_new_releases_and_kept_by_upgrades(tmp_path, bef
 
 
 def test_a_volume_is_marked_as_secured_only_while_it_needs_a_login(tmp_path):
-    def is_marked_after(step):
+    def marker_after(step):
         objects = chart.render({"security": {"enabled": True, "migration": step}})
         chart.configured(chart.pod_template(objects, "ottla"), data=tmp_path)
-        return (tmp_path / "secured").exists()
+        if hook := chart.container(objects)["lifecycle"].get("postStart"):
+            subprocess.check_call([word.replace("/var/lib/ottla", str(tmp_path)) for word in hook["exec"]["command"]])
+        return "".join(file.read_text().strip() for file in tmp_path.glob("secured"))
 
-    assert not is_marked_after(""), "Ottla initializes only an empty directory"
     (tmp_path / "meta.properties").touch()
     steps = ["prepare", "switch", "done", "switch", "prepare", ""]
-    assert [step for step in steps if is_marked_after(step)] == ["done", ""]
+    assert [marker_after(step) for step in steps] == ["", "", "done", "", "", "installed"]
 
 
 def test_service_acls_are_never_off_in_silence(tmp_path):

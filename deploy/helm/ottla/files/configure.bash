@@ -22,21 +22,15 @@ fill "${!role}" > "/etc/ottla/$POD_NAME.properties"
 mkdir -p /etc/ottla/profiles
 fill "$CLIENT" > /etc/ottla/profiles/node.properties
 
-# The marker prevents a reinstall with other values from opening a secured volume. Ottla initializes only an empty directory,
-# so a new volume gets it from stop.bash. A full disk must not prevent the start.
+# The marker of mark.bash prevents other values from opening a secured volume. Only a migration can go back, by one step.
 marker=/var/lib/ottla/secured
-case $SECURITY in
-  installed | done)
-    : > /etc/ottla/secured
-    [[ ! -e /var/lib/ottla/meta.properties ]] || touch "$marker" || true
-    ;;
-  switch) rm -f "$marker" || true ;;
-  *)
-    [[ -e $marker ]] || exit 0
-    # As process 1, the shell would ignore the signal.
-    trap 'exit 1' TERM
-    echo "This volume belongs to a secured release, and these values let anyone read it. Apply its security values, then delete this pod." \
-      "To open the data instead, run: kubectl exec $POD_NAME -c ottla-config -- rm $marker" >&2
-    while [[ -e $marker ]]; do sleep 1; done
-    ;;
-esac
+[[ -e $marker && $SECURITY != @(installed|done) ]] || exit 0
+if [[ $SECURITY == switch && $(< "$marker") == "done" ]]; then
+  rm -f "$marker" || true
+  exit 0
+fi
+# As process 1, the shell would ignore the signal.
+trap 'exit 1' TERM
+echo "This volume belongs to a secured release, and these values let anyone read it. Apply its security values, then delete each pod that shows this message." \
+  "To open the data instead, delete the nodes' pods that still run with security, and for each node run: kubectl exec $POD_NAME -c ottla-config -- rm $marker" >&2
+while [[ -e $marker ]]; do sleep 1; done

@@ -7,9 +7,6 @@ members_host=$1 members_port=$2 controllers=$3 drain_seconds=$4 sleep_seconds=$5
 # Kubernetes discards a hook's output, so it goes to the broker's log.
 [[ ! -w /proc/1/fd/2 ]] || exec &> /proc/1/fd/2
 
-# See configure.bash.
-[[ ! -e /etc/ottla/secured || ! -e /var/lib/ottla/meta.properties ]] || touch /var/lib/ottla/secured || true
-
 # answers N: whether a broker responds on the port of broker N. A service mesh accepts any connection, and can send its own errors.
 answers() {
   local status

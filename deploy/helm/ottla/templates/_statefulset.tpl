@@ -147,13 +147,18 @@ spec:
         periodSeconds: 5
         timeoutSeconds: 3
         failureThreshold: 2
+      {{- $isSecured := has $variables.SECURITY (list "installed" "done") }}
+      {{- if or $isSecured $isBroker $sleep }}
+      lifecycle:
+      {{- end }}
+      {{- if $isSecured }}
+        postStart: { exec: { command: {{ concat (include "ottla.script" (dict "root" . "names" (list "mark")) | fromJsonArray) (list "mark" $variables.SECURITY) | toJson }} } }
+      {{- end }}
       {{- if $isBroker }}
       {{- $members := printf "%s-members.%s.svc.%s." (include "ottla.fullname" .) .Release.Namespace .Values.clusterDomain }}
       {{- $arguments := list "stop" $members (include "ottla.members.port" .) $controllers $drain $sleep | toStrings }}
-      lifecycle:
         preStop: { exec: { command: {{ concat (include "ottla.script" (dict "root" . "names" (list "stop")) | fromJsonArray) $arguments | toJson }} } }
       {{- else if $sleep }}
-      lifecycle:
         preStop: { sleep: { seconds: {{ $sleep }} } }
       {{- end }}
       resources: {{ $part.resources }}
