@@ -144,6 +144,8 @@ impl Cut {
                 _ => {}
             }
         }
+        // A row can name a transaction that no footer lists, because its first records were deleted before their upload.
+        scan.floor = scan.floor.min(self.first_open_offset());
     }
 
     fn first_open_offset(&self) -> i64 {

@@ -77,7 +77,7 @@ impl Log {
     /// Uploads `steps`, which `lost` follows. Each bit of `listing` gives one object's footer a boundary.
     async fn upload(&mut self, steps: &[Step], lost: &[Step], mut listing: u64) {
         let start = self.steps.len() as i64;
-        let all = (start..).zip(steps.iter().chain(lost));
+        let all = (0..).zip(self.steps.iter().chain(steps).chain(lost));
         let batches = Vec::from_iter(all.map(|(offset, step)| step.batch(offset)));
         let mut transactions = Transactions::default();
         let rows = Vec::from_iter(
@@ -86,7 +86,7 @@ impl Log {
                 .filter_map(|b| transactions.replay(&BatchFacts::of(b)?)),
         );
         let (mut boundary, bucket) = (Boundary::log_start(start), self.reader.bucket());
-        for object in batches[..steps.len()].chunks(OBJECT_BATCHES) {
+        for object in batches[self.steps.len()..][..steps.len()].chunks(OBJECT_BATCHES) {
             let mut draft = Draft::new(boundary.offset);
             for batches in object.chunks(CHUNK_BATCHES) {
                 let mut chunk = Chunk::new(batches.concat().into()).unwrap();
@@ -254,6 +254,22 @@ fn a_transaction_is_aborted_after_a_missing_object() {
                     .contains("before offset 8")
             );
             log.assert_consistent(8).await;
+        });
+    }
+}
+
+/// Records were deleted before their upload, so the next footer does not list their transaction.
+#[test]
+fn an_aborted_transaction_can_begin_in_a_gap_before_the_listed_ones() {
+    for last in [Step::Plain, Step::Write(1), Step::Write(2)] {
+        run(async {
+            let mut log = Log::new();
+            log.upload(&[Step::Write(1); 4], &[], u64::MAX).await;
+            log.upload(&[last], &[Step::Abort(1)], u64::MAX).await;
+            let gap = [log.index.objects[0].key(HOME)];
+            log.reader.bucket().delete(&gap).await.unwrap();
+            assert_eq!(log.cut(0).await.unchecked_end, Some(4));
+            log.assert_consistent(4).await;
         });
     }
 }
