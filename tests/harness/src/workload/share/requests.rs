@@ -8,6 +8,7 @@ use kafka_protocol::messages::{
     ApiKey, ShareAcknowledgeRequest, ShareFetchRequest, share_acknowledge_request as acknowledge,
     share_fetch_request as fetch,
 };
+use kafka_protocol::protocol::Request;
 use uuid::Uuid;
 
 use crate::batch::read_all;
@@ -76,7 +77,48 @@ fn has(errors: &[ResponseError], code: i16) -> bool {
     errors.iter().any(|error| error.code() == code)
 }
 
+/// Records a request as unanswered, also if its task is aborted, because the broker may have applied it.
+struct InFlight<'r, 'a, T: Transport> {
+    session: &'r mut ShareSession<'a, T>,
+    verdicts: &'r [Verdicts],
+    acquires: bool,
+    /// `None` once it is answered.
+    sent_at: Option<Nanos>,
+}
+
+impl<T: Transport> Drop for InFlight<'_, '_, T> {
+    fn drop(&mut self) {
+        let Some(asked_at) = self.sent_at else { return };
+        let session = &*self.session;
+        for &partition in session.partitions.iter().filter(|_| self.acquires) {
+            session.client.record_share(ShareEvent::FetchLost {
+                partition,
+                asked_at,
+            });
+        }
+        session.settle(self.verdicts, asked_at, |_| code::NETWORK_EXCEPTION);
+    }
+}
+
 impl<T: Transport> ShareSession<'_, T> {
+    async fn exchange<R: Request>(
+        &mut self,
+        request: &R,
+        verdicts: &[Verdicts],
+        acquires: bool,
+    ) -> Option<R::Response> {
+        let mut in_flight = InFlight {
+            sent_at: Some(self.client.transport.now()),
+            session: self,
+            verdicts,
+            acquires,
+        };
+        let ShareSession { client, node, .. } = &mut *in_flight.session;
+        let response = client.exchange(node, VERSION, request).await?;
+        in_flight.sent_at.take();
+        Some(response)
+    }
+
     fn next_epoch(&mut self) -> i32 {
         self.epoch += 1;
         self.epoch - 1
@@ -120,18 +162,9 @@ impl<T: Transport> ShareSession<'_, T> {
                 (!topic.partitions.is_empty()).then_some(topic),
             ));
         let asked_at = self.client.transport.now();
-        let Some(response) = self.client.exchange(&self.node, VERSION, &request).await else {
-            for &partition in self.partitions.iter().filter(|_| max_records > 0) {
-                self.client.record_share(ShareEvent::FetchLost {
-                    partition,
-                    asked_at,
-                });
-            }
-            self.settle(verdicts, asked_at, |_| code::NETWORK_EXCEPTION);
-            return None;
-        };
+        let response = self.exchange(&request, &verdicts, max_records > 0).await?;
         let partitions = || response.responses.iter().flat_map(|t| &t.partitions);
-        self.settle(verdicts, asked_at, |index| {
+        self.settle(&verdicts, asked_at, |index| {
             let found = partitions().find(|data| data.partition_index == index);
             found.map_or(response.error_code, |data| data.acknowledge_error_code)
         });
@@ -191,11 +224,8 @@ impl<T: Transport> ShareSession<'_, T> {
             .with_share_session_epoch(self.next_epoch())
             .with_topics(vec![topic]);
         let sent_at = self.client.transport.now();
-        let Some(response) = self.client.exchange(&self.node, VERSION, &request).await else {
-            self.settle(verdicts, sent_at, |_| code::NETWORK_EXCEPTION);
-            return None;
-        };
-        self.settle(verdicts, sent_at, |index| {
+        let response = self.exchange(&request, &verdicts, false).await?;
+        self.settle(&verdicts, sent_at, |index| {
             let mut partitions = response.responses.iter().flat_map(|t| &t.partitions);
             let found = partitions.find(|data| data.partition_index == index);
             found.map_or(response.error_code, |data| data.error_code)
@@ -204,7 +234,7 @@ impl<T: Transport> ShareSession<'_, T> {
     }
 
     /// Records the outcome of each partition's verdicts.
-    fn settle(&self, verdicts: Vec<Verdicts>, sent_at: Nanos, code_of: impl Fn(i32) -> i16) {
+    fn settle(&self, verdicts: &[Verdicts], sent_at: Nanos, code_of: impl Fn(i32) -> i16) {
         for one in verdicts {
             let code = code_of(one.partition);
             if !has(NOT_LOCKED, code) {
@@ -218,7 +248,7 @@ impl<T: Transport> ShareSession<'_, T> {
                     sent_at,
                     answered_at: self.client.transport.now(),
                     code,
-                    offsets: one.offsets,
+                    offsets: one.offsets.clone(),
                 }));
         }
     }
