@@ -95,6 +95,10 @@ impl Cut {
                 );
                 self.marker_ms = self.marker_ms.max(boundary.marker_ms);
                 (is_listed, scan.floor) = (true, self.first_open_offset());
+                if footer.chunks.last().is_some_and(|c| c.aborted_rows > 0) {
+                    // The last chunk's rows are read even if nothing is listed.
+                    scan.floor = scan.floor.min(self.objects_end - 1);
+                }
             }
             let chunks = Vec::from_iter(places(home, &object, &footer));
             for place in chunks.iter().rev() {
