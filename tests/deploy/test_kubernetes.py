@@ -24,6 +24,15 @@ def until(what, condition):
     return wait_for(what, condition, WAIT_S, pause_s=3)
 
 
+def refusal(release, pod, text):
+    def log():
+        return release.node.kubectl("logs", pod, "--all-containers", "--ignore-errors", check=False).stdout
+
+    until(f"the refusal of {pod}", lambda: text in log())
+    assert pod not in release.ready()
+    return log()
+
+
 def assert_nothing_shown_or_lost(seen):
     assert seen["errors"] == [] and seen["left"] == 0 and seen["acknowledged"] == seen["sent"]
     assert seen["missing"] == [] and seen["stored_as_acknowledged"]

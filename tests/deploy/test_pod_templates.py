@@ -29,7 +29,7 @@ AWKWARD = "@INDEX@ @ID@ $(POD_NAME) $$ `id` \\n & ${HOME}"
 def test_each_pod_writes_its_own_file_from_the_template(values):
     objects = chart.render(values)
     expected = objects["ConfigMap", "ottla"]["data"]
-    pods = [name.removesuffix(".properties") for name in expected if name != "registry.properties"]
+    pods = [name.removesuffix(".properties") for name in expected if name.startswith("ottla-")]
     assert len(pods) >= values.get("replicas", 6)
     for pod in pods:
         written = chart.configured(chart.pod_template(objects, pod.rsplit("-", 1)[0]), pod)

@@ -6,7 +6,7 @@ import re
 import signal
 
 import pytest
-from test_kubernetes import assert_nothing_shown_or_lost, until
+from test_kubernetes import assert_nothing_shown_or_lost, refusal, until
 
 from harness import chart, tools
 from harness.cluster import Load
@@ -83,6 +83,46 @@ def test_a_broker_that_cannot_be_drained_keeps_running_until_replicas_is_raised(
     (command,) = re.findall(r"`(kubectl exec NAME .*)`", (tools.ROOT / "docs/operate/kubernetes.md").read_text())
     release.follow(command.replace("NAME", "ottla-3"))
     until("a pod that has given up", lambda: "ottla-3" not in release.pods())
+
+
+def test_a_reinstall_with_kubectl_and_fewer_brokers_waits_for_all_of_them(release):
+    release.apply({"replicas": 5})
+    release.wait()
+    fill(release, "single")
+    assert release.holders("single") == {0, 1, 2, 3, 4}
+    release.delete({"replicas": 5})
+    release.apply({"replicas": 3})
+    for index in range(3):
+        refusal(release, f"ottla-{index}", "The volumes hold the data of 5 brokers, but replicas is 3")
+
+    for replicas in (5, 3):
+        release.apply({"replicas": replicas})
+        release.wait()
+    # The kept volumes of drained brokers do not count.
+    release.delete({"replicas": 3})
+    release.apply({"replicas": 3})
+    release.wait()
+    assert len(release.volumes()) == 5 and release.registered() == {0, 1, 2}
+    assert_complete(release, "single")
+
+
+def test_a_stopped_cluster_starts_without_a_lost_broker_only_as_a_repair(release):
+    security = {"security": {"enabled": True}, "shutdown": {"sleepSeconds": 0, "waitSeconds": 5}}
+    release.install(security | {"replicas": 4})
+    release.ottla("topic", "create", "greetings", f"--partitions={PARTITIONS}", "--replication-factor=3")
+    release.produce("greetings", "hello")
+    release.node.kubectl("scale", "statefulset", "ottla", "--replicas=0")
+    until("no pod", lambda: not release.pods())
+    release.node.kubectl("delete", "pvc", "data-ottla-3")
+    release.begin(security | {"replicas": 3})
+    pods = [f"ottla-{index}" for index in range(3)]
+    for pod in pods:
+        refusal(release, pod, "The volumes hold the data of 4 brokers, but replicas is 3")
+
+    release.begin(security | {"replicas": 3, "repair": True})
+    release.node.kubectl("delete", "pod", *pods, "--timeout=2m")
+    release.wait()
+    assert release.records("greetings") == ["hello"]
 
 
 def test_a_restarted_container_keeps_the_configuration_of_its_pod(release):

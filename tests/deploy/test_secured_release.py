@@ -5,7 +5,7 @@ import re
 import subprocess
 
 import pytest
-from test_kubernetes import until
+from test_kubernetes import refusal, until
 
 from harness.cluster import DOMAIN
 
@@ -51,15 +51,6 @@ def test_a_missing_secret_delays_no_revocation(release):
     release.node.kubectl("create", "secret", "generic", "late", "--from-literal=password=secret")
     release.wait()
     assert users() == {"admin", "bob"}
-
-
-def refusal(release, pod, text):
-    def log():
-        return release.node.kubectl("logs", pod, "--all-containers", "--ignore-errors", check=False).stdout
-
-    until(f"the refusal of {pod}", lambda: text in log())
-    assert pod not in release.ready()
-    return log()
 
 
 @pytest.mark.parametrize(

@@ -315,6 +315,17 @@ def test_a_volume_is_marked_as_secured_only_while_it_needs_a_login(tmp_path):
     assert [marker_after(step) for step in steps] == ["", "", "done", "", "", "installed"]
 
 
+def test_a_node_that_cannot_mark_its_volume_starts_with_a_warning(tmp_path):
+    (tmp_path / "meta.properties").touch()
+    (tmp_path / "secured").symlink_to("/dev/full")
+    (log := tmp_path / "log").touch()
+    hook = chart.container(chart.render({"security": {"enabled": True}}))["lifecycle"]["postStart"]["exec"]["command"]
+    subprocess.check_call(
+        [word.replace("/var/lib/ottla", str(tmp_path)).replace("/proc/1/fd/2", str(log)) for word in hook]
+    )
+    assert "WARNING: the volume could not be marked as secured" in log.read_text()
+
+
 def test_service_acls_are_never_off_in_silence(tmp_path):
     values = {"security": SECURITY}
     only_secrets = {"voters": "", "secrets": installed(chart.render(values), "installed")["secrets"]}

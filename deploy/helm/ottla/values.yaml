@@ -7,7 +7,7 @@
 replicas: 3
 
 # An upgrade that restarts pods is rejected while some pods are not ready. Pass `--set repair=true` for an upgrade that
-# fixes those pods. Do not set it in a values file.
+# fixes those pods, or to start without brokers whose data is lost. Do not set it in a values file.
 repair: false
 
 # Stops all brokers and controllers, and mounts each of their volumes in an idle pod, for `ottla doctor` and `ottla recover`.

@@ -88,10 +88,10 @@ def configured(template, pod="pod-0", data=None):
     """{file: text} of what the pod's first init container writes. The directory `data` is its data volume."""
     init = template["spec"]["initContainers"][0]
     with tempfile.TemporaryDirectory() as folder:
-        env = {variable["name"]: variable.get("value", pod).replace("$$", "$") for variable in init["env"]}
+        env = {variable["name"]: variable["value"].replace("$$", "$") for variable in init["env"] if "value" in variable}
         command = [word.replace("/etc/ottla/", f"{folder}/") for word in init["command"]]
         command = [word.replace("/var/lib/ottla/", f"{data or folder}/") for word in command]
-        subprocess.run(command, env=env | {"PATH": "/usr/bin:/bin"}, check=True)
+        subprocess.run(command, env=env | {"PATH": "/usr/bin:/bin", "POD_NAME": pod}, check=True)
         return {str(file.relative_to(folder)): file.read_text() for file in pathlib.Path(folder).rglob("*.*")}
 
 

@@ -10,3 +10,8 @@ retry() {
     delay=$((delay < 8 ? delay * 2 : 8))
   done
 }
+
+# Kubernetes discards a hook's output, so it goes to the container's log.
+log_to_container() {
+  [[ ! -w /proc/1/fd/2 ]] || exec &> /proc/1/fd/2
+}

@@ -1,6 +1,5 @@
 
 # Writes a node's files from variables, which are the same for all pods of a StatefulSet.
-index=${POD_NAME##*-}
 
 # fill TEXT: prints it with this pod's numbers in the keys that the chart owns.
 fill() {
@@ -22,6 +21,10 @@ fill "${!role}" > "/etc/ottla/$POD_NAME.properties"
 mkdir -p /etc/ottla/profiles
 fill "$CLIENT" > /etc/ottla/profiles/node.properties
 
+# As process 1, the shell would ignore the signal.
+trap 'exit 1' TERM
+await_needed_replicas
+
 # The marker of mark.bash prevents other values from opening a secured volume. Only a migration can go back, by one step.
 marker=/var/lib/ottla/secured
 [[ -e $marker && $SECURITY != @(installed|done) ]] || exit 0
@@ -29,8 +32,6 @@ if [[ $SECURITY == switch && $(< "$marker") == "done" ]]; then
   rm -f "$marker" || true
   exit 0
 fi
-# As process 1, the shell would ignore the signal.
-trap 'exit 1' TERM
 echo "This volume belongs to a secured release, and these values let anyone read it. Apply its security values, then delete each pod that shows this message." \
   "To open the data instead, delete the nodes' pods that still run with security, and for each node run: kubectl exec $POD_NAME -c ottla-config -- rm $marker" >&2
 while [[ -e $marker ]]; do sleep 1; done

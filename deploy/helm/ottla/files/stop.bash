@@ -1,18 +1,8 @@
 
 # A broker's preStop hook. If `replicas` no longer includes the broker, the hook keeps it running until it is drained.
-# The Service $members_host has the port $members_port + N for each broker N of the values, and the one below for comparison.
-# Every tool updates Services before StatefulSets, and using one needs no rights in the Kubernetes API.
-members_host=$1 members_port=$2 controllers=$3 drain_seconds=$4 sleep_seconds=$5 index=${POD_NAME##*-}
+controllers=$3 drain_seconds=$4 sleep_seconds=$5
 
-# Kubernetes discards a hook's output, so it goes to the broker's log.
-[[ ! -w /proc/1/fd/2 ]] || exec &> /proc/1/fd/2
-
-# answers N: whether a broker responds on the port of broker N. A service mesh accepts any connection, and can send its own errors.
-answers() {
-  local status
-  status=$(timeout 1 bash -c 'exec 3<> "/dev/tcp/$1/$2" && printf "GET /health/live HTTP/1.0\r\n\r\n" >&3 && read -r _ status _ <&3 && echo "$status"' \
-    answers "$members_host" $((members_port + $1)) 2> /dev/null) && [[ $status == 200 ]]
-}
+log_to_container
 
 # Prints member, removed, or unknown if no port answers, as after an uninstall. A connection can reach a pod that is down, which is
 # as likely on the port for comparison as on this broker's. So only many answers there, without one here, prove a removal.
@@ -26,7 +16,11 @@ membership() {
 }
 
 # Meanwhile Services stop sending new clients to this pod, and learn of a new `replicas`.
-sleep "$sleep_seconds"
+sleep "$sleep_seconds" &
+sleeper=$!
+# A stalled volume must not delay the stop.
+read -rt 6 < <(record_needed_replicas) || true
+wait "$sleeper"
 ((index > 0)) || exit 0
 ((sleep_seconds >= 3)) || sleep $((3 - sleep_seconds))
 case $(membership) in

@@ -141,14 +141,14 @@ topologySpreadConstraints:
 {{- end }}
 {{- end -}}
 
-{{/* The init container that writes a pod's files into its .volume (`config`), as JSON: .script with .args, .variables, .resources and further .mounts.
+{{/* The init container that writes a pod's files into its .volume (`config`), as JSON: .scripts with .args, .variables, .resources, and further .env and .mounts.
 
 The texts are in the pod template itself, which unlike a ConfigMap does not change under a pod that an upgrade has not reached. They are
 no annotations, because log collectors copy those into every line. */}}
 {{- define "ottla.configContainer" -}}
 {{- $env := list (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) -}}
-{{- $container := dict "name" "ottla-config" "env" (concat $env (include "ottla.variables" .variables | fromJsonArray)) "resources" (fromJson .resources) -}}
-{{- $_ := set $container "command" (concat (include "ottla.script" (dict "root" .root "names" (list .script)) | fromJsonArray) (prepend (.args | default list) .script)) -}}
+{{- $container := dict "name" "ottla-config" "env" (concat $env (.env | default list) (include "ottla.variables" .variables | fromJsonArray)) "resources" (fromJson .resources) -}}
+{{- $_ := set $container "command" (concat (include "ottla.script" (dict "root" .root "names" .scripts) | fromJsonArray) (prepend .args (last .scripts))) -}}
 {{- set $container "volumeMounts" (prepend (.mounts | default list) (dict "name" (.volume | default "config") "mountPath" "/etc/ottla")) | toJson -}}
 {{- end -}}
 
@@ -157,7 +157,7 @@ no annotations, because log collectors copy those into every line. */}}
 {{- $names := keys .files | sortAlpha -}}
 {{- $variables := dict -}}
 {{- range $number, $name := $names }}{{ $_ := set $variables (printf "FILE_%d" $number) (get $.files $name) }}{{ end -}}
-{{- include "ottla.configContainer" (merge (dict "script" "files" "args" $names "variables" $variables) .) -}}
+{{- include "ottla.configContainer" (merge (dict "scripts" (list "files") "args" $names "variables" $variables) .) -}}
 {{- end -}}
 
 {{- define "ottla.configVolume" -}}

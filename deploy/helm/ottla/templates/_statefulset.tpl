@@ -64,6 +64,8 @@ spec:
 {{- range (include "ottla.settings" . | fromJson).extraEnv }}{{ $own = append $own .name }}{{ end -}}
 {{- with .root -}}
 {{- $sleep := int .Values.shutdown.sleepSeconds -}}
+{{- $members := list (printf "%s-members.%s.svc.%s." (include "ottla.fullname" .) .Release.Namespace .Values.clusterDomain) (include "ottla.members.port" .) -}}
+{{- $count := dict "name" "REPLICAS" "valueFrom" (dict "configMapKeyRef" (dict "name" (include "ottla.fullname" .) "key" "replicas" "optional" true)) -}}
 {{- $drain := ternary (dig "drainSeconds" 21600 .Values.shutdown) 0 $isBroker | int -}}
 spec:
   serviceAccountName: {{ include "ottla.serviceAccount" (dict "root" . "part" "") | quote }}
@@ -71,7 +73,7 @@ spec:
   terminationGracePeriodSeconds: {{ add $sleep $drain .Values.shutdown.waitSeconds .Values.shutdown.graceSeconds }}
   {{- include "ottla.spread" (dict "root" . "part" $part.part "nodes" .Values.spread.nodes "zones" .Values.spread.zones) | nindent 2 }}
   initContainers:
-    - {{ include "ottla.configContainer" (dict "root" . "script" "configure" "variables" $variables "resources" $part.resources "mounts" (list (dict "name" "data" "mountPath" "/var/lib/ottla"))) }}
+    - {{ include "ottla.configContainer" (dict "root" . "scripts" (list "members" "configure") "args" $members "variables" $variables "env" (list $count) "resources" $part.resources "mounts" (list (dict "name" "data" "mountPath" "/var/lib/ottla"))) }}
     {{- if and $isBroker (include "ottla.registry.secured" .) (include "ottla.security.assumesNoServiceAcls" .) }}
     - {{ include "ottla.security.serviceAclsGuard" $part }}
     {{- end }}
@@ -155,9 +157,8 @@ spec:
         postStart: { exec: { command: {{ concat (include "ottla.script" (dict "root" . "names" (list "mark")) | fromJsonArray) (list "mark" $variables.SECURITY) | toJson }} } }
       {{- end }}
       {{- if $isBroker }}
-      {{- $members := printf "%s-members.%s.svc.%s." (include "ottla.fullname" .) .Release.Namespace .Values.clusterDomain }}
-      {{- $arguments := list "stop" $members (include "ottla.members.port" .) $controllers $drain $sleep | toStrings }}
-        preStop: { exec: { command: {{ concat (include "ottla.script" (dict "root" . "names" (list "stop")) | fromJsonArray) $arguments | toJson }} } }
+      {{- $arguments := concat (list "stop") $members (list $controllers $drain $sleep) | toStrings }}
+        preStop: { exec: { command: {{ concat (include "ottla.script" (dict "root" . "names" (list "members" "stop")) | fromJsonArray) $arguments | toJson }} } }
       {{- else if $sleep }}
         preStop: { sleep: { seconds: {{ $sleep }} } }
       {{- end }}

@@ -7,6 +7,10 @@ kind: ConfigMap
 {{- $links := ternary dict (dict "checksum/links" (toJson .Values.links | sha256sum)) (empty .Values.links) }}
 {{ include "ottla.metadata" (dict "root" . "part" "" "annotations" $links) }}
 data:
+{{- if not .Values.repair }}
+  # For files/members.bash. In the pod template, a new count would restart every broker.
+  replicas: "{{ int .Values.replicas }}"
+{{- end }}
 {{- range $i := until (int .Values.replicas) }}
   {{ include "ottla.fullname" $ }}-{{ $i }}.properties: |
     {{- include "ottla.properties" (dict "root" $ "part" "" "index" $i) | trim | nindent 4 }}
