@@ -1,4 +1,4 @@
-//! The local copies of rules' states. `docs/reference/rule-state.md` is their manual.
+//! The local copies of rules' states. `docs/reference/rules.md` is their manual.
 //!
 //! | module | contents |
 //! | --- | --- |
