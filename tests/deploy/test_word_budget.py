@@ -9,12 +9,12 @@ BUDGETS = {
     "docs": 3_400,
     "docs/internals": 7_600,
     "docs/internals/decisions": 16_400,
-    "docs/operate": 14_900,
-    "docs/pipelines": 23_200,
-    "docs/reference": 72_500,
-    "docs/runbooks": 7_400,
-    "docs/secure": 9_200,
-    "docs/use": 8_300,
+    "docs/operate": 13_300,
+    "docs/pipelines": 18_800,
+    "docs/reference": 64_300,
+    "docs/runbooks": 5_600,
+    "docs/secure": 8_200,
+    "docs/use": 7_000,
 }
 
 
