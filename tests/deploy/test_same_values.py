@@ -85,19 +85,23 @@ def test_a_broker_that_cannot_be_drained_keeps_running_until_replicas_is_raised(
     until("a pod that has given up", lambda: "ottla-3" not in release.pods())
 
 
-def test_a_reinstall_with_kubectl_and_fewer_brokers_waits_for_all_of_them(release):
+def test_a_reinstall_with_kubectl_and_fewer_brokers_is_refused(release):
     release.apply({"replicas": 5})
     release.wait()
     fill(release, "single")
     assert release.holders("single") == {0, 1, 2, 3, 4}
-    release.delete({"replicas": 5})
+    # The other old pods are still running when the first new one starts.
+    release.node.kubectl("delete", "--ignore-not-found", "--filename=-", data=release.manifests({"replicas": 5}))
+    release.node.kubectl("wait", "--for=delete", "pod/ottla-0", "--timeout=5m")
     release.apply({"replicas": 3})
     for index in range(3):
         refusal(release, f"ottla-{index}", "The volumes hold the data of 5 brokers, but replicas is 3")
 
-    for replicas in (5, 3):
-        release.apply({"replicas": replicas})
-        release.wait()
+    release.apply({"replicas": 5})
+    release.wait()
+    # The remaining brokers restart while the others drain.
+    release.apply({"replicas": 3, "config": {"log.retention.hours": 48}})
+    release.wait()
     # The kept volumes of drained brokers do not count.
     release.delete({"replicas": 3})
     release.apply({"replicas": 3})
@@ -114,8 +118,12 @@ def test_a_stopped_cluster_starts_without_a_lost_broker_only_as_a_repair(release
     release.node.kubectl("scale", "statefulset", "ottla", "--replicas=0")
     until("no pod", lambda: not release.pods())
     release.node.kubectl("delete", "pvc", "data-ottla-3")
+    # One broker has no record, as after a crash.
+    release.begin(security | {"replicas": 3, "maintenance": True}, "--no-hooks")
+    release.node.kubectl("wait", "--for=condition=Ready", "pod/ottla-maintenance-1", "--timeout=5m")
+    release.node.kubectl("exec", "ottla-maintenance-1", "--", "rm", "/var/lib/ottla/needed-replicas")
     release.begin(security | {"replicas": 3})
-    pods = [f"ottla-{index}" for index in range(3)]
+    pods = ["ottla-0", "ottla-2"]
     for pod in pods:
         refusal(release, pod, "The volumes hold the data of 4 brokers, but replicas is 3")
 

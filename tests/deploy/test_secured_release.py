@@ -25,7 +25,7 @@ def test_the_console_jobs_and_commands_work_under_a_resource_quota(release, tmp_
     notes = release.install(values | {"console": on, "connect": on | {"mode": "distributed"}}, "--wait")
     assert "security.httpUsers=scram" in notes
     assert "Produced and consumed" in release.node.helm("test", "ottla", "--logs")
-    assert "ottla-0.ottla-headless" in release.ottla("broker", "list")
+    assert f"ottla-0.ottla-headless.{DOMAIN}:9092" in release.ottla("broker", "list").split()
 
     (tmp_path / "ca.crt").write_text(release.secret("ottla-tls", "ca.crt"))
     curl = ["curl", "--silent", "--fail-with-body", "--cacert", tmp_path / "ca.crt"]

@@ -110,7 +110,7 @@ fn list(client: &AdminClient) -> Result<ExitCode> {
     let metadata = metadata(client)?;
     let shares = shares(&metadata);
     let mut text = format!(
-        "{:>6}  {:<28}{:<16}{:>12}{:>10}\n",
+        "{:>6}  {:<27} {:<16}{:>12}{:>10}\n",
         "broker", "address", "rack", "partitions", "leads"
     );
     for broker in &metadata.brokers {
@@ -120,7 +120,7 @@ fn list(client: &AdminClient) -> Result<ExitCode> {
         let (id, Share { partitions, led }) = (broker.node_id.0, share);
         let _ = writeln!(
             text,
-            "{id:>6}  {address:<28}{rack:<16}{partitions:>12}{led:>10}"
+            "{id:>6}  {address:<27} {rack:<16}{partitions:>12}{led:>10}"
         );
     }
     // A closed pipe (`| head`) is no error.

@@ -23,7 +23,7 @@ fill "$CLIENT" > /etc/ottla/profiles/node.properties
 
 # As process 1, the shell would ignore the signal.
 trap 'exit 1' TERM
-await_needed_replicas
+check_needed_replicas
 
 # The marker of mark.bash prevents other values from opening a secured volume. Only a migration can go back, by one step.
 marker=/var/lib/ottla/secured
