@@ -31,9 +31,26 @@ pub(crate) fn parse_timestamp(text: &str) -> Option<i64> {
     millis_of(parse_nanos(text)?)
 }
 
-/// Milliseconds from a time of day such as `10:00:00.123456`, or a duration without months such as `PT1.5S`. Later
-/// digits are dropped.
+/// Milliseconds from a time of day such as `10:00:00.123456`, a duration without months such as `PT1.5S`, or the text
+/// of [`write_interval`]. Later digits are dropped.
 pub(super) fn parse_interval(text: &str) -> Option<i64> {
+    parse_time_or_duration(text).or_else(|| parse_days_and_time(text))
+}
+
+/// `-1 02:03:04.005`. The sign applies to both parts.
+fn parse_days_and_time(text: &str) -> Option<i64> {
+    let (days, time) = text.split_once(' ')?;
+    let sign = match days.chars().next()? {
+        '+' => 1,
+        '-' => -1,
+        _ => return None,
+    };
+    let time = parse_time_or_duration(time).filter(|millis| (0..DAY).contains(millis))?;
+    let days: i64 = days.parse().ok()?;
+    days.checked_mul(DAY)?.checked_add(sign * time)
+}
+
+fn parse_time_or_duration(text: &str) -> Option<i64> {
     let text = Value::from(text);
     let time = Semantic::Time(Unit::Nanos).read(&text);
     match time.or_else(|_| Semantic::Interval.read(&text)).ok()? {

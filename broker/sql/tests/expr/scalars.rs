@@ -92,6 +92,19 @@ fn check_cases(cases: &str) {
 }
 
 #[test]
+fn an_interval_is_read_from_its_own_text() {
+    let read = |text: &str| Datum::text(text).cast(Type::Interval);
+    assert_eq!(read("-1 00:00:01.500"), Ok(Datum::Interval(-86_401_500)));
+    for millis in [0, 1, -1, 3_780_000, 86_400_000, i64::MAX, i64::MIN] {
+        let text = Datum::Interval(millis).cast(Type::Text).unwrap();
+        assert_eq!(text.cast(Type::Interval), Ok(Datum::Interval(millis)));
+    }
+    for text in ["1 00:00:00", "+ 00:00:00", "+999999999999 00:00:00"] {
+        assert!(read(text).is_err(), "{text}");
+    }
+}
+
+#[test]
 fn the_manual_lists_every_function() {
     let manual = include_str!("../../../../docs/reference/sql-functions.md");
     let is_listed = |name: &&str| {
