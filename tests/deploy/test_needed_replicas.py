@@ -78,3 +78,19 @@ def test_with_fewer_replicas_a_broker_does_not_join_one_that_is_only_live(tmp_pa
 def test_with_fewer_replicas_a_broker_joins_a_running_cluster(tmp_path):
     done = start({"replicas": 3}, tmp_path, "5\n", ["live", "ready"])
     assert done.returncode == 0 and "The volumes hold" not in done.stderr
+
+
+@pytest.mark.parametrize("files", [[], ["meta.properties"]], ids=["new", "initialized"])
+def test_a_stop_leaves_a_record_only_on_an_initialized_volume(tmp_path, files):
+    (volume := tmp_path / "data").mkdir()
+    for name in files:
+        (volume / name).touch()
+    (ottla := tmp_path / "ottla").write_text("#!/bin/sh\necho '0 a:1 - 7 2'; echo '3 b:1 - 5 0'; echo '4 c:1 - 0 0'\n")
+    ottla.chmod(0o755)
+    objects = chart.render({"shutdown": {"sleepSeconds": 0}})
+    command = chart.container(objects)["lifecycle"]["preStop"]["exec"]["command"]
+    for old, new in {"/var/lib/ottla": volume, "/usr/bin/ottla": ottla, "/proc/1/fd/2": os.devnull}.items():
+        command = [word.replace(old, str(new)) for word in command]
+    subprocess.run(command, env={"PATH": "/usr/bin:/bin", "POD_NAME": "ottla-0"}, check=True)
+    written = {file.name: file.read_text() for file in volume.iterdir() if file.name not in files}
+    assert written == ({"needed-replicas": "4\n"} if files else {})

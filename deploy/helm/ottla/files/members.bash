@@ -15,6 +15,8 @@ answers() {
 needed_file=/var/lib/ottla/needed-replicas
 
 record_needed_replicas() {
+  # Ottla initializes only an empty directory.
+  [[ -e /var/lib/ottla/meta.properties ]] || return 0
   local id partitions needed=0
   while read -r id partitions; do
     ((partitions == 0 || id < needed)) || needed=$((id + 1))
