@@ -17,6 +17,15 @@ ROOT = Path(__file__).resolve().parents[2]
 # Also matches those of the C and C++ libraries that a crate bundles.
 LICENCE_FILE = re.compile(r"(un)?licen[sc]es?|copying|copyright|notice", re.IGNORECASE)
 SOURCE_SUFFIXES = {".rs", ".py", ".sh", ".h", ".c", ".js", ".json", ".toml", ".yml", ".yaml"}
+# broker/log/build.rs does not compile this part of RocksDB, which has licences of its own.
+UNCOMPILED = "/rocksdb/utilities/transactions/lock/"
+# The GitHub repository and licence of the C or C++ library that a crate bundles.
+BUNDLED = {
+    "rdkafka-sys": ("confluentinc/librdkafka", "BSD-2-Clause"),
+    "rust-librocksdb-sys": ("facebook/rocksdb", "Apache-2.0 OR GPL-2.0-only"),
+    "tikv-jemalloc-sys": ("jemalloc/jemalloc", "BSD-2-Clause"),
+    "zstd-sys": ("facebook/zstd", "BSD-3-Clause OR GPL-2.0-only"),
+}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -30,8 +39,26 @@ class Component:
 
     def texts(self) -> Iterator[tuple[str, str]]:
         for path in sorted(self.source.rglob("*")) if self.source else ():
-            if path.is_file() and LICENCE_FILE.match(path.name) and path.suffix not in SOURCE_SUFFIXES:
+            is_licence = path.is_file() and LICENCE_FILE.match(path.name) and path.suffix not in SOURCE_SUFFIXES
+            if is_licence and UNCOMPILED not in str(path):
                 yield path.name, path.read_text(errors="replace").strip()
+
+
+def bundled(crate: str, crate_version: str) -> Iterator[Component]:
+    """Advisories name the library, not its crate. The crate's version ends with the library's, after a plus sign."""
+    if crate.endswith("-sys") and (found := re.search(r"\+\D*([\d.]+)", crate_version)):
+        if crate not in BUNDLED:
+            raise ValueError(f"{crate} {crate_version} bundles a library; add it to BUNDLED in {__file__}")
+        repository, licence = BUNDLED[crate]
+        yield Component(repository.split("/")[1], found[1], f"pkg:github/{repository}@{found[1]}", licence)
+
+
+def standard_library(binary: Path) -> Component:
+    found = re.search(rb"rustc version ([\d.]+)", binary.read_bytes())
+    if not found:
+        raise ValueError(f"{binary} does not name its Rust compiler")
+    version = found[1].decode()
+    return Component("rust-std", version, f"pkg:github/rust-lang/rust@{version}", "MIT OR Apache-2.0")
 
 
 def crates(target: str) -> Iterator[Component]:
@@ -51,6 +78,7 @@ def crates(target: str) -> Iterator[Component]:
             yield Component(
                 name, version, url, licence, Path(crate["manifest_path"]).parent, ", ".join(crate["authors"])
             )
+            yield from bundled(name, version)
 
 
 def scripts() -> Iterator[Component]:

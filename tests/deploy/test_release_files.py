@@ -5,6 +5,7 @@ import platform
 import re
 import subprocess
 import tarfile
+from pathlib import Path
 
 import pytest
 from test_packages import HEALTHCHECK, LIFE_OF_A_PACKAGE
@@ -97,11 +98,17 @@ def test_the_packaged_chart_names_the_image(files):
 
 
 def test_the_sbom_and_the_licences_cover_what_is_shipped(files):
-    names = {component["name"] for component in json.loads((files / f"{NAME}.cdx.json").read_text())["components"]}
+    components = json.loads((files / f"{NAME}.cdx.json").read_text())["components"]
+    names = {component["name"] for component in components}
+    versions = {component["name"]: component["version"] for component in components}
+    for library in ("rocksdb", "librdkafka", "jemalloc", "zstd", "rust-std"):
+        assert re.fullmatch(r"\d+\.\d+\.\d+", versions[library])
+    assert versions["rust-librocksdb-sys"].endswith(f"+{versions['rocksdb']}")
     assert {"tokio", "openraft", "rust-librocksdb-sys", "preact", "libssl3"} <= names
     assert not {"proptest", "esbuild", "ottla-node"} & names
     text = (files / "THIRD-PARTY-LICENSES.txt").read_text()
     assert "The LevelDB Authors" in text and re.search(r"^uplot \S+ \(LICENSE\)$", text, re.M)
+    assert "AGPL" not in text and b"toku_" not in Path(tools.ottla()).read_bytes()
 
 
 def test_a_wrong_binary_or_a_changed_tree_is_refused(checkout, tmp_path):
