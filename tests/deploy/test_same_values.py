@@ -7,6 +7,7 @@ import signal
 
 import pytest
 from test_kubernetes import assert_nothing_shown_or_lost, refusal, until
+from test_secured_release import OWN_SECRETS
 
 from harness import chart, tools
 from harness.cluster import Load
@@ -17,6 +18,7 @@ pytestmark = [pytest.mark.kubernetes, pytest.mark.xdist_group("values")]
 SEED = int(os.environ.get("OTTLA_SEED", "1"))
 STEPS = int(os.environ.get("OTTLA_CHART_STEPS", "8"))
 PARTITIONS = 10
+HEALTH = ["exec", "ottla-0", "--", "ottla", "cluster", "health"]
 
 
 def fill(release, topic):
@@ -28,6 +30,14 @@ def fill(release, topic):
 
 def assert_complete(release, topic):
     assert release.records(topic) == [str(partition) for partition in range(PARTITIONS)]
+
+
+def create_secrets(release):
+    """Those of OWN_SECRETS, as `helm template` needs them."""
+    for found in chart.render({"security": {"enabled": True}}).values():
+        if found["kind"] == "Secret":
+            found["metadata"] = {"name": found["metadata"]["name"]}
+            release.node.create(found)
 
 
 @pytest.mark.parametrize("tool", ["rollback", "kubectl"])
@@ -151,16 +161,56 @@ def test_a_restarted_container_keeps_the_configuration_of_its_pod(release):
     assert {name for name, uid in release.pods().items() if uid != before[name]} == {"ottla-2"}
 
 
+# The last of three brokers is a controller, and the last of four is not.
+@pytest.mark.parametrize(
+    ("replicas", "change", "symptom"),
+    [
+        (4, {"controllers": {"separate": True}}, "waiting for"),
+        (3, {"ports": {"controller": 9193}}, "waiting for"),
+        (3, {"security": {"enabled": True, "migration": "done"} | OWN_SECRETS}, "failed to authenticate to a peer"),
+    ],
+    ids=["dedicated-controllers", "controller-port", "skipped-steps"],
+)
+def test_a_change_that_helm_refuses_stops_at_the_first_pod_with_kubectl(release, replicas, change, symptom):
+    values, first = {"replicas": replicas}, f"ottla-{replicas - 1}"
+    create_secrets(release)
+    release.apply(values)
+    release.wait()
+    fill(release, "single")
+    others = {name: uid for name, uid in release.pods().items() if name != first}
+    before = release.pods()[first]
+    load = Load(release.node, release.bootstrap, "payments")
+    try:
+        release.apply(values | change)
+        until("a new pod", lambda: release.pods().get(first, before) != before)
+        refusal(release, first, symptom)
+        until("a broker that is down", lambda: "broker_down" in release.node.kubectl(*HEALTH, check=False).stdout)
+        assert first not in release.ready()
+        release.ottla("topic", "create", "greetings", "--replication-factor=2")
+        release.produce("greetings", "hello")
+
+        release.apply(values)
+        if "security" in change:
+            (command,) = re.findall("kubectl exec .*", refusal(release, first, "belongs to a secured release"))
+            release.follow(command)
+            release.node.kubectl("delete", "jobs", "--all")
+        until("the first pod", lambda: first in release.ready())
+        release.wait()
+        assert others.items() <= release.pods().items()
+        assert_complete(release, "single")
+        seen = load.finish()
+    finally:
+        load.close()
+    assert seen["acknowledged"] == seen["sent"] and seen["missing"] == [] and seen["stored_as_acknowledged"], seen
+
+
 class Story:
-    """Draws values and operations. It supplies its own Secrets, as `helm template` needs."""
+    """Draws values and operations."""
 
     def __init__(self, release, tool):
         self.release, self.tool, self.chance = release, tool, random.Random(f"{SEED} {tool}")
         self.history = []
-        for found in chart.render({"security": {"enabled": True}}).values():
-            if found["kind"] == "Secret":
-                found["metadata"] = {"name": found["metadata"]["name"]}
-                release.node.create(found)
+        create_secrets(release)
 
     def draw(self):
         pick, before = self.chance.choice, self.history[-1] if self.history else {}
@@ -174,7 +224,7 @@ class Story:
         # Helm refuses to drop a user silently. Other tools cannot know, and a rollback does not ask.
         if self.tool == "helm":
             users = {name: {"deleted": True} for name in before.get("security", {}).get("users", {})} | users
-        security = {"enabled": True, "existingSecret": "ottla-passwords", "tls": {"existingSecret": "ottla-tls"}}
+        security = {"enabled": True} | OWN_SECRETS
         return {
             "replicas": pick([3, 4, 5]),
             "config": {"log.retention.hours": pick([24, 24, 24, 48])},
