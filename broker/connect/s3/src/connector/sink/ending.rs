@@ -48,12 +48,7 @@ impl S3Sink {
         }
         self.failure.get_or_insert(Failure {
             error: segment_error(name, error),
-            has_remedy: matches!(
-                error,
-                SegmentError::Changed { .. }
-                    | SegmentError::Lost { .. }
-                    | SegmentError::Moved { .. }
-            ),
+            has_remedy: !matches!(error, SegmentError::Metadata(_)),
             deadline_ms: None,
         });
     }
