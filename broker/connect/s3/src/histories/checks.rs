@@ -7,9 +7,10 @@ use futures_util::{FutureExt, TryStreamExt};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
+use ottla_connect::audit::{Checkpoint, checkpoint_folder};
 use serde_json::Value;
 
-use super::config::{AUDIT_KEY, Config};
+use super::config::{AUDIT_KEY, Config, Folder};
 use super::world::{Defect, World};
 use crate::audit::verify_store;
 
@@ -111,12 +112,32 @@ impl World {
         Ok(())
     }
 
+    /// If the connector leaves a folder before it begins a partition's chain there, nothing shows that the partition's
+    /// objects are older than the auditing. Verification cannot tell that from a deleted chain, and reports damage.
+    fn remove_unchained(&self, bucket: &InMemory, folder: &Folder) {
+        let checkpoints = list(bucket, &format!("{}/{}", folder.1, checkpoint_folder()));
+        let heads = checkpoints.iter().flat_map(|path| {
+            let stored = now(now(bucket.get(path)).bytes());
+            Checkpoint::from_bytes(&stored).unwrap().heads
+        });
+        let attested: Vec<_> = heads.map(|head| head.partition as usize).collect();
+        for path in list(bucket, &folder.1) {
+            if let Some((index, _)) = start_of(&path)
+                && !attested.contains(&index)
+                && !self.chained.contains(&(folder.clone(), index))
+            {
+                now(bucket.delete(&path));
+            }
+        }
+    }
+
     fn check_chains(&self) -> Result<(), String> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build();
         let runtime = runtime.unwrap();
-        for (name, directory) in self.audited.difference(&self.spoiled) {
+        for folder in self.audited.difference(&self.spoiled) {
+            let (name, directory) = folder;
             let Some(bucket) = self.buckets.get(name) else {
                 continue;
             };
@@ -127,13 +148,14 @@ impl World {
             if self.defect == Some(Defect::LosesManifests) {
                 now(bucket.delete(&manifests[manifests.len() / 2]));
             }
+            let is_left = *folder != self.config.folder() || !self.config.is_audited();
+            if is_left && self.unaudited.contains(folder) {
+                self.remove_unchained(bucket, folder);
+            }
             let store: Arc<dyn ObjectStore> = bucket.clone();
             let (code, text) = runtime.block_on(verify_store(store, directory, Some(AUDIT_KEY)));
             // A task that was killed may have left its chain without a checkpoint.
-            let may_be_unproven = *directory != self.config.folder().1
-                || *name != self.config.folder().0
-                || !self.config.is_audited();
-            if code != 0 && !(code == 3 && may_be_unproven) {
+            if code != 0 && !(code == 3 && is_left) {
                 return Err(format!("{name}/{directory} does not verify:\n{text}"));
             }
         }

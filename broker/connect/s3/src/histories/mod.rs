@@ -87,6 +87,20 @@ fn every_record_is_delivered_once_and_every_chain_verifies() {
 }
 
 #[test]
+fn rare_histories_pass() {
+    let seeds = [
+        // A paused worker writes its manifest after the offsets were moved.
+        103, // The topic is recreated while a plan of an earlier configuration fails.
+        304,
+        // The connector leaves a folder in which only one of two partitions has begun a chain.
+        755,
+    ];
+    assert_none(&Vec::from_iter(
+        seeds.into_iter().filter_map(|seed| run(seed, None).err()),
+    ));
+}
+
+#[test]
 fn the_checks_find_injected_defects() {
     for (defect, finding) in [
         (Defect::ForgetsPlans, "objects, but at most"),

@@ -33,6 +33,8 @@ impl World {
         } else if error.contains("AccessDenied") {
             self.config.correct_bucket();
             "access denied"
+        } else if error.contains("A restart of the task") && !error.contains("not restarted") {
+            "automatic restart"
         } else if error.contains("topics.dir") {
             self.directories += 1;
             self.config.directory = self.directories;

@@ -74,6 +74,8 @@ pub struct World {
     /// Folders in which a task has run with auditing, and without.
     pub audited: BTreeSet<Folder>,
     pub unaudited: BTreeSet<Folder>,
+    /// The partitions for which a task with auditing has planned an upload to the folder.
+    pub chained: BTreeSet<(Folder, usize)>,
     /// Folders into which an operator has put objects that no manifest names.
     pub spoiled: BTreeSet<Folder>,
 }
@@ -119,6 +121,7 @@ impl World {
             down: Arc::default(),
             audited: BTreeSet::new(),
             unaudited: BTreeSet::new(),
+            chained: BTreeSet::new(),
             spoiled: BTreeSet::new(),
         }
     }
@@ -153,11 +156,15 @@ impl World {
 
     pub fn commit(&mut self, commits: Vec<(TopicPartition, Commit)>, config: &Config) {
         for (partition, commit) in commits {
-            let log = &mut self.logs[partition.partition as usize];
+            let index = partition.partition as usize;
+            let log = &mut self.logs[index];
             let before = log.plan();
             log.committed = Some(commit);
             if log.plan().iter().any(|segment| !before.contains(segment)) {
                 log.planned_by = Some(config.clone());
+                if config.is_audited() {
+                    self.chained.insert((config.folder(), index));
+                }
             }
         }
     }
