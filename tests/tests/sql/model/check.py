@@ -59,6 +59,7 @@ def variants(inputs: list[Json], doubtful: list[Json]) -> Iterator[list[Json]]:
     """The records that are not late, with some of the doubtful ones added or removed.
 
     Of many, these are the late ones, the others, those that came first or last, one, and all but one.
+    Then follow the late ones that came first, because a stage takes a key's late records until it has a final row.
     """
     ids = [id(row) for row in sorted(doubtful, key=lambda row: (row["at"], row["_offset"]))]
     few = 3 if len(ids) <= 7 else 1
@@ -66,6 +67,8 @@ def variants(inputs: list[Json], doubtful: list[Json]) -> Iterator[list[Json]]:
     choices = [tuple(id(row) for row in doubtful if row["late"] == is_late) for is_late in (True, False)]
     choices += [tuple(part) for size in sizes for part in (ids[:size], ids[-size:])]
     choices += (it for size in sizes if min(size, len(ids) - size) <= few for it in itertools.combinations(ids, size))
+    late = [it for it in ids if it in choices[0]]
+    choices += (tuple(late[:size]) for size in range(len(late)))
     for choice in filter(None, dict.fromkeys(choices)):
         yield [row for row in inputs if row["late"] == (id(row) in choice)]
 
