@@ -135,7 +135,7 @@ fn progress_of(setup: &Setup, partitions: &Partitions) -> Advance {
     Advance {
         watermark: partitions
             .values()
-            .map(Partition::watermark)
+            .map(|partition| partition.sent_watermark(setup))
             .fold(i64::MAX, i64::min),
         frontier: backlogs.map(Partition::time).fold(i64::MAX, i64::min),
         is_loading: partitions

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_sql::engine::{Input, State};
+use ottla_sql::engine::{Format, Input, State};
 
 use super::feed::Queue;
 use super::inflow::Inflow;
@@ -17,6 +17,9 @@ use crate::sql::task::progress::{Progress, unless_max};
 use crate::sql::task::recovery::draft::Recovered;
 use crate::sql::task::recovery::lookups;
 use crate::sql::task::setup::Setup;
+
+/// How far a replay stays behind the old watermark at most. The rows of that period wait in the state.
+const HELD_MS: i64 = 60_000;
 
 pub type Partitions = BTreeMap<i32, Partition>;
 
@@ -98,6 +101,33 @@ impl Partition {
 
     pub fn watermark(&self) -> i64 {
         self.progress.time.watermark(self.lateness_ms)
+    }
+
+    /// The watermark for the repartition topic. A replay reads the partitions at another pace than the first reading,
+    /// so it stays before the events with unwritten rows. Otherwise it could drop a delayed one that was accepted.
+    pub(super) fn sent_watermark(&self, setup: &Setup) -> i64 {
+        let (rule, progress) = (&setup.config.rule, &self.progress);
+        if !progress.is_replaying() || !rule.waits_for_watermark() || rule.format() == Format::V1 {
+            return self.watermark();
+        }
+        let floor = (progress.written.emitted())
+            .min(progress.handover.job_floor.unwrap_or(i64::MAX))
+            .max(progress.written.history_end());
+        let has_predecessor = (progress.ledger.as_ref()).is_some_and(|it| it.version.is_some());
+        if floor == i64::MIN && !has_predecessor {
+            return self.watermark();
+        }
+        // Earlier formats keep the waiting rows in memory.
+        let held_ms = HELD_MS * i64::from(rule.format() >= Format::V3);
+        let (mut first, mut last) = (floor.saturating_sub(held_ms), floor);
+        while first < last {
+            let middle = first + (last - first) / 2;
+            match rule.completion(middle).1 > floor {
+                true => last = middle,
+                false => first = middle + 1,
+            }
+        }
+        self.watermark().min(first)
     }
 
     /// Whether the watermark is beyond the committed one.
