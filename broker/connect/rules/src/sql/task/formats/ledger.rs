@@ -30,7 +30,8 @@ pub struct Ledger {
     /// The `row_id` of the current statement's plan.
     pub row_id: String,
     pub frontiers: Vec<Frontier>,
-    /// Rows are compared with those of earlier epochs until none with this own time can come.
+    /// Rows are compared with those of earlier epochs until none with this own time can come. It is the highest
+    /// watermark of the states that can have had this one's keys.
     pub checks_until: Option<i64>,
     /// The last epoch that began because of a loss, or of offsets that were set back. Nothing from before it counts.
     pub reset_epoch: u64,

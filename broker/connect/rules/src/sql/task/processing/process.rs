@@ -272,7 +272,7 @@ impl Processor<'_> {
             progress.time.clock.note_delay(time, lateness_ms, self.now);
         }
         let Some(outbox) = self.outbox else {
-            return Ok(self.apply(partition, event, is_replayed));
+            return Ok(self.apply(partition, event, is_replayed, !is_replayed));
         };
         // Readers of format 1 fail on such an event.
         if (time < watermark || (time < closed && !is_replayed)) && rule.format() == Format::V1 {
@@ -300,12 +300,13 @@ impl Processor<'_> {
             .unwrap_or(i64::MIN)
     }
 
-    /// Gives an event to the state. Returns `false` if it is late.
+    /// Gives an event to the state. Returns `false` if it is late. `is_new`: no earlier epoch has read its record.
     pub fn apply(
         &mut self,
         partition: &mut Partition,
         event: Event,
         is_replayed: bool,
+        is_new: bool,
     ) -> Result<bool, DataError> {
         *self.unsettled += 1;
         self.quality.events += u64::from(!is_replayed);
@@ -323,7 +324,11 @@ impl Processor<'_> {
         }
         // A state that was rebuilt or moved does not know yet which results are final.
         let interrupted = progress.ledger.as_ref().and_then(Ledger::interrupted_at);
-        let written = (progress.written.emitted().max(closed)).max(interrupted.unwrap_or(i64::MIN));
+        // The state that had this key can have been ahead of the one that the replay continues from.
+        let ledger = progress.ledger.as_ref();
+        let highest = ledger.filter(|it| is_new && it.pending.is_some());
+        let passed = interrupted.max(highest.and_then(|it| it.checks_until));
+        let written = (progress.written.emitted().max(closed)).max(passed.unwrap_or(i64::MIN));
         partition.state.set_written(progress.written.suppressed());
         if !is_replayed
             && (partition.state.watermark() < written || progress.repartition.loading().is_some())

@@ -77,10 +77,11 @@ impl Processor<'_> {
         record: &RawRecord,
         event: Event,
         is_replayed: bool,
+        is_new: bool,
         original: Option<&[u8]>,
     ) -> Result<(), Fault> {
         let origin = event.origin();
-        match self.apply(partition, event, is_replayed) {
+        match self.apply(partition, event, is_replayed, is_new) {
             Ok(false) if !is_replayed => {
                 let mut late = self.setup.placeholder(origin, "the record is late");
                 if let Some(bytes) = original {
@@ -129,14 +130,16 @@ impl Processor<'_> {
                 .and_then(|ledger| ledger.receive(self.setup, &event, is_resent))
                 .unwrap_or(is_replayed);
             match is_in_order && event.time() < partition.state.watermark() {
-                true => behind.push((event, is_replayed, original)),
-                false => self.receive_event(partition, record, event, is_replayed, original)?,
+                true => behind.push((event, is_replayed, !is_resent, original)),
+                false => {
+                    self.receive_event(partition, record, event, is_replayed, !is_resent, original)?
+                }
             }
         }
         // The state takes these at once. A sender that resumes has spread them over partitions, which lose their order.
         behind.sort_by_key(|(event, ..)| event.time());
-        for (event, is_replayed, original) in behind {
-            self.receive_event(partition, record, event, is_replayed, original)?;
+        for (event, is_replayed, is_new, original) in behind {
+            self.receive_event(partition, record, event, is_replayed, is_new, original)?;
         }
         let progress = &mut partition.progress;
         progress.time.raise_horizon(batch.horizon);

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::tails::Checkpoints;
 pub use super::tails::last_checkpoints;
+use crate::sql::task::cluster::merged::SEPARATOR;
 use crate::sql::task::formats::checkpoint::Checkpoint;
 use crate::sql::task::formats::ledger::{Frontier, Ledger, Pending, Version};
 use crate::sql::task::progress::emitted::add_fresh;
@@ -272,12 +273,27 @@ impl<'a> Succession<'a> {
                 && own.ledger.checks_until.is_none()
                 && pending.owed.iter().all(|time| *time == i64::MAX)
         });
-        ledger.checks_until = floor.filter(|_| !is_plain);
+        ledger.checks_until = floor
+            .filter(|_| !is_plain)
+            .map(|floor| floor.max(self.highest_floor(&sources)));
         ledger
             .frontiers
             .extend((!frontier.outlets.is_empty()).then_some(frontier));
         ledger.pending = Some(pending);
         floor
+    }
+
+    /// The highest watermark of those states that have had all the input. Any of them can have had a record's key.
+    fn highest_floor(&self, sources: &[&Predecessor]) -> i64 {
+        let has_all = |inputs: &String| {
+            let mut topics = self.setup.config.input.split(SEPARATOR);
+            topics.all(|topic| inputs.split(SEPARATOR).any(|it| it == topic))
+        };
+        let shared = sources.iter().filter(|it| it.version.placement.is_some());
+        shared
+            .filter(|it| it.ledger.inputs.values().all(has_all))
+            .map(|it| it.version.floor)
+            .fold(i64::MIN, i64::max)
     }
 
     /// Continues the outlets of one predecessor from the watermark `floor`.
