@@ -343,3 +343,35 @@ fn an_edit_of_the_time_that_loses_nothing_is_not_refused() {
         job.assert_each_record_once(&["out"], &format!("{old_keys} to {new} {new_keys}"));
     }
 }
+
+/// Each record gives a row in both branches. The first does not wait.
+#[test]
+fn a_stage_after_a_union_can_come_and_go() {
+    let second_branches = [
+        format!("SELECT -1 - id, card, {}, ts FROM t", sum("one", "card")),
+        "SELECT -1 - MAX(id), card, SUM(one), window_end FROM TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' SECOND)
+         GROUP BY card, window_start, window_end"
+            .to_owned(),
+    ];
+    for second in second_branches {
+        let union = format!("FROM (SELECT id, card, one, ts FROM t UNION ALL {second})");
+        let sql = ["one".to_owned(), sum("one + 1", "card")]
+            .map(|value| select(&value).replace("FROM t", &union));
+        for (first, edits, payments) in [(0, 1, 1), (1, 1, 1), (0, 2, 0), (1, 2, 0), (0, 4, 1)] {
+            let mut job = Job::new(2, &sql[first], "sql.time.field=ts");
+            job.pay(1, 8);
+            for edit in 1..=edits {
+                job.start(BOTH, &sql[(first + edit) % 2], "sql.time.field=ts")
+                    .unwrap();
+                job.run(BOTH, 3);
+                job.pay(1, payments);
+            }
+            job.run(BOTH, 80);
+            assert_eq!(
+                job.column(&["out"], "id"),
+                Vec::from_iter(-job.sent..job.sent),
+                "{second}: {first} {edits} {payments}"
+            );
+        }
+    }
+}

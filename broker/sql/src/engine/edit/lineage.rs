@@ -104,6 +104,8 @@ pub(super) struct Rows {
     /// Identifies the windows or sessions that the rows stand for. It is 0 for records.
     pub subject: u64,
     pub is_window: bool,
+    /// Whether some are from a branch of a union, and stand for records whatever the subject is.
+    pub has_record_branch: bool,
     /// Identifies the stages that have made the rows' salts.
     pub salting: u64,
     /// Whether rows with one latest record can be written at different times, or in different slices.
@@ -238,7 +240,10 @@ impl Rows {
             Step::Compute(values) => values
                 .iter()
                 .for_each(|value| self.values.push(self.value(value))),
-            Step::Branch(number) => self.multiply(&Value::named(hash("branch", [*number]))),
+            Step::Branch(number) => {
+                self.multiply(&Value::named(hash("branch", [*number])));
+                self.has_record_branch |= self.subject == 0;
+            }
             Step::Now => self.values.push(Value::named(hash("now", [self.salting]))),
             Step::Watermark => self.values.push(Value::named(hash("watermark", []))),
             Step::Assign(span, time) => {
@@ -251,6 +256,7 @@ impl Rows {
                     *reach = reach.further(Need::of(span.millis()));
                 }
                 (self.subject, self.is_window, self.is_ahead) = (window.name, true, true);
+                self.has_record_branch = false;
             }
             Step::Unnest(unnest) => {
                 let element =
@@ -285,6 +291,7 @@ impl Rows {
         self.salting = self.salting.wrapping_add(other.salting);
         self.joins += other.joins;
         self.is_window |= other.is_window;
+        self.has_record_branch |= other.has_record_branch;
         self.has_pairs |= other.has_pairs;
     }
 }

@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use self::lineage::Reach;
+use self::lineage::{Reach, hash};
 use self::outline::{Input, Operator, Queue};
 pub use self::outline::{Outlet, Outline, RowIdentity};
 use super::header::Retention;
@@ -118,7 +118,7 @@ pub(super) struct Carried {
     pub queues: Vec<Option<Vec<usize>>>,
 }
 
-/// An output of the old rule that one of the new rule continues.
+/// An output of the old rule that one of the new rule continues. Several do if the stage after their union is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Continued {
@@ -210,6 +210,32 @@ impl Outline {
                 .any(|new| new.topic == old.topic && part(new) != part(old))
         };
         self.inputs.iter().any(differs)
+    }
+
+    /// The operators that can be the last before an outlet.
+    fn ends(&self, outlet: &Outlet) -> impl Iterator<Item = (usize, &Operator)> {
+        let operators = self.operators.iter().enumerate();
+        operators.filter(|(_, it)| hash(&it.name, []) as u32 == outlet.likeness[1])
+    }
+
+    /// For a new outlet with records from a union, an unpaired one that can have had them. Other windows in another
+    /// branch change the subject of a united outlet, but not these rows.
+    fn had_records(
+        &self,
+        new: &Outline,
+        outlet: &Outlet,
+        pairs: &[Option<usize>],
+    ) -> Option<usize> {
+        let siblings = new.outlets.iter().filter(|it| it.target == outlet.target);
+        let is_branch = outlet.has_record_branch || (outlet.subject == 0 && siblings.count() > 1);
+        let mut outlets = self.outlets.iter().enumerate();
+        outlets.position(|(index, old)| {
+            is_branch
+                && old.target == outlet.target
+                && old.subject != outlet.subject
+                && !pairs.contains(&Some(index))
+                && !self.ends(old).any(|(_, it)| it.name.starts_with("window"))
+        })
     }
 
     /// Converts the own times from which each outlet's rows are owed to those of a flow's items.
@@ -305,7 +331,7 @@ impl Edit {
             edit.operators
                 .extend((!pairs.contains(&Some(index))).then_some(Verdict { name, fate }));
         }
-        edit.continue_outlets(old, new, &mut reach);
+        edit.continue_outlets(old, new, &pairs, &mut reach);
         edit.inputs = reach.0;
         edit
     }
@@ -327,7 +353,14 @@ impl Edit {
             .push(kept.map(|(from, _)| Carried { from, queues }));
     }
 
-    fn continue_outlets(&mut self, old: &Outline, new: &Outline, reach: &mut Reach) {
+    /// `operators` has the old operator of each new one.
+    fn continue_outlets(
+        &mut self,
+        old: &Outline,
+        new: &Outline,
+        operators: &[Option<usize>],
+        reach: &mut Reach,
+    ) {
         let mut pairs = pair(&old.outlets, &new.outlets, |old, new| {
             let [rows, source, fields] =
                 [0, 1, 2].map(|index| old.likeness[index] == new.likeness[index]);
@@ -340,21 +373,47 @@ impl Edit {
                 old.timing == new.timing,
             ))
         });
-        if old.differs_in(new, |input| input.time) {
+        let has_other_time = old.differs_in(new, |input| input.time);
+        if has_other_time {
             self.is_retimed = pairs.iter().any(Option::is_some);
             pairs.fill(None);
         }
-        for (outlet, from) in new.outlets.iter().zip(pairs) {
-            let retimed = from
-                .map(|from| &old.outlets[from])
-                .filter(|old| old.timing != outlet.timing);
-            let owed_ms = retimed.map(|old| {
-                if old.has_timeout {
-                    old.lag.1
-                } else {
-                    old.lag.0
-                }
+        for (outlet, from) in new.outlets.iter().zip(&pairs) {
+            // A stage after a union makes one outlet of its branches.
+            let from = from.or_else(|| {
+                pairs.iter().flatten().copied().find(|from| {
+                    let whole = &old.outlets[*from];
+                    whole.target == outlet.target
+                        && (outlet.subject == 0 || whole.subject != 0)
+                        && old
+                            .ends(whole)
+                            .any(|(index, _)| !operators.contains(&Some(index)))
+                })
             });
+            let from = from.or_else(|| {
+                old.had_records(new, outlet, &pairs)
+                    .filter(|_| !has_other_time)
+            });
+            let unites = from.is_some()
+                && new
+                    .ends(outlet)
+                    .any(|(index, _)| operators[index].is_none());
+            let sources = old.outlets.iter().enumerate().filter(|(index, old)| {
+                from == Some(*index)
+                    || (unites && old.target == outlet.target && !pairs.contains(&Some(*index)))
+            });
+            let retimed = sources
+                .map(|it| it.1)
+                .filter(|old| old.timing != outlet.timing);
+            let owed_ms = retimed
+                .map(|old| {
+                    if old.has_timeout {
+                        old.lag.1
+                    } else {
+                        old.lag.0
+                    }
+                })
+                .max();
             if let Some(millis) =
                 owed_ms.filter(|millis| *millis > outlet.lag.0 || outlet.timing == 0)
             {

@@ -227,6 +227,7 @@ impl Traced {
         output.subject = hash("subject", names(key).chain((!is_session).then_some(span)));
         output.salting = hash("window", [output.salting, span]);
         (output.is_window, output.is_ahead) = (!is_session, true);
+        output.has_record_branch = false;
     }
 
     fn pattern(&mut self, plan: &Pattern, input: &Rows, head: usize, series: u64) {

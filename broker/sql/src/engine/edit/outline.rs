@@ -11,7 +11,8 @@ use crate::expr::Expr;
 use crate::plan::flow::{self, Aggregation, Flow, Frames, Kind, Pipe, Span, Step, Target};
 use crate::plan::{Field, InputTable, Over, Stage, Window};
 
-/// What a later version of a rule needs to know about this one. A deserialized outline can only be the old side of an edit.
+/// What a later version of a rule needs to know about this one. A deserialized outline lacks the history that the
+/// new side of an edit needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outline {
     pub(super) is_flow: bool,
@@ -77,6 +78,8 @@ pub struct Outlet {
     pub(super) reach: Reach,
     #[serde(skip)]
     is_window: bool,
+    #[serde(skip)]
+    pub(super) has_record_branch: bool,
     #[serde(skip)]
     salting: Option<u32>,
 }
@@ -188,6 +191,7 @@ impl Builder<'_> {
             shift: pace.shift,
             reach: rows.reach_of(usize::MAX),
             is_window: rows.is_window,
+            has_record_branch: rows.has_record_branch,
             salting: rows
                 .has_pairs
                 .then(|| hash("salting", topics.chain([rows.salting])) as u32),

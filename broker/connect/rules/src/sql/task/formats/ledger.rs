@@ -92,6 +92,7 @@ pub struct Frontier {
     /// That of the edit.
     pub epoch: u64,
     /// By outlet id, the own time before which all rows are final, and the same for rows that wait for no time-out.
+    /// An entry with times that no row has links two outlets instead. See `progress::emitted::LINK`.
     pub outlets: BTreeMap<u32, (i64, i64)>,
     /// Later such times of input partitions that had their own state.
     pub closed: BTreeMap<Place, i64>,

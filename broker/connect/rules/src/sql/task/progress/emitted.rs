@@ -16,6 +16,20 @@ const PAGE_ENTRIES: usize = 16_384;
 /// The most pages that one commit deletes, beyond as many as it writes.
 const DELETED_PAGES: u64 = 256;
 
+/// Marks an entry of [`Frontier::outlets`] whose key is the XOR of two outlet ids. One has had rows of the other, because
+/// an edit has changed the stage after a union, or its windows. These times cover no row.
+pub(in crate::sql::task) const LINK: (i64, i64) = (i64::MIN, i64::MIN + 1);
+
+/// An outlet with links also has one to this id, which tells it from those without.
+pub(in crate::sql::task) const MEMBER: u32 = u32::MAX;
+
+/// The ids that are linked to this one. The links of other outlets give ids without rows.
+pub(in crate::sql::task) fn linked(frontiers: &[Frontier], id: u32) -> impl Iterator<Item = u32> {
+    let all = frontiers.iter().flat_map(|it| &it.outlets);
+    all.filter(|(_, times)| **times == LINK)
+        .map(move |(key, _)| key ^ id)
+}
+
 /// The rows of earlier epochs.
 #[derive(Default)]
 pub struct Known {
@@ -25,12 +39,37 @@ pub struct Known {
 }
 
 impl Known {
+    fn of(&self, row: u64) -> &[Entry] {
+        let from = |row| self.entries.partition_point(|known| known.0 < row);
+        &self.entries[from(row)..from(row.saturating_add(1))]
+    }
+
     /// Salts that were hashed differently say nothing, so the latest record decides.
     fn contains(&self, entry: Entry) -> bool {
-        let from = |row| self.entries.partition_point(|known| known.0 < row);
-        let same = &self.entries[from(entry.0)..from(entry.0.saturating_add(1))];
+        let same = self.of(entry.0);
         let mut ends = same.first().into_iter().chain(same.last());
         ends.any(|known| known.1 != entry.1) || same.binary_search(&entry).is_ok()
+    }
+
+    /// Whether an earlier statement has written a row, under its outlet's id or a linked one.
+    fn has_row(&self, ledger: &Ledger, row: RowIdentity, place: Place, offset: i64) -> bool {
+        let id = ledger.ids[row.outlet];
+        let own = entry(id, row, place, offset);
+        let is_linked = linked(&ledger.frontiers, id).any(|other| other == MEMBER);
+        let Some((_, salt)) = row.others.filter(|_| is_linked) else {
+            return self.contains(own);
+        };
+        // The stage after a union keeps a row's salt, which tells the branches apart. With a branch of windows, it
+        // takes all rows for windows that end at their time.
+        let has_salt = |id| {
+            let rows = [0, row.own_time, row.own_time.saturating_sub(1)]
+                .map(|time| row_hash(id, place, offset, time));
+            rows.iter()
+                .flat_map(|row| self.of(*row))
+                .any(|known| known.2 == salt)
+        };
+        let is_whole = row.is_window || self.of(own.0).iter().any(|known| known.1 == 0);
+        (is_whole && self.contains(own)) || linked(&ledger.frontiers, id).chain([id]).any(has_salt)
     }
 }
 
@@ -38,6 +77,17 @@ impl Known {
 fn mix(hash: u64, value: u64) -> u64 {
     let product = u128::from(hash ^ value) * 0x9e37_79b9_7f4a_7c15;
     (product >> 64) as u64 ^ product as u64
+}
+
+fn row_hash(id: u32, place: Place, offset: i64, window: i64) -> u64 {
+    let parts = [id.into(), offset, window].map(i64::cast_unsigned);
+    parts.into_iter().fold(place, mix)
+}
+
+fn entry(id: u32, row: RowIdentity, place: Place, offset: i64) -> Entry {
+    let (salting, salt) = row.others.unwrap_or_default();
+    let window = if row.is_window { row.own_time } else { 0 };
+    (row_hash(id, place, offset, window), salting, salt)
 }
 
 fn is_fresh(fresh: &Fresh, place: Place, offset: i64) -> bool {
@@ -185,27 +235,17 @@ impl Emitted {
             .pending
             .as_ref()
             .and_then(|pending| pending.owed.get(row.outlet));
-        let (salting, salt) = row.others.unwrap_or_default();
-        let parts = [
-            id.into(),
-            offset,
-            if row.is_window { row.own_time } else { 0 },
-        ];
-        let entry = (
-            parts.map(i64::cast_unsigned).into_iter().fold(place, mix),
-            salting,
-            salt,
-        );
         if (is_replayed && owed.is_none_or(|since| row.own_time < *since))
             || ledger
                 .frontiers
                 .iter()
                 .any(|it| it.covers(id, row, place, offset))
-            || (ledger.checks_until.is_some() && self.known.contains(entry))
+            || (ledger.checks_until.is_some() && self.known.has_row(ledger, row, place, offset))
         {
             return false;
         }
         let lag = self.outline.outlets()[row.outlet].lag.1;
+        let entry = entry(id, row, place, offset);
         self.unsaved
             .extend(is_stateful.then_some((entry, row.own_time.saturating_add(lag), lag)));
         true
@@ -262,7 +302,10 @@ impl Emitted {
             }
         }
         let passed = watermark.saturating_sub(self.delay(setup, ledger));
-        ledger.frontiers.retain(|frontier| frontier.until >= passed);
+        let is_checking = ledger.checks_until.is_some();
+        ledger.frontiers.retain(|it| {
+            it.until >= passed || (is_checking && it.outlets.values().any(|times| *times == LINK))
+        });
         if ledger
             .checks_until
             .take_if(|until| self.known.newest.max(Some(*until)) < Some(passed))

@@ -11,7 +11,7 @@ pub use super::tails::last_checkpoints;
 use crate::sql::task::cluster::merged::SEPARATOR;
 use crate::sql::task::formats::checkpoint::Checkpoint;
 use crate::sql::task::formats::ledger::{Frontier, Ledger, Pending, Version};
-use crate::sql::task::progress::emitted::add_fresh;
+use crate::sql::task::progress::emitted::{LINK, MEMBER, add_fresh, linked};
 use crate::sql::task::setup::{Setup, hash};
 
 /// A state that was complete for an earlier statement.
@@ -19,6 +19,19 @@ struct Predecessor<'a> {
     ledger: &'a Ledger,
     version: &'a Version,
     edit: Edit,
+    /// For each of its outlets, the new one that has its rows.
+    heirs: Vec<Option<usize>>,
+}
+
+impl Predecessor<'_> {
+    /// The old outlets whose rows a new one has.
+    fn parts_of(&self, index: usize) -> impl Iterator<Item = usize> {
+        let from = self.edit.outlets[index].map(|it| it.from);
+        let is_continued = |old| self.edit.outlets.iter().flatten().any(|it| it.from == old);
+        (0..self.heirs.len()).filter(move |old| {
+            from == Some(*old) || (self.heirs[*old] == Some(index) && !is_continued(*old))
+        })
+    }
 }
 
 pub struct Succession<'a> {
@@ -120,12 +133,15 @@ impl<'a> Succession<'a> {
         let predecessors = BTreeMap::from_iter(states.iter().filter_map(|(index, checkpoint)| {
             let (ledger, version) = usable(checkpoint)?;
             let edit = Edit::between(Some(&version.outline), outline, reuse);
+            let undoing = Edit::between(Some(outline), &version.outline, Reuse::Nothing);
+            let heirs = Vec::from_iter(undoing.outlets.iter().map(|it| it.map(|it| it.from)));
             Some((
                 *index,
                 Predecessor {
                     ledger,
                     version,
                     edit,
+                    heirs,
                 },
             ))
         }));
@@ -309,15 +325,35 @@ impl<'a> Succession<'a> {
         let (version, rule) = (source.version, &self.setup.config.rule);
         for (index, continued) in source.edit.outlets.iter().enumerate() {
             let Some(continued) = continued else { continue };
-            let (old, new) = (
-                &version.outline.outlets()[continued.from],
-                &self.outline.outlets()[index],
+            let (olds, new) = (version.outline.outlets(), &self.outline.outlets()[index]);
+            let parts = Vec::from_iter(source.parts_of(index));
+            let branches = source.edit.outlets.iter().zip(&*ids);
+            let branches = Vec::from_iter(
+                branches
+                    .filter(|(it, _)| it.is_some_and(|it| it.from == continued.from))
+                    .map(|(_, id)| *id),
             );
-            ids[index] = version
-                .ids
-                .get(continued.from)
-                .copied()
-                .unwrap_or(ids[index]);
+            let has_same_subject = olds[continued.from].subject == new.subject;
+            // Only one branch of a divided outlet gets its id.
+            if let Some(id) = version.ids.get(continued.from)
+                && has_same_subject
+                && !branches.contains(id)
+            {
+                ids[index] = *id;
+            }
+            if parts.len() > 1 || branches.len() > 1 || !has_same_subject {
+                for id in parts.iter().filter_map(|part| version.ids.get(*part)) {
+                    let earlier = linked(&source.ledger.frontiers, *id);
+                    let others = earlier.chain([*id, MEMBER]);
+                    frontier
+                        .outlets
+                        .extend(others.map(|other| (ids[index] ^ other, LINK)));
+                }
+            }
+            let lags = parts.iter().map(|part| olds[*part].lag);
+            let lag = lags.fold(olds[continued.from].lag, |a, b| {
+                (a.0.max(b.0), a.1.max(b.1))
+            });
             // For an outlet without state, nothing else brings back the events that were on their way.
             let is_stateless = !rule.is_stateful() || (rule.program().is_flow() && new.timing == 0);
             let lacks_events = is_stateless && pending.is_rerouted && version.placement.is_some();
@@ -334,18 +370,18 @@ impl<'a> Succession<'a> {
             }
             // Where no page says so, a row that needed no time-out must have been written.
             let prompt = match new.has_timeout {
-                true => version.recorded_since.min(floor).saturating_sub(old.lag.0),
+                true => version.recorded_since.min(floor).saturating_sub(lag.0),
                 false => i64::MIN,
             };
             lower(
                 &mut frontier.outlets,
                 ids[index],
-                (floor.saturating_sub(old.lag.1), prompt),
+                (floor.saturating_sub(lag.1), prompt),
             );
             if was_direct {
                 frontier
                     .closed
-                    .insert(version.place, version.floor.saturating_sub(old.lag.1));
+                    .insert(version.place, version.floor.saturating_sub(lag.1));
                 frontier.until = frontier.until.max(version.floor);
             }
         }
