@@ -227,7 +227,7 @@ fn assert_pass(seeds: &[u64]) -> Value {
 
 #[test]
 fn seeds_that_have_failed_before_pass() {
-    assert_pass(&[194, 527, 1236, 1411, 1639, 1651, 1806, 2516, 6316]);
+    assert_pass(&[194, 527, 707, 1236, 1411, 1639, 1651, 1806, 2516, 6316]);
 }
 
 #[test]

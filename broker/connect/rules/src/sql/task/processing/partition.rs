@@ -107,7 +107,8 @@ impl Partition {
     /// so it stays before the events with unwritten rows. Otherwise it could drop a delayed one that was accepted.
     pub(super) fn sent_watermark(&self, setup: &Setup) -> i64 {
         let (rule, progress) = (&setup.config.rule, &self.progress);
-        if !progress.is_replaying() || !rule.waits_for_watermark() || rule.format() == Format::V1 {
+        // Earlier formats keep the waiting rows in memory, which a backlog would exceed.
+        if !progress.is_replaying() || !rule.waits_for_watermark() || rule.format() < Format::V3 {
             return self.watermark();
         }
         let floor = (progress.written.emitted())
@@ -117,9 +118,7 @@ impl Partition {
         if floor == i64::MIN && !has_predecessor {
             return self.watermark();
         }
-        // Earlier formats keep the waiting rows in memory.
-        let held_ms = HELD_MS * i64::from(rule.format() >= Format::V3);
-        let (mut first, mut last) = (floor.saturating_sub(held_ms), floor);
+        let (mut first, mut last) = (floor.saturating_sub(HELD_MS), floor);
         while first < last {
             let middle = first + (last - first) / 2;
             match rule.completion(middle).1 > floor {
