@@ -51,6 +51,12 @@ impl Ledger {
         self.pending.as_ref().filter(|it| !it.is_rerouted)?;
         self.version.as_ref()?.advancing_to
     }
+
+    /// The ids of the earlier outlets that are linked to this one. See [`Frontier::links`].
+    pub fn linked(&self, id: u32) -> impl Iterator<Item = u32> {
+        let links = self.frontiers.iter().flat_map(|it| &it.links);
+        links.filter_map(move |(own, earlier)| (*own == id).then_some(*earlier))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,8 +98,11 @@ pub struct Frontier {
     /// That of the edit.
     pub epoch: u64,
     /// By outlet id, the own time before which all rows are final, and the same for rows that wait for no time-out.
-    /// An entry with times that no row has links two outlets instead. See `progress::emitted::LINK`.
     pub outlets: BTreeMap<u32, (i64, i64)>,
+    /// The id of an outlet, and that of an earlier one that has written some of its rows. An edit links outlets when it
+    /// changes the stage after a union, or its windows.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub links: BTreeSet<(u32, u32)>,
     /// Later such times of input partitions that had their own state.
     pub closed: BTreeMap<Place, i64>,
     pub fresh: Fresh,

@@ -16,20 +16,6 @@ const PAGE_ENTRIES: usize = 16_384;
 /// The most pages that one commit deletes, beyond as many as it writes.
 const DELETED_PAGES: u64 = 256;
 
-/// Marks an entry of [`Frontier::outlets`] whose key is the XOR of two outlet ids. One has had rows of the other, because
-/// an edit has changed the stage after a union, or its windows. These times cover no row.
-pub(in crate::sql::task) const LINK: (i64, i64) = (i64::MIN, i64::MIN + 1);
-
-/// An outlet with links also has one to this id, which tells it from those without.
-pub(in crate::sql::task) const MEMBER: u32 = u32::MAX;
-
-/// The ids that are linked to this one. The links of other outlets give ids without rows.
-pub(in crate::sql::task) fn linked(frontiers: &[Frontier], id: u32) -> impl Iterator<Item = u32> {
-    let all = frontiers.iter().flat_map(|it| &it.outlets);
-    all.filter(|(_, times)| **times == LINK)
-        .map(move |(key, _)| key ^ id)
-}
-
 /// The rows of earlier epochs.
 #[derive(Default)]
 pub struct Known {
@@ -55,7 +41,7 @@ impl Known {
     fn has_row(&self, ledger: &Ledger, row: RowIdentity, place: Place, offset: i64) -> bool {
         let id = ledger.ids[row.outlet];
         let own = entry(id, row, place, offset);
-        let is_linked = linked(&ledger.frontiers, id).any(|other| other == MEMBER);
+        let is_linked = ledger.linked(id).next().is_some();
         let Some((_, salt)) = row.others.filter(|_| is_linked) else {
             return self.contains(own);
         };
@@ -69,7 +55,7 @@ impl Known {
                 .any(|known| known.2 == salt)
         };
         let is_whole = row.is_window || self.of(own.0).iter().any(|known| known.1 == 0);
-        (is_whole && self.contains(own)) || linked(&ledger.frontiers, id).chain([id]).any(has_salt)
+        (is_whole && self.contains(own)) || ledger.linked(id).chain([id]).any(has_salt)
     }
 }
 
@@ -303,9 +289,9 @@ impl Emitted {
         }
         let passed = watermark.saturating_sub(self.delay(setup, ledger));
         let is_checking = ledger.checks_until.is_some();
-        ledger.frontiers.retain(|it| {
-            it.until >= passed || (is_checking && it.outlets.values().any(|times| *times == LINK))
-        });
+        ledger
+            .frontiers
+            .retain(|it| it.until >= passed || (is_checking && !it.links.is_empty()));
         if ledger
             .checks_until
             .take_if(|until| self.known.newest.max(Some(*until)) < Some(passed))

@@ -11,7 +11,7 @@ pub use super::tails::last_checkpoints;
 use crate::sql::task::cluster::merged::SEPARATOR;
 use crate::sql::task::formats::checkpoint::Checkpoint;
 use crate::sql::task::formats::ledger::{Frontier, Ledger, Pending, Version};
-use crate::sql::task::progress::emitted::{LINK, MEMBER, add_fresh, linked};
+use crate::sql::task::progress::emitted::add_fresh;
 use crate::sql::task::setup::{Setup, hash};
 
 /// A state that was complete for an earlier statement.
@@ -292,9 +292,9 @@ impl<'a> Succession<'a> {
         ledger.checks_until = floor
             .filter(|_| !is_plain)
             .map(|floor| floor.max(self.highest_floor(&sources)));
-        ledger
-            .frontiers
-            .extend((!frontier.outlets.is_empty()).then_some(frontier));
+        if !frontier.outlets.is_empty() || !frontier.links.is_empty() {
+            ledger.frontiers.push(frontier);
+        }
         ledger.pending = Some(pending);
         floor
     }
@@ -343,11 +343,8 @@ impl<'a> Succession<'a> {
             }
             if parts.len() > 1 || branches.len() > 1 || !has_same_subject {
                 for id in parts.iter().filter_map(|part| version.ids.get(*part)) {
-                    let earlier = linked(&source.ledger.frontiers, *id);
-                    let others = earlier.chain([*id, MEMBER]);
-                    frontier
-                        .outlets
-                        .extend(others.map(|other| (ids[index] ^ other, LINK)));
+                    let earlier = source.ledger.linked(*id).chain([*id]);
+                    frontier.links.extend(earlier.map(|id| (ids[index], id)));
                 }
             }
             let lags = parts.iter().map(|part| olds[*part].lag);
@@ -414,6 +411,7 @@ fn inherited(sources: &[&Predecessor]) -> Vec<Frontier> {
                 .fresh
                 .iter()
                 .for_each(|(place, offset)| add_fresh(&mut known.fresh, *place, *offset));
+            known.links.extend(&frontier.links);
             known.until = known.until.max(frontier.until);
         }
     }
