@@ -164,7 +164,7 @@ impl Bucket {
         Err(failed(format!(
             "object {} exists and does not match offsets {} to {} of {}-{} with SHA-256 {sha256}: \
              another task or connector writes here, or the offsets were reset. A restart of the task \
-             finds the end of the chain again",
+             finds the end of the audit chain again",
             object.key, object.first, object.last, object.source.topic, object.source.partition
         )))
     }
