@@ -118,5 +118,10 @@ def test_a_wrong_binary_or_a_changed_tree_is_refused(checkout, tmp_path):
     output("git", "clone", "--shared", checkout, copy)
     (copy / "README.md").write_text("changed")
     assert "the tree has changes" in build(copy, tmp_path).stderr
+    # Without Cargo, any attempt to compile first fails with another error.
+    without_cargo = {"PATH": "/usr/bin:/bin", "HOME": str(tmp_path)}
+    command = ["make", "--assume-old=setup", "--assume-old=setup-tests", "release"]
+    refused = subprocess.run(command, cwd=copy, env=without_cargo, capture_output=True, text=True)
+    assert refused.returncode and "the tree has changes" in refused.stderr and "cargo" not in refused.stdout
     output("git", "-c", "user.name=test", "-c", "user.email=test@example.com", "commit", "-am", "change", cwd=copy)
     assert "was not built from commit" in build(copy, tmp_path).stderr
