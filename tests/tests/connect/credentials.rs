@@ -258,8 +258,9 @@ async fn renewed_certificates_reach_every_client_full_only() {
         call(&worker, "PUT", "/connectors/paused/pause", &Value::Null);
         task_in(&worker, "paused", "PAUSED").await;
 
-        // Invalid files: even a task that starts now gets the previous certificates.
-        secret.update("not a key store", &both);
+        // Invalid files: even a task that starts now gets the previous certificates. The trust store does not change,
+        // because it would be loaded alone and restart the tasks.
+        secret.update("not a key store", &old.pem());
         let complaints = || {
             worker
                 .log()
@@ -276,14 +277,16 @@ async fn renewed_certificates_reach_every_client_full_only() {
         assert_eq!(restarted.0, 204);
         deliver(&broker, &worker, &hook, 1..5).await;
 
+        let renewals = || {
+            worker
+                .log()
+                .matches("restarts with new certificates")
+                .count()
+        };
+        assert_eq!(renewals(), 0);
         secret.update(&new.issue("CN=worker", &[]).pem(), &both);
         let mut end = 5;
-        while worker
-            .log()
-            .matches("restarts with new certificates")
-            .count()
-            < 2
-        {
+        while renewals() < 2 {
             send(&broker, end..end + 3).await;
             end += 3;
             until("the task keeps up", || hook.requests().len() + 6 >= end).await;
