@@ -169,7 +169,7 @@ $(TOOLS)/bin/cargo-deb:
 	CARGO_TARGET_DIR=$(TOOLS)/target cargo install --locked --root $(TOOLS) cargo-deb@3.8.0
 
 check-tree:
-	@deploy/release/build $(RELEASES) --check-tree
+	@deploy/release/build --check-tree
 
 release: setup-tests check-tree dist dist-aarch64 $(TOOLS)/bin/cargo-deb ## tarballs, Debian packages, images, the chart, SBOMs, licences and checksums, in $(RELEASES)
 	deploy/release/build $(RELEASES) --x86_64 $(DIST) --aarch64 $(DIST_AARCH64)
