@@ -226,8 +226,6 @@ def test_a_plaintext_release_is_secured_by_rolling_upgrades(tmp_path, separate):
         release = installed(objects, before, serviceAcls=False) | {"voters": "", "sets": {}}
         objects = chart.render_upgrade(tmp_path, release, values | {"security": SECURITY | {"migration": stage}})
         for pod in cluster.controllers + cluster.pods:
-            pod.spec = chart.pod_template(objects, pod.name.rsplit("-", 1)[0])["spec"]
-            (pod.container,) = pod.spec["containers"]
             pod.secrets = secrets(objects)
         cluster.roll(cluster.controllers + cluster.pods, objects)
         pods.run(objects, access_job(objects))
