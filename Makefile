@@ -83,7 +83,7 @@ LOCK_FUZZ := cargo update --quiet --workspace --manifest-path tests/fuzz/Cargo.t
 # $(call measure,TARGET) runs ignored tests with full optimisation.
 measure = OTTLA_BIN=$(OTTLA) cargo test $(CARGO_FLAGS) $(1) -- --nocapture --ignored --test-threads=1
 
-.PHONY: run cluster test test-full check-tree release release-check released-builds test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-health bench-link bench-tiering bench-balance example
+.PHONY: run cluster test test-full release-preflight release release-check released-builds test-deploy test-kubernetes test-cluster test-console test-crate test-api test-install test-aarch64 unit clients deploy dist dist-aarch64 deb verify fix build build-broker setup setup-tests fuzz fuzz-short soak chaos sim bench figures bench-connect bench-sql bench-console bench-health bench-link bench-tiering bench-balance example
 
 run: build-broker ## builds, starts a broker with the fraud demo, and keeps running
 	@deploy/demo $(OTTLA)
@@ -168,10 +168,10 @@ dist-aarch64: ## the same for aarch64, cross-compiled, at $(DIST_AARCH64)
 $(TOOLS)/bin/cargo-deb:
 	CARGO_TARGET_DIR=$(TOOLS)/target cargo install --locked --root $(TOOLS) cargo-deb@3.8.0
 
-check-tree:
-	@deploy/release/build --check-tree
+release-preflight:
+	@deploy/release/build --preflight
 
-release: setup-tests check-tree dist dist-aarch64 $(TOOLS)/bin/cargo-deb ## tarballs, Debian packages, images, the chart, SBOMs, licences and checksums, in $(RELEASES)
+release: setup-tests release-preflight dist dist-aarch64 $(TOOLS)/bin/cargo-deb ## tarballs, Debian packages, images, the chart, SBOMs, licences and checksums, in $(RELEASES)
 	deploy/release/build $(RELEASES) --x86_64 $(DIST) --aarch64 $(DIST_AARCH64)
 
 deb: dist $(TOOLS)/bin/cargo-deb ## a Debian package, at $(DEB)

@@ -13,7 +13,13 @@ from test_packages import HEALTHCHECK, LIFE_OF_A_PACKAGE
 from harness import chart, machine, tools
 from harness.node import VERSION
 
-pytestmark = [pytest.mark.full, pytest.mark.xdist_group("release")]
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.xdist_group("release"),
+    pytest.mark.skipif(
+        platform.freedesktop_os_release().get("VERSION_CODENAME") != "bookworm", reason="a release needs Debian 12"
+    ),
+]
 
 NAME = f"ottla-{VERSION}-linux-{platform.machine()}"
 # $1 is the README's commands.
@@ -125,3 +131,13 @@ def test_a_wrong_binary_or_a_changed_tree_is_refused(checkout, tmp_path):
     assert refused.returncode and "the tree has changes" in refused.stderr and "cargo" not in refused.stdout
     output("git", "-c", "user.name=test", "-c", "user.email=test@example.com", "commit", "-am", "change", cwd=copy)
     assert "was not built from commit" in build(copy, tmp_path).stderr
+
+
+def test_a_system_with_newer_libraries_is_refused(checkout, tmp_path):
+    system = tmp_path / "os-release"
+    system.write_text('ID=debian\nVERSION_ID="13"\nPRETTY_NAME="Debian GNU/Linux 13 (trixie)"\n')
+    script = 'mount --bind "$0" /etc/os-release && make release-preflight'
+    command = ["unshare", "--mount", "sh", "-c", script, system]
+    refused = subprocess.run(command, cwd=checkout, capture_output=True, text=True)
+    assert refused.returncode and re.search(r"build it on Debian 12, .* not Debian GNU/Linux 13", refused.stderr)
+    output("make", "release-preflight", cwd=checkout)
