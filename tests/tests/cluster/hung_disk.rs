@@ -1,13 +1,13 @@
 //! Disks that hang or are very slow: the node leaves while others can take over, and returns when its disk recovers.
 
 use ottla_tests::broker::Broker;
-use ottla_tests::client::{Connection, FetchAsk};
+use ottla_tests::client::{Connection, FetchAsk, Topic, checked};
 use ottla_tests::cluster::{Cluster, NODES, wait_for};
 use ottla_tests::disk::operation;
 use ottla_tests::history::batch;
 use ottla_tests::http;
 use ottla_tests::load::Load;
-use ottla_tests::places::Places;
+use ottla_tests::places::{Places, settled};
 use ottla_tests::prometheus::wait_for_problem;
 
 use super::failed_disk::{Host, PARTITIONS, TOPIC, active_controller, create, send, start};
@@ -117,10 +117,27 @@ async fn a_hung_read_moves_the_leadership() {
     .await;
 }
 
+/// A broker's first record creates a column family. That takes four syncs in a row, which on a slow disk is a hang.
+async fn store_a_record_everywhere(cluster: &Cluster) {
+    let topic = Topic {
+        name: "first",
+        partitions: 1,
+        configs: &[("min.insync.replicas", "3")],
+    };
+    cluster.connect(1).await.create_topic(topic).await.unwrap();
+    settled("three copies", async || {
+        let mut leader = cluster.places().leader("first", 0).await?;
+        let response = leader.produce("first", 0, batch(0, 0, 100)).await?;
+        checked("Produce", response.error_code, ())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_disks_keep_their_leaderships_until_the_others_are_faster_full_only() {
     alone(300, "slow disks", async |_| {
         let (cluster, hosts) = start().await;
+        store_a_record_everywhere(&cluster).await;
         send(&cluster.places(), 0, 100).await;
         let mut leader = cluster.places().leader(TOPIC, 0).await.unwrap();
         for host in &hosts {
@@ -136,6 +153,11 @@ async fn slow_disks_keep_their_leaderships_until_the_others_are_faster_full_only
         }
         hosts[1..].iter().for_each(|host| host.disk.heal());
         check_failover(&cluster, 1, &hosts[0]).await;
+
+        for host in &hosts[1..] {
+            host.disk.slow_syncs(SLOW_SYNC_US);
+        }
+        wait_for_readiness(&hosts[0], 200, "very slow").await;
     })
     .await;
 }

@@ -31,6 +31,19 @@ impl Others {
             report.is_some_and(|r| states.contains(&r.state) && r.stall_ms <= max_stall_ms)
         })
     }
+
+    /// The sets of voters, and all reachable peers as one more.
+    fn any_set(&self, test: impl Fn(&Vec<NodeId>) -> bool) -> bool {
+        self.sets.iter().any(&test) || test(&self.reports.keys().copied().collect())
+    }
+
+    /// Whether so many peers report a slow or hung disk that no majority could be faster than this node. A single
+    /// stall of a peer, or a peer that is down, does not count.
+    fn are_slow_too(&self) -> bool {
+        let is_slow = |r: &Report| r.state != DiskState::Healthy && r.stall_ms >= DISK_SLOW_MS;
+        let may_be_faster = |node| !self.reports.get(&node).is_some_and(is_slow);
+        self.reports.values().any(is_slow) && !self.any_set(|set| is_majority(set, may_be_faster))
+    }
 }
 
 #[derive(Default)]
@@ -88,13 +101,13 @@ impl Verdict {
         };
         let is_faster =
             |set: &Vec<NodeId>| others.have_majority(set, able, disk.current_ms / DISK_SLOW_FACTOR);
-        let peers = others.reports.keys().copied().collect();
-        let is_outlier = (disk.is_slow || disk.is_hung)
-            && disk.current_ms >= DISK_SLOW_MS
-            && sets.clone().chain([&peers]).any(is_faster);
+        let stalls = disk.is_slow || disk.is_hung;
+        let is_outlier = stalls && disk.current_ms >= DISK_SLOW_MS && others.any_set(is_faster);
+        let stays_degraded =
+            self.state == DiskState::Degraded && !(stalls && others.are_slow_too());
         if is_outlier && (disk.is_hung || sets.all(is_faster)) {
             DiskState::Offline
-        } else if is_outlier || self.state == DiskState::Degraded {
+        } else if is_outlier || stays_degraded {
             DiskState::Degraded
         } else if disk.is_hung {
             DiskState::Hung
@@ -158,6 +171,36 @@ mod tests {
         assert_eq!(judge(5000, Degraded, 4000), Hung);
         assert_eq!(judge(5000, Offline, 0), Hung);
         assert_eq!(judge(2000, Degraded, 0), Slow);
+    }
+
+    #[test]
+    fn a_degraded_node_returns_only_if_its_peers_are_slow_too() {
+        let judge = |ms, sets: &[&[NodeId]], peers: &[(DiskState, u32)]| {
+            let mut others = others(sets, &[]);
+            let reports = peers
+                .iter()
+                .map(|&(state, stall_ms)| Report { state, stall_ms });
+            others.reports = (2..).zip(reports).collect();
+            let mut verdict = Verdict {
+                state: Degraded,
+                probation_ms: DISK_PROBATION_MS,
+                ..Verdict::default()
+            };
+            verdict.next(stalled(ms), || others)
+        };
+        let (fast, slow) = ((Healthy, 0), (Slow, 2000));
+        assert_eq!(judge(2000, &[&[2, 3]], &[slow, slow]), Slow);
+        assert_eq!(judge(2000, &[&[2, 3]], &[fast, (Degraded, 2000)]), Slow);
+        assert_eq!(judge(2000, &[&[]], &[fast, slow]), Slow);
+        assert_eq!(judge(5000, &[&[2, 3]], &[slow, slow]), Hung);
+        // One stall of a peer, a peer that is down, and the probation of this node or a peer change nothing.
+        assert_eq!(judge(2000, &[&[2, 3]], &[fast, (Healthy, 2000)]), Degraded);
+        assert_eq!(judge(2000, &[&[2, 3]], &[fast]), Degraded);
+        assert_eq!(judge(2000, &[&[]], &[fast]), Degraded);
+        assert_eq!(judge(0, &[&[2, 3]], &[slow, slow]), Degraded);
+        assert_eq!(judge(2000, &[&[2, 3]], &[fast, (Offline, 0)]), Degraded);
+        let peers = [slow, slow, fast, (Healthy, 2000)];
+        assert_eq!(judge(2000, &[&[2, 3], &[4, 5]], &peers), Degraded);
     }
 
     #[test]

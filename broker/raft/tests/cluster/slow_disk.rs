@@ -164,6 +164,32 @@ async fn a_slow_follower_is_offline_until_the_majority_needs_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_node_is_in_service_while_most_disks_are_slow_too() {
+    for (size, followers) in [(3, 1), (3, 2), (5, 2), (5, 4)] {
+        let (cluster, first) = monitored(size).await;
+        cluster.nodes[&first].disk.set_sync_delay(2 * SECOND);
+        reaches(&cluster, first, Offline).await;
+        let later = (0..followers).map(|place| (first + place) % size + 1);
+        let set_delay = |delay| {
+            for node in later.clone() {
+                cluster.nodes[&node].disk.set_sync_delay(delay);
+            }
+        };
+        set_delay(2 * SECOND);
+        sleep(30 * SECOND).await;
+        for _ in 0..600 {
+            let states = later.clone().chain([first]).map(|n| state(&cluster, n));
+            let states = Vec::from_iter(states);
+            assert!(states.iter().all(|s| *s == Slow), "{size}: {states:?}");
+            sleep(SECOND / 10).await;
+        }
+        assert!(append(&cluster, cluster.leader().await, 100).await);
+        set_delay(SECOND / 1000);
+        reaches(&cluster, first, Offline).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_sole_replica_stays_in_service() {
     let (cluster, node) = monitored(3).await;
     let groups = cluster.groups(node);
