@@ -169,18 +169,25 @@ impl Writer {
 
     /// A refused record explains more than the errors that follow from it.
     fn failed(&self, what: &str, error: &KafkaError) -> Fault {
-        if let Some((topic, error)) = self.producer.context().refusal.get() {
-            return Fault::kafka(format_args!("write to {topic}"), error);
-        }
         // After a transaction has failed, only the transactional calls return the cause.
-        if matches!(
-            error,
-            KafkaError::MessageProduction(RDKafkaErrorCode::State)
-        ) && let Err(cause) = self.producer.begin_transaction()
-        {
-            return Fault::kafka("write the rule's output and state", &cause);
+        let cause = match error {
+            KafkaError::MessageProduction(RDKafkaErrorCode::State) => {
+                self.producer.begin_transaction().err()
+            }
+            _ => None,
+        };
+        let (what, error) = match &cause {
+            Some(cause) => ("write the rule's output and state", cause),
+            None => (what, error),
+        };
+        if matches!(error, KafkaError::Transaction(_)) && is_lasting(error) {
+            // The transaction fails before the polling thread has the refused record's delivery report.
+            native::flush(self.producer.client(), ABORT_WAIT);
         }
-        Fault::kafka(what, error)
+        match self.producer.context().refusal.get() {
+            Some((topic, error)) => Fault::kafka(format_args!("write to {topic}"), error),
+            None => Fault::kafka(what, error),
+        }
     }
 
     fn begin(&mut self) -> Result<(), Fault> {
