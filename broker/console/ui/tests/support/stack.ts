@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { ENVIRONMENT, freeAddress, OTTLA, responds, Server } from './server'
 
@@ -209,8 +210,13 @@ export class Stack {
 
 async function rest<T>(method: string, url: string, body: unknown): Promise<T> {
   const headers = { ...ADMIN_HEADERS, 'content-type': 'application/json' }
-  const response = await fetch(url, { method, headers, body: JSON.stringify(body) })
-  const text = await response.text()
-  if (!response.ok) throw new Error(`${method} ${url}: ${response.status} ${text}`)
-  return JSON.parse(text || 'null')
+  for (let delayMs = 50; ; delayMs *= 2) {
+    const response = await fetch(url, { method, headers, body: JSON.stringify(body) })
+    const text = await response.text()
+    if (response.ok) return JSON.parse(text || 'null')
+    // Connect refuses a change during the rebalance that follows the previous one.
+    const isRebalancing = response.status === 409 && text.includes('rebalance')
+    if (!isRebalancing || delayMs > 10_000) throw new Error(`${method} ${url}: ${response.status} ${text}`)
+    await sleep(delayMs)
+  }
 }
