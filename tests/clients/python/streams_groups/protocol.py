@@ -12,7 +12,7 @@ from conftest import BOOTSTRAP, wait_for
 
 from harness.wire import call as exchange
 
-FIND_COORDINATOR, HEARTBEAT, DESCRIBE = 10, 88, 89
+FIND_COORDINATOR, DESCRIBE_CONFIGS, HEARTBEAT, DESCRIBE = 10, 32, 88, 89
 COORDINATOR_ERRORS = (14, 15, 16)
 
 
@@ -83,13 +83,13 @@ def decode(kind: Any, data: io.BytesIO) -> Any:
     return data.read(length).decode() if kind is str else [decode(kind[0], data) for _ in range(length)]
 
 
-def call(group: str, key: int, request: bytes, response: dict[str, Any]) -> Any:
-    """Version 1, at the group's coordinator. None if there is none yet."""
+def call(group: str, key: int, request: bytes, response: dict[str, Any], version: int = 1) -> Any:
+    """At the group's coordinator. None if there is none yet."""
     found = exchange(BOOTSTRAP, FIND_COORDINATOR, 0, struct.pack(">h", len(group)) + group.encode())
     if found[:2] != b"\0\0":
         return None
     address = f"{found[8:-4].decode()}:{int.from_bytes(found[-4:], 'big')}"
-    data = io.BytesIO(exchange(address, key, 1, b"\0" + request)[1:])
+    data = io.BytesIO(exchange(address, key, version, b"\0" + request)[1:])
     decoded = decode(response, data)
     assert not data.read()
     return decoded
@@ -99,6 +99,17 @@ def describe(group: str) -> Any:
     request = encode({"groups": [str], "operations": "?", "description": "?"}, {"groups": [group], "description": True})
     response = {"throttle": "i", "groups": [GROUP]}
     return wait_for(lambda: call(group, DESCRIBE, request, response), "the coordinator")["groups"][0]
+
+
+def coordinators_setting(group: str, key: str) -> str | None:
+    """A setting of `__consumer_offsets` as the group's coordinator knows it. Brokers apply a change one by one."""
+    fields = {"resources": [{"type": "b", "name": str, "keys": [str]}], "synonyms": "?", "documentation": "?"}
+    request = encode(fields, {"resources": [{"type": 2, "name": "__consumer_offsets", "keys": [key]}]})
+    config = {"name": str, "value": str, "read_only": "?", "source": "b", "sensitive": "?"}
+    config |= {"synonyms": [{"name": str, "value": str, "source": "b"}], "type": "b", "documentation": str}
+    result = {"error": "h", "message": str, "type": "b", "name": str, "configs": [config]}
+    response = call(group, DESCRIBE_CONFIGS, request, {"throttle": "i", "results": [result]}, version=4)
+    return response["results"][0]["configs"][0]["value"] if response else None
 
 
 def topic(name: str, partitions: int = 0, **configs: str) -> dict[str, Any]:

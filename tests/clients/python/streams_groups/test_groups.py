@@ -308,6 +308,7 @@ def test_health_names_a_group_whose_assignment_exceeds_a_limit(admin, name):
     member.send(epoch=-1, topology=None)  # waits for the coordinator
     ottla("topic", "alter", "__consumer_offsets", "--config", "max.message.bytes=1700")
     try:
+        wait_for(lambda: protocol.coordinators_setting(name, "max.message.bytes") == "1700", "the new limit")
         assert "max.message.bytes" in status(member, DELAYED)
         assert f"[fault] streams_assignment_blocked: group {name}" in wait_for(problems, "the problem", 55)
     finally:
