@@ -43,13 +43,10 @@ const button = (page: Page, name: string) => page.getByRole('button', { name, ex
 const link = (page: Page, name: string) => page.getByRole('link', { name, exact: true })
 const field = (page: Page, key: string) => page.getByLabel(key, { exact: true })
 
-/** Retries while the worker rebalances. */
-const change = (stack: Stack, ...request: Parameters<Stack['connect']>) =>
-  expect(() => stack.connect(...request)).toPass({ timeout: 120_000 })
 const create = (stack: Stack, name: string, config: object, initial_state = 'RUNNING') =>
-  change(stack, 'POST', '/connectors', { name, config, initial_state })
+  stack.connect('POST', '/connectors', { name, config, initial_state })
 const patch = (stack: Stack, name: string, config: object) =>
-  change(stack, 'PATCH', `/connectors/${name}/config`, config)
+  stack.connect('PATCH', `/connectors/${name}/config`, config)
 
 test('the graph shows lag and errors, and dead letters are replayed once', async ({ page, stack, hook }) => {
   await stack.cli(['topic', 'create', 'freight'])
@@ -91,7 +88,7 @@ test('the graph shows lag and errors, and dead letters are replayed once', async
   }
   await screenshot(page, 'dead-letters')
   expect(hook.received.map(({ body }) => body)).toEqual(['{"id":1}', '<b>not JSON</b>'])
-  for (const name of ['hook', 'late', 'pager']) await change(stack, 'DELETE', `/connectors/freight-${name}`)
+  for (const name of ['hook', 'late', 'pager']) await stack.connect('DELETE', `/connectors/freight-${name}`)
 })
 
 test('a connector is created with validation, paused, resumed, restarted and deleted', async ({
@@ -173,7 +170,7 @@ test('a sink with a dead destination and a rule with a misspelt column count as 
   hook.status = 200
   await expect(unavailable).toHaveCount(0, { timeout: 60_000 })
   await expect(page.getByRole('table', { name: 'Tasks' })).toContainText('Running')
-  for (const name of ['hook', 'heavy']) await change(stack, 'DELETE', `/connectors/parcels-${name}`)
+  for (const name of ['hook', 'heavy']) await stack.connect('DELETE', `/connectors/parcels-${name}`)
 })
 
 test('a stopped connector has its offsets set and reset, and its group is not deleted', async ({
@@ -206,7 +203,7 @@ test('a stopped connector has its offsets set and reset, and its group is not de
   await expect.poll(offset).toMatchObject([{ committed: null }])
   await button(page, 'Resume').click()
   await expect.poll(() => hook.received.map(({ body }) => body).join('')).toBe('abcabc')
-  await change(stack, 'DELETE', '/connectors/pallets')
+  await stack.connect('DELETE', '/connectors/pallets')
 })
 
 async function editWithSecret(page: Page, stack: Stack, hook: Hook) {

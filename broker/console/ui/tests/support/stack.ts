@@ -216,7 +216,7 @@ async function rest<T>(method: string, url: string, body: unknown): Promise<T> {
     if (response.ok) return JSON.parse(text || 'null')
     // Connect refuses a change during the rebalance that follows the previous one.
     const isRebalancing = response.status === 409 && text.includes('rebalance')
-    if (!isRebalancing || delayMs > 10_000) throw new Error(`${method} ${url}: ${response.status} ${text}`)
+    if (!isRebalancing || delayMs > 30_000) throw new Error(`${method} ${url}: ${response.status} ${text}`)
     await sleep(delayMs)
   }
 }
