@@ -30,6 +30,7 @@ unit test-crate: export OTTLA_SQL_CLUSTER_SEEDS ?= 20
 unit test-crate: export OTTLA_SQL_FAILOVER_SEEDS ?= 40
 unit test-crate: export OTTLA_SQL_MODEL_SEEDS ?= 2000
 unit test-crate: export OTTLA_SQL_SEEDS ?= 2000
+unit test-crate: export OTTLA_SQL_UNION_SEEDS ?= 1000
 else
 NEXTEST_PROFILE ?= default
 KILLS ?= 10

@@ -7,6 +7,7 @@ mod connector;
 mod disk;
 mod edits;
 mod failover;
+mod job;
 mod kafka;
 #[path = "../../../../../tests/tests/sql/model/oracle.rs"]
 mod oracle;
@@ -14,6 +15,7 @@ mod problems;
 mod session;
 mod slices;
 mod time;
+mod unions;
 mod upgrade;
 
 use std::cell::RefCell;

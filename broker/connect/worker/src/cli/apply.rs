@@ -31,7 +31,8 @@ pub struct ApplyCommand {
     /// Treat unknown and stray keys as errors.
     #[arg(long)]
     strict: bool,
-    /// Rebuild a rule's state although records that it needs are deleted or compacted, or a lookup table has changed.
+    /// Rebuild a rule's state although records that it needs are deleted or compacted, a lookup table has changed, or
+    /// the edit can lose or repeat alerts.
     #[arg(long)]
     accept_incomplete_history: bool,
     #[command(flatten)]

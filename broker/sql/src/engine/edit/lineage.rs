@@ -4,6 +4,7 @@
 
 use sha2::{Digest, Sha256};
 
+use super::unions::Branch;
 use super::{Need, lookup_bit};
 use crate::engine::Rule;
 use crate::expr::Expr;
@@ -111,6 +112,10 @@ pub(super) struct Rows {
     /// Whether rows with one latest record can be written at different times, or in different slices.
     pub has_pairs: bool,
     pub joins: u64,
+    /// Whether a session, an interval join or a pattern has made them. Their time attribute can then differ from their own time.
+    pub is_compound: bool,
+    /// The branches of unions that they come from.
+    pub branches: Vec<Branch>,
     /// Whether a row's time can be at or beyond the clock at which the last operator wrote it.
     pub is_ahead: bool,
 }
@@ -293,5 +298,7 @@ impl Rows {
         self.is_window |= other.is_window;
         self.has_record_branch |= other.has_record_branch;
         self.has_pairs |= other.has_pairs;
+        self.is_compound |= other.is_compound;
+        self.branches.extend(&other.branches);
     }
 }

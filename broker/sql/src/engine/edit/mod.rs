@@ -5,10 +5,12 @@
 //! | `lineage` | names for values and for sets of rows |
 //! | `operators` | what each kind of operator stores and gives |
 //! | `outline` | the stored description of a rule |
+//! | `unions` | the edits of a union whose rows cannot be matched |
 
 mod lineage;
 mod operators;
 mod outline;
+mod unions;
 
 use std::cmp::Reverse;
 
@@ -144,6 +146,8 @@ pub struct Edit {
     pub is_reshaped: bool,
     /// Whether an output is not continued only because an input has another time column.
     pub is_retimed: bool,
+    /// Whether a union changes in such a way that the rows which the old rule has written are not recognized.
+    pub has_unmatched_union: bool,
     /// What the two statements and the caller allow.
     pub reuse: Reuse,
     pub(super) carried: Vec<Option<Carried>>,
@@ -280,6 +284,7 @@ impl Edit {
             outlets: Vec::new(),
             is_rerouted,
             is_retimed: false,
+            has_unmatched_union: false,
             is_reshaped: is_renumbered || old.is_flow != new.is_flow,
             reuse: match obstacle {
                 Some(_) => Reuse::Nothing,
@@ -332,6 +337,7 @@ impl Edit {
                 .extend((!pairs.contains(&Some(index))).then_some(Verdict { name, fate }));
         }
         edit.continue_outlets(old, new, &pairs, &mut reach);
+        edit.has_unmatched_union = unions::are_unmatched(old, new, &edit.outlets);
         edit.inputs = reach.0;
         edit
     }
@@ -383,21 +389,24 @@ impl Edit {
             let from = from.or_else(|| {
                 pairs.iter().flatten().copied().find(|from| {
                     let whole = &old.outlets[*from];
-                    whole.target == outlet.target
+                    let mut ends = old.ends(whole);
+                    let is_divided = (whole.is_united() && outlet.is_branch())
+                        || ends.any(|(index, _)| !operators.contains(&Some(index)));
+                    !whole.is_branch()
+                        && whole.target == outlet.target
                         && (outlet.subject == 0 || whole.subject != 0)
-                        && old
-                            .ends(whole)
-                            .any(|(index, _)| !operators.contains(&Some(index)))
+                        && is_divided
                 })
             });
             let from = from.or_else(|| {
                 old.had_records(new, outlet, &pairs)
                     .filter(|_| !has_other_time)
             });
-            let unites = from.is_some()
-                && new
-                    .ends(outlet)
-                    .any(|(index, _)| operators[index].is_none());
+            let unites = from.is_some_and(|from| {
+                let is_new = |(index, _): (usize, _)| operators[index].is_none();
+                (outlet.is_united() && old.outlets[from].is_branch())
+                    || (!outlet.is_branch() && new.ends(outlet).any(is_new))
+            });
             let sources = old.outlets.iter().enumerate().filter(|(index, old)| {
                 from == Some(*index)
                     || (unites && old.target == outlet.target && !pairs.contains(&Some(*index)))

@@ -110,6 +110,7 @@ pub(super) fn trace(plan: &Operator, inputs: &[Rows]) -> Traced {
                 .iter()
                 .for_each(|side| traced.reach.add(&side.reach_of(usize::MAX).further(own)));
             (traced.output.reach, traced.output.has_pairs) = (traced.reach.clone(), true);
+            traced.output.is_compound = true;
         }
         Kind::Versioned(join) => {
             let shape = hash("versioned", [join.is_outer.into()]);
@@ -228,6 +229,7 @@ impl Traced {
         output.salting = hash("window", [output.salting, span]);
         (output.is_window, output.is_ahead) = (!is_session, true);
         output.has_record_branch = false;
+        output.is_compound |= is_session;
     }
 
     fn pattern(&mut self, plan: &Pattern, input: &Rows, head: usize, series: u64) {
@@ -285,6 +287,7 @@ impl Traced {
             },
         );
         (self.output.salting, self.output.has_pairs) = (hash("pattern", [input.salting]), true);
+        self.output.is_compound = true;
         if plan
             .variables
             .iter()
@@ -310,6 +313,8 @@ impl Traced {
     ) {
         let (left, right, output) = (&inputs[0], &inputs[1], &mut self.output);
         output.joins += 1 + right.joins;
+        output.is_compound |= right.is_compound;
+        output.branches.extend(&right.branches);
         output.values = left.values[head..][..widths[0]].to_vec();
         for value in &right.values[head..][..widths[1]] {
             output.values.push(Value {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::Need;
 use super::lineage::{Reach, Rows, hash, names};
 use super::operators::{Pace, Traced, trace};
+use super::unions::Branch;
 use crate::engine::output::Provenance;
 use crate::engine::{Output, Rule};
 use crate::expr::Expr;
@@ -72,6 +73,8 @@ pub struct Outlet {
     pub(super) target: u32,
     /// Identifies its rows after the last steps, its rows before them, and its columns.
     pub(super) likeness: [u32; 3],
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) branches: Vec<Branch>,
     #[serde(skip)]
     pub(super) shift: i64,
     #[serde(skip)]
@@ -188,6 +191,7 @@ impl Builder<'_> {
             subject: rows.subject as u32,
             target: hash(self.rule.targets().get(sink).map_or("", String::as_str), []) as u32,
             likeness: [rows.id, source, hash("fields", fields)].map(|id| id as u32),
+            branches: rows.branches.clone(),
             shift: pace.shift,
             reach: rows.reach_of(usize::MAX),
             is_window: rows.is_window,
@@ -252,6 +256,9 @@ impl Builder<'_> {
             let is_written = matches!(pipe.target, Target::Sink(_));
             for step in &pipe.steps {
                 let id = rows.id;
+                if let Step::Branch(number) = step {
+                    rows.enter_union(*number, source);
+                }
                 rows.apply(step, self.rule, self.lookups);
                 // The branches of an output can change places.
                 if is_written && matches!(step, Step::Branch(_)) {

@@ -1,4 +1,4 @@
-//! An edit of the time column. The old watermark then does not tell which rows of the new statement are written.
+//! An edit of the time column or of a union, after which the old watermark does not tell which rows are written.
 
 use super::replay::unprocessed;
 use super::succession::{Succession, reset_epoch};
@@ -28,7 +28,9 @@ pub(super) fn cause(
     let outline = setup.outline();
     let succession = Succession::of(setup, &outline, checkpoints, reset_epoch(checkpoints));
     let Some(old) = succession.retimed().next() else {
-        return Ok(None);
+        let cause = "the edit changes the branches of a UNION ALL or the stage after it, so alerts from around the edit \
+            can be missing or repeated";
+        return Ok(succession.has_unmatched_union().then(|| cause.to_owned()));
     };
     if setup.config.rule.is_stateful() {
         let cause = "the edit changes the time column or its unit, so alerts from around the edit can be missing or repeated";

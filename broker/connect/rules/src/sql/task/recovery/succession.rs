@@ -211,6 +211,11 @@ impl<'a> Succession<'a> {
             .map(|it| it.version)
     }
 
+    /// See [`Edit::has_unmatched_union`].
+    pub fn has_unmatched_union(&self) -> bool {
+        (self.predecessors.values()).any(|it| it.edit.has_unmatched_union)
+    }
+
     /// The predecessor that had the same keys as this partition has now.
     fn own(&self, index: i32) -> Option<&Predecessor<'a>> {
         self.predecessors.get(&index).filter(|it| {
@@ -275,7 +280,7 @@ impl<'a> Succession<'a> {
                 .ids
                 .iter()
                 .zip(self.outline.outlets())
-                .filter(|(_, it)| it.subject == 0);
+                .filter(|(_, it)| it.has_records());
             frontier
                 .outlets
                 .extend(of_records.map(|(id, _)| (*id, (i64::MAX, i64::MAX))));
