@@ -396,3 +396,19 @@ fn an_accepted_edit_of_a_union_writes_the_later_alerts() {
     assert!(raised.len() > 80);
     assert_eq!(written, raised);
 }
+
+#[test]
+fn a_condition_can_change_if_two_unions_write_to_one_topic() {
+    let inserts = [Branch::Join(10), Branch::Session(10)]
+        .map(|it| Statement(vec![Branch::Records, it], Stage::Over).sql());
+    let set = format!("EXECUTE STATEMENT SET BEGIN {}; END", inserts.join("; "));
+    let mut run = Run {
+        job: Job::new(2, &set, KEYS),
+        tasks: BOTH,
+    };
+    for step in 1..8 {
+        run.send(step * 10..step * 10 + 10);
+        let edited = set.replace("x.id + 3", &format!("x.id + {}", 3 + step));
+        assert_eq!(run.job.start(BOTH, &edited, KEYS), Ok(()), "{step}");
+    }
+}

@@ -8,14 +8,15 @@ use serde::{Deserialize, Serialize};
 use super::lineage::{Rows, hash};
 use super::{Continued, Outlet, Outline};
 
+/// Several unions can have the same positions, so branches sort first by the fields that an edit must keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Branch {
     /// Identifies its numbers in all the unions that it passes.
     position: u32,
+    is_window: bool,
+    salting: u32,
     /// Identifies its last operator and its rows.
     id: u32,
-    salting: u32,
-    is_window: bool,
     /// See [`Rows::is_compound`].
     is_compound: bool,
 }
@@ -81,10 +82,15 @@ impl Union {
 
     /// Whether each branch has its old position.
     fn has_order_of(&self, new: &Union) -> bool {
-        let is_old = |id| self.branches.iter().any(|it| it.id == id);
-        let mut both = self.branches.iter().zip(&new.branches);
-        self.agrees_in(new, |it| (it.position, it.is_window))
-            && both.all(|(old, new)| old.id == new.id || !is_old(new.id))
+        let is_moved = |new: &Branch| {
+            let mut same = self
+                .branches
+                .iter()
+                .filter(|old| old.id == new.id)
+                .peekable();
+            same.peek().is_some() && same.all(|old| old.position != new.position)
+        };
+        self.agrees_in(new, |it| (it.position, it.is_window)) && !new.branches.iter().any(is_moved)
     }
 
     /// For a union with an operator after it in at least one of the statements.
