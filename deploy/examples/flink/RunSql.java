@@ -38,6 +38,8 @@ public final class RunSql {
         Configuration settings = Configuration.fromMap(Map.of(
                 "parallelism.default", "1",
                 "restart-strategy.type", "none",
+                // The cluster is one process, so a missed heartbeat means only that the machine is busy.
+                "heartbeat.timeout", "1 h",
                 "table.local-time-zone", "UTC",
                 "jobmanager.bind-host", "127.0.0.1",
                 "taskmanager.bind-host", "127.0.0.1",
