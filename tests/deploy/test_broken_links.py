@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from outcomes.breaks import BREAKS, LINKS, Break
-from outcomes.example import ALERTS_PER_ROUND, ROUND_S, Example
+from outcomes.example import Example
 from outcomes.support import WAIT_S, Problem, describe, faults
 
 from harness import FULL
@@ -96,16 +96,16 @@ def test_a_fault_names_the_broken_link(broken: Break, examples: Examples, tmp_pa
     print(f"OTTLA_SEED={SEED}")
     example = examples.take(tmp_path)
     with broken.inject(example, broken.victim):
-        began = time.time()
+        began, failed = time.time(), example.failed_payments
         error = watch(example, broken)
         print(f"{broken}: {error or 'the fault has lasted'}")
-        if broken.is_observed:
+        if (broken.link, broken.victim) == ("quota", "gateway"):
+            # A quota lets the first request of each new connection pass, so any share of the payments can arrive.
+            assert example.failed_payments > failed, "the break has not made a payment time out"
+        elif broken.is_observed:
             arrived = example.arrivals(broken.output, began + GRACE_S)
             print(f"{arrived} records have arrived")
-            # A quota lets the first request of each new connection pass.
-            leaks = (broken.link, broken.victim) == ("quota", "gateway")
-            usual = (time.time() - began - GRACE_S) / ROUND_S * ALERTS_PER_ROUND
-            assert arrived <= (usual / 2 if leaks else 0), "the break has not stopped the payments"
+            assert arrived == 0, "the break has not stopped the payments"
     # Clients would retry by themselves, but only after minutes.
     if broken.victim in example.applications:
         example.restart_application(broken.victim)

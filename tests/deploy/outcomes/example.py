@@ -33,7 +33,6 @@ PASSWORD = "the-first-password"
 PARTITIONS = 3
 # The archives close an object after an idle second.
 ROUND_S = 2
-ALERTS_PER_ROUND = 8
 Record = dict[str, Any]
 
 
@@ -75,6 +74,7 @@ class Example(Pipeline):  # type: ignore[misc]
         self.applications = {name: contextlib.ExitStack() for name in ("gateway", "review")}
         # What the gateway does to each payment.
         self.rewrite: Callable[[Record], Record] = dict
+        self.failed_payments = 0
         # An HTTP status, "hangs" or "disconnects".
         self.webhook: int | str = 200
         self._numbers = itertools.count()
@@ -171,9 +171,12 @@ class Example(Pipeline):  # type: ignore[misc]
             stack.enter_context(repeating(lambda: self._consume(consumer, name), 0.5))
 
     def _pay(self, producer: Producer) -> None:
+        def count(error: object, _message: object) -> None:
+            self.failed_payments += error is not None
+
         for payment in next_payments(next(self._numbers)):
             with contextlib.suppress(KafkaException):
-                producer.produce("payments", json.dumps(self.rewrite(payment)), payment["card"])
+                producer.produce("payments", json.dumps(self.rewrite(payment)), payment["card"], on_delivery=count)
         producer.poll(0)
 
     def _consume(self, consumer: Consumer, output: str | None) -> None:
