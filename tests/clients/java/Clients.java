@@ -6,15 +6,19 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.DescribeProducersOptions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.NotLeaderOrFollowerException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.apache.kafka.common.utils.Utils;
@@ -84,10 +88,19 @@ final class Clients {
         Suite.waitFor(count + " partitions", () -> {
             try {
                 return ADMIN.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().size() == count;
-            } catch (java.util.concurrent.ExecutionException e) {
+            } catch (ExecutionException e) {
                 return false;
             }
         });
+        // Any broker can get the next request. This one goes to a chosen broker, and is retried until that knows the partition.
+        List<TopicPartition> last = List.of(new TopicPartition(topic, count - 1));
+        for (Node broker : ADMIN.describeCluster().nodes().get()) {
+            try {
+                ADMIN.describeProducers(last, new DescribeProducersOptions().brokerId(broker.id())).all().get();
+            } catch (ExecutionException e) {
+                Suite.check(e.getCause() instanceof NotLeaderOrFollowerException, e);
+            }
+        }
     }
 
     /** Sends the values "0", "1", ... to one partition and returns their offsets. */
