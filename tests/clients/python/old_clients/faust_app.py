@@ -1,6 +1,10 @@
-"""A Faust worker that sums the numbers in the topic $NAME in a table, and prints each sum to the file `sums`."""
+"""A Faust worker that sums the numbers in the topic $NAME in a table, and prints each sum to the file `sums`.
+
+It creates the file `ready` when it has restored the table.
+"""
 
 import os
+import pathlib
 from collections.abc import AsyncIterable
 
 import faust
@@ -25,5 +29,10 @@ async def add(numbers: AsyncIterable[int]) -> None:
             print(table["sum"], file=sums)
 
 
+async def announce() -> None:
+    pathlib.Path("ready").touch()
+
+
 app.agent(app.topic(NAME))(add)
+app.task(announce)
 app.main()
