@@ -18,6 +18,7 @@ import org.apache.kafka.common.IsolationLevel;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.InvalidProducerEpochException;
+import org.apache.kafka.common.errors.InvalidTxnStateException;
 import org.apache.kafka.common.errors.ProducerFencedException;
 import org.apache.kafka.common.errors.RecordTooLargeException;
 import org.apache.kafka.common.errors.TimeoutException;
@@ -171,7 +172,10 @@ final class Transactions {
             begin(slow, topic, "late");
             TransactionAdmin.waitForState(topic, TransactionState.COMPLETE_ABORT);
             Suite.equal(List.of(), read(topic, COMMITTED));
-            Suite.throwsError(org.apache.kafka.common.errors.InvalidTxnStateException.class, slow::commitTransaction);
+            // Kafka 4.4 lacks the fix of KAFKA-20785.
+            boolean isKafka = "1".equals(System.getenv("OTTLA_REFERENCE"));
+            Class<? extends Throwable> error = isKafka ? InvalidTxnStateException.class : ProducerFencedException.class;
+            Suite.throwsError(error, slow::commitTransaction);
         }
         try (KafkaProducer<String, String> restarted = producer(topic)) {
             begin(restarted, topic, "recovered");

@@ -5,6 +5,14 @@ use ottla_tests::client::code::*;
 
 use super::*;
 
+/// The error for a commit of an aborted transaction. Kafka 4.4 lacks the fix of KAFKA-20785.
+fn late_v2_commit() -> i16 {
+    match is_reference() {
+        true => INVALID_TXN_STATE,
+        false => PRODUCER_FENCED,
+    }
+}
+
 #[tokio::test]
 async fn a_retried_epoch_bump_returns_the_same_epoch() {
     let broker = start_broker().await;
@@ -83,7 +91,11 @@ async fn retries_of_produce_and_end_txn_write_nothing() {
             let mut retry = unanswered.clone();
             bench.expect(retry.end(commit).await, 0);
             bench.expect((retry.id, retry.epoch), (producer.id, producer.epoch));
-            bench.expect(unanswered.clone().end(!commit).await, INVALID_TXN_STATE);
+            let refusal = match commit == ABORT && producer.is_v2() {
+                true => late_v2_commit(),
+                false => INVALID_TXN_STATE,
+            };
+            bench.expect(unanswered.clone().end(!commit).await, refusal);
             bench.expect(bench.ends(0).await, (2, 2));
             bench.expect(bench.committed(0, 0).await, if commit { "a" } else { "" });
         }
@@ -181,7 +193,7 @@ async fn a_transaction_that_times_out_is_aborted_and_its_producer_can_recover() 
             INVALID_PRODUCER_EPOCH,
         );
         let code = if producer.is_v2() {
-            INVALID_TXN_STATE
+            late_v2_commit()
         } else {
             PRODUCER_FENCED
         };

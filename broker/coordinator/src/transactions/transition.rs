@@ -253,7 +253,9 @@ fn end_v2(
         && producer.epoch.checked_add(1) == Some(t.producer.epoch);
     if is_complete && (missed_bump || is_replaced(t, producer)) {
         return match t.producer.epoch {
-            _ if commit != (t.state == State::CompleteCommit) => refused(InvalidState),
+            // The transaction timed out. Kafka Streams recovers from being fenced, but not from an invalid state.
+            _ if commit && t.state == State::CompleteAbort => refused(ProducerFenced),
+            _ if !commit && t.state == State::CompleteCommit => refused(InvalidState),
             // The coordinator aborted the transaction with the epoch that no client may use.
             i16::MAX => with_new_id(update, |id| {
                 stored(Transaction {

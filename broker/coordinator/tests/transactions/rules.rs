@@ -122,6 +122,19 @@ fn an_exhausted_producer_id_is_replaced() {
 }
 
 #[test]
+fn a_v2_commit_after_a_timeout_is_fenced_and_an_abort_recovers() {
+    for epoch in [0, LAST_EPOCH] {
+        let (mut shell, p) = ongoing(true, epoch);
+        shell.pass(TIMEOUT_MS.into());
+        assert!(!shell.complete().commit);
+        assert_eq!(shell.ask("a", end(p, true, true)), Err(ProducerFenced));
+        let next = shell.producer("a", end(p, false, true));
+        assert_eq!(shell.ask("a", end(p, true, true)), Err(ProducerFenced));
+        shell.ask("a", add(next, &[0], false)).unwrap();
+    }
+}
+
+#[test]
 fn a_timeout_in_the_last_epoch_leaves_a_way_to_recover() {
     let recoveries: [fn(Producer) -> Operation; 3] =
         [|p| end(p, false, true), |p| init(Some(p)), |_| init(None)];
