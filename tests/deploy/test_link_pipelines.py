@@ -339,6 +339,30 @@ def test_a_failover_with_old_group_offsets_counts_no_payment_twice(link, east, w
     assert_is_exact(west, database, range(100))
 
 
+@pytest.mark.parametrize("early", [0, 20], ids=["shorter-log", "longer-log"])
+def test_a_sink_with_an_old_offset_continues_at_the_fork(link, east, west, database, early):
+    """The table has payments that the mirror has beyond the group's offset, and later ones that it lacks."""
+    mirrored, lost, new = range(40, 60), range(60, 68), range(68, 100)
+    start_pipeline(link, database, range(40))
+    link.run("create", "--replace", "--source", east.address, *link.selection, "--groups", "")
+    with worker_on(east) as worker:
+        pay(east, mirrored)
+        wait_for_records(link)
+        link.run("pause")
+        pay(east, lost)
+        wait_until_delivered(worker, database, [*mirrored, *lost])
+        worker.crash()
+    fail_over(link)
+    assert group_offsets(west, "connect-payments")["payments", 0][0] < west.ends("payments")[0]
+
+    pay(west, new[:early])
+    with worker_on(west) as worker:
+        worker.wait_for_warning("payments", "has lost records that are in the database")
+        pay(west, new[early:])
+        wait_until_delivered(worker, database, new)
+    assert stored_payments(database) == list(range(100))
+
+
 def test_a_failover_under_load_neither_repeats_nor_loses_an_alert(link, east, west, database):
     start_pipeline(link, database, range(40))
     with worker_on(east) as worker:

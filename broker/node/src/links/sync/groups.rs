@@ -50,8 +50,14 @@ impl Pass<'_> {
     }
 }
 
-/// Each offset with its metadata.
-pub(super) type Offsets = BTreeMap<Name, (i64, String)>;
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct Commit {
+    pub offset: i64,
+    pub leader_epoch: Option<i32>,
+    pub metadata: String,
+}
+
+pub(super) type Offsets = BTreeMap<Name, Commit>;
 
 #[derive(Default)]
 pub(super) struct Seen {
@@ -155,8 +161,8 @@ impl Links {
                         .get(&**topic)
                         .is_some_and(|t| (0..t.partitions.len() as i32).contains(index))
                 };
-                offsets.retain(|name, (offset, metadata)| {
-                    has(name) && (*offset >= 0 || !metadata.is_empty())
+                offsets.retain(|name, commit| {
+                    has(name) && (commit.offset >= 0 || !commit.metadata.is_empty())
                 });
                 if let Pass::Final {
                     topics,
@@ -175,11 +181,10 @@ impl Links {
                 }
                 let known = seen.groups.entry(name.clone()).or_default();
                 if known.offsets != offsets {
-                    let has_moved = |(name, now): &(&Name, &_)| {
-                        known
-                            .offsets
-                            .get(*name)
-                            .is_some_and(|before| before != *now)
+                    let has_moved = |(name, now): &(&Name, &Commit)| {
+                        known.offsets.get(*name).is_some_and(|before| {
+                            (before.offset, &before.metadata) != (now.offset, &now.metadata)
+                        })
                     };
                     let moved = Vec::from_iter(
                         offsets
@@ -221,11 +226,18 @@ impl Links {
                 .offsets
                 .iter()
                 .filter(|((topic, _), _)| pass.stores(topic))
-                .map(|(name, (offset, metadata))| Offset {
+                .map(|(name, commit)| Offset {
                     topic: name.0.clone(),
                     partition: name.1,
-                    offset: *offset,
-                    metadata: metadata.clone(),
+                    offset: commit.offset,
+                    // From the base on, epochs are the mirror's own. One above its leader's would stall a consumer.
+                    leader_epoch: commit.leader_epoch.filter(|epoch| {
+                        let mirror = topics
+                            .get(&*name.0)
+                            .and_then(|topic| topic.partitions.get(name.1 as usize));
+                        mirror.is_some_and(|mirror| (0..mirror.epoch_base).contains(epoch))
+                    }),
+                    metadata: commit.metadata.clone(),
                     mirror_end: ends.get(&key(name)).copied(),
                     has_moved: known.moved.contains(name),
                 });
@@ -363,16 +375,16 @@ pub(super) async fn read(
     Ok(others)
 }
 
-/// A group's result, from its error code and the topic, index, error code, offset and metadata of each partition.
+/// A group's result, from its error code and the topic, index, error code and commit of each partition.
 pub(super) fn collect<'a>(
     code: i16,
-    partitions: impl Iterator<Item = (&'a str, i32, i16, i64, &'a str)>,
+    partitions: impl Iterator<Item = (&'a str, i32, i16, Commit)>,
 ) -> Result<Offsets, String> {
     if code != ResponseError::GroupIdNotFound.code() {
         check(code, RIGHT)?;
     }
-    let offset = |(topic, index, code, offset, metadata): (&str, i32, i16, i64, &str)| {
-        check(code, RIGHT).map(|()| ((topic.to_owned(), index), (offset, metadata.to_owned())))
+    let offset = |(topic, index, code, commit): (&str, i32, i16, Commit)| {
+        check(code, RIGHT).map(|()| ((topic.to_owned(), index), commit))
     };
     partitions.map(offset).collect()
 }
@@ -384,14 +396,12 @@ macro_rules! committed {
             $group.error_code,
             $group.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|p| {
-                    let metadata = p.metadata.as_deref().unwrap_or_default();
-                    (
-                        topic.name.as_str(),
-                        p.partition_index,
-                        p.error_code,
-                        p.committed_offset,
-                        metadata,
-                    )
+                    let commit = Commit {
+                        offset: p.committed_offset,
+                        leader_epoch: Some(p.committed_leader_epoch),
+                        metadata: p.metadata.as_deref().unwrap_or_default().to_owned(),
+                    };
+                    (topic.name.as_str(), p.partition_index, p.error_code, commit)
                 })
             }),
         )

@@ -27,6 +27,8 @@ pub(in crate::links) struct Offset {
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
+    /// After a failover, a sink asks where this epoch ends, and does not deliver the records before that again.
+    pub leader_epoch: Option<i32>,
     pub metadata: String,
     /// Read after the offset. `None` if the partition has no leader.
     pub mirror_end: Option<i64>,
@@ -67,7 +69,7 @@ fn plan(offsets: Vec<Offset>, own: &Own, has_had_members: bool) -> (Vec<Offset>,
             if end < 0 || (is_valid && !offset.metadata.is_empty()) {
                 continue;
             }
-            (offset.offset, offset.metadata) = (end, String::new());
+            (offset.offset, offset.leader_epoch, offset.metadata) = (end, None, String::new());
         }
         match own {
             Some(own) if (own.0, &own.1) == (offset.offset, &offset.metadata) => {}
@@ -223,8 +225,7 @@ impl Links {
             let partition = CommitPartition {
                 partition: offset.partition,
                 offset: offset.offset,
-                // The source's epoch could be above the mirror's, which stalls a consumer.
-                leader_epoch: -1,
+                leader_epoch: offset.leader_epoch.unwrap_or(-1),
                 metadata: offset.metadata,
             };
             (offset.topic, partition)

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::streams::share_offsets::{AskedGroup, Group, ShareOffsetsRequest};
 
-use super::groups::{SourceGroup, collect};
+use super::groups::{Commit, SourceGroup, collect};
 use crate::links::source::Source;
 
 async fn describe(
@@ -62,8 +62,11 @@ pub(super) async fn read_start_offsets(
                     &*topic.topic_name,
                     each.partition_index,
                     each.error_code,
-                    offset,
-                    "",
+                    Commit {
+                        offset,
+                        leader_epoch: None,
+                        metadata: String::new(),
+                    },
                 ));
             }
         }
