@@ -146,7 +146,7 @@ def test_batches_are_equal_after_kills_on_both_sides(source, target, kafka, brok
     (stamped,) = target.batches("load-stamped")
     assert all(batch.attributes & batches.LOG_APPEND_TIME for batch in stamped)
     assert len({batch.leader_epoch for batch in stamped}) > 1
-    assert not any(value.startswith("aborted") for value in target.values("load-transactions"))
+    # Which records are aborted is compared with the source above: Kafka can lose a marker when it is killed.
     assert len(target.records("load-transactions", "read_uncommitted")) > len(target.records("load-transactions"))
     # The clusters compact independently.
     link.wait_for("load-compacted")

@@ -49,7 +49,8 @@ def checkout(tmp_path_factory):
 
 def build(checkout, folder, machine_name=None):
     command = [checkout / "deploy/release/build", folder, f"--{machine_name or platform.machine()}", tools.ottla()]
-    return subprocess.run(command, capture_output=True, text=True, timeout=900)
+    # Compression takes minutes of CPU time, and shares the cores with the other tests' clusters.
+    return subprocess.run(command, capture_output=True, text=True, timeout=3600)
 
 
 @pytest.fixture(scope="module")
