@@ -49,7 +49,7 @@ pub(crate) fn backoff() -> Backoff {
 
 /// Whether a position was stored before a recovery. A client's leader epoch counts only briefly, because some clients
 /// keep committing an old one.
-fn precedes(leader_epoch: i32, commit_ms: Option<i64>, recovery: &Recovery) -> bool {
+pub(crate) fn precedes(leader_epoch: i32, commit_ms: Option<i64>, recovery: &Recovery) -> bool {
     let is_older = (0..recovery.leader_epoch).contains(&leader_epoch);
     commit_ms.map_or(is_older, |ms| {
         ms <= recovery.time_ms || is_older && ms <= recovery.period_end_ms(RECOVERY_GRACE_MS)

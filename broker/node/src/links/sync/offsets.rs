@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::links::Links;
 use crate::links::source::{Name, by_topic};
+use crate::metadata::recoveries::precedes;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::links) struct GroupOffsets {
@@ -221,11 +222,17 @@ impl Links {
             .filter(|o| image.last_recovery(&o.topic, o.partition).is_some());
         let recovered =
             Vec::from_iter(recovered.map(|o| ((o.topic.clone(), o.partition), o.offset)));
+        let now_ms = self.now_ms();
         let partitions = stored.into_iter().map(|offset| {
+            // A recopy is a recovery with an epoch above the source's. Just after it, the source's would rewind the group.
+            let recovery = image.last_recovery(&offset.topic, offset.partition);
+            let leader_epoch = offset
+                .leader_epoch
+                .filter(|epoch| !recovery.is_some_and(|r| precedes(*epoch, Some(now_ms), r)));
             let partition = CommitPartition {
                 partition: offset.partition,
                 offset: offset.offset,
-                leader_epoch: offset.leader_epoch.unwrap_or(-1),
+                leader_epoch: leader_epoch.unwrap_or(-1),
                 metadata: offset.metadata,
             };
             (offset.topic, partition)
