@@ -339,28 +339,85 @@ def test_a_failover_with_old_group_offsets_counts_no_payment_twice(link, east, w
     assert_is_exact(west, database, range(100))
 
 
-@pytest.mark.parametrize("early", [0, 20], ids=["shorter-log", "longer-log"])
-def test_a_sink_with_an_old_offset_continues_at_the_fork(link, east, west, database, early):
-    """The table has payments that the mirror has beyond the group's offset, and later ones that it lacks."""
-    mirrored, lost, new = range(40, 60), range(60, 68), range(68, 100)
+def fork_after_the_groups_offset(link, database, lose):
+    """The table has payments 40 to 59, which the mirror has beyond the group's offset. `lose` adds what it lacks."""
+    east, west, mirrored = link.source, link.target, range(40, 60)
     start_pipeline(link, database, range(40))
     link.run("create", "--replace", "--source", east.address, *link.selection, "--groups", "")
     with worker_on(east) as worker:
         pay(east, mirrored)
         wait_for_records(link)
         link.run("pause")
-        pay(east, lost)
-        wait_until_delivered(worker, database, [*mirrored, *lost])
+        lose()
+        worker.wait_for(lambda: table_offsets(database) == east.ends("payments"))
         worker.crash()
     fail_over(link)
     assert group_offsets(west, "connect-payments")["payments", 0][0] < west.ends("payments")[0]
 
-    pay(west, new[:early])
-    with worker_on(west) as worker:
+
+def table_offsets(database):
+    rows = "ottla_connect_offsets WHERE consumer_group = 'connect-payments' ORDER BY topic_partition"
+    return [int(line) for line in postgres.sql(database, f"SELECT next_offset FROM {rows}").splitlines()]
+
+
+def abort_payments(site, count):
+    """Takes `count` + 1 offsets of each partition."""
+    producer = site.transactional("aborted")
+    producer.begin_transaction()
+    for partition in range(PARTITIONS):
+        send(producer, "payments", ['{"id": -1}'] * count, partition=partition)
+    producer.abort_transaction(WAIT_S)
+
+
+def assert_delivers_the_rest_once(site, database, unpaid):
+    with worker_on(site) as worker:
         worker.wait_for_warning("payments", "has lost records that are in the database")
-        pay(west, new[early:])
-        wait_until_delivered(worker, database, new)
-    assert stored_payments(database) == list(range(100))
+        pay(site, unpaid)
+        worker.wait_for(lambda: table_offsets(database) == site.ends("payments"))
+    assert stored_payments(database) == list(range(unpaid.stop))
+
+
+@pytest.mark.parametrize(
+    ("early", "has_new_leader"),
+    [(0, False), (4, False), (4, True), (20, False)],
+    ids=["shorter-log", "partly-reused", "partly-reused-and-new-leader", "longer-log"],
+)
+def test_a_sink_with_an_old_offset_continues_at_the_fork(link, east, west, database, early, has_new_leader):
+    fork_after_the_groups_offset(link, database, lambda: pay(east, range(60, 68)))
+    pay(west, range(68, 68 + early))
+    if has_new_leader:
+        kill(west.broker)
+        west.broker.start()
+    assert_delivers_the_rest_once(west, database, range(68 + early, 100))
+
+
+def test_a_sink_finds_the_fork_if_its_last_offset_now_has_no_record(link, east, west, database):
+    fork_after_the_groups_offset(link, database, lambda: pay(east, range(60, 68)))
+    pay(west, range(68, 72))
+    abort_payments(west, 4)
+    assert_delivers_the_rest_once(west, database, range(72, 100))
+
+
+def test_a_sink_finds_the_fork_if_the_lost_offsets_had_no_rows(link, east, west, database):
+    fork_after_the_groups_offset(link, database, lambda: abort_payments(east, 4))
+    pay(west, range(60, 80))
+    assert_delivers_the_rest_once(west, database, range(80, 100))
+
+
+def test_a_group_switches_back_at_once_after_a_late_write_was_discarded(link, east, west):
+    """The former source copies the partition again, which counts as a recovery there."""
+    send(east.producer(), "payments", ["early"], partition=0)
+    consume(east, "readers", "payments", "early")
+    link.wait_for("payments")
+    link.promote()
+    send(east.producer(), "payments", ["late"], partition=0)
+    send(west.producer(), "payments", numbered("new", 40), partition=0)
+    consume(west, "readers", "payments", numbered("new", 40)[-1])
+    export = ("--export", east.broker.folder / "lost")
+    west.run("link", "reverse", link.name, "--old-source", east.address, *export, "--yes", "--wait", WAIT_S)
+    # Within the five minutes in which a recovery rewinds commits with older leader epochs.
+    east.run("link", "reverse", link.name, "--old-source", west.address, "--yes", "--wait", 180)
+    assert east.committed("readers", "payments")[0] == 41
 
 
 def test_a_failover_under_load_neither_repeats_nor_loses_an_alert(link, east, west, database):

@@ -176,6 +176,13 @@ pub trait SinkTask: Send {
         false
     }
 
+    /// Whether the destination stores offsets too, which can be ahead of the committed ones. The sink compares the
+    /// records in between with the log before it commits another offset. Until then, commits keep their leader epoch, so
+    /// that [`Source::intact_end`] never lies beyond a truncation.
+    fn stores_offsets(&self) -> bool {
+        false
+    }
+
     /// Whether the task must read again from its committed offsets. The runtime finishes the sink as on a clean stop,
     /// which lets it commit lower offsets, and starts a new consumer and sink.
     fn needs_restart(&self) -> bool {

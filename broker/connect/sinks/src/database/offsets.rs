@@ -44,6 +44,14 @@ pub struct Progress {
     pub last_record: String,
 }
 
+impl Progress {
+    /// The offset and the fingerprint in `last_record`.
+    pub fn last(&self) -> Option<(i64, &str)> {
+        let (offset, fingerprint) = self.last_record.split_once(':')?;
+        Some((offset.parse().ok()?, fingerprint))
+    }
+}
+
 /// Asks to own a partition.
 pub struct Claim {
     pub partition: u64,

@@ -4,6 +4,7 @@
 //! former owners: a task commits a higher epoch there, which only the partition's owner can, before it claims the
 //! table's row. An offset without this metadata was set by an operator or a tool, and begins a new run.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_connect::data::RawRecord;
@@ -212,7 +213,7 @@ impl Partition {
         }
         if written > committed && self.source.end_offset.is_some_and(|end| written > end) {
             if self.mark.beyond == written {
-                return Err(self.truncated(written));
+                return Err(self.truncated(committed..written));
             }
             // A former owner may have read on after the log's end was looked up. It is fenced now.
             self.mark.beyond = written;
@@ -222,15 +223,11 @@ impl Partition {
         Ok(())
     }
 
-    /// The log no longer has all the records that were written, and their offsets are used again.
-    fn truncated(&mut self, written: i64) -> Restart {
+    /// The log was truncated at one of these offsets, which the table has passed and which are used again.
+    fn truncated(&mut self, offsets: Range<i64>) -> Restart {
         self.is_truncated = true;
-        let uncommitted = self.mark.offset..written;
-        let intact = self
-            .source
-            .intact_end
-            .filter(|end| uncommitted.contains(end));
-        self.begin_run(intact.unwrap_or(uncommitted.start));
+        let intact = self.source.intact_end.filter(|end| offsets.contains(end));
+        self.begin_run(intact.unwrap_or(offsets.start));
         Restart(Some(format!(
             "{} has lost records that are in the database; writing continues at offset {}",
             self.name(),
@@ -252,12 +249,36 @@ impl Partition {
         else {
             return Ok(false);
         };
-        let last = stored.last_record.split_once(':');
-        let last = last.filter(|(offset, _)| offset.parse::<i64>() == Ok(record.offset));
-        match last.is_some_and(|(_, fingerprint)| fingerprint != self.source.fingerprint(record)) {
-            true => Err(self.truncated(stored.offset)),
-            false => Ok(true),
+        let (committed, written) = (self.mark.offset, stored.offset);
+        let (last, fingerprint) = stored.last().unwrap_or((-1, ""));
+        if record.offset == last && fingerprint != self.source.fingerprint(record) {
+            return Err(self.truncated(committed..written));
         }
+        // The table has passed this offset without a row, as for a transaction marker or a filtered record.
+        if record.offset > last && self.may_be_reused(record.offset) {
+            return Err(self.truncated(committed.max(last + 1)..written));
+        }
+        Ok(true)
+    }
+
+    /// Moves past offsets that have no record for the sink. If the table's last record had one of them, only the leader
+    /// epochs can tell compaction from truncation.
+    pub fn skip(&mut self, position: i64) -> Result<(), Restart> {
+        let retained = self.position.max(self.source.start_offset.unwrap_or(0));
+        if let Some(stored) = &self.stored
+            && let Some((last, _)) = stored.last()
+            && (retained..position).contains(&last)
+            && self.may_be_reused(last)
+        {
+            return Err(self.truncated(self.mark.offset..stored.offset));
+        }
+        self.pass(position);
+        Ok(())
+    }
+
+    /// Whether a leader that came after the group's commit may have written this offset.
+    fn may_be_reused(&self, offset: i64) -> bool {
+        self.source.intact_end.is_some_and(|end| end <= offset)
     }
 
     /// Moves past a record that the next transaction accounts for.

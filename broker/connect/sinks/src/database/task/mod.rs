@@ -292,11 +292,14 @@ impl DatabaseSink {
         else {
             return true;
         };
-        if partition.is_claimed() {
-            partition.pass(position);
-            self.filling_since_ms.get_or_insert_with(system::now_ms);
+        if !partition.is_claimed() {
+            return false;
         }
-        partition.is_claimed()
+        match partition.skip(position) {
+            Ok(()) => _ = self.filling_since_ms.get_or_insert_with(system::now_ms),
+            Err(restart) => self.restart(restart),
+        }
+        true
     }
 
     fn wait(&mut self, input: Input) {
@@ -392,6 +395,10 @@ impl SinkTask for DatabaseSink {
     }
 
     fn restarts_after_truncation(&self) -> bool {
+        true
+    }
+
+    fn stores_offsets(&self) -> bool {
         true
     }
 

@@ -23,11 +23,20 @@ pub struct Position {
     pub delivered: Delivered,
     /// The leader epoch to commit. All that was read, including planned records, lies before its end.
     pub epoch: Option<i32>,
+    /// For a sink that stores offsets: the commit at which it was opened, with the leader epoch that this offset keeps.
+    pub resumed_at: Option<(i64, Option<i32>)>,
     pub source: Source,
     /// The start offset, until the partition has a committed offset.
     pub uncommitted_start: Option<Commit>,
     /// Set if it is revoked because its topic is deleted: until when the sink may deliver its last records.
     pub finish_by: Option<Instant>,
+}
+
+impl Position {
+    pub fn epoch_for(&self, offset: i64) -> Option<i32> {
+        let resumed = self.resumed_at.filter(|(start, _)| *start == offset);
+        resumed.map_or(self.epoch, |(_, epoch)| epoch)
+    }
 }
 
 impl Running<'_> {
@@ -85,7 +94,7 @@ impl Running<'_> {
 
     fn open(&mut self, openings: Vec<Opening>) -> Result<(), ConnectError> {
         let mut assigned = Vec::new();
-        for opening in openings {
+        for mut opening in openings {
             let (tp, start) = (&opening.assigned.partition, &opening.assigned.committed);
             let replaced = opening.source.replaced;
             if replaced == Some(Replaced::Truncated) {
@@ -94,12 +103,22 @@ impl Running<'_> {
                     tp.topic, tp.partition, start.offset
                 ));
             }
+            let leader = opening.source.leader_epoch;
+            // An epoch above the leader's was copied from another cluster.
+            let is_own = |epoch: &i32| leader.is_none_or(|leader| *epoch <= leader);
+            let resumes =
+                self.sink.stores_offsets() && replaced.is_none() && !start.metadata.is_empty();
+            if resumes && opening.epoch != leader {
+                // Without the epoch's end, any later offset may have been truncated.
+                opening.source.intact_end.get_or_insert(start.offset);
+            }
             let identified = self.sink.identify(tp, &opening.source);
             identified.map_err(|e| self.sink_failed(e))?;
             let position = Position {
                 next: start.offset,
                 delivered: Delivered::default(),
-                epoch: opening.epoch,
+                epoch: opening.epoch.or(leader).filter(is_own),
+                resumed_at: resumes.then_some((start.offset, opening.epoch.filter(is_own))),
                 source: opening.source,
                 uncommitted_start: (opening.fresh && replaced.is_none()).then(|| start.clone()),
                 finish_by: None,

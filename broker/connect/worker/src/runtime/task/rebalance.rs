@@ -44,7 +44,7 @@ pub enum Event {
 pub struct Opening {
     pub assigned: Assigned,
     pub source: Source,
-    /// A leader epoch that ends at or after the committed offset.
+    /// The committed leader epoch, unless it ends before the committed offset.
     pub epoch: Option<i32>,
     /// Whether the partition has no committed offset yet.
     pub fresh: bool,
@@ -309,13 +309,6 @@ impl Context {
         }
         self.rewind_truncated(&mut openings);
         self.find_intact_ends(&mut openings);
-        for Opening { epoch, source, .. } in &mut openings {
-            // An epoch above the leader's was copied from another cluster.
-            let leader = source.leader_epoch;
-            *epoch = epoch
-                .or(leader)
-                .filter(|e| leader.is_none_or(|leader| *e <= leader));
-        }
         Ok(openings)
     }
 

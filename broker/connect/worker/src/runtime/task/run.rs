@@ -401,7 +401,7 @@ impl<'a> Running<'a> {
             }
         }
         let with_epochs = offsets.into_iter().filter_map(|(tp, commit)| {
-            let epoch = self.positions.get(&tp)?.epoch;
+            let epoch = self.positions.get(&tp)?.epoch_for(commit.offset);
             Some((tp, commit, epoch))
         });
         Ok(with_epochs.collect())
