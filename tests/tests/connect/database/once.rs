@@ -19,7 +19,7 @@ use super::{connector, dead_letters, get, servers, started, status_with};
 use crate::connect::postgres::Postgres;
 use crate::connect::rest::{call, wait_for};
 use crate::connect::scripted::outcome;
-use crate::connect::search::wait_until;
+use crate::connect::search::{produce, wait_until};
 use crate::connect::sinks::records;
 use crate::connect::worker::Worker;
 
@@ -302,6 +302,42 @@ async fn offsets_as_keys_stop_a_task_whose_log_has_lost_written_records() {
         postgres.sql("DELETE FROM events WHERE o >= 3");
         move_offset(&worker, Some(3));
         postgres.wait_for(rows, "0 1 2 10 11 12");
+    })
+    .await;
+}
+
+/// The next task looks for a truncation if the leader has changed between the group's offset and the table's.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_is_committed_at_once_and_the_table_names_a_last_record_without_a_row() {
+    within(240, "a new leader", async {
+        let (mut broker, postgres) = servers().await;
+        postgres.sql(
+            "CREATE TABLE parents (n int PRIMARY KEY); INSERT INTO parents VALUES (1);
+             CREATE TABLE events (n int REFERENCES parents)",
+        );
+        events(&broker, 1).await;
+        let keys = dead_letters("events") + "max.retries=1000\n";
+        let mut worker = Worker::prepare(
+            broker.address,
+            &[("offset.flush.interval.ms", "3600000")],
+            &[connector("events", &postgres.jdbc_url(), &keys)],
+        );
+        worker.start();
+        let progress =
+            "SELECT next_offset, split_part(last_record, ':', 1) FROM ottla_connect_offsets";
+        postgres.wait_for(progress, "0|");
+        broker.kill9();
+        broker.restart().await;
+
+        // The tombstone becomes a dead letter, and the last row waits for its parent.
+        let values = [Some(r#"{"n":1}"#), None, Some(r#"{"n":3}"#)];
+        let mut connection = Connection::open(broker.address).await.unwrap();
+        let batch = values.map(|value| (Some("key"), value, now_ms()));
+        produce(&mut connection, "events", &batch).await;
+        postgres.wait_for(progress, "2|1");
+        assert_eq!(outcome(&worker, "events", 2).await, Ok(()));
+        postgres.sql("INSERT INTO parents VALUES (3)");
+        postgres.wait_for(COUNT, "2|2");
     })
     .await;
 }

@@ -71,6 +71,8 @@ pub struct Line {
     pub text: Range<usize>,
     /// For a dead letter.
     pub record: Arc<RawRecord>,
+    /// The partition's preceding record, with or without a row. `None` if the offsets table has it already.
+    pub previous: Option<Arc<RawRecord>>,
     /// The id of its [`Partition`](super::partition::Partition).
     pub partition: u64,
     /// Why the record does not fit its table. The line then has no values.
@@ -91,6 +93,7 @@ impl Line {
             target,
             text,
             record,
+            previous: None,
             partition,
             refusal: None,
             retries: 0,

@@ -83,7 +83,7 @@ pub struct Partition {
     /// Records below it are written, in a batch, or need no row.
     position: i64,
     /// The newest record that is not written yet.
-    newest: Option<Arc<RawRecord>>,
+    pub newest: Option<Arc<RawRecord>>,
     /// Where the next record is expected. It is ahead of `position` while records wait.
     pub received: i64,
     pub is_paused: bool,

@@ -188,15 +188,8 @@ impl DatabaseSink {
         if unwritten.lines.is_empty() {
             return;
         }
-        let [written, unwritten] = [&batch.lines, &unwritten.lines]
-            .map(|lines| lines.chunk_by(|a, b| a.partition == b.partition));
-        let lasts: HashMap<_, _> = written
-            .map(|run| (run[0].partition, &*run[run.len() - 1].record))
-            .collect();
-        let ends: HashMap<_, _> = unwritten
-            .rev()
-            .map(|run| (run[0].partition, run[0].record.offset))
-            .collect();
+        let runs = unwritten.lines.chunk_by(|a, b| a.partition == b.partition);
+        let firsts: HashMap<_, _> = runs.rev().map(|run| (run[0].partition, &run[0])).collect();
         let partitions: HashMap<_, _> = self
             .partitions
             .values()
@@ -204,9 +197,11 @@ impl DatabaseSink {
             .collect();
         for advance in &mut batch.advances {
             let id = &advance.partition;
-            if let Some((end, partition)) = ends.get(id).zip(partitions.get(id)) {
-                advance.to.offset = advance.to.offset.min(*end);
-                advance.to.last_record = partition.last_record(lasts.get(id).copied());
+            if let Some((first, partition)) = firsts.get(id).zip(partitions.get(id))
+                && first.record.offset < advance.to.offset
+            {
+                advance.to.offset = first.record.offset;
+                advance.to.last_record = partition.last_record(first.previous.as_deref());
             }
         }
     }

@@ -250,7 +250,10 @@ impl DatabaseSink {
             &mut self.filling
         };
         let start = batch.text.len();
-        let line = |target, end| Line::new(target, start..end, raw.clone(), partition.id);
+        let line = |target, end| Line {
+            previous: partition.newest.clone(),
+            ..Line::new(target, start..end, raw.clone(), partition.id)
+        };
         let mut bad = None;
         match self.mapper.map(record, &mut batch.text) {
             Mapped::Line(target) => batch.push(line(target, batch.text.len())),

@@ -23,8 +23,8 @@ pub struct Position {
     pub delivered: Delivered,
     /// The leader epoch to commit. All that was read, including planned records, lies before its end.
     pub epoch: Option<i32>,
-    /// For a sink that stores offsets: the commit at which it was opened, with the leader epoch that this offset keeps.
-    pub resumed_at: Option<(i64, Option<i32>)>,
+    /// For a sink that stores offsets: the committed offset, and the leader epoch that it keeps.
+    pub committed: Option<(i64, Option<i32>)>,
     pub source: Source,
     /// The start offset, until the partition has a committed offset.
     pub uncommitted_start: Option<Commit>,
@@ -34,8 +34,14 @@ pub struct Position {
 
 impl Position {
     pub fn epoch_for(&self, offset: i64) -> Option<i32> {
-        let resumed = self.resumed_at.filter(|(start, _)| *start == offset);
-        resumed.map_or(self.epoch, |(_, epoch)| epoch)
+        let unchanged = self.committed.filter(|(committed, _)| *committed == offset);
+        unchanged.map_or(self.epoch, |(_, epoch)| epoch)
+    }
+
+    /// Until a new leader's epoch is committed, the next task cannot tell compaction of its records from truncation.
+    pub fn is_urgent(&self, epoch: Option<i32>) -> bool {
+        self.committed
+            .is_some_and(|(_, committed)| epoch > committed)
     }
 }
 
@@ -103,12 +109,10 @@ impl Running<'_> {
                     tp.topic, tp.partition, start.offset
                 ));
             }
-            let leader = opening.source.leader_epoch;
-            // An epoch above the leader's was copied from another cluster.
-            let is_own = |epoch: &i32| leader.is_none_or(|leader| *epoch <= leader);
-            let resumes =
-                self.sink.stores_offsets() && replaced.is_none() && !start.metadata.is_empty();
-            if resumes && opening.epoch != leader {
+            let (epoch, stores_offsets) = (opening.start_epoch(), self.sink.stores_offsets());
+            let resumes = stores_offsets && replaced.is_none() && !start.metadata.is_empty();
+            let kept_epoch = epoch.filter(|_| !resumes || opening.epoch.is_some());
+            if resumes && kept_epoch != opening.source.leader_epoch {
                 // Without the epoch's end, any later offset may have been truncated.
                 opening.source.intact_end.get_or_insert(start.offset);
             }
@@ -117,8 +121,8 @@ impl Running<'_> {
             let position = Position {
                 next: start.offset,
                 delivered: Delivered::default(),
-                epoch: opening.epoch.or(leader).filter(is_own),
-                resumed_at: resumes.then_some((start.offset, opening.epoch.filter(is_own))),
+                epoch,
+                committed: stores_offsets.then_some((start.offset, kept_epoch)),
                 source: opening.source,
                 uncommitted_start: (opening.fresh && replaced.is_none()).then(|| start.clone()),
                 finish_by: None,

@@ -51,6 +51,13 @@ pub struct Opening {
 }
 
 impl Opening {
+    /// A leader epoch that ends at or after the committed offset. One above the leader's was copied from another cluster.
+    pub fn start_epoch(&self) -> Option<i32> {
+        let leader = self.source.leader_epoch;
+        let epoch = self.epoch.or(leader);
+        epoch.filter(|epoch| leader.is_none_or(|leader| *epoch <= leader))
+    }
+
     /// `end` is where the committed leader epoch ends now, if an earlier leader had it and the brokers have answered.
     fn rewind(&mut self, end: Option<i64>) {
         let committed = &mut self.assigned.committed;
@@ -173,17 +180,12 @@ impl ConsumerContext for Context {
 /// detects a truncation even if it has read nothing yet.
 fn starts(openings: &[Opening]) -> KafkaResult<TopicPartitionList> {
     let mut list = TopicPartitionList::new();
-    for (
-        index,
-        Opening {
-            assigned, epoch, ..
-        },
-    ) in openings.iter().enumerate()
-    {
+    for (index, opening) in openings.iter().enumerate() {
+        let assigned = &opening.assigned;
         let (tp, offset) = (&assigned.partition, assigned.committed.offset);
         list.add_partition_offset(&tp.topic, tp.partition, Offset::Offset(offset))?;
-        if let Some(epoch) = epoch {
-            native::set_committed_epoch(&mut list, index, *epoch);
+        if let Some(epoch) = opening.start_epoch() {
+            native::set_committed_epoch(&mut list, index, epoch);
         }
     }
     Ok(list)
@@ -420,6 +422,18 @@ mod tests {
                 (opening.epoch.is_none(), !opening.source.resumed),
                 (is_rewound, is_rewound)
             );
+        }
+    }
+
+    #[test]
+    fn the_client_starts_with_the_leaders_epoch_or_an_earlier_one() {
+        for (epoch, expected) in [(Some(3), Some(3)), (None, Some(4)), (Some(1000), None)] {
+            let opening = Opening {
+                epoch,
+                ..opening("", 4, 0)
+            };
+            let starts = starts(&[opening]).unwrap();
+            assert_eq!(native::committed_epoch(&starts, 0), expected, "{epoch:?}");
         }
     }
 

@@ -342,6 +342,8 @@ impl<'a> Running<'a> {
     fn poll(&mut self) -> Result<(), ConnectError> {
         // A poll may take topic-partitions away.
         let ready = self.progress(now_ms())?;
+        let is_urgent = |(tp, _, epoch): &Progress| self.positions[tp].is_urgent(*epoch);
+        self.urgent |= ready.iter().any(is_urgent);
         self.consumer.ready(ready);
         if self.poll_waiting()? {
             return Ok(());
@@ -446,8 +448,9 @@ impl<'a> Running<'a> {
     }
 
     fn note_committed(&mut self, committed: Vec<Progress>) {
-        for (partition, commit, _) in committed {
+        for (partition, commit, epoch) in committed {
             if let Some(position) = self.positions.get_mut(&partition) {
+                position.committed = position.committed.and(Some((commit.offset, epoch)));
                 position.uncommitted_start = None;
                 let newest = position.delivered.committed(commit.offset);
                 let all = &mut self.counts.delivered_seconds;
