@@ -215,10 +215,9 @@ async fn a_failover_with_old_offsets_archives_no_record_twice() {
     };
     let source = format!("--source={}", scene.broker.address);
     link(&["create", "l", &source, "--topics=.*"]);
-    for (name, (offset, _, metadata)) in SINKS.into_iter().zip(scene.commits(4).await) {
-        let copy = (offset, -1, metadata);
+    for (name, commit) in SINKS.into_iter().zip(scene.commits(4).await) {
         eventually("the offset", async || {
-            committed(&mirror, name).await.filter(|it| *it == copy)
+            committed(&mirror, name).await.filter(|it| *it == commit)
         })
         .await;
     }
